@@ -108,15 +108,19 @@ impl Cluster {
             Ok(caller) => caller,
             Err(refusal) => return vec![Err(refusal); publish.entries.len()],
         };
-        let amount = publish.entries.amount();
-        if let Err(refusal) = self.charge(caller, &publish.address, amount).await {
-            return vec![Err(refusal); publish.entries.len()];
-        }
+        let count = publish.entries.len();
         let planned = self.plan(publish, Pace::of(caller)).await;
-        let (plan, target, mut batches) = match planned {
+        let (plan, mut target, mut batches) = match planned {
             Ok(planned) => planned,
             Err(results) => return results,
         };
+        if let Err(refusal) = self.charge(caller, &target.address, &batches).await {
+            return vec![Err(refusal); count];
+        }
+        // The wait for a quota may have used a part of the caller's time.
+        let pace = Pace::of(caller);
+        target.options.patience = pace.patience;
+        target.options.answer_within = pace.answer_within;
         let mut answers = vec![None; batches.len()];
         let groups = aim(self.broker(), &target, &mut batches, &mut answers);
         let target = &target;

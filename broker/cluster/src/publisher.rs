@@ -170,15 +170,9 @@ impl Publisher {
     /// any more.
     pub async fn send(&self, publish: Publish) -> Decision {
         let cluster = &self.0.cluster;
+        let count = publish.entries.len();
         if let Err(refusal) = self.admit(&publish).await {
-            // The client will send this publish again, if the refusal is temporary. No later
-            // message may overtake it, so the stream ends.
-            let is_brief = refusal.code == ErrorCode::AuthorizationUnavailable
-                || Pipeline::is_broken_by(&refusal);
-            let broken = is_brief.then(|| refusal.clone());
-            self.0.is_broken.fetch_or(is_brief, Ordering::Relaxed);
-            let results = vec![Err(refusal); publish.entries.len()];
-            return Box::pin(std::future::ready(Decided { results, broken }));
+            return self.refuse(refusal, count);
         }
         let (plan, target, mut entries) = match cluster.plan(publish, Pace::PATIENT).await {
             Ok(planned) => planned,
@@ -190,6 +184,10 @@ impl Publisher {
                 return Box::pin(std::future::ready(decided));
             }
         };
+        let charged = cluster.charge(&self.0.client, &target.address, &entries);
+        if let Err(refusal) = charged.await {
+            return self.refuse(refusal, count);
+        }
         let mut answers: Answers = vec![None; entries.len()];
         let sent = self.dispatch(&target, &mut entries, &mut answers).await;
         let publisher = self.clone();
@@ -209,7 +207,19 @@ impl Publisher {
         self.0.cluster.lapse(&self.0.caller, None)
     }
 
-    /// Checks the right of the client and the quotas of the namespace.
+    /// Refuses all `count` entries of a publish, of which nothing was sent.
+    fn refuse(&self, refusal: Refusal, count: usize) -> Decision {
+        // The client will send this publish again, if the refusal is temporary. No later
+        // message may overtake it, so the stream ends.
+        let is_brief =
+            refusal.code == ErrorCode::AuthorizationUnavailable || Pipeline::is_broken_by(&refusal);
+        let broken = is_brief.then(|| refusal.clone());
+        self.0.is_broken.fetch_or(is_brief, Ordering::Relaxed);
+        let results = vec![Err(refusal); count];
+        Box::pin(std::future::ready(Decided { results, broken }))
+    }
+
+    /// Checks that the stream can continue, and that the client has the right to publish.
     async fn admit(&self, publish: &Publish) -> Result<(), Refusal> {
         if self.0.is_broken.load(Ordering::Relaxed) {
             let text = "a message before this one of the stream was refused for now; send this \
@@ -217,12 +227,7 @@ impl Publisher {
             let refusal = Refusal::new(ErrorCode::NotLeader, text);
             return Err(refusal.retry_after_millis(RETRY_AFTER_MS));
         }
-        self.admit_to(&publish.address).await?;
-        let StreamState {
-            cluster, client, ..
-        } = &*self.0;
-        let amount = publish.entries.amount();
-        cluster.charge(client, &publish.address, amount).await
+        self.admit_to(&publish.address).await
     }
 
     /// Checks that the client may publish to a queue or topic. If the last frame had the same

@@ -30,7 +30,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::caller::Caller;
 use crate::cluster::Cluster;
-use crate::publish::Amount;
+use crate::publish::{Amount, OutgoingBatch};
 use book::{QuotaBook, Verdict};
 use gauge::Knowledge;
 use measuring::Rounds;
@@ -184,7 +184,8 @@ impl Cluster {
         self.quotas().book().uses(Instant::now())
     }
 
-    /// Counts a publish against the quotas of its namespace.
+    /// Counts the valid batches of a publish against the quotas of its namespace. An invalid batch
+    /// must not count, because it can claim any number of messages.
     ///
     /// # Errors
     /// `QUOTA_EXCEEDED`, with `retry_after` if the namespace only publishes too fast.
@@ -192,12 +193,13 @@ impl Cluster {
         &self,
         caller: &Caller,
         address: &Address,
-        amount: Amount,
+        batches: &[OutgoingBatch],
     ) -> Result<(), Refusal> {
         // The node that forwarded a call has counted it.
         if !self.quotas().are_enforced() || caller.is_of_node() {
             return Ok(());
         }
+        let amount = Amount::of_checked(batches);
         let charged = self
             .quotas()
             .charge(address.namespace(), amount, patience(caller));

@@ -3,6 +3,8 @@
 use millrace_proto::v1;
 use prost::Message as _;
 
+use super::OutgoingBatch;
+
 /// A number of messages and their size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Amount {
@@ -17,6 +19,16 @@ impl Amount {
         let bytes: usize = messages.iter().map(v1::Message::encoded_len).sum();
         Self {
             messages: u32::try_from(messages.len()).unwrap_or(u32::MAX),
+            bytes: u64::try_from(bytes).unwrap_or(u64::MAX),
+        }
+    }
+
+    /// Counts batches whose number of messages was checked against their records.
+    pub(crate) fn of_checked(batches: &[OutgoingBatch]) -> Self {
+        let messages: u64 = batches.iter().map(|one| u64::from(one.batch.count)).sum();
+        let bytes: usize = batches.iter().map(|one| one.batch.records.len()).sum();
+        Self {
+            messages: u32::try_from(messages).unwrap_or(u32::MAX),
             bytes: u64::try_from(bytes).unwrap_or(u64::MAX),
         }
     }

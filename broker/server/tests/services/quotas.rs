@@ -227,3 +227,23 @@ async fn quotas_in_the_access_file_hold_without_a_restart_and_people_see_them() 
     eventually("there is no quota", || async { shown().await.is_empty() }).await;
     publish(&node, QUEUE, &half).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_invalid_batch_uses_nothing_of_the_quota() {
+    let nodes = [Node::declaring(vec![queue("orders")]).await];
+    let limits = QuotaLimits {
+        messages_per_second: Some(100),
+        ..NONE
+    };
+    limit(&nodes, limits).await;
+    let [node] = &nodes;
+    let mut request = publish_request(QUEUE, Vec::new());
+    request.batches.push(v1::RecordBatch {
+        count: u32::MAX,
+        ..batch(&[message("a")])
+    });
+    let refused = send(&mut node.publisher().await, "", request).await;
+    assert_ne!(refused.unwrap_err().reason, "QUOTA_EXCEEDED");
+
+    publish(node, QUEUE, "b").await.unwrap();
+}
