@@ -20,8 +20,8 @@ pub(super) type Verdict = Option<Result<(), Refusal>>;
 pub(super) struct QuotaBook {
     quotas: NamespaceQuotas,
     accounts: HashMap<String, Account>,
-    /// Open connections of clients at this node, with the namespace of those that are counted.
-    connections: HashMap<SocketAddr, Option<String>>,
+    /// Open connections of clients at this node, by the address of the client.
+    connections: HashMap<SocketAddr, ClientSockets>,
     /// Size of the messages of each namespace by shard, as the leaders have reported it last. A
     /// shard without a leader keeps its report.
     kept: BTreeMap<ShardId, Vec<(String, u64)>>,
@@ -29,6 +29,15 @@ pub(super) struct QuotaBook {
     nodes: u64,
     /// Whether the limits have changed since the last call of `take_changed`.
     is_changed: bool,
+}
+
+/// The connections from one address and port, which count as one. There can be several: a client
+/// can use the same port for two listeners, or again before this node has seen the old one end.
+#[derive(Debug, Default)]
+struct ClientSockets {
+    open: usize,
+    /// `None` until a call has proven a ServiceAccount.
+    namespace: Option<String>,
 }
 
 /// What one namespace uses.
@@ -170,7 +179,7 @@ impl QuotaBook {
 
     /// Counts a connection for no namespace yet.
     pub(super) fn open(&mut self, client: SocketAddr) {
-        self.connections.insert(client, None);
+        self.connections.entry(client).or_default().open += 1;
     }
 
     /// Decides whether a connection may be one of a namespace. Connections that `open` has not
@@ -181,7 +190,7 @@ impl QuotaBook {
         namespace: &str,
         known: Knowledge,
     ) -> Verdict {
-        match self.connections.get(&client) {
+        match self.connections.get(&client).map(|it| &it.namespace) {
             Some(None) => {}
             Some(Some(_)) | None => return Some(Ok(())),
         }
@@ -201,13 +210,21 @@ impl QuotaBook {
             }
         }
         account.connections_here += 1;
-        self.connections.insert(client, Some(namespace.to_owned()));
+        if let Some(sockets) = self.connections.get_mut(&client) {
+            sockets.namespace = Some(namespace.to_owned());
+        }
         Some(Ok(()))
     }
 
     /// Forgets a connection that has ended.
     pub(super) fn close(&mut self, client: SocketAddr) {
-        let namespace = self.connections.remove(&client).flatten();
+        if let Some(sockets) = self.connections.get_mut(&client)
+            && sockets.open > 1
+        {
+            sockets.open -= 1;
+            return;
+        }
+        let namespace = self.connections.remove(&client).and_then(|it| it.namespace);
         let account = namespace.and_then(|namespace| self.accounts.get_mut(&namespace));
         if let Some(account) = account {
             account.connections_here = account.connections_here.saturating_sub(1);
@@ -388,6 +405,21 @@ mod tests {
         book.measured(NodeUsage::default(), vec![others], now);
         assert_eq!(book.uses(now)[0].connections, 7);
         assert_eq!(book.clients(now)[0].connections, 2);
+    }
+
+    #[test]
+    fn connections_from_the_same_port_count_until_the_last_one_ends() {
+        let (mut book, now) = (book(), Instant::now());
+        let client = SocketAddr::from(([127, 0, 0, 1], 1));
+        book.open(client);
+        assert_eq!(book.enter(client, "shop", Knowledge::Fresh), Some(Ok(())));
+        book.open(client);
+        book.close(client);
+        assert_eq!(book.uses(now)[0].connections, 1);
+
+        book.close(client);
+        assert_eq!(book.uses(now)[0].connections, 0);
+        assert!(book.connections.is_empty());
     }
 
     #[test]
