@@ -28,6 +28,24 @@ pub(super) struct Rounds {
     pub(super) done: u64,
 }
 
+/// How long a measurement took.
+#[derive(Clone, Copy, Debug)]
+struct RoundTimes {
+    /// Time for the shards that this node leads.
+    here: Duration,
+    /// Time including the wait for the other nodes.
+    whole: Duration,
+}
+
+impl RoundTimes {
+    /// The pause before the next measurement. Only the work of this node makes it longer than the
+    /// regular interval, because the wait for a silent node is no load.
+    fn pause(self) -> Duration {
+        let regular = (self.whole * PAUSE_FACTOR).clamp(PAUSE_MIN, EVERY);
+        regular.max(self.here * PAUSE_FACTOR)
+    }
+}
+
 /// Starts the task.
 pub(super) fn begin(cluster: &Cluster) {
     let quotas = cluster.quotas().clone();
@@ -40,12 +58,13 @@ pub(super) fn begin(cluster: &Cluster) {
 async fn run(cluster: Cluster, stop: Stop) -> Result<(), Infallible> {
     loop {
         let start = Instant::now();
-        tokio::select! {
+        let here = tokio::select! {
             biased;
             () = stop.ended() => return Ok(()),
-            () = measure(&cluster) => {}
-        }
-        let pause = PAUSE_MIN.max(start.elapsed() * PAUSE_FACTOR);
+            here = measure(&cluster) => here,
+        };
+        let whole = start.elapsed();
+        let pause = RoundTimes { here, whole }.pause();
         let next = async {
             sleep(pause).await;
             tokio::select! {
@@ -61,21 +80,25 @@ async fn run(cluster: Cluster, stop: Stop) -> Result<(), Infallible> {
     }
 }
 
-async fn measure(cluster: &Cluster) {
+/// Returns the time that this node needed for its own shards.
+async fn measure(cluster: &Cluster) -> Duration {
     let (quotas, broker) = (cluster.quotas(), cluster.broker());
     // Nodes of an earlier level do not say that they have forwarded a call, so it would count
     // twice.
     if quotas.book().is_without_limits() || broker.feature_level() < PEER_CALLS_LEVEL {
-        return;
+        return Duration::ZERO;
     }
     let rounds = &quotas.0.rounds;
     rounds.send_modify(|rounds| rounds.begun += 1);
-    let (own, others) = join(broker.usage(), broker.usage_elsewhere()).await;
+    let start = Instant::now();
+    let timed = async { (broker.usage().await, start.elapsed()) };
+    let ((own, here), others) = join(timed, broker.usage_elsewhere()).await;
     quotas.book().measured(own, others, Instant::now());
     tell_unknown(cluster);
     rounds.send_modify(|rounds| rounds.done = rounds.begun);
     let is_limited = !quotas.book().is_without_limits();
     quotas.0.are_enforced.store(is_limited, Ordering::Relaxed);
+    here
 }
 
 /// Logs the namespaces that have a quota but no queue or topic, once for each change of the quotas:
@@ -97,5 +120,18 @@ fn tell_unknown(cluster: &Cluster) {
             namespaces,
             "quotas name namespaces without queues and topics"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_node_does_not_make_measurements_rare() {
+        for millis in [[0, 1, 50], [1, 10, 200], [1, 500, 1_000], [200, 500, 4_000]] {
+            let [here, whole, pause] = millis.map(Duration::from_millis);
+            assert_eq!(RoundTimes { here, whole }.pause(), pause, "{millis:?}");
+        }
     }
 }
