@@ -73,9 +73,12 @@ impl Authorities {
         if anchors.is_empty() {
             return Err(("", "has no certificate of an authority in PEM"));
         }
-        let is_other = |known: &Authority| known.prefix == *prefix && known.anchors != anchors;
+        // Names can have colons: `CN=b:ann` behind the prefix `a:` is `CN=ann` behind `a:b:`.
+        let overlaps =
+            |other: &str| other.starts_with(prefix.as_str()) || prefix.starts_with(other);
+        let is_other = |known: &Authority| overlaps(&known.prefix) && known.anchors != anchors;
         if self.0.iter().any(is_other) {
-            return Err((".prefix", "is that of another authority"));
+            return Err((".prefix", "overlaps with that of another authority"));
         }
         Ok(Authority {
             anchors,

@@ -252,6 +252,16 @@ fn an_authority_that_could_name_others_or_nobody_is_a_mistake() {
         (vec![with("sys")], 0, ".prefix"),
         (vec![with("")], 0, ".prefix"),
         (vec![with("a:"), listed(&theirs, None, "a:")], 1, ".prefix"),
+        (
+            vec![with("a:"), listed(&theirs, None, "a:b:")],
+            1,
+            ".prefix",
+        ),
+        (
+            vec![with("a:b:"), listed(&theirs, None, "a:")],
+            1,
+            ".prefix",
+        ),
         (vec![none], 0, ""),
     ] {
         let (authorities, mistakes) = Authorities::new(&listed);
