@@ -76,6 +76,8 @@ pub struct Policy {
     access_keys: HashMap<String, (Sensitive, Arc<Principal>)>,
     managers: HashSet<String>,
     deny: HashSet<String>,
+    /// The serial numbers in `deny`, as `plain_serial` writes them.
+    denied_serials: HashSet<String>,
     rights: Vec<Grant>,
 }
 
@@ -114,6 +116,7 @@ impl Policy {
             }
         }
         let duration = |span: &millrace_crds::Span| span.duration().unwrap_or_default();
+        let serials = file.deny.iter().filter_map(|it| it.strip_prefix(SERIAL));
         let mut policy = Self {
             mode: file.mode,
             asks_operator: file.decisions == Decisions::Operator,
@@ -126,6 +129,7 @@ impl Policy {
             access_keys: HashMap::new(),
             managers: file.managers.iter().cloned().collect(),
             deny: file.deny.iter().cloned().collect(),
+            denied_serials: serials.map(plain_serial).collect(),
             rights,
         };
         for (at, user) in file.users.iter().enumerate() {
@@ -204,12 +208,10 @@ impl Policy {
         if self.deny.is_empty() {
             return false;
         }
-        let is_listed = |kind: &str, id: Option<&String>| {
-            id.is_some_and(|id| self.deny.contains(&format!("{kind}{id}")))
-        };
+        let (id, serial) = (principal.token_id.as_deref(), principal.serial.as_deref());
         self.deny.contains(principal.user())
-            || is_listed(TOKEN_ID, principal.token_id.as_ref())
-            || is_listed(SERIAL, principal.serial.as_ref())
+            || id.is_some_and(|id| self.deny.contains(&format!("{TOKEN_ID}{id}")))
+            || serial.is_some_and(|serial| self.denied_serials.contains(&plain_serial(serial)))
     }
 
     /// The reason in the access file why a principal has a right; `None` if only the operator can
@@ -232,4 +234,10 @@ impl Policy {
         let covers = |grant: &Grant| grant.covers(&principal.subject, verb, address);
         self.rights.iter().any(covers).then_some(Grounds::File)
     }
+}
+
+/// A serial number without the capitals, colons and leading zeros with which tools print it.
+fn plain_serial(serial: &str) -> String {
+    let digits = serial.replace(':', "");
+    digits.trim_start_matches('0').to_ascii_lowercase()
 }

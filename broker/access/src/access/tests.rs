@@ -180,3 +180,20 @@ async fn the_operator_is_asked_for_the_namespace_first_and_then_for_the_name() {
     assert!(access.revision() > before);
     assert!(matches!(may(), Look::Refused));
 }
+
+#[test]
+fn a_certificate_is_denied_however_its_serial_number_is_written() {
+    let start = Instant::now();
+    let access = Access::open([1; 32], start);
+    let ann = Principal {
+        serial: Some("0abc".to_owned()),
+        ..Principal::new("tls:ann", Vec::new(), crate::Proof::Certificate)
+    };
+    for serial in ["0abc", "0ABC", "00:0a:bc", "abc"] {
+        using(&access, &format!("deny: ['serial:{serial}']\n"));
+        let found = access.is_over(&ann, at(start, 0));
+        assert_eq!(found, Err(Unproven::Denied), "{serial}");
+    }
+    using(&access, "deny: ['serial:abc0']\n");
+    assert_eq!(access.is_over(&ann, at(start, 0)), Ok(()));
+}
