@@ -18,7 +18,7 @@ use crate::figures::{Count, Counter, DecisionCounter, Judged};
 use crate::fingerprint::{Fingerprint, Fingerprints};
 use crate::key_search::KeySearch;
 use crate::policy::{Complaint, Grounds, Policy};
-use crate::principal::Principal;
+use crate::principal::{Principal, Proof};
 use crate::tokens::KnownTokens;
 use crate::verifier::{TOLERANCE, Unproven};
 
@@ -224,7 +224,11 @@ impl Access {
     /// The reason why the token proves nothing.
     pub fn identify(&self, token: &[u8], now: Moment) -> Result<Arc<Principal>, Unproven> {
         let fingerprint = self.0.fingerprints.of(token);
-        if let Some(principal) = lock(&self.0.tokens).find(&fingerprint, now.clock) {
+        // Certificates are remembered in the same table. They are public, and prove nothing
+        // without a handshake.
+        if let Some(principal) = lock(&self.0.tokens).find(&fingerprint, now.clock)
+            && principal.proof != Proof::Certificate
+        {
             return Ok(principal);
         }
         let policy = self.policy();

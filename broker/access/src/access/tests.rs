@@ -187,7 +187,7 @@ fn a_certificate_is_denied_however_its_serial_number_is_written() {
     let access = Access::open([1; 32], start);
     let ann = Principal {
         serial: Some("0abc".to_owned()),
-        ..Principal::new("tls:ann", Vec::new(), crate::Proof::Certificate)
+        ..Principal::new("tls:ann", Vec::new(), Proof::Certificate)
     };
     for serial in ["0abc", "0ABC", "00:0a:bc", "abc"] {
         using(&access, &format!("deny: ['serial:{serial}']\n"));

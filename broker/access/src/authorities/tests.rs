@@ -7,6 +7,7 @@ use rcgen::{
 };
 
 use super::*;
+use crate::{Access, AccessFile, Moment};
 
 /// The first day of 2027, in seconds since 1970.
 const NOW: u64 = 1_798_761_600;
@@ -269,4 +270,20 @@ fn an_authority_that_could_name_others_or_nobody_is_a_mistake() {
         assert_eq!((mistakes[0].0, mistakes[0].1), (at, field));
         assert_eq!(authorities.is_empty(), at == 0);
     }
+}
+
+#[test]
+fn the_bytes_of_a_known_certificate_are_no_token() {
+    let (ours, now) = (authority(), Moment::now());
+    let access = Access::open([1; 32], now.clock);
+    let (policy, _) = access.prepare(&AccessFile {
+        certificates: vec![listed(&ours, None, "tls:")],
+        ..AccessFile::default()
+    });
+    access.replace(policy);
+    let ann = shown(sign(&ours, |params| {
+        params.distinguished_name.push(DnType::CommonName, "ann");
+    }));
+    assert!(access.identify_certificate(&ann, now).is_ok());
+    assert!(access.identify(ann.own(), now).is_err());
 }
