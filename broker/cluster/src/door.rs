@@ -93,7 +93,7 @@ impl Cluster {
     ) -> Result<Cow<'a, Caller>, Refusal> {
         let mode = self.access().mode();
         if caller.was_decided(mode) {
-            return Ok(Cow::Borrowed(caller));
+            return Ok(self.named_by_certificate(caller));
         }
         let principal = match self.identify(caller, Some(address)).await {
             Ok(principal) => principal,
@@ -152,7 +152,7 @@ impl Cluster {
     ) -> Result<Cow<'a, Caller>, Refusal> {
         let mode = self.access().mode();
         if caller.was_decided(mode) {
-            return Ok(Cow::Borrowed(caller));
+            return Ok(self.named_by_certificate(caller));
         }
         match self.identify(caller, None).await {
             Ok(principal) => Ok(Cow::Owned(caller.clone().decided(principal, mode))),
@@ -203,6 +203,19 @@ impl Cluster {
             access.note_unproven(failed, object, caller.source(), Moment::now());
             unproven(why, &access.audiences())
         })
+    }
+
+    /// Adds the identity in a caller's certificate, without a decision about the call. Unlike a
+    /// token, a certificate cannot be forwarded, and the leader may enforce rights before this node
+    /// does.
+    fn named_by_certificate<'a>(&self, caller: &'a Caller) -> Cow<'a, Caller> {
+        if caller.principal().is_none()
+            && matches!(caller.credential(), Credential::Certificate(_))
+            && let Ok(principal) = self.prove(caller, Moment::now())
+        {
+            return Cow::Owned(caller.clone().proven(principal));
+        }
+        Cow::Borrowed(caller)
     }
 
     /// The identity that a caller proves by what is known now.

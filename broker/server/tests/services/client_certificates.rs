@@ -168,6 +168,29 @@ async fn a_node_vouches_for_a_client_that_it_knows_by_its_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_still_open_names_its_client_to_a_leader_that_enforces() {
+    let mut nodes = three().await;
+    let (of_nodes, clients) = (authority(), authority());
+    for node in &nodes {
+        certify(node, &of_nodes, &[&of_nodes]).await;
+    }
+    let near = (leader(&nodes, QUEUE).await + 1) % 3;
+    let file = accepting(&[&clients]);
+    for node in &nodes {
+        using(node, &file);
+    }
+    using(&nodes[near], &format!("mode: Open\n{file}"));
+    let address = nodes[near].running().addresses().clients;
+    for (user, reason) in [("ann", None), ("bob", Some("NO_SUCH_QUEUE"))] {
+        let own = identity(&clients, user, None);
+        let channel = encrypted(address, &of_nodes, Some(own)).await;
+        let refused = publish(channel, None).await.map(|error| error.reason);
+        assert_eq!(refused.as_deref(), reason, "{user}");
+    }
+    futures::future::join_all(nodes.iter_mut().map(Node::stop)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_sqs_client_may_have_a_certificate_in_place_of_an_access_key() {
     let node = Node::with(listening).await;
     node.declare(vec![queue("orders")]).await;
