@@ -33,6 +33,7 @@ impl EncryptedPorts {
     }
 
     /// Whether the control port of a broker uses TLS, with a certificate that the operator trusts.
+    /// That is assumed of a broker that does not answer.
     pub(super) async fn has(&self, at: SocketAddr, token: &Token) -> bool {
         if token.authorities().is_empty() {
             return false;
@@ -46,20 +47,21 @@ impl EncryptedPorts {
         if let Some((_, is_encrypted)) = known {
             return is_encrypted;
         }
-        // A broker that cannot be reached says nothing about TLS.
+        let Ok(endpoint) = endpoint(at, token) else {
+            return false;
+        };
+        // A broker that does not answer says nothing about TLS. It may answer a moment later, and
+        // must not get the token in the clear then.
         if !matches!(
             timeout(CONNECT_TIMEOUT, TcpStream::connect(at)).await,
             Ok(Ok(_))
         ) {
-            return false;
+            return true;
         }
-        let is_encrypted = match endpoint(at, token) {
-            Ok(endpoint) => matches!(
-                timeout(CONNECT_TIMEOUT, endpoint.connect()).await,
-                Ok(Ok(_))
-            ),
-            Err(_) => false,
+        let Ok(connected) = timeout(CONNECT_TIMEOUT, endpoint.connect()).await else {
+            return true;
         };
+        let is_encrypted = connected.is_ok();
         self.lock().insert(at.ip(), (now, is_encrypted));
         is_encrypted
     }

@@ -21,6 +21,7 @@ use millrace_proto::v1::{
     DescribeCertificateRequest, InstallCertificateRequest, NodeHosting, NodeRequest, NodesRequest,
     RequireEncryptionRequest, ShardsRequest, TokenIssuer,
 };
+use tokio::time::timeout;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
@@ -76,7 +77,9 @@ impl Wire {
         };
         let endpoint = endpoint.map_err(|error| unanswered(&error))?;
         let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT).timeout(limit);
-        let channel = endpoint.connect().await;
+        // Neither limit of the endpoint covers the TLS handshake.
+        let channel = timeout(CALL_TIMEOUT, endpoint.connect()).await;
+        let channel = channel.map_err(|_| Unanswered("no TLS handshake in time".to_owned()))?;
         channel.map_err(|error| {
             self.encrypted.forget(at);
             unanswered(&error)

@@ -13,6 +13,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
 
 use super::*;
+use crate::cluster::certificates::Authority;
 
 const LOCALHOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 const NODE: u64 = 0x0123_4567_89ab_cdef;
@@ -253,4 +254,32 @@ async fn a_restore_says_from_which_moments_the_shards_are() {
     let words = "the shards are as they were between 1970-01-01T00:00:02Z and \
                  1970-01-01T00:00:09Z; what came later is lost";
     assert_eq!(restored, Ok(Reply::Accepted(words.to_owned())));
+}
+
+/// The token of a cluster that has an authority.
+fn trusting_token() -> Token {
+    let authority = Authority::new(Timestamp::now()).unwrap();
+    token("secret").trusting(authority.certificate.pem())
+}
+
+#[tokio::test]
+async fn a_silent_broker_gets_no_plain_call_and_is_given_up() {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(SocketAddr::from((LOCALHOST, 0))).unwrap();
+    let wire = Wire::new(socket.local_addr().unwrap().port());
+    let token = trusting_token();
+    assert!(wire.is_encrypted(LOCALHOST, &token).await);
+
+    // The kernel accepts connections, as it does for a frozen process.
+    let _listener = socket.listen(16).unwrap();
+    let said = timeout(CALL_TIMEOUT * 6, wire.identify(LOCALHOST, &token)).await;
+    let late = Unanswered("no TLS handshake in time".to_owned());
+    assert_eq!(said.unwrap(), Err(late));
+}
+
+#[tokio::test]
+async fn a_broker_without_a_certificate_is_called_without_tls() {
+    let wire = Fake::default().serve().await;
+    let said = wire.identify(LOCALHOST, &trusting_token()).await;
+    assert!(said.is_ok(), "{said:?}");
 }
