@@ -140,6 +140,16 @@ impl Node {
         fs::read_to_string(self.file(&format!("log-{}", self.starts))).unwrap_or_default()
     }
 
+    /// The audit log of the newest process, which is its stdout.
+    #[must_use]
+    pub fn last_audit_log(&self) -> String {
+        fs::read_to_string(self.audit_file()).unwrap_or_default()
+    }
+
+    fn audit_file(&self) -> PathBuf {
+        self.file(&format!("audit-{}", self.starts))
+    }
+
     /// The command that starts the broker, without the address for clients.
     ///
     /// # Errors
@@ -191,6 +201,7 @@ impl Node {
         let mut command = self.command()?;
         command.arg("--listen").arg(listen.to_string());
         command.arg("--ready-file").arg(&ready);
+        command.stdout(File::create(self.audit_file())?);
         let child = spawn(&mut command, &log)?;
         Ok(Launch { child, ready, log })
     }
@@ -206,10 +217,7 @@ impl Node {
 
 fn spawn(command: &mut Command, log: &Path) -> Result<Child> {
     let log = File::create(log)?;
-    command
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(log);
+    command.stdin(Stdio::null()).stderr(log);
     command
         .spawn()
         .with_context(|| format!("cannot start {command:?}"))
@@ -230,6 +238,7 @@ impl Launch {
     /// # Errors
     /// When the process cannot be started.
     pub fn of(mut command: Command, ready: PathBuf, log: PathBuf) -> Result<Self> {
+        command.stdout(Stdio::null());
         let child = spawn(&mut command, &log)?;
         Ok(Self { child, ready, log })
     }

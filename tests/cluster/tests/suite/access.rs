@@ -85,8 +85,9 @@ pub(crate) async fn from_open_to_enforce_and_back_nothing_is_lost_and_no_secret_
         given::settle(&worker, QUEUE, &received, Settle::Accept).await??;
     }
     broker.stop().await?;
-    // This is the log on stderr. The lines of the audit log go to stdout, which is not kept.
-    let log = node.last_log();
+    let audit = node.last_audit_log();
+    assert!(audit.contains(r#""principal":"worker""#), "{audit}");
+    let log = node.last_log() + &audit;
     for secret in [TOKEN, SECRET] {
         let line = log.lines().find(|line| line.contains(secret));
         assert_eq!(line, None, "the log shows a secret");
