@@ -3,13 +3,14 @@
 Usage: worker.py HOST:PORT queue/NAMESPACE/NAME
 
 Run as many of them as you like: each message goes to one. SIGTERM and Ctrl-C end a worker once it has
-finished the message in hand.
+finished the message in hand, or after a few attempts if no broker answers.
 """
 
 import json
 import signal
 import sys
 import threading
+import time
 
 import grpc
 
@@ -34,6 +35,7 @@ def handle(payload):
 
 def call(method, request):
     """Repeats a call until a broker has taken it. Repeating is safe for all calls of a worker."""
+    attempts_left = 5  # counts only once the worker is asked to stop
     while True:
         try:
             return method(request, timeout=30)
@@ -41,8 +43,12 @@ def call(method, request):
             passing = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
             if error.code() not in passing:
                 raise
+            if stopping.is_set():
+                attempts_left -= 1
+                if attempts_left == 0:  # an unsettled message is delivered again after its lease
+                    sys.exit(f"giving up: {error.details()}")
             print("trying again:", error.details(), file=sys.stderr, flush=True)
-            stopping.wait(1)
+            time.sleep(1)
 
 
 def settle(consumer, queue, delivery, outcome, note=""):
