@@ -4,7 +4,7 @@
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -13,6 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use tempfile::TempDir;
 
+use crate::process::Process;
 use crate::wait::until;
 use crate::{ports, program};
 
@@ -50,7 +51,7 @@ pub struct Addresses {
 /// A running broker. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Broker {
-    child: Child,
+    child: Process,
     addresses: Addresses,
 }
 
@@ -215,18 +216,16 @@ impl Node {
     }
 }
 
-fn spawn(command: &mut Command, log: &Path) -> Result<Child> {
+fn spawn(command: &mut Command, log: &Path) -> Result<Process> {
     let log = File::create(log)?;
     command.stdin(Stdio::null()).stderr(log);
-    command
-        .spawn()
-        .with_context(|| format!("cannot start {command:?}"))
+    Process::spawn(command)
 }
 
-/// A broker that is starting. Dropping it does not kill the process.
+/// A broker that is starting. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Launch {
-    child: Child,
+    child: Process,
     ready: PathBuf,
     log: PathBuf,
 }
@@ -277,14 +276,7 @@ impl Launch {
             }
             Ok(self.child.try_wait()?)
         })
-        .await;
-        let status = match status {
-            Ok(status) => status,
-            Err(error) => {
-                kill(&mut self.child);
-                return Err(error);
-            }
-        };
+        .await?;
         Ok(Ended {
             code: status.code(),
             log: self.log(),
@@ -292,8 +284,8 @@ impl Launch {
     }
 
     /// Kills the process.
-    pub fn kill(mut self) {
-        kill(&mut self.child);
+    pub fn kill(self) {
+        drop(self.child);
     }
 
     /// Waits until the broker serves, and returns it.
@@ -349,8 +341,8 @@ impl Broker {
 
     /// Kills the process with SIGKILL. Unlike a power failure, this keeps everything that was
     /// written, synced or not.
-    pub fn kill(mut self) {
-        kill(&mut self.child);
+    pub fn kill(self) {
+        drop(self.child);
     }
 
     /// Sends a signal to the process.
@@ -391,16 +383,4 @@ impl Broker {
         }
         Ok(())
     }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        kill(&mut self.child);
-    }
-}
-
-fn kill(child: &mut Child) {
-    // An error means that the process has ended already.
-    drop(child.kill());
-    drop(child.wait());
 }

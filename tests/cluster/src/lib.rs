@@ -18,6 +18,7 @@ pub mod node_rounds;
 pub mod nodes;
 pub mod numbered;
 pub mod ports;
+pub mod process;
 pub mod program;
 pub mod python;
 pub mod rounds;

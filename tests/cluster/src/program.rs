@@ -1,12 +1,15 @@
 //! Finds the binary `millrace`, and runs its commands.
 
 use std::env;
-use std::io::Write as _;
+use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
 use anyhow::{Context as _, Result, bail};
+use tokio::task::spawn_blocking;
+
+use crate::process::Process;
 
 /// Environment variable with the path of the binary. Without it, the binary is built and found
 /// beside the tests.
@@ -97,33 +100,33 @@ pub struct Said {
     pub stderr: String,
 }
 
-/// Runs a command with this stdin, and waits for its end.
+/// Runs a command with this stdin, and waits for its end. Dropping the future kills the process.
 ///
 /// # Errors
 /// When it cannot be started.
 pub async fn run(mut command: Command, stdin: &str) -> Result<Said> {
+    command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut child = Process::spawn(&mut command)?;
+    let mut input = child.stdin.take().context("stdin is piped")?;
+    let stdout = child.stdout.take().context("stdout is piped")?;
+    let stderr = child.stderr.take().context("stderr is piped")?;
     let stdin = stdin.to_owned();
-    let output = tokio::task::spawn_blocking(move || -> Result<Output> {
-        command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
-        let mut child = command
-            .spawn()
-            .with_context(|| format!("cannot start {command:?}"))?;
-        let mut input = child.stdin.take().context("stdin is piped")?;
-        let writer = std::thread::spawn(move || input.write_all(stdin.as_bytes()));
-        let output = child.wait_with_output()?;
-        // Writing fails if the program ends before it has read everything.
-        drop(writer.join());
-        Ok(output)
-    });
-    let output = output.await??;
-    let stdout = String::from_utf8(output.stdout).context("stdout is no text")?;
+    let writer = spawn_blocking(move || input.write_all(stdin.as_bytes()));
+    let stdout = spawn_blocking(move || read_all(stdout));
+    let stderr = spawn_blocking(move || read_all(stderr));
+    let stdout = stdout.await??;
+    let stderr = stderr.await??;
+    let status = child.ended().await?;
+    // Writing fails if the program ends before it has read everything.
+    drop(writer.await);
+    let stdout = String::from_utf8(stdout).context("stdout is no text")?;
     Ok(Said {
-        code: output.status.code(),
+        code: status.code(),
         lines: stdout.lines().map(str::to_owned).collect(),
-        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+        stderr: String::from_utf8_lossy(&stderr).into_owned(),
     })
 }
 
@@ -138,4 +141,10 @@ pub async fn succeed(command: Command) -> Result<()> {
         bail!("{shown}\n{}\n{}", said.lines.join("\n"), said.stderr);
     }
     Ok(())
+}
+
+fn read_all(mut pipe: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    pipe.read_to_end(&mut bytes)?;
+    Ok(bytes)
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result};
+use millrace_cluster_tests::process::Process;
 use millrace_cluster_tests::program;
 use millrace_cluster_tests::python::environment;
 use rustix::process::{Pid, Signal, kill_process};
@@ -80,18 +81,15 @@ pub(crate) async fn the_programs_in_the_documentation_work() -> Result<()> {
     let mut worker = python_program("docs/examples/worker.py", &stubs).await?;
     worker.args([&server, "queue/default/orders"]);
     worker.stdout(Stdio::piped());
-    let code = tokio::task::spawn_blocking(move || -> Result<Option<i32>> {
-        let mut child = worker.spawn()?;
-        let mut line = String::new();
-        let stdout = child.stdout.take().context("stdout is piped")?;
-        BufReader::new(stdout).read_line(&mut line)?;
-        assert_eq!(line, "handled order 7\n");
-        let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
-        kill_process(pid.context("a pid")?, Signal::TERM)?;
-        Ok(child.wait()?.code())
-    });
+    let mut worker = Process::spawn(&mut worker)?;
+    let stdout = worker.stdout.take().context("stdout is piped")?;
+    let line = tokio::task::spawn_blocking(move || BufReader::new(stdout).lines().next());
+    let line = line.await?.context("the worker printed nothing")??;
+    assert_eq!(line, "handled order 7");
+    let pid = i32::try_from(worker.id()).ok().and_then(Pid::from_raw);
+    kill_process(pid.context("a pid")?, Signal::TERM)?;
 
-    assert_eq!(code.await??, Some(0));
+    assert_eq!(worker.ended().await?.code(), Some(0));
     let client = broker.client()?;
     assert!(given::is_empty(&client, "queue/default/orders").await?);
     let dead = given::take(&client, "queue/default/orders/dead").await?;
