@@ -84,9 +84,11 @@ def main() -> None:
     with ThreadPoolExecutor(SENDERS + CONSUMERS) as pool:
         consumers = [pool.submit(consume) for _ in range(CONSUMERS)]
         senders = [pool.submit(send, first) for first in range(SENDERS)]
-        for sender in senders:
-            sender.result()
-        all_sent.set()
+        try:
+            for sender in senders:
+                sender.result()
+        finally:  # the pool waits for the consumers, also when a sender has failed
+            all_sent.set()
         for consumer in consumers:
             consumer.result()
 
