@@ -14,7 +14,7 @@ use crate::suite::skip;
 /// run at the same time need different names for it.
 ///
 /// # Errors
-/// The case is skipped without a JDK and Maven, or if the dependencies cannot be fetched.
+/// When Maven fails. The case is skipped without a JDK and Maven.
 pub async fn client(name: &str) -> Result<PathBuf> {
     for tool in ["javac", "mvn"] {
         let mut version = Command::new(tool);
@@ -26,9 +26,7 @@ pub async fn client(name: &str) -> Result<PathBuf> {
     }
     let folder = cache()?.join(name);
     let fetch = maven(&folder, "dependency:copy-dependencies -DincludeScope=test");
-    if let Err(error) = program::succeed(fetch).await {
-        return skip(format!("mvn cannot fetch packages: {error:#}"));
-    }
+    program::succeed(fetch).await?;
     Ok(folder)
 }
 

@@ -10,7 +10,6 @@ use tempfile::TempDir;
 
 use crate::program;
 use crate::python::cache;
-use crate::suite::skip;
 
 /// Directories with downloaded packages and build results, which are not copied.
 const SKIPPED: [&str; 2] = ["node_modules", "build"];
@@ -18,7 +17,7 @@ const SKIPPED: [&str; 2] = ["node_modules", "build"];
 /// Creates a copy of the client. Its packages are installed once and kept between runs.
 ///
 /// # Errors
-/// The case is skipped if the packages cannot be installed.
+/// When the packages cannot be installed. The case is skipped without npm.
 pub async fn client() -> Result<TempDir> {
     let client = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto/clients/node");
     // Node also searches packages in the parent directories of the copy.
@@ -28,9 +27,7 @@ pub async fn client() -> Result<TempDir> {
         fs::copy(client.join(name), packages.join(name))?;
     }
     let install = npm(&packages, "install --ignore-scripts --no-audit --no-fund");
-    if let Err(error) = program::succeed(install).await {
-        return skip(format!("npm cannot install packages: {error:#}"));
-    }
+    program::install(install).await?;
     let scratch = tempfile::tempdir_in(&packages)?;
     copy(&client, scratch.path())?;
     Ok(scratch)

@@ -41,7 +41,7 @@ pub fn cache() -> Result<PathBuf> {
 /// Path of a Python interpreter with the packages of [`CLIENT`].
 ///
 /// # Errors
-/// The case is skipped if the packages cannot be installed.
+/// When the packages cannot be installed. The case is skipped without Python and its `venv`.
 pub async fn for_client() -> Result<PathBuf> {
     let probe = "import google_crc32c, grpc, google.protobuf, mypy, pytest, ruff";
     environment("venv-client", &CLIENT, probe).await
@@ -51,7 +51,7 @@ pub async fn for_client() -> Result<PathBuf> {
 /// the program `probe` can import them.
 ///
 /// # Errors
-/// The case is skipped if the packages cannot be installed.
+/// When the packages cannot be installed. The case is skipped without Python and its `venv`.
 pub async fn environment(name: &str, packages: &[&str], probe: &str) -> Result<PathBuf> {
     let _installing = INSTALLING.lock().await;
     let venv = cache()?.join(name);
@@ -82,12 +82,6 @@ pub async fn environment(name: &str, packages: &[&str], probe: &str) -> Result<P
             "--disable-pip-version-check",
         ])
         .args(packages);
-    let installed = program::run(install, "").await?;
-    if installed.code != Some(0) {
-        return skip(format!(
-            "pip cannot install {packages:?}: {}",
-            installed.stderr
-        ));
-    }
+    program::succeed(install).await?;
     Ok(python)
 }

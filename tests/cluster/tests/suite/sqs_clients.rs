@@ -9,7 +9,6 @@ use anyhow::{Context as _, Result, ensure};
 use millrace_cluster_tests::broker::{Broker, Node};
 use millrace_cluster_tests::program;
 use millrace_cluster_tests::python::{cache, environment};
-use millrace_cluster_tests::suite::skip;
 
 use crate::sqs;
 
@@ -79,9 +78,7 @@ async fn packages(name: &str, list: &str, install: &str) -> Result<PathBuf> {
     let mut words = install.split(' ');
     let mut command = Command::new(words.next().unwrap_or_default());
     command.current_dir(&folder).args(words);
-    if let Err(error) = program::succeed(command).await {
-        return skip(format!("packages cannot be installed: {error:#}"));
-    }
+    program::install(command).await?;
     fs::write(installed, wanted)?;
     Ok(folder)
 }
