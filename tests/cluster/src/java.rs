@@ -5,17 +5,23 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Result;
+use tokio::sync::Mutex;
 
 use crate::program;
 use crate::python::cache;
 use crate::suite::skip;
 
-/// Directory for what Maven builds. It has the client's dependencies in `dependency`. Cases that
-/// run at the same time need different names for it.
+/// Locked while Maven may fetch packages that several cases need. Maven 3.8 does not lock its local
+/// repository.
+pub static FETCHING: Mutex<()> = Mutex::const_new(());
+
+/// Compiles the client and its tests, with further `options` for Maven. Returns the directory of
+/// the build, which has the client's dependencies in `dependency`. Cases that run at the same time
+/// need different names for it.
 ///
 /// # Errors
 /// When Maven fails. The case is skipped without a JDK and Maven.
-pub async fn client(name: &str) -> Result<PathBuf> {
+pub async fn client(name: &str, options: &[&str]) -> Result<PathBuf> {
     for tool in ["javac", "mvn"] {
         let mut version = Command::new(tool);
         version.arg("-version");
@@ -25,8 +31,11 @@ pub async fn client(name: &str) -> Result<PathBuf> {
         }
     }
     let folder = cache()?.join(name);
-    let fetch = maven(&folder, "dependency:copy-dependencies -DincludeScope=test");
-    program::succeed(fetch).await?;
+    let mut build = maven(&folder, "dependency:copy-dependencies -DincludeScope=test");
+    // Compiling needs the lock, too, because it fetches plugins.
+    build.arg("test-compile").args(options);
+    let _fetching = FETCHING.lock().await;
+    program::succeed(build).await?;
     Ok(folder)
 }
 

@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use anyhow::Result;
 use tempfile::TempDir;
+use tokio::sync::Mutex;
 
 use crate::program;
 use crate::python::cache;
@@ -14,11 +15,15 @@ use crate::python::cache;
 /// Directories with downloaded packages and build results, which are not copied.
 const SKIPPED: [&str; 2] = ["node_modules", "build"];
 
+/// Locked while packages are installed, because several cases share their directory.
+static INSTALLING: Mutex<()> = Mutex::const_new(());
+
 /// Creates a copy of the client. Its packages are installed once and kept between runs.
 ///
 /// # Errors
 /// When the packages cannot be installed. The case is skipped without npm.
 pub async fn client() -> Result<TempDir> {
+    let _installing = INSTALLING.lock().await;
     let client = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto/clients/node");
     // Node also searches packages in the parent directories of the copy.
     let packages = cache()?.join("node-client");

@@ -114,8 +114,7 @@ impl Language {
                 })
             }
             Self::Java => {
-                let folder = java::client("java-conformance").await?;
-                program::succeed(java::maven(&folder, "test-compile")).await?;
+                let folder = java::client("java-conformance", &[]).await?;
                 let parts = ["test-classes", "classes", "dependency/*"];
                 let paths = parts.map(|part| folder.join(part));
                 Ok(Program {

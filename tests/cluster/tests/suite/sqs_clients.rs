@@ -7,8 +7,8 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use millrace_cluster_tests::broker::{Broker, Node};
-use millrace_cluster_tests::program;
 use millrace_cluster_tests::python::{cache, environment};
+use millrace_cluster_tests::{java, program};
 
 use crate::sqs;
 
@@ -107,7 +107,9 @@ pub(crate) async fn a_service_with_the_sdk_for_go_works() -> Result<()> {
 pub(crate) async fn a_service_with_the_sdk_for_java_works() -> Result<()> {
     let install = "mvn --batch-mode --quiet --no-transfer-progress dependency:copy-dependencies \
                    -DoutputDirectory=dependency";
+    let fetching = java::FETCHING.lock().await;
     let folder = packages("sqs-java", "java/pom.xml", install).await?;
+    drop(fetching);
     let mut client = Command::new("java");
     client
         .args(["-XX:TieredStopAtLevel=1", "-Dfile.encoding=UTF-8", "-cp"])
