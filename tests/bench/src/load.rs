@@ -34,6 +34,9 @@ const LEAD_STEP: u64 = 250;
 /// Interval in which a publisher with a fixed rate sends the messages that are due, and in which
 /// others check the limit.
 const PACE: Duration = Duration::from_millis(5);
+/// Time after which publishers and consumers give up. It is far longer than an election or a
+/// restart, so that only a dead broker reaches it.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(120);
 
 /// Results of publishers.
 #[derive(Clone, Debug, Default)]
@@ -96,7 +99,7 @@ pub fn message(payload_bytes: u64) -> Message {
 /// acknowledgements.
 ///
 /// # Errors
-/// When a message is refused for good, or too often.
+/// When a message is refused for good or too often, or the broker stays unreachable.
 pub async fn publish(
     broker: &impl Served,
     addresses: &[String],
@@ -143,7 +146,7 @@ pub async fn publish_ahead_of(
 
 fn patient() -> PublisherOptions {
     PublisherOptions {
-        give_up_after: None,
+        give_up_after: Some(GIVE_UP_AFTER),
         ..PublisherOptions::default()
     }
 }
@@ -170,7 +173,7 @@ async fn publish_all(
             {
                 lead.wait(all.messages + n).await;
             }
-            due.push(publisher.send(&message).await?).await;
+            due.push(publisher.send(&message).await?).await?;
         }
         all.add(due.end().await?);
         if all.messages == messages {
@@ -202,7 +205,7 @@ impl Lead {
 /// of each is measured at once.
 struct Due {
     waiting: mpsc::Sender<(Instant, Pending)>,
-    counted: JoinHandle<Published>,
+    counted: JoinHandle<Result<Published, millrace_client::Error>>,
 }
 
 impl Due {
@@ -213,31 +216,35 @@ impl Due {
             while let Some((since, pending)) = due.recv().await {
                 match pending.await {
                     Ok(_) => published.messages += 1,
+                    Err(error) if error.is_unreachable() => return Err(error),
                     Err(error) => *published.refused.entry(error.reason).or_default() += 1,
                 }
                 published.ack_longest = published.ack_longest.max(since.elapsed());
             }
-            published
+            Ok(published)
         });
         Self { waiting, counted }
     }
 
-    async fn push(&self, pending: Pending) {
-        // The receiver ends early only after a panic, which `end` reports.
-        drop(self.waiting.send((Instant::now(), pending)).await);
+    async fn push(&self, pending: Pending) -> Result<()> {
+        // The receiver ends early when the publisher has given up.
+        if self.waiting.send((Instant::now(), pending)).await.is_err() {
+            bail!("the broker is unreachable");
+        }
+        Ok(())
     }
 
     /// Waits for the last acknowledgement.
     async fn end(self) -> Result<Published> {
         drop(self.waiting);
-        Ok(self.counted.await?)
+        self.counted.await?.context("the broker is unreachable")
     }
 }
 
 /// Publishes a number of payload bytes per second, for a given time.
 ///
 /// # Errors
-/// When a message is larger than any server accepts.
+/// When a message is larger than any server accepts, or the broker stays unreachable.
 pub async fn publish_paced(
     broker: &impl Served,
     address: &str,
@@ -280,7 +287,7 @@ async fn pace(
         let wanted = u128::from(bytes_per_second) * elapsed.as_micros() / 1_000_000;
         while u128::from(sent) < wanted && started.elapsed() < time {
             message.key = format!("{stream}-{}", sent / payload_bytes.max(1) / 256 % 16);
-            due.push(publisher.send(&message).await?).await;
+            due.push(publisher.send(&message).await?).await?;
             sent += payload_bytes;
         }
     }
@@ -392,6 +399,7 @@ pub async fn consume(broker: &impl Served, queue: &str, appetite: &Appetite) -> 
 fn consumer_options() -> ConsumerOptions {
     ConsumerOptions {
         prefetch_messages: 10_000,
+        give_up_after: Some(GIVE_UP_AFTER),
         ..ConsumerOptions::default()
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
@@ -22,6 +22,8 @@ const KNOCK: Duration = Duration::from_millis(100);
 const OPEN_MAX: Duration = Duration::from_secs(60);
 /// Time limit for the missing confirmations at the end.
 const CONFIRM_LIMIT: Duration = Duration::from_secs(20);
+/// When producers make no progress for this long, the system counts as dead.
+const STALL_MAX: Duration = Duration::from_secs(120);
 /// When no message arrives for this long, the missing ones count as lost.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Upper bound for the time until all messages are received. Tens of millions of messages need
@@ -94,7 +96,7 @@ pub async fn run<T: Target>(
     };
     let senders = senders.into_iter().enumerate();
     let producing = senders.map(|(index, sender)| producer(index).run(sender));
-    let mut producers: JoinSet<()> = producing.collect();
+    let producers: JoinSet<()> = producing.collect();
 
     begun(&ledger, begins_empty, scenario.backlog).await?;
     if !is_backlog && !begins_empty {
@@ -114,7 +116,7 @@ pub async fn run<T: Target>(
     sleep_until(to).await;
     let mut after = RunCounters::take(&ledger, brokers, dir).await;
     stopping.store(true, Relaxed);
-    while producers.join_next().await.is_some() {}
+    join_producers(producers, &ledger).await;
     if is_backlog {
         consumers = consume(scenario, &target, &ledger);
         begun(&ledger, true, 0).await?;
@@ -151,10 +153,31 @@ async fn begun(ledger: &Ledger, is_consumed: bool, backlog: u64) -> Result<()> {
         let open = tokio::time::timeout(OPEN_MAX, ledger.opened(LOOK)).await;
         open.context("no message has reached a consumer")?;
     }
-    while ledger.counts.confirmed.load(Relaxed) < backlog {
+    let (mut moved, mut last) = (Instant::now(), 0);
+    loop {
+        let confirmed = ledger.counts.confirmed.load(Relaxed);
+        if confirmed >= backlog {
+            return Ok(());
+        }
+        if confirmed != last {
+            (last, moved) = (confirmed, Instant::now());
+        }
+        ensure!(
+            moved.elapsed() < STALL_MAX,
+            "the backlog stays at {confirmed} of {backlog} messages"
+        );
         tokio::time::sleep(LOOK).await; // polls
     }
-    Ok(())
+}
+
+/// Waits for the end of the producers, and aborts them after [`STALL_MAX`]: a producer with a full
+/// window does not notice the end of the run.
+async fn join_producers(mut producers: JoinSet<()>, ledger: &Ledger) {
+    let ended = async { while producers.join_next().await.is_some() {} };
+    if tokio::time::timeout(STALL_MAX, ended).await.is_err() {
+        ledger.complain("a producer still waited for confirmations at the end");
+    }
+    producers.shutdown().await;
 }
 
 /// Resources that were used between two moments for the published messages.

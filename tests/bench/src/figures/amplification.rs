@@ -49,13 +49,12 @@ async fn prompt(options: &Options, messages: u64, payload: u64, report: &mut Rep
     let (broker, address) = (quiet(&node).await?, queue_address("q"));
     let before = DiskCounters::of(&broker, &node).await?;
     let (appetite, addresses) = (Appetite::of(messages), [address.clone()]);
-    let (published, consumed) = tokio::join!(
+    let (published, _) = tokio::try_join!(
         load::publish_ahead_of(&broker, &addresses, messages, payload, Some(&appetite)),
         load::consume(&broker, &address, &appetite),
-    );
-    consumed?;
+    )?;
     let after = DiskCounters::of(&broker, &node).await?;
-    report.push(Figure::rate("prompt_publish", published?.rate()));
+    report.push(Figure::rate("prompt_publish", published.rate()));
     report.extend(amplification(
         "prompt",
         &before,
