@@ -379,7 +379,8 @@ async fn rights_that_the_file_does_not_have_are_decided_by_the_operator() {
     let token = key.token("shop", "billing", Moment::now().wall);
     let request = || {
         let mut request = by(&token, publish_request(QUEUE, vec![message("a")]));
-        request.set_timeout(Duration::from_millis(400));
+        // The node waits for the operator for half of this time.
+        request.set_timeout(Duration::from_secs(3));
         request
     };
     let answer = node

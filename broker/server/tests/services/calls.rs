@@ -61,7 +61,8 @@ async fn a_passed_deadline_is_told_as_that() {
 async fn a_caller_that_waits_for_a_message_is_answered_before_it_gives_up() {
     let node = Node::declaring(vec![queue("q")]).await;
     let mut request = tonic::Request::new(receive_request("queue/test/q", 1));
-    request.set_timeout(Duration::from_millis(500));
+    // The request asks to wait for 10 s. A shorter deadline leaves less time for the answer.
+    request.set_timeout(Duration::from_secs(2));
     let answer = within(node.consumer().await.receive(request)).await;
     assert!(answer.unwrap().into_inner().deliveries.is_empty());
 }

@@ -152,8 +152,9 @@ async fn a_publish_to_an_address_that_does_not_exist_is_refused_at_once() {
     let error = refused(&result);
     assert_eq!(error.reason, "NO_SUCH_QUEUE");
     assert_eq!(error.metadata["address"], address);
+    // A publish that waits is refused after 5 s.
     assert!(
-        begun.elapsed() < Duration::from_secs(2),
+        begun.elapsed() < Duration::from_secs(4),
         "it was tried again"
     );
 

@@ -216,9 +216,11 @@ async fn a_call_that_does_not_say_how_long_waits_as_long_as_the_queue_says() {
         "{after_sqs:?}, {after_grpc:?}"
     );
 
-    let at_once = json!({"QueueUrl": ORDERS, "WaitTimeSeconds": 0});
+    let slow = queue_with("slow", |spec| spec.receive_wait = Some(seconds(15)));
+    node.declare(vec![slow]).await;
+    let at_once = json!({"QueueUrl": "http://any/test/slow", "WaitTimeSeconds": 0});
     let start = Instant::now();
     done(&node, "ReceiveMessage", at_once).await;
-    assert!(start.elapsed() < second);
+    assert!(start.elapsed() < second * 15);
     node.stop().await;
 }

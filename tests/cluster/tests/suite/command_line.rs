@@ -22,6 +22,20 @@ async fn said(broker: &Broker, line: &str, stdin: &str) -> Result<Said> {
     program::run(millrace(broker, line)?, stdin).await
 }
 
+/// Consumes all payloads of `queue/orders`. Waits long for the first `count_min` messages, which
+/// have to arrive, and briefly for further ones.
+async fn drain(broker: &Broker, count_min: u32) -> Result<Vec<String>> {
+    let expected = format!("--count {count_min} --wait 10s");
+    let mut payloads = Vec::new();
+    for options in [expected.as_str(), "--wait 1s"] {
+        let line = format!("consume queue/orders --format raw {options}");
+        let consumed = said(broker, &line, "").await?;
+        assert_eq!(consumed.code, Some(0), "{}", consumed.stderr);
+        payloads.extend(consumed.lines);
+    }
+    Ok(payloads)
+}
+
 fn json(line: &str) -> Result<Value> {
     Ok(serde_json::from_str(line)?)
 }
@@ -103,7 +117,7 @@ pub(crate) async fn read_starts_where_it_is_told() -> Result<()> {
     );
 
     // The command ends when no message has arrived for the time of `--wait`.
-    let follow = "read topic/events --count 4 --wait 300ms --format raw";
+    let follow = "read topic/events --count 4 --wait 3s --format raw";
     let follow = said(&broker, follow, "").await?;
     assert_eq!(follow.code, Some(5), "{}", follow.stderr);
     assert_eq!(follow.lines.len(), 3);
@@ -263,10 +277,7 @@ pub(crate) async fn a_closed_pipe_ends_quietly_and_loses_nothing() -> Result<()>
     // The reader took one line, and all other messages went back to the queue. If the pipe closes
     // before the consumer has noticed that the line was taken, this message is delivered again,
     // too.
-    let rest = "consume queue/orders --wait 500ms --format raw";
-    let rest = said(&broker, rest, "").await?;
-    assert_eq!(rest.code, Some(0), "{}", rest.stderr);
-    let left = rest.lines.len();
+    let left = drain(&broker, 19_999).await?.len();
     assert!((19_999..=20_000).contains(&left), "{left} are left");
     Ok(())
 }
@@ -331,9 +342,8 @@ pub(crate) async fn publish_outlives_a_restart_of_the_broker() -> Result<()> {
     assert_eq!(output.status.code(), Some(0), "{stderr}");
     assert_has(&stderr, "acknowledged 300, refused 0, unknown 0");
 
-    let all = "consume queue/orders --wait 1s --format raw";
     let mut numbers: Vec<u32> = Vec::new();
-    for line in said(&broker, all, "").await?.lines {
+    for line in drain(&broker, 300).await? {
         numbers.push(line.parse()?);
     }
     numbers.sort_unstable();
