@@ -14,6 +14,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"millrace.dev/client/internal/pb"
 )
 
 func dial(test *testing.T, server string, options ...Option) *Client {
@@ -112,6 +114,24 @@ func (locked locked) Write(text []byte) (int, error) {
 	locked.mu.Lock()
 	defer locked.mu.Unlock()
 	return locked.to.Write(text)
+}
+
+func TestAStreamGoesToTheGivenServerIfItsLeaderWasJustRemoved(test *testing.T) {
+	given := startFakes(test, "a", "b")[1]
+	client := dial(test, "http://"+given.address)
+	var chosen *route
+	until(test, "a route to the leader", func() bool {
+		chosen, _ = client.routeTo(client.ctx, "queue/default/billing", 0)
+		return chosen.node == "a"
+	})
+	client.routing.update(toldByGiven, 0, &pb.RoutingState{NodeId: "b"})
+
+	stream, err := openStream[pb.PublishReply](client, chosen, "Publisher/PublishStream")
+	if err != nil {
+		test.Fatal(err)
+	}
+	defer stream.cancel()
+	until(test, "the stream at the given server", func() bool { return len(given.opened("Publisher")) == 1 })
 }
 
 func TestWithNoDirectEverythingGoesToTheGivenServer(test *testing.T) {

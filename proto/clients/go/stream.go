@@ -51,8 +51,8 @@ func openStream[R any](client *Client, route *route, method string) (*stream[R],
 	ctx, cancel := context.WithCancel(client.ctx)
 	renewal := renewAfter(time.Now())
 	call, err := route.open(ctx, method)
-	if err != nil && route.node != "" && isTransient(fromStatus(err)) {
-		client.failed(route, fromStatus(err))
+	if err != nil && route.node != "" && isTransient(endOfCall(err)) {
+		client.failed(route, endOfCall(err))
 		if given, closed := client.given(); closed == nil {
 			given.target = route.target
 			*route = *given
@@ -140,7 +140,8 @@ func (stream *stream[R]) send(frame proto.Message) error {
 	return nil
 }
 
-// endOfCall converts the error of a stream. Only this client cancels its streams, because the server is silent.
+// endOfCall converts the error of a stream. Only this client cancels its streams, because the server is silent
+// or no longer has its address.
 func endOfCall(err error) error {
 	if err = fromStatus(err); errors.Is(err, context.Canceled) {
 		return errNoAnswer()
