@@ -291,7 +291,7 @@ func (publisher *Publisher) attempt(route *route, address string) error {
 	if err != nil {
 		return err
 	}
-	defer stream.cancel()
+	defer stream.close()
 	stream.listen(func(reply *pb.PublishReply) error {
 		publisher.mu.Lock()
 		defer publisher.mu.Unlock()

@@ -181,6 +181,31 @@ func TestStreamsAreReplacedBeforeTheirTokenEnds(test *testing.T) {
 	}
 }
 
+func TestNoReplyIsHandledAfterAStreamIsClosed(test *testing.T) {
+	client := dial(test, "http://"+startFakes(test, "a")[0].address)
+	given, err := client.given()
+	if err != nil {
+		test.Fatal(err)
+	}
+	stream, err := openStream[pb.PublishReply](client, given, "Publisher/PublishStream")
+	if err != nil {
+		test.Fatal(err)
+	}
+	arrived, handled := newSignal(), newSignal()
+	stream.listen(func(*pb.PublishReply) error {
+		arrived.set()
+		<-stream.call.Context().Done()
+		handled.set()
+		return nil
+	}, newSignal())
+	<-arrived
+
+	stream.close()
+	if len(handled) == 0 {
+		test.Error("a reply is still being handled")
+	}
+}
+
 func TestAClosedClientLeavesNoGoroutines(test *testing.T) {
 	brokers := startFakes(test, "a", "b")
 	before := runtime.NumGoroutine()

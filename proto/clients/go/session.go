@@ -239,7 +239,7 @@ func (session *session) attempt(route *route) error {
 	if err != nil {
 		return err
 	}
-	defer stream.cancel()
+	defer stream.close()
 	stream.listen(func(reply *pb.ConsumeReply) error {
 		session.mu.Lock()
 		defer session.mu.Unlock()

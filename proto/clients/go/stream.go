@@ -44,6 +44,7 @@ type stream[R any] struct {
 	count  atomic.Uint64 // number of replies
 	// Set when another stream should take over: the leader has moved, or the token will end.
 	outdated signal
+	listener sync.WaitGroup
 }
 
 // openStream opens a call on a route. If the leader cannot be reached, it changes the route to the given server.
@@ -101,7 +102,9 @@ func (stream *stream[R]) cancelIfSilent(ctx context.Context, cancel func()) {
 // listen passes replies to `heard` until the call ends. Then it sends the error to `ended`, or nil if the
 // server ended the call without one, and signals `changed`.
 func (stream *stream[R]) listen(heard func(*R) error, changed signal) {
+	stream.listener.Add(1)
 	go func() {
+		defer stream.listener.Done()
 		defer changed.set()
 		defer stream.opened.Stop()
 		for {
@@ -124,6 +127,12 @@ func (stream *stream[R]) listen(heard func(*R) error, changed signal) {
 			}
 		}
 	}()
+}
+
+// close ends the call and waits for the listener, so that its last replies cannot count for the next stream.
+func (stream *stream[R]) close() {
+	stream.cancel()
+	stream.listener.Wait()
 }
 
 // send sends a frame. If the call has ended, it returns the reason.
