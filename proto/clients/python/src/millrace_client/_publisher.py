@@ -101,7 +101,7 @@ class Publisher:
         self._credit = [0, 0]
         self._draining = False
         self._refusal: MillraceError | None = None
-        """The error, if the broker has refused a batch for now."""
+        """The first transient refusal on the stream. Later ones only keep the order."""
         self._has_decided = False
         self._idle: list[concurrent.futures.Future[None]] = []
         self._failures: list[MillraceError] = []
@@ -200,7 +200,10 @@ class Publisher:
             error = MillraceError("PROTOCOL", repr(failure), applied="unknown")
         finally:
             if stream is not None:
-                routing.ended(stream, error or self._refusal, is_left=self._draining)
+                # After a refusal, the broker ends the stream with NOT_LEADER, whatever the cause.
+                is_cut = error is None or error.reason == "NOT_LEADER"
+                cause = (self._refusal or error) if is_cut else error
+                routing.ended(stream, cause, is_left=self._draining)
         return stream, error
 
     async def _serve(self, stream: Stream) -> None:
@@ -327,7 +330,7 @@ class Publisher:
         if error.passes() and time.monotonic() - batch.items[0].since < self._timeout:
             # Send nothing more on this stream, so that later messages cannot overtake this batch.
             self._draining = True
-            self._refusal = error
+            self._refusal = self._refusal or error
             batch.attempted = batch.attempted or error.applied != "no"
             self._put_back([batch])
         elif error.is_at_fault() and len(batch.items) > 1 and not batch.attempted:

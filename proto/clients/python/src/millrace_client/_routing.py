@@ -50,7 +50,7 @@ _UNSUPPORTED_SECONDS = 300.0
 _NOT_FOUND = frozenset({"NO_SUCH_QUEUE", "NO_SUCH_TOPIC", "NO_SUCH_PARTITION"})
 _AWAY = frozenset({errors.CONNECTION_LOST, errors.UNREACHABLE, "DRAINING"})
 """Reasons that concern the whole server."""
-_NO_CHANGE = frozenset({"OVERLOADED", "CREDENTIAL_EXPIRED"})
+_NO_CHANGE = frozenset({"OVERLOADED", "CREDENTIAL_EXPIRED", "QUOTA_EXCEEDED"})
 """Transient reasons that another server would have, too."""
 
 
