@@ -79,7 +79,7 @@ export class Connection {
         outdated: () => listener.outdated?.(),
         ended: (error) => {
           if (error !== undefined) {
-            this.failed(stream, error);
+            this.failed(stream, listener.cause?.(error) ?? error);
           }
           listener.ended(error);
         },

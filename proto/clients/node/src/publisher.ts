@@ -72,8 +72,8 @@ export class Publisher {
   #isDraining = false;
   #hasDecided = false;
   /**
-   * The error, if the broker has refused a batch for now. All other messages wait for the next
-   * stream.
+   * The first transient refusal on the stream; later ones only keep the order. All other messages
+   * wait for the next stream.
    */
   #refusal: MillraceError | undefined;
   #timer: NodeJS.Timeout | undefined;
@@ -278,6 +278,8 @@ export class Publisher {
         },
         writable: work,
         outdated: work,
+        // After a refusal, the broker ends the stream with NOT_LEADER, whatever the cause.
+        cause: (error) => (error.reason === "NOT_LEADER" ? this.#refusal : undefined),
         ended: (error) => {
           this.#ended(error);
         },
@@ -354,7 +356,7 @@ export class Publisher {
     if (isTransient(error) && performance.now() - batch.items[0].since < this.#timeout) {
       // Send nothing more on this stream, so that later messages cannot overtake this batch.
       this.#isDraining = true;
-      this.#refusal = error;
+      this.#refusal ??= error;
       batch.isAttempted ||= error.applied !== "no";
       this.#backlog.putBack([batch]);
     } else if (isAtFault && batch.items.length > 1 && !batch.isAttempted) {

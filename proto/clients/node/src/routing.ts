@@ -48,7 +48,7 @@ const LOCATE: Method<protocol.LocateRequest, protocol.LocateResponse> = {
 /** Reasons that concern the whole server. */
 const AWAY = new Set([CONNECTION_LOST, "DRAINING"]);
 /** Transient reasons that another server would have, too. */
-const NO_CHANGE = new Set(["OVERLOADED", "CREDENTIAL_EXPIRED"]);
+const NO_CHANGE = new Set(["OVERLOADED", "CREDENTIAL_EXPIRED", "QUOTA_EXCEEDED"]);
 
 /** What a call is about: a queue, or a partition of a topic. */
 export interface Subject {

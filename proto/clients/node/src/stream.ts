@@ -18,6 +18,8 @@ export interface Listener<Reply> {
    * was sent still gets its answers.
    */
   outdated?(): void;
+  /** An earlier error that explains the stream's end, and decides where the next stream goes. */
+  cause?(error: MillraceError): MillraceError | undefined;
   /** Called once, after the last reply. Without an error if the server ended the call normally. */
   ended(error: MillraceError | undefined): void;
 }

@@ -484,6 +484,25 @@ test("a broker that stops delivers the answers that are awaited", async (context
   assert.equal(payload.toString(), "1.08");
 });
 
+test("a publisher waits out a quota on its connection", async (context) => {
+  const refused = (reason: string, ms: number): Draft<protocol.PublishResult> => {
+    const retryAfter = { seconds: 0, nanos: ms * 1e6 };
+    return { refused: { reason, applied: protocol.Applied.NOT_APPLIED, retryAfter } };
+  };
+  const refusals = [refused("QUOTA_EXCEEDED", 400), refused("NOT_LEADER", 1)];
+  const times: number[] = [];
+  const { broker, client } = await connect(context, {
+    publish: ({ sequence, batches }, call) => {
+      times.push(performance.now());
+      const results = batches.map(() => refusals.shift() ?? { acknowledged: {} });
+      call.send({ decision: { sequence, results } });
+    },
+  });
+  await Promise.all(["a", "b"].map((key) => client.publish("topic/orders", "", { key })));
+  assert.ok(times[1] - times[0] >= 400, "the publisher returned too early");
+  assert.equal(broker.publishing[1].peer, broker.publishing[0].peer);
+});
+
 test("a closed client says so", async () => {
   const client = new Client("http://127.0.0.1:1");
   await client.close();

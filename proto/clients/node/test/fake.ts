@@ -9,6 +9,8 @@ export interface Call<Frame, Reply> {
   readonly frames: Frame[];
   /** The `authorization` that the client has shown. */
   readonly authorization: unknown;
+  /** Address and port of the client's connection. */
+  readonly peer: string;
   send(reply: Draft<Reply>): void;
   /** Ends the call normally, or as a lost connection does. */
   end(): void;
@@ -102,6 +104,7 @@ function serve<Frame, Reply>(
   return (stream) => {
     const call: Call<Frame, Reply> = {
       frames: [],
+      peer: stream.getPeer(),
       authorization: stream.metadata.get("authorization")[0],
       send: (reply) => stream.write(reply),
       end: () => stream.end(),
