@@ -48,6 +48,10 @@ final class Connection {
   private static final Metadata.Key<String> RECIPIENT =
       Metadata.Key.of("millrace-to", Metadata.ASCII_STRING_MARSHALLER);
 
+  /** Transient reasons that another server would have, too. */
+  private static final Set<String> SAME_EVERYWHERE =
+      Set.of("OVERLOADED", "CREDENTIAL_EXPIRED", "QUOTA_EXCEEDED");
+
   private final Loop loop;
   private final List<URI> servers;
   private final Path authorities;
@@ -190,6 +194,9 @@ final class Connection {
    * @param error null if the server stops
    */
   void failed(Stream<?, ?> stream, MillraceException error) {
+    if (error != null && SAME_EVERYWHERE.contains(error.reason())) {
+      return;
+    }
     boolean isUnreachable =
         error != null && error.reason().equals(MillraceException.CONNECTION_LOST);
     if (isUnreachable && !isLost && !isClosed) {

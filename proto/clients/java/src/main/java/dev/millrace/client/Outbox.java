@@ -94,8 +94,8 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
   private boolean isChoosing;
 
   /**
-   * The error, if the broker has refused a batch for now. All other messages wait for the next
-   * stream.
+   * The first transient refusal on the stream; later ones only keep the order. All other messages
+   * wait for the next stream.
    */
   private MillraceException refusal;
 
@@ -325,7 +325,7 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
     if (error.isTransient() && !isLate(batch.items.get(0))) {
       // Send nothing more on this stream, so that later messages cannot overtake this batch.
       isDraining = true;
-      refusal = error;
+      refusal = refusal == null ? error : refusal;
       batch.isAttempted |= error.applied() != Applied.NO;
       backlog.putBack(List.of(batch));
     } else if (isFault && batch.items.size() > 1 && !batch.isAttempted) {
@@ -397,10 +397,16 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
     }
     lost(last, error);
     if (hasWork()) {
-      MillraceException cause = error == null ? refusal : error;
+      MillraceException cause = cause(error);
       Optional<Duration> after = cause == null ? Optional.empty() : cause.retryAfter();
       connection.routing().again(reopening, route, backoff.next(after));
     }
+  }
+
+  /** Why a stream has ended. After any refusal, the broker ends it with NOT_LEADER. */
+  private MillraceException cause(MillraceException error) {
+    boolean isCut = error == null || error.reason().equals("NOT_LEADER");
+    return isCut && refusal != null ? refusal : error;
   }
 
   /** Prepares unanswered messages for the next stream, or fails them. */
@@ -422,7 +428,7 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
     }
     backlog.putBack(unanswered);
     if (error != null || isDraining) {
-      connection.failed(last, error == null ? refusal : error);
+      connection.failed(last, cause(error));
     }
     if (error != null) {
       giveUp(error.with(Applied.NO));

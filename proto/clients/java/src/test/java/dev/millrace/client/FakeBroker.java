@@ -1,5 +1,6 @@
 package dev.millrace.client;
 
+import io.grpc.Grpc;
 import io.grpc.InsecureServerCredentials;
 import io.grpc.Metadata;
 import io.grpc.MethodDescriptor;
@@ -115,6 +116,11 @@ final class FakeBroker implements AutoCloseable {
     /** A header of the call; null if it is missing. */
     String header(String name) {
       return headers.get(Metadata.Key.of(name, Metadata.ASCII_STRING_MARSHALLER));
+    }
+
+    /** Address and port of the client's connection. */
+    String peer() {
+      return call.getAttributes().get(Grpc.TRANSPORT_ATTR_REMOTE_ADDR).toString();
     }
 
     synchronized void send(R reply) {

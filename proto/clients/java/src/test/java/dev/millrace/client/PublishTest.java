@@ -18,6 +18,7 @@ import java.util.Base64;
 import java.util.List;
 import java.util.OptionalLong;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Semaphore;
 import javax.net.ssl.KeyManagerFactory;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -79,6 +80,31 @@ class PublishTest {
       assertEquals(first.producer.sequence, second.producer.sequence);
       assertArrayEquals(first.records, second.records);
       assertTrue(second.ageMs >= 20, "sent again as if for the first time");
+    }
+  }
+
+  @Test
+  void aPublisherWaitsOutAQuotaOnItsConnection() throws Exception {
+    Protocol.PublishResult quota = refused("QUOTA_EXCEEDED");
+    quota.refused.retryAfter = Duration.ofMillis(400);
+    Protocol.PublishResult overtaking = refused("NOT_LEADER");
+    overtaking.refused.retryAfter = Duration.ofMillis(1);
+    Semaphore frames = new Semaphore(0);
+    try (FakeBroker broker = broker((frame, call) -> frames.release());
+        Client client = Client.connect(broker.url())) {
+      for (String text : List.of("first", "second")) {
+        client.publishAsync("queue/billing", Message.of(text));
+        frames.acquire();
+      }
+      long refusedAt = System.nanoTime();
+      broker.publishing.get(0).send(decision(1, quota));
+      broker.publishing.get(0).send(decision(2, overtaking));
+      frames.acquire();
+      long waited = System.nanoTime() - refusedAt;
+      broker.publishing.get(1).send(decision(1, stored(0), stored(1)));
+
+      assertTrue(waited >= quota.refused.retryAfter.toNanos(), waited + " ns");
+      assertEquals(broker.publishing.get(0).peer(), broker.publishing.get(1).peer());
     }
   }
 
