@@ -6,6 +6,7 @@ import { Backlog, type Batch, Credit, type Item, toWire as batchToWire } from ".
 import { Backoff } from "./backoff";
 import type { Connection } from "./connection";
 import {
+  CLOSED,
   MillraceError,
   PublishError,
   draining,
@@ -430,6 +431,10 @@ export class Publisher {
     const sent = [...this.#sent.values()].flat();
     this.#sent.clear();
     if (error !== undefined && !isTransient(error)) {
+      for (const batch of sent) {
+        // The broker may still store batches that were in flight when the client closed.
+        batch.isAttempted ||= error.reason === CLOSED;
+      }
       const batches = [...sent, ...this.#backlog.again];
       const waiting = this.#backlog.waiting.items();
       this.#backlog.again = [];

@@ -503,6 +503,14 @@ test("a publisher waits out a quota on its connection", async (context) => {
   assert.equal(broker.publishing[1].peer, broker.publishing[0].peer);
 });
 
+test("a message in flight has an unknown outcome when the client closes", async (context) => {
+  const { broker, client } = await connect(context, {}, { timeout: 50 });
+  const unknown = { reason: "CLOSED", applied: "unknown" };
+  const failed = assert.rejects(client.publish("queue/billing", ""), unknown);
+  await until(() => broker.publishing.at(0)?.frames.length === 1);
+  await Promise.all([client.close(), failed]);
+});
+
 test("a closed client says so", async () => {
   const client = new Client("http://127.0.0.1:1");
   await client.close();

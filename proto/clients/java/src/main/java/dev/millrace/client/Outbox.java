@@ -415,6 +415,10 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
     sent.values().forEach(unanswered::addAll);
     sent.clear();
     if (error != null && !error.isTransient()) {
+      for (Backlog.Batch batch : unanswered) {
+        // The broker may still store batches that were in flight when the client closed.
+        batch.isAttempted |= error.reason().equals(MillraceException.CLOSED);
+      }
       unanswered.addAll(backlog.again);
       backlog.again.clear();
       List<Backlog.Item> waiting = List.copyOf(backlog.waiting);

@@ -109,6 +109,21 @@ class PublishTest {
   }
 
   @Test
+  void aMessageInFlightHasAnUnknownOutcomeWhenTheClientCloses() throws Exception {
+    Semaphore frames = new Semaphore(0);
+    ClientOptions options = ClientOptions.defaults().withTimeout(Duration.ofMillis(50));
+    try (FakeBroker broker = broker((frame, call) -> frames.release())) {
+      Client client = Client.connect(broker.url(), options);
+      var receipt = client.publishAsync("queue/billing", Message.of(""));
+      frames.acquire();
+      client.close();
+
+      Throwable failure = assertThrows(ExecutionException.class, receipt::get).getCause();
+      assertEquals(Applied.UNKNOWN, ((MillraceException) failure).applied());
+    }
+  }
+
+  @Test
   void aPublisherNamesWhatWasRefusedOnce() throws Exception {
     try (FakeBroker broker =
             broker(
