@@ -26,6 +26,9 @@ import java.util.concurrent.ConcurrentHashMap;
  * MillraceException}.
  */
 public final class Client implements AutoCloseable {
+  /** Time limit for outboxes to notice that the connection is closed. */
+  private static final long FAILING_NANOS = Duration.ofSeconds(5).toNanos();
+
   private final ClientOptions options;
   private final Connection connection;
   private final Loop loop = new Loop();
@@ -187,6 +190,12 @@ public final class Client implements AutoCloseable {
         failures.addAll(outbox.flush(deadline - System.nanoTime()));
       }
       closing.forEach(Waits::get);
+      // Closing fails the messages that are still unanswered, at the latest after one backoff.
+      loop.execute(connection::close);
+      long end = System.nanoTime() + FAILING_NANOS;
+      for (Outbox outbox : busy) {
+        failures.addAll(outbox.flush(end - System.nanoTime()));
+      }
     } catch (InterruptedException interrupt) {
       throw Waits.interrupted(Applied.UNKNOWN);
     } finally {

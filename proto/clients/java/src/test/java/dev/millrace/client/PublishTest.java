@@ -124,6 +124,18 @@ class PublishTest {
   }
 
   @Test
+  void closingReportsMessagesThatRemainUnanswered() throws Exception {
+    ClientOptions options = ClientOptions.defaults().withTimeout(Duration.ofMillis(50));
+    try (FakeBroker broker = broker((frame, call) -> {})) {
+      Client client = Client.connect(broker.url(), options);
+      client.publisher("queue/billing").send(Message.of(""));
+
+      PublishException failure = assertThrows(PublishException.class, client::close);
+      assertEquals(MillraceException.CLOSED, failure.reason());
+    }
+  }
+
+  @Test
   void aPublisherNamesWhatWasRefusedOnce() throws Exception {
     try (FakeBroker broker =
             broker(
