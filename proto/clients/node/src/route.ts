@@ -1,5 +1,7 @@
 /** Connections to servers, and calls over them that have a single reply. */
 
+import { createConnection } from "node:net";
+
 import * as grpc from "@grpc/grpc-js";
 
 import { fromStatus } from "./errors";
@@ -70,6 +72,35 @@ export function connect(host: string, isSecure: boolean, authorities: Buffer | n
   return new grpc.Client(`dns:${host}`, credentials, OPTIONS);
 }
 
+/** An operation that is under way. */
+export interface Cancellable {
+  cancel(): void;
+}
+
+/**
+ * Resolves if `HOST:PORT` accepts a TCP connection. gRPC cannot cancel its own attempt, which keeps
+ * the process alive for minutes if the address drops packets.
+ */
+export function probe(address: string, timeout: number, running: Set<Cancellable>): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const { hostname, port } = new URL(`tcp://${address}`);
+    const host = hostname.replace(/^\[|\]$/g, "");
+    const socket = createConnection({ host, port: Number(port), timeout });
+    const cancel = (): void => {
+      socket.destroy(new Error("no answer in time"));
+    };
+    const attempt = { cancel };
+    running.add(attempt);
+    socket.on("timeout", cancel);
+    socket.on("error", reject);
+    socket.on("close", () => running.delete(attempt));
+    socket.on("connect", () => {
+      socket.destroy();
+      resolve();
+    });
+  });
+}
+
 /** The headers of a call. */
 export function metadata({ token, recipient }: Route): grpc.Metadata {
   const shown = new grpc.Metadata();
@@ -88,7 +119,7 @@ export function ask<Request, Reply>(
   method: Method<Request, Reply>,
   request: Draft<Request>,
   timeout: number,
-  running: Set<grpc.ClientUnaryCall>,
+  running: Set<Cancellable>,
 ): Promise<Reply> {
   return new Promise((resolve, reject) => {
     const call = route.client.makeUnaryRequest(

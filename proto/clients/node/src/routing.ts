@@ -11,7 +11,7 @@ import { CONNECTION_LOST, MillraceError, closed, isTransient, unsent } from "./e
 import { Following, type FollowedStream } from "./following";
 import * as protocol from "./generated/protocol";
 import type { Logger } from "./log";
-import { type Method, type Route, ask, connect, recipient } from "./route";
+import { type Cancellable, type Method, type Route, ask, connect, probe, recipient } from "./route";
 import { Stream } from "./stream";
 import { TokenFile } from "./token";
 import { type Node, View } from "./view";
@@ -82,7 +82,7 @@ export class Routing {
   /** The calls that report leaders, while the client watches the cluster. */
   #watch: Watch | undefined;
   /** Questions of the client itself, which end with the watch. */
-  readonly #asking = new Set<grpc.ClientUnaryCall>();
+  readonly #asking = new Set<Cancellable>();
   #unused: NodeJS.Timeout | undefined;
   #learnBy = 0;
   #hasLearned = false;
@@ -439,6 +439,7 @@ export class Routing {
     let route: Route | undefined;
     try {
       route = this.#direct(name, node);
+      await probe(route.host, GREET_MS, this.#asking);
       const { nodeId } = await ask(route, METADATA, {}, GREET_MS, this.#asking);
       if (nodeId !== name) {
         throw new MillraceError("NOT_LEADER", "another node answers there");

@@ -20,6 +20,8 @@ export interface Call<Frame, Reply> {
 type Answer<Frame, Reply> = (frame: Frame, call: Call<Frame, Reply>) => void;
 
 export interface Answers {
+  /** The report about the cluster, in which shard 0 has all queues. By default, there is none. */
+  routing?: Draft<protocol.RoutingState>;
   publish?: Answer<protocol.PublishFrame, protocol.PublishReply>;
   consume?: Answer<protocol.ConsumeFrame, protocol.ConsumeReply>;
   subscribe?: Answer<protocol.SubscribeFrame, protocol.SubscribeReply>;
@@ -32,6 +34,7 @@ export class FakeBroker {
   readonly consuming: Call<protocol.ConsumeFrame, protocol.ConsumeReply>[] = [];
   readonly reading: Call<protocol.SubscribeFrame, protocol.SubscribeReply>[] = [];
   readonly requesting: Call<protocol.OpenAnswersRequest, protocol.AnswersReply>[] = [];
+  readonly watching: Call<protocol.RoutingRequest, protocol.RoutingState>[] = [];
   readonly #server = new grpc.Server();
   #port = 0;
 
@@ -54,6 +57,26 @@ export class FakeBroker {
         consume: serve(this.consuming, answers.consume, undefined),
         subscribe: serve(this.reading, answers.subscribe, undefined),
         request: serve(this.requesting, answers.request, undefined, true),
+      },
+    );
+    if (answers.routing !== undefined) {
+      this.#addRouting(answers.routing);
+    }
+  }
+
+  #addRouting(state: Draft<protocol.RoutingState>): void {
+    const watch = method(protocol.readRoutingRequest, protocol.writeRoutingState);
+    const locate = method(protocol.readLocateRequest, protocol.writeLocateResponse);
+    this.#server.addService(
+      {
+        watch: { ...watch, path: "/millrace.v1.Routing/WatchMetadata" },
+        locate: { ...locate, path: "/millrace.v1.Routing/Locate" },
+      },
+      {
+        watch: serve(this.watching, undefined, state, true),
+        locate: serve<unknown, protocol.LocateResponse>([], undefined, {
+          located: [{ shards: [0] }],
+        }),
       },
     );
   }
