@@ -84,6 +84,8 @@ export class Routing {
   /** Questions of the client itself, which end with the watch. */
   readonly #asking = new Set<Cancellable>();
   #unused: NodeJS.Timeout | undefined;
+  /** Number of calls that wait for their route. They need the watch, as open streams do. */
+  #choosing = 0;
   #learnBy = 0;
   #hasLearned = false;
   #news: (() => void)[] = [];
@@ -118,6 +120,16 @@ export class Routing {
     if (subject === undefined || !this.#options.isDirect) {
       return this.configured();
     }
+    this.#choosing += 1;
+    try {
+      return await this.#choose(subject);
+    } finally {
+      this.#choosing -= 1;
+      this.#rest();
+    }
+  }
+
+  async #choose(subject: Subject): Promise<Route> {
     await this.#learn();
     if (!this.#view.hasSeveralNodes) {
       return this.configured();
@@ -254,12 +266,11 @@ export class Routing {
     while (!this.#hasLearned && performance.now() < this.#learnBy) {
       await this.#hearNews(this.#learnBy - performance.now());
     }
-    this.#rest();
   }
 
   /** Stops to watch the cluster soon, unless there are streams that need it. */
   #rest(): void {
-    if (this.#following.isEmpty) {
+    if (this.#following.isEmpty && this.#choosing === 0) {
       clearTimeout(this.#unused);
       this.#unused = setTimeout(() => {
         this.#unwatch();

@@ -1,5 +1,6 @@
 /** Tests a client outside the cluster's network, where the leader's address drops packets. */
 
+import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { once } from "node:events";
 import { connect } from "node:net";
@@ -8,6 +9,7 @@ import { type TestContext, test } from "node:test";
 import { promisify } from "node:util";
 import { Worker } from "node:worker_threads";
 
+import { Client } from "../src/index";
 import { FakeBroker } from "./fake";
 
 const NEVER_ACCEPT = `
@@ -41,6 +43,15 @@ async function follower(context: TestContext): Promise<FakeBroker> {
   });
   return broker;
 }
+
+test("the watch of the cluster outlasts the wait for a leader", async (context) => {
+  const broker = await follower(context);
+  const client = new Client(broker.url);
+  context.after(() => client.close());
+  await client.publish("queue/billing", "");
+  await client.publish("queue/shipping", "");
+  assert.equal(broker.watching.length, 1);
+});
 
 test("a program ends although its leader cannot be reached", async (context) => {
   const { url } = await follower(context);
