@@ -69,10 +69,12 @@ export class FakeBroker {
     const locate = method(protocol.readLocateRequest, protocol.writeLocateResponse);
     this.#server.addService(
       {
+        metadata: { ...watch, path: "/millrace.v1.Routing/Metadata" },
         watch: { ...watch, path: "/millrace.v1.Routing/WatchMetadata" },
         locate: { ...locate, path: "/millrace.v1.Routing/Locate" },
       },
       {
+        metadata: serve<unknown, protocol.RoutingState>([], undefined, state),
         watch: serve(this.watching, undefined, state, true),
         locate: serve<unknown, protocol.LocateResponse>([], undefined, {
           located: [{ shards: [0] }],

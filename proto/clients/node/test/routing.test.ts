@@ -164,6 +164,24 @@ function connect(context: TestContext, url: string, options: ClientOptions = {})
   return client;
 }
 
+test("a stream goes to a leader that can be reached", async (context) => {
+  const nodes = [{ nodeId: "b", clientAddress: "" }];
+  const report = { nodes, leaders: [{ shard: 0, nodeId: "b" }] };
+  const leader = await new FakeBroker({ routing: { ...report, nodeId: "b" } }).start();
+  nodes[0].clientAddress = new URL(leader.url).host;
+  const given = await new FakeBroker({ routing: { ...report, nodeId: "a" } }).start();
+  const client = connect(context, given.url);
+  context.after(() => {
+    leader.stop();
+    given.stop();
+  });
+  const stop = new AbortController();
+  const reading = client.read("topic/orders", { signal: stop.signal }).next();
+  await until(() => leader.reading.at(0));
+  stop.abort();
+  await reading;
+});
+
 test("only the leader matters", WITH_BROKER, async (context) => {
   const [leader, other] = await cluster(context, true);
   const client = connect(context, other.url);
