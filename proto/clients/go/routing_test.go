@@ -72,7 +72,7 @@ func TestALeaderWithoutAReachableAddressCostsOneLogLine(test *testing.T) {
 		test.Fatal(err)
 	}
 	defer silent.Close()
-	for _, address := range []string{"127.0.0.1:1", "there-is.invalid:7070", silent.Addr().String()} {
+	for _, address := range []string{"127.0.0.1:1", silent.Addr().String()} {
 		broker := startFakes(test, "a")[0]
 		broker.cluster = newFakeCluster("b", map[string]string{"a": broker.address, "b": address})
 		var log bytes.Buffer

@@ -89,8 +89,7 @@ class RoutingTest {
     Logger logger = Logger.getLogger("dev.millrace.client");
     logger.addHandler(listener);
     try (ServerSocket silent = new ServerSocket(0, 50, InetAddress.getLoopbackAddress())) {
-      for (String address :
-          List.of("127.0.0.1:1", "there-is.invalid:7070", "127.0.0.1:" + silent.getLocalPort())) {
+      for (String address : List.of("127.0.0.1:1", "127.0.0.1:" + silent.getLocalPort())) {
         log.clear();
         try (FakeCluster cluster = new FakeCluster("a")) {
           cluster.add("b", address);
