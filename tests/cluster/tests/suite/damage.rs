@@ -66,6 +66,20 @@ fn position(content: &[u8], bytes: &[u8]) -> Option<usize> {
         .find(|at| content[*at..].starts_with(bytes))
 }
 
+/// Index of the newest complete checkpoint in a shard's directory.
+fn newest_checkpoint(directory: &Path) -> Result<Option<u64>> {
+    let mut newest = None;
+    for entry in fs::read_dir(directory)? {
+        let name = entry?.file_name();
+        let index = name
+            .to_str()
+            .and_then(|name| name.strip_prefix("checkpoint-"));
+        // The name of an unfinished checkpoint has a suffix, so it does not parse.
+        newest = newest.max(index.and_then(|index| index.parse::<u64>().ok()));
+    }
+    Ok(newest)
+}
+
 /// Flips a bit in a file.
 fn damage(path: &Path, at: u64) -> Result<()> {
     let mut content = fs::read(path)?;
@@ -171,6 +185,14 @@ pub(crate) async fn damage_in_a_segment_is_named_to_its_reader_and_ends_nothing(
         Ok(found.into_iter().find(|(path, _)| is_segment(path)))
     })
     .await?;
+    // Recovery ignores the segment and replays the journal until a checkpoint lists the segment.
+    let directory = path.parent().and_then(Path::parent).context("a shard's")?;
+    let before = newest_checkpoint(directory)?;
+    until("a checkpoint that lists the segment", SOON, async || {
+        given::publish(&client, &address(0), &padding).await?;
+        Ok((newest_checkpoint(directory)? > before).then_some(()))
+    })
+    .await?;
     broker.kill();
     damage(&path, at)?;
 
@@ -183,7 +205,6 @@ pub(crate) async fn damage_in_a_segment_is_named_to_its_reader_and_ends_nothing(
     };
     println!("  {}: {}", error.reason, error.message);
     assert_names(&error.message, &path, at);
-    let directory = path.parent().and_then(Path::parent).context("a shard's")?;
     for n in 1..QUEUES {
         let found = find(&shards, needle(n).as_bytes())?;
         if found.iter().any(|(other, _)| other.starts_with(directory)) {
