@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client, type Delivery, MillraceError, PublishError, Reject, Retry } from "../src/index";
-import { Broker, WITH_BROKER } from "./broker";
+import { Broker, until, WITH_BROKER } from "./broker";
 import { FakeBroker } from "./fake";
 
 async function payloads(messages: AsyncIterable<{ payload: Buffer }>): Promise<string[]> {
@@ -180,7 +180,8 @@ test("a broker that stands still is left for another", WITH_BROKER, async (conte
   assert.equal((await client.publish("queue/billing", "")).replicas, 1);
   const begun = performance.now();
   broker.signal("SIGSTOP");
-  assert.equal((await client.publish("queue/billing", "")).replicas, 7);
+  // The broker may answer a few more publishes before the signal has stopped all its threads.
+  await until(async () => (await client.publish("queue/billing", "")).replicas === 7 || undefined);
   assert.ok(performance.now() - begun < 15_000);
 });
 
