@@ -80,11 +80,11 @@ class Broker:
 class Cluster:
     """Three brokers.
 
-    They tell clients their own addresses, or all the same one: that of the first broker, or one at
-    which nobody answers.
+    They tell clients their own addresses, or each that of the next broker, or one at which nobody
+    answers.
     """
 
-    def __init__(self, place: Path, advertise: Literal["own", "first", "nobody"]) -> None:
+    def __init__(self, place: Path, advertise: Literal["own", "next", "nobody"]) -> None:
         ports = [free_port() for _ in range(3)]
         peers = ",".join(f"127.0.0.1:{port}" for port in ports)
         self.brokers = [
@@ -96,10 +96,11 @@ class Cluster:
             )
             for port in ports
         ]
-        first = self.brokers[0].url.removeprefix("http://")
-        told = f"127.0.0.1:{free_port()}" if advertise == "nobody" else first
-        for broker in self.brokers:
+        nowhere = f"127.0.0.1:{free_port()}"
+        for number, broker in enumerate(self.brokers):
             if advertise != "own":
+                following = self.brokers[(number + 1) % len(self.brokers)]
+                told = nowhere if advertise == "nobody" else following.url.removeprefix("http://")
                 broker.options.append(f"--advertise={told}")
             broker.launch()
         for broker in self.brokers:

@@ -15,7 +15,7 @@ from broker import Cluster
 from millrace_client import sync
 
 QUEUE = "queue/default/billing"
-Advertised = Literal["own", "first", "nobody"]
+Advertised = Literal["own", "next", "nobody"]
 
 
 @pytest.fixture
@@ -65,15 +65,14 @@ def test_a_leader_that_stands_still_is_left_soon(
         assert use(client) < 8
 
 
-@pytest.mark.parametrize("advertised", ["first", "nobody"])
+@pytest.mark.parametrize("advertised", ["next", "nobody"])
 def test_leaders_that_cannot_be_reached_cost_one_line_in_the_log(
     cluster: Callable[[Advertised], Cluster],
     advertised: Advertised,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     """As with a load balancer in front of all brokers, or through a forwarded port."""
-    brokers = cluster(advertised)
-    server = brokers.brokers[1 if brokers.leader_first(QUEUE)[0] is brokers.brokers[2] else 2]
+    server = cluster(advertised).leader_first(QUEUE)[1]
     with sync.Client(server.url) as client:
         begun = time.monotonic()
         while not caplog.records:
