@@ -427,6 +427,15 @@ function opened(address: string): Draft<protocol.AnswersReply> {
   return { opened: { address, session: address, sessionTtl: { seconds: 30, nanos: 0 } } };
 }
 
+/** Acknowledges all publishes so far, so that closing the client does not wait for them. */
+function acknowledgeAll(broker: FakeBroker): void {
+  for (const call of broker.publishing) {
+    for (const { sequence, batches } of call.frames) {
+      call.send({ decision: { sequence, results: batches.map(() => ({ acknowledged: {} })) } });
+    }
+  }
+}
+
 test("a request gets its own answer, also after a lost connection", async (context) => {
   const answers: Answers = {
     request: ({ session }, call) => {
@@ -453,12 +462,13 @@ test("a request gets its own answer, also after a lost connection", async (conte
       broker.requesting[1].send({ answer: { message } });
     });
   };
-  const { broker, client } = await connect(context, answers, { timeout: 200 });
+  const { broker, client } = await connect(context, answers);
   for (let count = 0; count < 2; count += 1) {
     // The answer arrives before the acknowledgement of the request.
     const { payload } = await client.request("queue/rates", "EUR");
     assert.equal(payload.toString(), "1");
   }
+  acknowledgeAll(broker);
   const signal = AbortSignal.abort(new Error("no longer wanted"));
   await assert.rejects(client.request("queue/rates", "EUR", { signal }), /no longer wanted/);
 });
@@ -479,9 +489,10 @@ test("a broker that stops delivers the answers that are awaited", async (context
     },
   };
   let question: protocol.Message | undefined;
-  const { broker, client } = await connect(context, answers, { timeout: 200 });
+  const { broker, client } = await connect(context, answers);
   const { payload } = await client.request("queue/rates", "EUR");
   assert.equal(payload.toString(), "1.08");
+  acknowledgeAll(broker);
 });
 
 test("a publisher waits out a quota on its connection", async (context) => {
