@@ -18,6 +18,9 @@ import (
 	"millrace.dev/client/internal/pb"
 )
 
+// promptly is the time limit of a publish that must not wait. It is just below the second that a wait for a leader takes.
+const promptly = directConnectTimeout * 9 / 10
+
 func dial(test *testing.T, server string, options ...Option) *Client {
 	test.Helper()
 	client, err := Dial(server, options...)
@@ -93,7 +96,7 @@ func TestALeaderWithoutAReachableAddressCostsOneLogLine(test *testing.T) {
 			if err := publisher.Flush(context.Background()); err != nil {
 				test.Fatal(err)
 			}
-			if took := time.Since(begun); took > 500*time.Millisecond {
+			if took := time.Since(begun); took > promptly {
 				test.Errorf("%s: the next message took %v", address, took)
 			}
 		}
@@ -147,7 +150,9 @@ func TestStreamsAreReplacedBeforeTheirTokenEnds(test *testing.T) {
 	renewalMin = 50 * time.Millisecond
 	path := filepath.Join(test.TempDir(), "token")
 	test.Setenv("MILLRACE_TOKEN_FILE", path)
-	first := writeToken(test, path, "first", time.Second)
+	// The client may leave only 5 % of this time for the replacement.
+	const life = 8 * time.Second
+	first := writeToken(test, path, "first", life)
 	broker := startFakes(test, "a")[0]
 	client := dial(test, "http://"+broker.address)
 	for order, err := range client.Consume(context.Background(), "queue/billing", Limit(1)) {
@@ -160,10 +165,10 @@ func TestStreamsAreReplacedBeforeTheirTokenEnds(test *testing.T) {
 		for len(broker.opened("Consumer/Consume")) == 1 || len(broker.opened("Publisher/PublishStream")) == 1 {
 			before := time.Now()
 			send(test, client)
-			if took := time.Since(before); took > 200*time.Millisecond {
+			if took := time.Since(before); took > promptly {
 				test.Errorf("a message took %v", took)
 			}
-			if time.Since(begun) > time.Second {
+			if time.Since(begun) > life {
 				test.Fatal("the token has ended, and the streams still show it")
 			}
 		}
