@@ -21,8 +21,7 @@ final class FakeCluster implements AutoCloseable {
     for (String name : names) {
       FakeBroker broker =
           new FakeBroker(
-              (frame, call) ->
-                  call.send(PublishTest.decision(frame.sequence, PublishTest.stored(0))),
+              FakeCluster::store,
               new FakeQueue("held"),
               InsecureServerCredentials.create(),
               "http",
@@ -30,6 +29,18 @@ final class FakeCluster implements AutoCloseable {
       brokers.put(name, broker);
       addresses.put(name, broker.url().replace("http://", ""));
     }
+  }
+
+  /** Acknowledges a frame with one small message, and grants credit for another one. */
+  private static void store(
+      Protocol.PublishFrame frame,
+      FakeBroker.Call<Protocol.PublishFrame, Protocol.PublishReply> call) {
+    Protocol.PublishReply grant = new Protocol.PublishReply();
+    grant.credit = new Protocol.PublishCredit();
+    grant.credit.messages = 1;
+    grant.credit.bytes = 1 << 10;
+    call.send(grant);
+    call.send(PublishTest.decision(frame.sequence, PublishTest.stored(0)));
   }
 
   FakeBroker broker(String name) {

@@ -27,6 +27,9 @@ import org.junit.jupiter.api.io.TempDir;
 class RoutingTest {
   private static final Message ORDER = Message.of("5 EUR");
 
+  /** Time limit of a publish that must not wait. A wait for a leader takes a second. */
+  private static final long PROMPT_MILLIS = 900;
+
   private static long millis(Runnable task) {
     long begun = System.nanoTime();
     task.run();
@@ -100,7 +103,7 @@ class RoutingTest {
             for (int number = 1; number < 5; number++) {
               String queue = "queue/" + number;
               long next = millis(() -> client.publish(queue, ORDER));
-              assertTrue(next < 500, address + " took " + next + " ms again");
+              assertTrue(next < PROMPT_MILLIS, address + " took " + next + " ms again");
             }
           }
         }
@@ -118,10 +121,11 @@ class RoutingTest {
     Path file = folder.resolve("token");
     try (FakeCluster cluster = new FakeCluster("a");
         Client client = Client.connect(cluster.broker("a").url())) {
-      // What Java loads for the first connection takes longer than the life of the next token.
+      // What Java loads for the first connection would use up the life of the next token.
       client.publish("queue/billing", ORDER);
     }
-    final String first = writeToken(file, "first", 2_000);
+    // The client may leave only 5 % of the token's life for the replacement.
+    final String first = writeToken(file, "first", 8_000);
     try (FakeCluster cluster = new FakeCluster("a");
         Client client =
             Client.connect(
@@ -133,7 +137,7 @@ class RoutingTest {
       final String second = writeToken(file, "second", 3_600_000);
       while (broker.consuming.size() == 1 || broker.publishing.size() == 1) {
         long took = millis(() -> client.publish("queue/billing", ORDER));
-        assertTrue(took < 300, took + " ms");
+        assertTrue(took < PROMPT_MILLIS, took + " ms");
       }
       assertTrue(Token.endMillis(first) > System.currentTimeMillis(), "the first token has ended");
       for (FakeBroker.Call<?, ?> call :
