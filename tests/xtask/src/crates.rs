@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 use std::thread;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
@@ -22,6 +23,8 @@ use crate::verify;
 /// every core. A complete run starts them one by one: there, a correct result is more important
 /// than speed, and tests that share the cores reach their time limits sooner.
 const SIDE_BY_SIDE: usize = 2;
+/// Time limit for a test program: several times what the slowest one needs on two cores.
+const PROGRAM_LIMIT: Duration = Duration::from_mins(25);
 /// Its tests run separately, in the optimised build of the simulator.
 const SIMULATOR: &str = "millrace-sim";
 
@@ -163,7 +166,8 @@ fn run_side_by_side(
                         .unwrap_or_else(PoisonError::into_inner)
                         .pop_front();
                     let Some(program) = next else { return };
-                    let tally = Tally::of_block(&program.package, &mut command(house, &program));
+                    let mut command = command(house, &program);
+                    let tally = Tally::of_block(&program.package, &mut command, PROGRAM_LIMIT);
                     let mut tallies = tallies.lock().unwrap_or_else(PoisonError::into_inner);
                     *tallies.entry(program.package).or_default() += tally;
                 }

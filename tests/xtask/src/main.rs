@@ -13,6 +13,7 @@ mod house;
 mod inputs;
 mod kube;
 mod licences;
+mod limited;
 mod needs;
 mod passed;
 mod processes;

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::Result;
 
@@ -12,6 +13,9 @@ use crate::tally::Tally;
 
 /// Number of seeds for `cargo xtask test`: about a minute on two cores.
 const TEST_SEEDS: u64 = 400;
+
+/// Time limit for a run beside the other tests, which may leave it no processor time for long.
+const IDLE_LIMIT: Duration = Duration::from_mins(60);
 
 /// The simulator's own tests.
 const TESTS: [&str; 6] = [
@@ -130,8 +134,8 @@ pub(crate) fn build(house: &House) -> Result<()> {
 pub(crate) fn run_for_test(house: &House) -> Tally {
     let mut seeds = program(house);
     seeds.arg("--").args(Options::for_test().arguments());
-    let mut tally = Tally::of_block("simulation", idle(house, &mut seeds));
-    tally += Tally::of_block("simulation", idle(house, &mut house.cargo(TESTS)));
+    let mut tally = run_when_idle(house, "simulation", &mut seeds);
+    tally += run_when_idle(house, "simulation", &mut house.cargo(TESTS));
     tally
 }
 
@@ -149,7 +153,7 @@ pub(crate) fn costs(house: &House) -> Result<Tally> {
 /// When valgrind is missing.
 pub(crate) fn costs_for_test(house: &House) -> Result<Tally> {
     let mut program = costs_program(house)?;
-    Ok(Tally::of_block("costs", idle(house, &mut program)))
+    Ok(run_when_idle(house, "costs", &mut program))
 }
 
 fn costs_program(house: &House) -> Result<Command> {
@@ -161,12 +165,12 @@ fn costs_program(house: &House) -> Result<Command> {
 
 /// Lets the program that cargo runs use only processor time that nothing else wants. Its clock is
 /// virtual, so the results are the same at any speed.
-fn idle<'a>(house: &House, cargo: &'a mut Command) -> &'a mut Command {
+fn run_when_idle(house: &House, title: &str, cargo: &mut Command) -> Tally {
     if Path::new("/usr/bin/chrt").exists() {
         let triple = house.triple().replace('-', "_").to_uppercase();
         cargo.env(format!("CARGO_TARGET_{triple}_RUNNER"), "chrt --idle 0");
     }
-    cargo
+    Tally::of_block(title, cargo, IDLE_LIMIT)
 }
 
 fn program(house: &House) -> Command {

@@ -165,7 +165,9 @@ impl<'a> Parts<'a> {
                 ..Outcome::default()
             }
         });
-        self.done.push((name, outcome, start.elapsed().as_secs()));
+        let seconds = start.elapsed().as_secs();
+        println!("== {name} took {seconds} s");
+        self.done.push((name, outcome, seconds));
     }
 
     fn finish(self) -> ExitCode {

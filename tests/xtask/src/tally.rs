@@ -5,10 +5,12 @@ use std::fmt;
 use std::io::{BufRead as _, BufReader};
 use std::ops::AddAssign;
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 
 use crate::house::show;
+use crate::limited::{self, Transcript};
 
 /// Numbers of passed, failed and skipped checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -99,20 +101,22 @@ impl Tally {
     }
 
     /// Like `count`, for commands that run in parallel: the output is printed as a block with a
-    /// title when the command has ended. A command that cannot be started counts as a failed check.
-    pub(crate) fn of_block(title: &str, command: &mut Command) -> Self {
+    /// title when the command has ended. A command that cannot be started, or is still running
+    /// after `limit`, counts as a failed check.
+    pub(crate) fn of_block(title: &str, command: &mut Command, limit: Duration) -> Self {
         let shown = show(command);
-        let output = match command.output() {
-            Ok(output) => output,
+        println!("-- {title}: {shown} starts");
+        let start = Instant::now();
+        let Transcript { status, text } = match limited::run(command, limit) {
+            Ok(transcript) => transcript,
             Err(error) => {
-                eprintln!("cannot start {shown}: {error}");
+                eprintln!("cannot run {shown}: {error}");
                 return Self::of(false);
             }
         };
-        let told = String::from_utf8_lossy(&output.stdout);
-        let errors = String::from_utf8_lossy(&output.stderr);
-        println!("-- {title}: {shown}\n{told}{errors}");
-        Self::of_ended(told.lines().fold(None, Self::add_totals), output.status)
+        let seconds = start.elapsed().as_secs();
+        println!("-- {title}: {shown} took {seconds} s\n{text}");
+        Self::of_ended(text.lines().fold(None, Self::add_totals), status)
     }
 
     /// Adds the totals of a line, if it has any.
