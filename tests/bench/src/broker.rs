@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -10,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 use millrace_client::{Client, Control, ReceiveOptions};
 use rustix::fs::Advice;
+use rustix::process::Signal;
 use serde::Deserialize;
 use tempfile::TempDir;
 
@@ -35,6 +37,8 @@ pub struct Node {
 pub struct Broker {
     child: Child,
     addresses: Addresses,
+    /// Stays readable after the directory of the node was deleted.
+    log: File,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -164,8 +168,12 @@ impl Node {
             }
             tokio::time::sleep(PAUSE).await; // polls
         };
-        let child = starting.0.take().context("it is taken once")?;
-        Ok((Broker { child, addresses }, began))
+        let broker = Broker {
+            log: File::open(&log)?,
+            child: starting.0.take().context("it is taken once")?,
+            addresses,
+        };
+        Ok((broker, began))
     }
 
     /// The data directory.
@@ -297,6 +305,13 @@ impl Broker {
 
 impl Drop for Broker {
     fn drop(&mut self) {
+        // Clients only see a lost connection. Scenarios end brokers with SIGKILL.
+        if let Ok(Some(status)) = self.child.try_wait()
+            && status.signal() != Some(Signal::KILL.as_raw())
+        {
+            let log = std::io::read_to_string(&self.log).unwrap_or_default();
+            eprintln!("a broker ended by itself with {status}:\n{log}");
+        }
         kill(&mut self.child);
     }
 }

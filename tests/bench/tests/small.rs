@@ -2,10 +2,14 @@
 //! about speed.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::process::Command;
 
 use millrace_cluster_tests::program;
 use serde_json::Value;
+
+/// Time limit for one run of the program. Only a run that hangs reaches it.
+const RUN_LIMIT: &str = "5m";
 
 /// Characteristic figures of each scenario.
 const FIGURES: [(&str, &str); 10] = [
@@ -15,7 +19,7 @@ const FIGURES: [(&str, &str); 10] = [
     ("sustained", "worker_turn_longest_seconds"),
     ("restart", "start_1_received_seconds"),
     ("backlog", "rss_restarted_bytes"),
-    ("replicas", "fsyncs_of_3_over_1_shards_64_queues"),
+    ("replicas", "fsyncs_of_3_over_1_shards_16_queues"),
     (
         "acknowledgements",
         "publishers_16_synced_over_replicated_p50",
@@ -28,15 +32,20 @@ const FIGURES: [(&str, &str); 10] = [
 fn every_scenario_runs_to_its_end_and_loses_no_message() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let out = dir.path().join("figures.json");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_millrace-bench"));
-    command.arg("--binary").arg(program::path().unwrap());
-    command.arg("--dir").arg(dir.path()).arg("--out").arg(&out);
-    command.args(["--divide", "1000", "all"]);
 
-    let said = command.output().unwrap();
+    for (scenario, _) in FIGURES {
+        let mut command = bench(dir.path());
+        command
+            .arg("--out")
+            .arg(&out)
+            .arg(scenario.replace('_', "-"));
+        if scenario == "replicas" {
+            // Each further number of shards starts two more clusters.
+            command.args(["--shards", "2,16", "--publishers", "16"]);
+        }
+        succeed(command);
+    }
 
-    let errors = String::from_utf8_lossy(&said.stderr);
-    assert!(said.status.success(), "{errors}");
     let lines = std::fs::read_to_string(&out).unwrap();
     let reports = lines.lines().map(|line| {
         let report: Value = serde_json::from_str(line).unwrap();
@@ -59,24 +68,13 @@ fn every_scenario_runs_to_its_end_and_loses_no_message() {
 fn a_comparison_runs_with_whoever_is_there_and_loses_no_message() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let (json, plots) = (dir.path().join("compared.json"), dir.path().join("plots"));
-    let mut command = Command::new(env!("CARGO_BIN_EXE_millrace-bench"));
-    command.env_remove("MILLRACE_BENCH_PEERS");
-    command.arg("--binary").arg(program::path().unwrap());
-    command
-        .arg("--dir")
-        .arg(dir.path())
-        .args(["--divide", "1000"]);
+    let mut command = bench(dir.path());
     command.args(["compare", "--passes", "1"]);
     command.args(["--only", "queue-2000,fan-out,backlog,leader-killed"]);
     command.arg("--json").arg(&json).arg("--plots").arg(&plots);
 
-    let said = command.output().unwrap();
+    let text = succeed(command);
 
-    let (text, errors) = (
-        String::from_utf8_lossy(&said.stdout),
-        String::from_utf8_lossy(&said.stderr),
-    );
-    assert!(said.status.success(), "{errors}");
     assert!(text.contains("SKIPPED kafka"), "{text}");
     let compared: Value = serde_json::from_slice(&std::fs::read(json).unwrap()).unwrap();
     let runs = compared["runs"].as_array().unwrap();
@@ -86,4 +84,26 @@ fn a_comparison_runs_with_whoever_is_there_and_loses_no_message() {
         assert!(run["published_per_s"].as_f64() > Some(0.0), "{run}");
     }
     assert!(plots.join("messages.svg").exists());
+}
+
+/// At the time limit, `timeout` ends the program together with its brokers.
+fn bench(dir: &Path) -> Command {
+    let mut command = Command::new("timeout");
+    command.args(["--verbose", "--signal=KILL", RUN_LIMIT]);
+    command.arg(env!("CARGO_BIN_EXE_millrace-bench"));
+    command.env_remove("MILLRACE_BENCH_PEERS");
+    command
+        .arg("--binary")
+        .arg(program::path().expect("the broker is built"));
+    command.arg("--dir").arg(dir).args(["--divide", "1000"]);
+    command
+}
+
+/// Runs the program to its end, and returns its stdout.
+fn succeed(mut command: Command) -> String {
+    let said = command.output().expect("coreutils are installed");
+    let text = String::from_utf8_lossy(&said.stdout).into_owned();
+    let errors = String::from_utf8_lossy(&said.stderr);
+    assert!(said.status.success(), "{command:?}\n{text}{errors}");
+    text
 }
