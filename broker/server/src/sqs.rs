@@ -7,6 +7,7 @@ use millrace_cluster::{Cluster, Kind};
 use millrace_peers::NodeTls;
 use millrace_sqs::{Front, Origin, Scheme, Settings};
 use tokio::net::TcpListener;
+use tonic::transport::server::Connected as _;
 
 use crate::connections::Connections;
 use crate::tls::Tls;
@@ -42,6 +43,7 @@ impl SqsPort {
             let origin = Origin {
                 scheme,
                 certificate,
+                address: connection.connect_info().remote_addr(),
             };
             Ok((connection, origin))
         });

@@ -88,7 +88,8 @@ async fn run(
     if protocol == Protocol::Query && login::is_login(&body) {
         let input = protocol.read(&head.headers, "/", body)?;
         let action = input.action.clone();
-        return Ok((action, login::answer(&front, input.read()?).await?.into()));
+        let answer = login::answer(&front, &origin, input.read()?).await?;
+        return Ok((action, answer.into()));
     }
     let call = Call::new(front, origin, &head, &body).await?;
     let (stop, until) = (
@@ -140,15 +141,11 @@ impl Call {
         body: &[u8],
     ) -> Result<Self, Fault> {
         let signature = Signature::of(&head.headers);
-        let Origin {
-            scheme,
-            certificate,
-        } = origin;
-        let shown = (signature.as_ref(), certificate);
-        let Client { caller, namespace } = Client::of(&front, (head, body), shown).await?;
+        let client = Client::of(&front, &origin, (head, body), signature.as_ref());
+        let Client { caller, namespace } = client.await?;
         let header = |name: &str| head.headers.get(name)?.to_str().ok().map(str::to_owned);
         let host = header("x-forwarded-host").or_else(|| header(HOST.as_str()));
-        let scheme = header("x-forwarded-proto").unwrap_or_else(|| scheme.text().to_owned());
+        let scheme = header("x-forwarded-proto").unwrap_or_else(|| origin.scheme.text().to_owned());
         Ok(Self {
             namespace: namespace.unwrap_or_else(|| front.settings.namespace.clone()),
             base: format!("{scheme}://{}", host.unwrap_or_else(|| "localhost".into())),

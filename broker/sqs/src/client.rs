@@ -4,15 +4,15 @@
 use std::time::SystemTime;
 
 use hyper::http::request;
-use millrace_cluster::{Caller, ClientCertificate, Mode, QueueSearch};
+use millrace_cluster::{Caller, Mode, QueueSearch};
 
 use crate::fault::{Fault, Shape};
 use crate::login;
-use crate::server::Front;
+use crate::server::{Front, Origin};
 use crate::signature::Signature;
 
 /// The client that sends a request.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) caller: Caller,
     /// Namespace of the client's queues; `None` stands for that of the listener.
@@ -28,31 +28,35 @@ impl Client {
     /// `RequestTimeTooSkewed`, `ExpiredTokenException`.
     pub(crate) async fn of(
         front: &Front,
+        origin: &Origin,
         request: (&request::Parts, &[u8]),
-        (signature, certificate): (Option<&Signature<'_>>, Option<ClientCertificate>),
+        signature: Option<&Signature<'_>>,
     ) -> Result<Self, Fault> {
         let mode = front.cluster.access().mode();
         if let Some(token) = login::token(&request.0.headers) {
             if mode == Mode::Enforce {
-                return Self::of_login(front, token, request, signature).await;
+                return Self::of_login(front, origin, token, request, signature).await;
             }
             return Ok(Self {
-                caller: login::caller(token),
+                caller: login::caller(origin, token),
                 namespace: login::namespace(token),
             });
         }
         if mode != Mode::Open {
             let access = front.cluster.access();
             let has_key = signature.is_some_and(|it| access.signer(it.key).is_some());
-            let client = match certificate.filter(|_| !has_key) {
-                Some(certificate) => Self::of_certificate(front, certificate, signature).await,
-                None => Self::of_key(front, request, signature),
+            let client = match origin.certificate.as_ref().filter(|_| !has_key) {
+                Some(_) => Self::of_certificate(front, origin, signature).await,
+                None => Self::of_key(front, origin, request, signature),
             };
             if client.is_ok() || mode == Mode::Enforce {
                 return client;
             }
         }
-        let mut client = Self::default();
+        let mut client = Self {
+            caller: origin.caller(),
+            namespace: None,
+        };
         if let Some(signature) = signature {
             client.namespace = namespace_of(front, &client.caller, signature.key).await;
         }
@@ -63,10 +67,10 @@ impl Client {
     /// namespace as it does without access control.
     async fn of_certificate(
         front: &Front,
-        certificate: ClientCertificate,
+        origin: &Origin,
         signature: Option<&Signature<'_>>,
     ) -> Result<Self, Fault> {
-        let caller = Caller::anyone().certified(Some(certificate));
+        let caller = origin.caller().certified(origin.certificate.clone());
         let principal = front.cluster.identity(&caller).await?;
         let namespace = match (principal.namespace(), signature) {
             (Some(namespace), _) => Some(namespace.to_owned()),
@@ -81,13 +85,14 @@ impl Client {
 
     async fn of_login(
         front: &Front,
+        origin: &Origin,
         token: &str,
         request: (&request::Parts, &[u8]),
         signature: Option<&Signature<'_>>,
     ) -> Result<Self, Fault> {
         let signature = signature.ok_or_else(unsigned)?;
         signature.verify(&login::secret(token), request, SystemTime::now())?;
-        let caller = login::caller(token);
+        let caller = login::caller(origin, token);
         let principal = front.cluster.identity(&caller).await?;
         Ok(Self {
             namespace: principal.namespace().map(str::to_owned),
@@ -97,6 +102,7 @@ impl Client {
 
     fn of_key(
         front: &Front,
+        origin: &Origin,
         request: (&request::Parts, &[u8]),
         signature: Option<&Signature<'_>>,
     ) -> Result<Self, Fault> {
@@ -108,7 +114,7 @@ impl Client {
         signature.verify(signer.secret.reveal(), request, SystemTime::now())?;
         Ok(Self {
             namespace: signer.principal.namespace().map(str::to_owned),
-            caller: Caller::anyone().proven(signer.principal),
+            caller: origin.caller().proven(signer.principal),
         })
     }
 }

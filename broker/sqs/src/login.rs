@@ -20,7 +20,7 @@ use crate::call::Call;
 use crate::digest::hex;
 use crate::fault::{Fault, Shape};
 use crate::number::{Number, within};
-use crate::server::Front;
+use crate::server::{Front, Origin};
 
 /// The action by which clients log in. It belongs to the Security Token Service of AWS.
 pub(crate) const ACTION: &str = "AssumeRoleWithWebIdentity";
@@ -81,8 +81,8 @@ pub(crate) fn token(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// The client that shows a token.
-pub(crate) fn caller(token: &str) -> Caller {
-    Caller::anyone().showing(format!("Bearer {token}").into())
+pub(crate) fn caller(origin: &Origin, token: &str) -> Caller {
+    origin.caller().showing(format!("Bearer {token}").into())
 }
 
 /// Namespace of the ServiceAccount that a token names. Only the check of the token proves it.
@@ -110,7 +110,7 @@ fn key_id(token: &str) -> String {
 /// # Errors
 /// `InvalidIdentityToken`, `ExpiredTokenException`; `IDPCommunicationError`, after which SDKs try
 /// again.
-pub(crate) async fn answer(front: &Front, request: Login) -> Result<Value, Fault> {
+pub(crate) async fn answer(front: &Front, origin: &Origin, request: Login) -> Result<Value, Fault> {
     let seconds = within(
         "DurationSeconds",
         request.duration_seconds,
@@ -123,7 +123,8 @@ pub(crate) async fn answer(front: &Front, request: Login) -> Result<Value, Fault
     let cluster = &front.cluster;
     let (user, until) = match cluster.access().mode() {
         Mode::Enforce => {
-            let principal = cluster.identity(&caller(token)).await.map_err(refused)?;
+            let caller = caller(origin, token);
+            let principal = cluster.identity(&caller).await.map_err(refused)?;
             (principal.user().to_owned(), principal.until)
         }
         Mode::Open | Mode::Audit => {

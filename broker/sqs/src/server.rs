@@ -1,6 +1,7 @@
 //! Serves connections with HTTP/1.1.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,7 +11,7 @@ use futures::{Stream, StreamExt as _};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use millrace_cluster::{ClientCertificate, Cluster, Kind};
+use millrace_cluster::{Caller, ClientCertificate, Cluster, Kind};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::sleep;
 
@@ -49,6 +50,15 @@ pub struct Origin {
     pub scheme: Scheme,
     /// The certificate that it has shown, if it has one.
     pub certificate: Option<ClientCertificate>,
+    /// Address of the client, for the audit log and the quota of connections.
+    pub address: Option<SocketAddr>,
+}
+
+impl Origin {
+    /// The caller at the address of this connection, still without credentials.
+    pub(crate) fn caller(&self) -> Caller {
+        Caller::anyone().at(self.address)
+    }
 }
 
 /// The configuration of the front.

@@ -10,11 +10,15 @@ use millrace_proto::v1;
 use millrace_proto::v1::publisher_client::PublisherClient;
 use millrace_proto::v1::settlement::Outcome;
 use millrace_server::config::AccessSource;
+use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::access::{accepting, using};
 use crate::elsewhere::{QUEUE, TOPIC, leader, three};
+use crate::sqs::{ORDERS, ask, json_head, listening};
 use crate::support::*;
 
 const DEAD: &str = "queue/test/orders/dead";
@@ -246,4 +250,42 @@ async fn an_invalid_batch_uses_nothing_of_the_quota() {
     assert_ne!(refused.unwrap_err().reason, "QUOTA_EXCEEDED");
 
     publish(node, QUEUE, "b").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_sqs_client_is_throttled_while_its_namespace_has_too_many_connections() {
+    let (nodes, key) = ([Node::with(listening).await], TestKey::elliptic("a"));
+    let [node] = &nodes;
+    node.declare(vec![queue("orders")]).await;
+    // In this mode connections count, and requests need no signature.
+    using(node, &accepting(&key, "mode: Audit\n"));
+    let limits = QuotaLimits {
+        connections: Some(1),
+        ..NONE
+    };
+    limit(&nodes, limits).await;
+    let token = key.token("test", "worker", Moment::now().wall);
+    let head = json_head("SendMessage");
+    let head = format!("{head}\r\nx-amz-security-token: {token}");
+    let body = json!({"QueueUrl": ORDERS, "MessageBody": "a"}).to_string();
+
+    let address = node.running().addresses().sqs.unwrap();
+    let mut first = TcpStream::connect(address).await.unwrap();
+    let length = body.len();
+    let request = format!("{head}\r\nhost: a\r\ncontent-length: {length}\r\n\r\n{body}");
+    first.write_all(request.as_bytes()).await.unwrap();
+    let mut status = [0_u8; 12];
+    within(first.read_exact(&mut status)).await.unwrap();
+    assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 200");
+
+    let refused = ask(node, &head, &body).await.body;
+    assert!(refused.contains("RequestThrottled"), "{refused}");
+    assert!(refused.contains("connections"), "{refused}");
+
+    drop(first);
+    eventually("the first connection is gone", || async {
+        let answer = ask(node, &head, &body).await;
+        answer.head.starts_with("http/1.1 200")
+    })
+    .await;
 }
