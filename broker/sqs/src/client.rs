@@ -42,10 +42,12 @@ impl Client {
                 namespace: login::namespace(token),
             });
         }
+        let access = front.cluster.access();
+        // The access key of a user counts more than a certificate.
+        let has_key = || signature.is_some_and(|it| access.signer(it.key).is_some());
+        let certificate = origin.certificate.as_ref().filter(|_| !has_key());
         if mode != Mode::Open {
-            let access = front.cluster.access();
-            let has_key = signature.is_some_and(|it| access.signer(it.key).is_some());
-            let client = match origin.certificate.as_ref().filter(|_| !has_key) {
+            let client = match certificate {
                 Some(_) => Self::of_certificate(front, origin, signature).await,
                 None => Self::of_key(front, origin, request, signature),
             };
@@ -54,7 +56,8 @@ impl Client {
             }
         }
         let mut client = Self {
-            caller: origin.caller(),
+            // The leader may enforce rights before this node does, and needs the identity then.
+            caller: origin.caller().certified(certificate.cloned()),
             namespace: None,
         };
         if let Some(signature) = signature {

@@ -21,7 +21,7 @@ use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::access::using;
-use crate::elsewhere::{QUEUE, leader, three};
+use crate::elsewhere::{QUEUE, declared, founders, leader, three};
 use crate::encryption::{Authority, authority, certify};
 use crate::sqs::{json_head, listening};
 use crate::support::*;
@@ -90,6 +90,21 @@ async fn publish(channel: Channel, token: Option<&str>) -> Option<v1::Error> {
         Some(v1::publish_result::Outcome::Refused(error)) => Some(error.clone()),
         _ => None,
     }
+}
+
+/// Sends one message to the port for SQS. Returns the whole answer, with its status line.
+async fn send_message(node: &Node, trusted: &Authority, own: Identity) -> String {
+    let address = node.running().addresses().sqs.unwrap();
+    let mut stream = open(address, trusted, (Some(own), b"http/1.1")).await;
+    let body = json!({ "QueueUrl": "http://any/test/orders", "MessageBody": "a" }).to_string();
+    let (head, length) = (json_head("SendMessage"), body.len());
+    let request =
+        format!("{head}\r\nhost: a\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}");
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut answer = Vec::new();
+    // The server may close the connection without the last message of TLS.
+    drop(within(stream.read_to_end(&mut answer)).await);
+    String::from_utf8(answer).unwrap()
 }
 
 /// An access file that lists these authorities.
@@ -197,24 +212,36 @@ async fn an_sqs_client_may_have_a_certificate_in_place_of_an_access_key() {
     let (of_nodes, clients) = (authority(), authority());
     certify(&node, &of_nodes, &[&of_nodes]).await;
     using(&node, &accepting(&[&clients]));
-    let address = node.running().addresses().sqs.unwrap();
-    let body = json!({ "QueueUrl": "http://any/test/orders", "MessageBody": "a" }).to_string();
-    let head = json_head("SendMessage");
     for (user, status) in [("ann", "200"), ("bob", "400")] {
-        let own = identity(&clients, user, None);
-        let mut stream = open(address, &of_nodes, (Some(own), b"http/1.1")).await;
-        let length = body.len();
-        let request = format!(
-            "{head}\r\nhost: a\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
-        );
-        stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = Vec::new();
-        // The server may close the connection without the last message of TLS.
-        drop(within(stream.read_to_end(&mut answer)).await);
-        let answer = String::from_utf8(answer).unwrap();
+        let answer = send_message(&node, &of_nodes, identity(&clients, user, None)).await;
         let begins = format!("HTTP/1.1 {status}");
         assert!(answer.starts_with(&begins), "{user}: {answer}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_still_open_names_its_sqs_client_to_a_leader_that_enforces() {
+    let mut nodes = declared(founders(listening).await).await;
+    let (of_nodes, clients) = (authority(), authority());
+    for node in &nodes {
+        node.has_every_feature().await;
+        certify(node, &of_nodes, &[&of_nodes]).await;
+    }
+    let near = (leader(&nodes, QUEUE).await + 1) % 3;
+    let file = accepting(&[&clients]);
+    for node in &nodes {
+        using(node, &file);
+    }
+    using(&nodes[near], &format!("mode: Open\n{file}"));
+    // An election may fail a request, but never for its identity.
+    eventually("the leader takes the message", || async {
+        let ann = identity(&clients, "ann", None);
+        let answer = send_message(&nodes[near], &of_nodes, ann).await;
+        assert!(!answer.contains("AccessDenied"), "{answer}");
+        answer.starts_with("HTTP/1.1 200")
+    })
+    .await;
+    futures::future::join_all(nodes.iter_mut().map(Node::stop)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
