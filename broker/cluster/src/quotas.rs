@@ -86,11 +86,11 @@ impl Quotas {
     }
 
     /// Decides by what is known. If that is not enough, measures first, for at most `wait_max`.
-    async fn decide(
+    async fn decide<T: Default>(
         &self,
         wait_max: Duration,
-        mut decide: impl FnMut(&mut QuotaBook, Knowledge) -> Verdict,
-    ) -> Result<(), Refusal> {
+        mut decide: impl FnMut(&mut QuotaBook, Knowledge) -> Verdict<T>,
+    ) -> Result<T, Refusal> {
         let verdict = decide(&mut self.book(), Knowledge::Old);
         if let Some(decided) = verdict {
             return decided;
@@ -98,7 +98,7 @@ impl Quotas {
         // If the measurement takes too long, the last one decides.
         drop(timeout(wait_max.min(MEASURED_WITHIN), self.measure()).await);
         let verdict = decide(&mut self.book(), Knowledge::Fresh);
-        verdict.unwrap_or(Ok(()))
+        verdict.unwrap_or_else(|| Ok(T::default()))
     }
 
     /// Waits for a measurement that begins after this call.
@@ -117,10 +117,11 @@ impl Quotas {
         amount: Amount,
         wait_max: Duration,
     ) -> Result<(), Refusal> {
-        let bytes = |book: &mut QuotaBook, known| book.keep(namespace, amount.bytes, known);
-        self.decide(wait_max, bytes).await?;
-        let turn = (Instant::now(), wait_max.min(WAIT_MAX));
-        let wait = self.book().pace(namespace, amount.messages.into(), turn)?;
+        let charge = |book: &mut QuotaBook, known| {
+            let turn = (Instant::now(), wait_max.min(WAIT_MAX));
+            book.charge(namespace, amount, known, turn)
+        };
+        let wait = self.decide(wait_max, charge).await?;
         if !wait.is_zero() {
             sleep(wait).await;
         }

@@ -11,9 +11,10 @@ use millrace_types::{ErrorCode, Refusal, ShardId};
 use super::gauge::{Gauge, Knowledge};
 use super::limits::{NamespaceQuotas, QuotaLimits};
 use super::rate::PublishRate;
+use crate::publish::Amount;
 
 /// A decision, or `None` if it needs a new measurement.
-pub(super) type Verdict = Option<Result<(), Refusal>>;
+pub(super) type Verdict<T = ()> = Option<Result<T, Refusal>>;
 
 /// The limits of all namespaces, and what they use.
 #[derive(Debug, Default)]
@@ -136,8 +137,28 @@ impl QuotaBook {
         account.expect("it was added if it was missing")
     }
 
+    /// Decides about the bytes and the rate of a publish, and returns how long it has to wait for
+    /// its turn. The bytes of a refused publish do not count.
+    pub(super) fn charge(
+        &mut self,
+        namespace: &str,
+        amount: Amount,
+        known: Knowledge,
+        (now, wait_max): (Instant, Duration),
+    ) -> Verdict<Duration> {
+        if let Err(refusal) = self.keep(namespace, amount.bytes, known)? {
+            return Some(Err(refusal));
+        }
+        let paced = self.pace(namespace, amount.messages.into(), (now, wait_max));
+        // Without a limit, `keep` has counted nothing.
+        if paced.is_err() && self.quotas.of(namespace).bytes.is_some() {
+            self.account(namespace, now).bytes.release(amount.bytes);
+        }
+        Some(paced)
+    }
+
     /// Decides whether a namespace may keep more bytes.
-    pub(super) fn keep(&mut self, namespace: &str, bytes: u64, known: Knowledge) -> Verdict {
+    fn keep(&mut self, namespace: &str, bytes: u64, known: Knowledge) -> Verdict {
         let (limit, nodes) = (self.quotas.of(namespace).bytes, self.nodes);
         let Some(limit) = limit else {
             return Some(Ok(()));
@@ -155,7 +176,7 @@ impl QuotaBook {
 
     /// Decides whether clients may publish messages to a namespace, and how long they have to wait
     /// for their turn. That is at most `wait_max`.
-    pub(super) fn pace(
+    fn pace(
         &mut self,
         namespace: &str,
         messages: u64,
@@ -376,6 +397,27 @@ mod tests {
 
         book.replace(NamespaceQuotas::default(), now);
         assert_eq!(book.pace("shop", 1, turn), Ok(Duration::ZERO));
+    }
+
+    #[test]
+    fn a_publish_that_is_refused_for_its_rate_uses_no_bytes() {
+        for (bytes, used) in [(Some(100), 50), (None, 20)] {
+            let (mut book, now) = (QuotaBook::default(), Instant::now());
+            let limits = QuotaLimits { bytes, ..LIMITS };
+            book.replace(NamespaceQuotas::new(limits, []), now);
+            book.measured(report(1, 20), Vec::new(), now);
+            let amount = Amount {
+                messages: 100,
+                bytes: 30,
+            };
+            let mut charge = || book.charge("shop", amount, Knowledge::Fresh, (now, WAIT_MAX));
+            assert_eq!(charge(), Some(Ok(Duration::ZERO)));
+            for _ in 0..3 {
+                let refused = charge().unwrap().unwrap_err();
+                assert_eq!(refused.metadata["what"], "messages_per_second");
+            }
+            assert_eq!(book.uses(now)[0].bytes, used, "{bytes:?}");
+        }
     }
 
     #[test]
