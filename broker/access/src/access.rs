@@ -323,6 +323,10 @@ impl Access {
         if now.wall < until {
             return Ok(());
         }
+        // Certificates get no grace: without revocation lists, their end has to hold.
+        if principal.proof == Proof::Certificate {
+            return Err(Unproven::Expired);
+        }
         // Clients get no new tokens while the API server is away.
         let grace = policy.outage_grace.as_secs();
         let is_outage = policy.asks_operator && lock(&self.0.decisions).is_cut_off(now.clock);

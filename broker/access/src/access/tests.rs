@@ -197,3 +197,21 @@ fn a_certificate_is_denied_however_its_serial_number_is_written() {
     using(&access, "deny: ['serial:abc0']\n");
     assert_eq!(access.is_over(&ann, at(start, 0)), Ok(()));
 }
+
+#[test]
+fn a_certificate_ends_on_time_while_the_api_server_is_away() {
+    let start = Instant::now();
+    let access = Access::open([1; 32], start);
+    let key = TestKey::elliptic("a");
+    using(&access, &accepting(&key, "decisions: Operator\n"));
+    let over = |proof, seconds| {
+        let principal = Principal {
+            until: Some(WALL + 3_600),
+            ..Principal::service_account("shop", "billing", proof)
+        };
+        access.is_over(&principal, at(start, seconds))
+    };
+    assert_eq!(over(Proof::ServiceAccount, 3_660), Ok(()));
+    assert_eq!(over(Proof::Certificate, 3_659), Ok(()));
+    assert_eq!(over(Proof::Certificate, 3_660), Err(Unproven::Expired));
+}
