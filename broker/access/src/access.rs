@@ -256,7 +256,7 @@ impl Access {
         certificate: &ClientCertificate,
         now: Moment,
     ) -> Result<Arc<Principal>, Unproven> {
-        let fingerprint = self.0.fingerprints.of(certificate.own());
+        let fingerprint = self.0.fingerprints.of(certificate.chain_hash());
         if !certificate.is_of_broker()
             && let Some(principal) = lock(&self.0.tokens).find(&fingerprint, now.clock)
         {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use sha2::{Digest as _, Sha256};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use crate::authorities::has_signed;
@@ -15,6 +16,7 @@ pub struct ClientCertificate(Arc<ShownCertificate>);
 struct ShownCertificate {
     own: CertificateDer<'static>,
     intermediates: Vec<CertificateDer<'static>>,
+    chain_hash: [u8; 32],
     /// Whether an authority of the brokers has signed it.
     is_of_broker: bool,
 }
@@ -25,7 +27,13 @@ impl ClientCertificate {
     #[must_use]
     pub fn new(shown: &[CertificateDer<'_>], brokers: &[CertificateDer<'_>]) -> Option<Self> {
         let (own, intermediates) = shown.split_first()?;
+        let mut hash = Sha256::new();
+        for der in shown {
+            hash.update(der.len().to_le_bytes());
+            hash.update(der);
+        }
         Some(Self(Arc::new(ShownCertificate {
+            chain_hash: hash.finalize().into(),
             is_of_broker: has_signed(brokers, own, intermediates),
             own: own.clone().into_owned(),
             intermediates: intermediates
@@ -41,6 +49,12 @@ impl ClientCertificate {
 
     pub(crate) fn intermediates(&self) -> &[CertificateDer<'static>] {
         &self.0.intermediates
+    }
+
+    /// Identifies the certificate together with its intermediates, on which its authority and its
+    /// end depend.
+    pub(crate) fn chain_hash(&self) -> &[u8] {
+        &self.0.chain_hash
     }
 
     pub(crate) fn is_of_broker(&self) -> bool {

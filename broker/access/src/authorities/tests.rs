@@ -37,6 +37,17 @@ fn trusting(listed: &[ClientAuthority]) -> Authorities {
     authorities
 }
 
+/// The access of a node whose file lists one authority.
+fn accepting(authority: &Issuer, now: Moment) -> Access {
+    let access = Access::open([1; 32], now.clock);
+    let (policy, _) = access.prepare(&AccessFile {
+        certificates: vec![listed(authority, None, "tls:")],
+        ..AccessFile::default()
+    });
+    access.replace(policy);
+    access
+}
+
 fn sign(by: &Issuer, change: impl FnOnce(&mut CertificateParams)) -> CertificateDer<'static> {
     let mut params = CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();
@@ -275,15 +286,44 @@ fn an_authority_that_could_name_others_or_nobody_is_a_mistake() {
 #[test]
 fn the_bytes_of_a_known_certificate_are_no_token() {
     let (ours, now) = (authority(), Moment::now());
-    let access = Access::open([1; 32], now.clock);
-    let (policy, _) = access.prepare(&AccessFile {
-        certificates: vec![listed(&ours, None, "tls:")],
-        ..AccessFile::default()
-    });
-    access.replace(policy);
+    let access = accepting(&ours, now);
     let ann = shown(sign(&ours, |params| {
         params.distinguished_name.push(DnType::CommonName, "ann");
     }));
     assert!(access.identify_certificate(&ann, now).is_ok());
     assert!(access.identify(ann.own(), now).is_err());
+    assert!(access.identify(ann.chain_hash(), now).is_err());
+}
+
+#[test]
+fn a_known_certificate_ends_with_the_intermediate_that_is_shown() {
+    let (root, key) = (authority(), KeyPair::generate().unwrap());
+    let ending = |year| {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params
+            .distinguished_name
+            .push(DnType::CommonName, "between");
+        params.not_after = date_time_ymd(year, 1, 1);
+        params
+    };
+    let renewed = ending(2028).signed_by(&key, &root).unwrap();
+    let old = CertifiedIssuer::signed_by(ending(2026), key, &root).unwrap();
+    let own = sign(&old, |params| {
+        params.distinguished_name.push(DnType::CommonName, "ann");
+    });
+    let now = Moment {
+        wall: NOW,
+        ..Moment::now()
+    };
+    let access = accepting(&root, now);
+
+    let year = 365 * 86_400;
+    for (between, until) in [(old.der(), NOW - year), (renewed.der(), NOW + year)] {
+        let chain = ClientCertificate::new(&[own.clone(), between.clone()], &[]).unwrap();
+        let principal = access.identify_certificate(&chain, now).unwrap();
+        assert_eq!(principal.until, Some(until));
+    }
+    let alone = access.identify_certificate(&shown(own), now);
+    assert_eq!(alone.unwrap_err(), Unproven::Authority);
 }
