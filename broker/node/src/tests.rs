@@ -2,7 +2,7 @@
 //! over restarts.
 
 mod clocks;
-mod cluster;
+pub(crate) mod cluster;
 mod consumers;
 mod crashes;
 mod damage;

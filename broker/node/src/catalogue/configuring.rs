@@ -1,22 +1,22 @@
 //! Sends one data shard the changes of the catalogue that it has not applied. They go in portions,
 //! and each portion is applied before the next one is sent. So a large change does not block the
 //! workers, and commands of clients are applied in between.
+//!
+//! `Command::Configured` goes alone, after every change was applied. A shard that has applied it
+//! ignores all older changes, so a change that the shard had refused would be lost for good.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use millrace_engine::catalogue::Untold;
 use millrace_engine::command::Command;
-use millrace_engine::outcome::Outcome;
 use millrace_engine::{CONFIGURE_BYTES_MAX, Catalogue};
 use millrace_storage::JOURNAL_RECORD_BYTES_MAX;
-use millrace_types::{LogId, NodeId, Refusal, ShardId};
+use millrace_types::{LogId, Refusal, ShardId};
 
 use crate::node::Node;
 use crate::peers::leaders::Led;
-use crate::worker::input::{Caller, Input, Proposal};
-use crate::worker::reply::Reply;
+use crate::worker::input::Input;
 
 /// Upper bound of the changes in a portion. A portion of this size takes well under a millisecond
 /// to make and to apply, and the time for syncs between portions remains small.
@@ -34,11 +34,21 @@ pub(crate) struct Round {
     /// The revision that the shard had applied before the round, and the one that it will have
     /// applied after it.
     revisions: Range<u64>,
-    /// The log whose changes were sent last. The configuration of a log is read from the catalogue
-    /// only when it is sent: a log that changes during the round may be sent twice, but is never
-    /// missed.
-    told: Option<LogId>,
-    over: bool,
+    next: NextPortion,
+}
+
+/// What a round sends next.
+#[derive(Clone, Copy, Debug)]
+enum NextPortion {
+    /// The changes of the logs after this one. The configuration of a log is read from the
+    /// catalogue only when it is sent: a log that changes during the round may be sent twice, but
+    /// is never missed.
+    Changes {
+        after: Option<LogId>,
+    },
+    /// The revision that the shard has reached.
+    Revision,
+    Nothing,
 }
 
 impl Round {
@@ -49,8 +59,7 @@ impl Round {
             shard,
             number,
             revisions: done..catalogue.revision(),
-            told: None,
-            over: false,
+            next: NextPortion::Changes { after: None },
         }
     }
 
@@ -66,64 +75,42 @@ impl Round {
 
     /// Whether the last portion has been sent.
     pub(crate) const fn is_over(&self) -> bool {
-        self.over
+        matches!(self.next, NextPortion::Nothing)
     }
 
     /// Sends the next portion. `Input::Configured` arrives when it has been applied or refused.
+    /// A portion that arrives late or twice has no effect.
     pub(crate) fn go_on(&mut self, node: &Arc<Node>, catalogue: &Catalogue) {
         let portion = self.portion(catalogue);
-        match node.led(self.shard) {
-            Led::There(leader) => self.send(node, leader, portion),
-            Led::Here | Led::Nobody => self.propose(node, portion),
-        }
-    }
-
-    fn propose(&self, node: &Arc<Node>, portion: Vec<Command>) {
-        let last = portion.len().saturating_sub(1);
-        for (at, command) in portion.into_iter().enumerate() {
-            if at < last {
-                node.propose(Proposal::silent(self.shard, command));
-                continue;
-            }
-            node.propose(Proposal {
-                shard: self.shard,
-                command,
-                body: Bytes::new(),
-                caller: Caller::Reply(self.reply(node)),
-            });
-        }
-    }
-
-    /// Sends a portion to a shard that another node leads. A portion that arrives late or twice has
-    /// no effect: a shard ignores changes that are older than what it has applied.
-    fn send(&self, node: &Arc<Node>, leader: NodeId, portion: Vec<Command>) {
         let (shard, number, asking) = (self.shard, self.number, Arc::clone(node));
         node.host.spawn(Box::pin(async move {
-            let done = asking.order_all(leader, shard, portion).await;
+            let done = match asking.led(shard) {
+                Led::There(leader) => asking.order_all(leader, shard, portion).await,
+                Led::Here | Led::Nobody => asking.propose_all(shard, portion).await,
+            };
             tell(&asking, (shard, number), done);
         }));
     }
 
     /// The next portion; never empty.
     fn portion(&mut self, catalogue: &Catalogue) -> Vec<Command> {
-        let done = self.revisions.start;
-        let untold = catalogue.untold(self.shard, done, self.told, PORTION_MAX);
-        self.told = untold.last().map(Untold::log);
-        let commands = untold.iter();
-        let commands = commands.filter_map(|log| catalogue.command_for(self.shard, log));
-        let mut portion: Vec<Command> = commands.collect();
-        if untold.len() < PORTION_MAX || portion.is_empty() {
-            self.over = true;
-            portion.push(Command::Configured {
-                revision: self.revisions.end,
-            });
+        while let NextPortion::Changes { after } = self.next {
+            let untold = catalogue.untold(self.shard, self.revisions.start, after, PORTION_MAX);
+            let after = untold.last().map(Untold::log);
+            self.next = match untold.len() {
+                PORTION_MAX => NextPortion::Changes { after },
+                _ => NextPortion::Revision,
+            };
+            let commands = untold.iter();
+            let commands = commands.filter_map(|log| catalogue.command_for(self.shard, log));
+            let portion: Vec<Command> = commands.collect();
+            if !portion.is_empty() {
+                return portion;
+            }
         }
-        portion
-    }
-
-    fn reply(&self, node: &Arc<Node>) -> Reply<Outcome> {
-        let (node, round) = (Arc::clone(node), (self.shard, self.number));
-        Reply::to(move |outcome: Result<_, Refusal>| tell(&node, round, outcome.map(|_| ())))
+        self.next = NextPortion::Nothing;
+        let revision = self.revisions.end;
+        vec![Command::Configured { revision }]
     }
 }
 

@@ -17,6 +17,12 @@ use crate::worker::reply::{Pending, Reply};
 impl Node {
     /// Sends a command to its shard. The caller that the proposal names gets an answer in any case.
     pub(crate) fn propose(&self, proposal: Proposal) {
+        #[cfg(test)]
+        if crate::tests::cluster::configuring::is_refused(&proposal.command) {
+            return proposal
+                .caller
+                .refuse(super::not_leader(proposal.shard, None));
+        }
         match self.slots.serving(proposal.shard) {
             Ok(slot) => slot.inbox.send(Input::Propose(proposal)),
             Err(refusal) => proposal.caller.refuse(refusal),
@@ -33,6 +39,24 @@ impl Node {
             caller: Caller::Reply(reply),
         });
         pending
+    }
+
+    /// Proposes commands at once, in their order, and waits until all are applied.
+    ///
+    /// # Errors
+    /// The first refusal. Later commands may be applied nevertheless, because a replica can begin
+    /// to lead between two of them.
+    pub(crate) async fn propose_all(
+        &self,
+        shard: ShardId,
+        commands: Vec<Command>,
+    ) -> Result<(), Refusal> {
+        let start = |command| self.start(shard, command, Bytes::new());
+        let started: Vec<Pending<Outcome>> = commands.into_iter().map(start).collect();
+        for pending in started {
+            pending.answer().await?;
+        }
+        Ok(())
     }
 
     /// Waits for an answer for `wait` and the time that any call may take. Without an answer, it is

@@ -3,6 +3,7 @@
 mod apart;
 mod catching_up;
 mod classes;
+pub(crate) mod configuring;
 mod current;
 mod elsewhere;
 mod failover;

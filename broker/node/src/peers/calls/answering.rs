@@ -20,8 +20,6 @@ use crate::node::options::RETRY_AFTER_MS;
 use crate::node::{Node, not_leader};
 use crate::peers::leaders::Led;
 use crate::pumps::{STEP_BYTES_MAX, STEP_MESSAGES_MAX};
-use crate::worker::input::{Caller, Proposal};
-use crate::worker::reply::Reply;
 
 /// Answers a question. The answer is empty if the question is not understood.
 pub(crate) fn answer(node: &Arc<Node>, from: NodeId, request: Bytes) -> BoxFuture<'static, Bytes> {
@@ -129,28 +127,9 @@ impl Node {
         self.start(shard, command, body).answer().await
     }
 
-    /// Proposes the commands at once: the shard's worker keeps their order.
     async fn take_orders(&self, shard: ShardId, commands: Vec<Command>) -> Result<(), Refusal> {
         self.check_leads(shard)?;
-        let (mut pending, count) = (None, commands.len());
-        for (at, command) in commands.into_iter().enumerate() {
-            if at + 1 < count {
-                self.propose(Proposal::silent(shard, command));
-                continue;
-            }
-            let (reply, last) = Reply::channel();
-            self.propose(Proposal {
-                shard,
-                command,
-                body: Bytes::new(),
-                caller: Caller::Reply(reply),
-            });
-            pending = Some(last);
-        }
-        match pending {
-            Some(last) => last.answer().await.map(|_| ()),
-            None => Ok(()),
-        }
+        self.propose_all(shard, commands).await
     }
 
     async fn take_catalogue_order(&self, command: CatalogueCommand) -> Result<u64, Refusal> {

@@ -13,7 +13,7 @@ const LETTERS: &str = "queue/test/letters";
 
 impl Cluster {
     /// Makes a node lead a shard.
-    async fn lead(&self, node: usize, shard: ShardId) {
+    pub(super) async fn lead(&self, node: usize, shard: ShardId) {
         let id = self.id(node);
         let members = self.founding.members(shard);
         let own = members.iter().find(|(_, on)| *on == id);
