@@ -127,9 +127,20 @@ async fn run(remote: Remote, caller: Caller, mut ships: mpsc::Receiver<Ship>, st
     for ship in connection.sent {
         ship.refuse(&ended.clone().unknown());
     }
+    let refusal = not_applied(ended);
+    tokio::select! {
+        biased;
+        () = refuse_waiting(ships, &refusal) => {}
+        () = stop.ended() => {}
+    }
+}
+
+/// Closes the channel and refuses its frames. A sender that got its place before may still add a
+/// frame; `recv` waits for that one, while `try_recv` would leave it without an answer.
+async fn refuse_waiting(mut ships: mpsc::Receiver<Ship>, refusal: &Refusal) {
     ships.close();
-    while let Ok(ship) = ships.try_recv() {
-        ship.refuse(&not_applied(ended.clone()));
+    while let Some(ship) = ships.recv().await {
+        ship.refuse(refusal);
     }
 }
 
@@ -276,5 +287,30 @@ async fn silence(remote: &Remote, moved: Option<Instant>, awaited: Option<ShardI
 fn refuse(ship: Option<Ship>, refusal: &Refusal) {
     if let Some(ship) = ship {
         ship.refuse(refusal);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_frame_that_is_added_while_the_stream_ends_gets_an_answer() {
+        let (link, ships) = mpsc::channel(WAITING_MAX);
+        let (answer, mut answers) = oneshot::channel();
+        let place = link.reserve().await.unwrap();
+        let add = async {
+            link.closed().await;
+            place.send(Ship {
+                shard: ShardId::new(1),
+                frame: v1::PublishFrame::default(),
+                answer,
+            });
+        };
+
+        let refusal = not_sent();
+        tokio::join!(refuse_waiting(ships, &refusal), add);
+
+        assert!(answers.try_recv().is_ok());
     }
 }
