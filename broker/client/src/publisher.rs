@@ -3,7 +3,7 @@
 //!
 //! Promises: a message counts as acknowledged only when the server has confirmed it. If the outcome
 //! is lost with a connection, the batch is sent again under the same number, by which the server
-//! recognises it and stores it only once. A message without an outcome after `give_up_after` is
+//! recognises it and stores it only once. If an attempt fails after `give_up_after`, the message is
 //! reported as an error, with `Applied::Unknown` if it may have been stored. The order of messages
 //! is kept, except for those that the server refused temporarily.
 
@@ -47,8 +47,8 @@ pub struct PublisherOptions {
     pub retry_unknown: bool,
     /// Minimum guarantee of an acknowledgement; `None` means what the queue or topic declares.
     pub acknowledge: Option<Durability>,
-    /// How long a message may wait for its outcome before it is reported as an error; `None` means
-    /// for ever.
+    /// How long a message is tried again before it is reported as an error; `None` means for ever.
+    /// On a stream that stays open, the message waits for the server's answer beyond this time.
     pub give_up_after: Option<Duration>,
     /// Upper bound for the memory of messages without an outcome. `send` waits when it is reached.
     pub buffer_bytes_max: u32,
