@@ -19,7 +19,7 @@ const FIGURES: [(&str, &str); 10] = [
     ("sustained", "worker_turn_longest_seconds"),
     ("restart", "start_1_received_seconds"),
     ("backlog", "rss_restarted_bytes"),
-    ("replicas", "fsyncs_of_3_over_1_shards_16_queues"),
+    ("replicas", "fsyncs_of_3_over_1_shards_64_queues"),
     (
         "acknowledgements",
         "publishers_16_synced_over_replicated_p50",
@@ -41,7 +41,7 @@ fn every_scenario_runs_to_its_end_and_loses_no_message() {
             .arg(scenario.replace('_', "-"));
         if scenario == "replicas" {
             // Each further number of shards starts two more clusters.
-            command.args(["--shards", "2,16", "--publishers", "16"]);
+            command.args(["--shards", "64"]);
         }
         succeed(command);
     }
