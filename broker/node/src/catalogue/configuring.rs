@@ -79,7 +79,6 @@ impl Round {
     }
 
     /// Sends the next portion. `Input::Configured` arrives when it has been applied or refused.
-    /// A portion that arrives late or twice has no effect.
     pub(crate) fn go_on(&mut self, node: &Arc<Node>, catalogue: &Catalogue) {
         let portion = self.portion(catalogue);
         let (shard, number, asking) = (self.shard, self.number, Arc::clone(node));

@@ -44,6 +44,9 @@ pub(crate) type DataShard = ShardReplica<DataWork>;
 #[derive(Default)]
 pub(crate) struct DataWork {
     connections: BTreeMap<SessionId, Arc<Connection>>,
+    /// Records about connections that the log has refused for a moment, in their order. Without
+    /// them, the session of a lost connection would stay attached until the next election.
+    unrecorded: Vec<Command>,
     waiters: Waiters,
     extents: BTreeMap<LogId, watch::Sender<Extent>>,
     /// Whether a `Tick` command is in flight; one is enough.

@@ -1,7 +1,7 @@
 //! Tests of a shard whose leadership moves between this node and another member. The other
 //! member is only a Raft replica: it votes, leads and has the log, but applies no commands.
 
-mod overtaking;
+mod refusing;
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

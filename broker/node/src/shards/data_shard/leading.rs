@@ -45,6 +45,7 @@ impl DataShard {
         for waiter in self.work.waiters.take_all() {
             Caller::Receiver(waiter).refuse(refusal.clone());
         }
+        self.work.unrecorded.clear();
         self.forget_dedup_ids();
         self.node.pumps.follow(self.id);
         self.node.peers.snapshots.follow(self.id);

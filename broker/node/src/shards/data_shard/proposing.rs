@@ -78,6 +78,11 @@ impl DataShard {
                 match entry.command {
                     Command::Tick => self.work.tick = false,
                     Command::Trim { .. } => self.work.trims = self.work.trims.saturating_sub(1),
+                    command @ (Command::NoteSent { .. } | Command::DetachSession { .. })
+                        if refusal.retry_after_ms.is_some() =>
+                    {
+                        self.work.unrecorded.push(command);
+                    }
                     _ => {}
                 }
                 caller.refuse(refusal.clone());

@@ -64,6 +64,7 @@ impl DataShard {
         }
         self.steering.is_restless()
             || !self.work.connections.is_empty()
+            || !self.work.unrecorded.is_empty()
             || self.work.sweep.is_due(applied)
             || self.node.peers.neighbours.asks(&self.node)
             || self.shard().partitions().any(retention::has_bounds)
@@ -79,6 +80,9 @@ impl DataShard {
             self.steering.upset();
         }
         Neighbours::look(&self.node);
+        for command in std::mem::take(&mut self.work.unrecorded) {
+            self.propose(Proposal::silent(self.id, command), now);
+        }
         self.check_connections(now);
         self.check_dedup_ids();
         self.sweep(now);
