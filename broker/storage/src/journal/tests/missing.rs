@@ -36,7 +36,14 @@ fn put(disk: &MemoryDisk, bytes: &[u8]) {
 #[test]
 fn a_directory_without_one_or_all_of_its_files_is_refused_by_their_names() {
     let disk = MemoryDisk::new();
-    let files = killed(&disk);
+    let mut files = killed(&disk);
+    // The kill may fall between the creation of the next file and its entry in the list.
+    let shorter = disk.duplicate();
+    shorter.remove(files.last().unwrap()).unwrap();
+    if let Ok((_, recovery)) = open(&open_dir(&shorter), small()) {
+        assert_eq!(indexes(&recovery, 1), (1..=40).collect::<Vec<_>>());
+        disk.remove(&files.pop().unwrap()).unwrap();
+    }
     assert!(files.len() > 3);
     let single = files.iter().map(std::slice::from_ref);
     for removed in single.chain([&files[..]]) {
