@@ -132,7 +132,8 @@ impl Facts {
         later.min().unwrap_or(u64::MAX)
     }
 
-    /// The shapes of a queue with which a message may have expired by now.
+    /// The shapes of a queue with which a message may have expired by now. A message keeps the time
+    /// to live that it came with, and the shape at its end decides whether it is dropped.
     fn expired(&self, log: LogId, number: u64) -> impl Iterator<Item = &QueueShape> {
         let found = self.logs.get(&log).filter(|log| !log.dead);
         let message = self.messages.get(&number);
@@ -140,9 +141,9 @@ impl Facts {
         both.flat_map(move |(found, (message, batch))| {
             let age_ms = self.wall_max_ms + ROUNDING_MS;
             let age_ms = age_ms.saturating_sub(self.batches[*batch].sent_wall);
-            self.queues(found.object, 0).filter(move |queue| {
+            self.queues(found.object, 0).skip_while(move |queue| {
                 let mut ends = [queue.rules.ttl_ms, message.asked.ttl_ms].into_iter();
-                ends.any(|ttl_ms| ttl_ms.is_some_and(|ttl_ms| ttl_ms <= age_ms))
+                !ends.any(|ttl_ms| ttl_ms.is_some_and(|ttl_ms| ttl_ms <= age_ms))
             })
         })
     }
