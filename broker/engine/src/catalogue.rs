@@ -41,8 +41,8 @@ use crate::codec::fields::{Needs, Parts, numbered};
 use crate::codec::with::with_fields;
 use crate::pool::Pool;
 use crate::refusal;
-use change::{Change, Changed};
-use index::Index;
+use change::{Changed, Transaction};
+use index::TopologyIndex;
 
 pub use millrace_types::{BOUND_QUEUES_MAX, LOGS_MAX, OBJECTS_MAX};
 
@@ -58,9 +58,9 @@ pub use problem::{DEAD_LETTER_HOPS_MAX, Problem, ProblemKind};
 pub use roster::{
     Assigned, Founded, Hosting, KnownNode, Leading, NODE_ADDRESSES_MAX, NODES_MAX, NodeAddress,
     NodeFacts, REPLICAS_MAX, REPLICATION_MAX, Registration, Replicas, Report, Role, Roster,
-    RosterCommand, Target, Wish,
+    RosterCommand, Target, WantedReplica,
 };
-pub use snapshot::Frozen;
+pub use snapshot::FrozenCatalogue;
 pub use topology::Topology;
 pub use untold::Untold;
 
@@ -219,7 +219,7 @@ pub struct Catalogue {
     /// Removed logs with the topology revision that removed them. Each is kept until its shard has
     /// removed it too.
     removed: BTreeMap<(ShardId, LogId), u64>,
-    index: Index,
+    index: TopologyIndex,
     specs: Pool<DeclaredSpec>,
 }
 
@@ -249,7 +249,7 @@ impl Catalogue {
                 })
             }
             CatalogueCommand::ExpireOrphans => {
-                let mut change = Change::new(self, now);
+                let mut change = Transaction::new(self, now);
                 change.expire();
                 let changed = change.finish();
                 let changed = self.by_resources(changed);
@@ -298,7 +298,7 @@ impl Catalogue {
             let lanes: Vec<_> = placed.lanes().collect();
             placed.mark(&lanes, revision);
         });
-        self.index = Index::of(&self.topology);
+        self.index = TopologyIndex::of(&self.topology);
         Arc::make_mut(&mut self.roster).begin_anew(next);
     }
 
@@ -331,7 +331,7 @@ impl Catalogue {
                 .with("actual", revision.to_string()));
         }
         check::delta(self, upserts, removals)?;
-        let mut change = Change::new(self, now);
+        let mut change = Transaction::new(self, now);
         for removed in removals {
             change.remove(removed);
         }
@@ -430,8 +430,8 @@ impl Catalogue {
 
     /// A cheap copy of the present state, to be encoded later.
     #[must_use]
-    pub fn freeze(&self) -> Frozen {
-        Frozen::of(self)
+    pub fn freeze(&self) -> FrozenCatalogue {
+        FrozenCatalogue::of(self)
     }
 
     /// Encodes the whole state; equal states have equal bytes.

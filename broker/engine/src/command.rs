@@ -155,7 +155,7 @@ pub enum Command {
         window: Window,
         /// The leases that the client still holds. The session's other messages are delivered
         /// again.
-        held: Vec<Held>,
+        held: Vec<LeaseId>,
     },
     /// Records that the connection of a session has ended. Messages that were sent to the client
     /// (`NoteSent`) stay leased until the session's time to live has passed; the others are
@@ -416,7 +416,7 @@ pub struct Window {
 
 /// Identifies one lease, as its holder does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Held {
+pub struct LeaseId {
     /// Offset of the leased message.
     pub offset: Offset,
     /// How often the message has been delivered, including this time. Distinguishes this lease from
@@ -432,7 +432,7 @@ pub struct SentLeases {
     /// Epoch of the connection. Leases of an earlier epoch than the present one are ignored.
     pub epoch: u32,
     /// The leases that were sent.
-    pub held: Vec<Held>,
+    pub held: Vec<LeaseId>,
     /// The queue of these leases if they belong to a `Receive` call, which has no session;
     /// `session` is the call's id then.
     #[serde(skip)]
@@ -466,7 +466,7 @@ pub struct Settlement {
     /// The session, or the id of the `Receive` call, that owns the lease.
     pub owner: SessionId,
     /// The lease.
-    pub held: Held,
+    pub held: LeaseId,
     /// What happens to the lease and its message.
     pub settle: Settle,
     /// With `Settle::Extend`: the new length of the lease, from now on. `None`: the lease keeps its

@@ -41,4 +41,4 @@ pub use limits::{
 };
 pub use partition::Partition;
 pub use queue::Queue;
-pub use shard::{Frozen, Shard};
+pub use shard::{FrozenShard, Shard};

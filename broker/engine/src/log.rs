@@ -15,14 +15,14 @@ use crate::refusal;
 use crate::shard::Changes;
 
 /// A publish, as in `Command::Publish`.
-pub(crate) struct Publish<'a> {
+pub(crate) struct PublishRequest<'a> {
     pub(crate) batch: &'a BatchHeader,
     pub(crate) dedup: Option<&'a Dedup>,
     /// Number of dedup ids that the whole shard remembers.
     pub(crate) of_shard: usize,
 }
 
-impl<'a> Publish<'a> {
+impl<'a> PublishRequest<'a> {
     /// The dedup information of this publish; `None` if it has no dedup id.
     fn attempt<'b>(&self, address: &'b Address, time: Time) -> Option<Attempt<'b>>
     where
@@ -77,7 +77,12 @@ pub(crate) trait Log {
         }
     }
 
-    fn publish(&mut self, publish: &Publish<'_>, stamp: Stamp, changes: &mut Changes) -> Outcome {
+    fn publish(
+        &mut self,
+        publish: &PublishRequest<'_>,
+        stamp: Stamp,
+        changes: &mut Changes,
+    ) -> Outcome {
         // Retries come first: a stored batch is acknowledged even if the log is full or frozen now.
         let time = self.dedup_time(stamp);
         let (address, seen) = self.seen();
@@ -98,7 +103,7 @@ pub(crate) trait Log {
     }
 
     /// Whether a publish is no retry and is certain to be stored, even after the commands `ahead`.
-    fn will_take(&self, publish: &Publish<'_>, stamp: Stamp, ahead: &Ahead) -> bool {
+    fn will_take(&self, publish: &PublishRequest<'_>, stamp: Stamp, ahead: &Ahead) -> bool {
         let (address, seen) = self.seen();
         let attempt = publish.attempt(address, self.dedup_time(stamp));
         self.check_publish(publish.batch).is_ok()

@@ -8,7 +8,7 @@ use millrace_types::{Count, Elapsed, LogId, Offset, Refusal, SessionId};
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Blame, Held};
+use crate::command::{Blame, LeaseId};
 
 /// Everything that applying one entry results in.
 #[derive(Debug, Default, PartialEq)]
@@ -38,7 +38,7 @@ pub enum Outcome {
         /// Number of the session's connection, from 1. Commands of earlier connections are ignored.
         epoch: u32,
         /// Leases that the client claimed to hold and that have ended.
-        lost: Vec<Held>,
+        lost: Vec<LeaseId>,
     },
     /// Messages leased for a `Receive` call.
     Acquired(Vec<Delivery>),
@@ -103,7 +103,7 @@ pub struct DueLease {
     /// Number of the session's latest connection; `None` for a `Receive` call.
     pub epoch: Option<u32>,
     /// The lease.
-    pub held: Held,
+    pub held: LeaseId,
     /// When the lease began or was extended last.
     pub since: Elapsed,
     /// Whether the message is known to have been sent to the client.
@@ -131,7 +131,7 @@ pub enum Effect {
         /// The queue of the messages.
         queue: LogId,
         /// The leases that have run out.
-        held: Vec<Held>,
+        held: Vec<LeaseId>,
     },
     /// End the connection of a session that was closed.
     SessionClosed {

@@ -22,7 +22,7 @@ use crate::spans::Spans;
 use crate::spec::PartitionSpec;
 use skips::Skips;
 
-pub(crate) use first::First;
+pub(crate) use first::PartitionV1;
 
 /// Upper bound of the time between the first and last message of a span. Retention by age removes a
 /// span as a whole.
@@ -53,7 +53,7 @@ pub struct Partition {
 numbered! { struct Partition { 1: spec, 2: skips since RESTORE_LEVEL } }
 
 /// The declared state of a partition, as in `Command::ConfigurePartition`.
-pub(crate) struct Configuration<'a> {
+pub(crate) struct PartitionConfiguration<'a> {
     pub(crate) topic: &'a Address,
     pub(crate) partition: u32,
     pub(crate) revision: u64,
@@ -61,7 +61,7 @@ pub(crate) struct Configuration<'a> {
 }
 
 impl Partition {
-    pub(crate) fn new(log: LogId, configuration: &Configuration<'_>) -> Self {
+    pub(crate) fn new(log: LogId, configuration: &PartitionConfiguration<'_>) -> Self {
         Self {
             log,
             topic: configuration.topic.clone(),
@@ -84,7 +84,7 @@ impl Partition {
     }
 
     /// Applies a configuration, unless the partition has a newer one. An orphan is in use again.
-    pub(crate) fn configure(&mut self, configuration: &Configuration<'_>) {
+    pub(crate) fn configure(&mut self, configuration: &PartitionConfiguration<'_>) {
         if configuration.revision >= self.revision {
             self.topic = configuration.topic.clone();
             self.partition = configuration.partition;

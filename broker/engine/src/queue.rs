@@ -35,7 +35,7 @@ use serde::{Deserialize, Serialize};
 use crate::chunks::Chunks;
 use crate::codec::DecodeError;
 use crate::codec::fields::numbered;
-use crate::command::Held;
+use crate::command::LeaseId;
 use crate::dedup::Seen;
 use crate::outcome::{BodyChange, Effect};
 use crate::pool::Pool;
@@ -48,8 +48,8 @@ use outbox::Outbox;
 
 pub(crate) use append::Move;
 pub(crate) use arrivals::Arrivals;
-pub(crate) use consume::Wish;
-pub(crate) use first::First;
+pub(crate) use consume::AcquireLimits;
+pub(crate) use first::QueueV1;
 
 /// The state of a queue.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -120,7 +120,7 @@ numbered! { struct Queue {
 } }
 
 /// The declared state of a queue, as in `Command::ConfigureQueue`.
-pub(crate) struct Configuration<'a> {
+pub(crate) struct QueueConfiguration<'a> {
     pub(crate) address: &'a Address,
     /// Topology revision of this configuration.
     pub(crate) revision: u64,
@@ -136,7 +136,7 @@ struct Notes {
     removed: Vec<Range<Offset>>,
     /// True if a pause may have ended.
     reopened: bool,
-    lost: BTreeMap<SessionId, Vec<Held>>,
+    lost: BTreeMap<SessionId, Vec<LeaseId>>,
     closed: Vec<SessionId>,
     redelivered: Vec<Effect>,
     /// True if messages became dead letters.
@@ -147,7 +147,7 @@ struct Notes {
 
 impl Queue {
     /// An empty queue. Its bindings begin with `configure`.
-    pub(crate) fn new(log: LogId, configuration: &Configuration<'_>) -> Self {
+    pub(crate) fn new(log: LogId, configuration: &QueueConfiguration<'_>) -> Self {
         Self {
             log,
             address: configuration.address.clone(),
@@ -176,7 +176,7 @@ impl Queue {
 
     /// Applies a configuration, unless the queue has a newer one. An orphan is in use again; its
     /// leases start anew, because the time for which it was frozen does not count.
-    pub(crate) fn configure(&mut self, configuration: &Configuration<'_>, now: Stamp) {
+    pub(crate) fn configure(&mut self, configuration: &QueueConfiguration<'_>, now: Stamp) {
         if configuration.revision < self.revision {
             return;
         }
@@ -372,7 +372,7 @@ impl Queue {
         self.seen.restore()?;
         let dying = |offset| {
             let exception = self.ledger.exception(offset);
-            exception.is_some_and(|e| e.state == ledger::State::Dying)
+            exception.is_some_and(|e| e.state == ledger::DeliveryState::Dying)
         };
         let outboxes = || self.sending.values().chain([&self.outbox]);
         outboxes().try_for_each(Outbox::check)?;
@@ -385,7 +385,7 @@ impl Queue {
         let ledger = &self.ledger;
         self.sessions
             .restore(|offset| match ledger.exception(offset)?.state {
-                ledger::State::Leased(lease) => Some((lease.owner, lease.weight)),
+                ledger::DeliveryState::Leased(lease) => Some((lease.owner, lease.weight)),
                 _ => None,
             })?;
         let suspects = ledger

@@ -5,7 +5,7 @@ use alloc::format;
 
 use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, SessionId};
 
-use crate::command::{BatchHeader, Held};
+use crate::command::{BatchHeader, LeaseId};
 
 /// When a client should try a full queue again. Settlements make room, and they are frequent.
 const QUEUE_FULL_RETRY_MS: u64 = 200;
@@ -85,7 +85,7 @@ pub(crate) fn session_expired(session: SessionId) -> Refusal {
     Refusal::new(ErrorCode::SessionExpired, message)
 }
 
-pub(crate) fn stale(address: &Address, held: Held) -> Refusal {
+pub(crate) fn stale(address: &Address, held: LeaseId) -> Refusal {
     let message = format!(
         "the lease of message {} of {address} has ended",
         held.offset

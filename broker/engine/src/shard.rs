@@ -23,12 +23,12 @@ use crate::limits::{APPOINTMENT_LOOK_MS, DETACHED_MAX, EXPIRIES_MAX};
 use crate::outcome::{Applied, BodyChange, Effect, Outcome};
 use crate::partition::Partition;
 use crate::pool::Pool;
-use crate::queue::{Arrivals, Move, Queue, Wish};
+use crate::queue::{AcquireLimits, Arrivals, Move, Queue};
 use crate::refusal;
 use crate::spec::QueueSpec;
 
 use schedule::Schedule;
-pub use snapshot::Frozen;
+pub use snapshot::FrozenShard;
 
 /// Queues or partitions by log id. Frozen copies of the state share them until they change.
 pub(super) type Logs<T> = Chunks<LogId, Arc<T>>;
@@ -158,7 +158,7 @@ impl Shard {
                 bytes_max,
                 lease_ms,
             } => {
-                let wish = Wish {
+                let wish = AcquireLimits {
                     owner: *owner,
                     messages_max: *messages_max,
                     bytes_max: *bytes_max,

@@ -55,11 +55,11 @@ pub use topology::TopologyDelta;
 #[derive(Clone)]
 pub struct Broker {
     pub(super) node: Arc<Node>,
-    running: Arc<Running>,
+    running: Arc<Routines>,
 }
 
 /// The node's background routines. They stop when the last handle is dropped, or before.
-struct Running {
+struct Routines {
     node: Arc<Node>,
     workers: Mutex<Vec<Box<dyn Join>>>,
     disk: Mutex<Vec<Box<dyn Join>>>,
@@ -67,7 +67,7 @@ struct Running {
     drained: OnceCell<()>,
 }
 
-impl Running {
+impl Routines {
     /// Ends the routines and waits for them, if the host can. A second call does nothing.
     fn stop(&self) {
         let (workers, disk) = (take(&self.workers), take(&self.disk));
@@ -100,7 +100,7 @@ fn wait_for(routines: Vec<Box<dyn Join>>) {
     }
 }
 
-impl Drop for Running {
+impl Drop for Routines {
     fn drop(&mut self) {
         self.stop();
     }
@@ -146,7 +146,7 @@ impl Broker {
         options: NodeOptions,
     ) -> Result<Self, StartError> {
         let started = start::start(disk, host, network, options)?;
-        let running = Running {
+        let running = Routines {
             node: Arc::clone(&started.node),
             workers: Mutex::new(started.workers),
             disk: Mutex::new(started.disk),

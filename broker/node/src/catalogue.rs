@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use tokio::sync::{Notify, watch};
 
 use logs::Logs;
-use placement::learning::Heard;
+use placement::learning::PeerRoster;
 use view::CatalogueView;
 
 /// The catalogue as this node knows it, and what this node reports to it.
@@ -20,7 +20,7 @@ pub(crate) struct LocalCatalogue {
     pub(crate) view: watch::Sender<Arc<CatalogueView>>,
     pub(crate) logs: Logs,
     /// The latest roster that other nodes have sent to this one.
-    pub(crate) heard: Heard,
+    pub(crate) heard: PeerRoster,
     /// Notified when this node may have to register again, because it has given up a replica or
     /// offers another feature level.
     pub(crate) has_news: Arc<Notify>,
@@ -37,7 +37,7 @@ impl LocalCatalogue {
         Self {
             view: watch::Sender::new(Arc::new(view)),
             logs: Logs::default(),
-            heard: Heard::default(),
+            heard: PeerRoster::default(),
             has_news: Arc::new(Notify::new()),
             feature_level_max: AtomicU32::new(feature_level_max),
             expects_topology: AtomicBool::new(false),

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_engine::command::{Command, Held, Window};
+use millrace_engine::command::{Command, LeaseId, Window};
 use millrace_engine::outcome::Delivery;
 use millrace_storage::{ReadError, StoredRecord};
 use millrace_types::{Refusal, SessionId};
@@ -40,17 +40,17 @@ pub struct ConsumerEvents {
     node: Arc<Node>,
     connection: Arc<Connection>,
     bodies: Bodies,
-    reading: Option<Reading>,
+    reading: Option<BodyRead>,
 }
 
 /// One result for each requested message.
-type Found = Vec<Result<StoredRecord, ReadError>>;
+type ReadResults = Vec<Result<StoredRecord, ReadError>>;
 
 /// A read of message bodies that is under way. It continues if a call of `next` is dropped, so that
 /// a busy caller does not start the same read again and again.
-struct Reading {
+struct BodyRead {
     deliveries: Vec<Delivery>,
-    records: Pin<Box<dyn Future<Output = Found> + Send>>,
+    records: Pin<Box<dyn Future<Output = ReadResults> + Send>>,
 }
 
 /// An event that must be sent to the client.
@@ -247,7 +247,7 @@ impl ConsumerEvents {
             let offsets = deliveries.iter().map(|delivery| delivery.offset).collect();
             let (bodies, queue) = (self.bodies.clone(), self.connection.queue);
             let records = Box::pin(async move { bodies.each(queue, offsets, bytes_max).await });
-            Reading {
+            BodyRead {
                 deliveries,
                 records,
             }
@@ -295,7 +295,7 @@ impl ConsumerEvents {
     }
 
     fn delivered(&self, delivery: &Delivery, record: StoredRecord) -> Delivered {
-        let held = Held {
+        let held = LeaseId {
             offset: delivery.offset,
             acquired: delivery.acquired,
         };
@@ -314,7 +314,7 @@ impl ConsumerEvents {
         }
     }
 
-    fn tag(&self, held: Held) -> Tag {
+    fn tag(&self, held: LeaseId) -> Tag {
         let Connection {
             shard,
             queue,

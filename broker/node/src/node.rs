@@ -53,7 +53,7 @@ pub(super) struct Node {
 /// Which work a node does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// All work.
+    /// The node takes new work.
     Serving,
     /// No new work, but the node finishes what is under way.
     Draining,

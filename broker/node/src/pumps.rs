@@ -64,7 +64,7 @@ pub(super) enum Job {
 
 /// Why a pump ended.
 #[derive(Debug, PartialEq, Eq)]
-enum Ended {
+enum PumpEnd {
     /// All messages have been moved.
     CaughtUp,
     /// The target queue has no room. The pump is started again when there is some. The text is for
@@ -81,7 +81,7 @@ enum Ended {
     Stopped,
 }
 
-impl Ended {
+impl PumpEnd {
     /// Decides what an unexpected refusal means for a pump. If the outcome of a command is unknown,
     /// the pump proposes it again and finds out.
     fn refused(refusal: &Refusal) -> Self {
@@ -107,21 +107,21 @@ pub(super) struct Pumps {
     tracker: TaskTracker,
     stop: CancellationToken,
     permits: Arc<Semaphore>,
-    state: Mutex<State>,
+    state: Mutex<PumpTable>,
 }
 
 #[derive(Default)]
-struct State {
+struct PumpTable {
     /// The shards that this node leads. Pumps run only for these.
     led: BTreeSet<ShardId>,
-    running: BTreeMap<Job, Running>,
+    running: BTreeMap<Job, RunningPump>,
     /// By queue: pumps with dead letters that wait for room in it.
     waiting: BTreeMap<LogId, BTreeSet<Job>>,
     /// Why pumps cannot continue.
     blocked: BTreeMap<Job, Problem>,
 }
 
-impl State {
+impl PumpTable {
     /// Removes some of the pumps that wait for room in a queue.
     fn take_waiting(&mut self, queue: LogId) -> BTreeSet<Job> {
         let Some(mut waiting) = self.waiting.remove(&queue) else {
@@ -137,7 +137,7 @@ impl State {
 
 /// The state of a pump that is running.
 #[derive(Default)]
-struct Running {
+struct RunningPump {
     /// Whether new work may have arrived since the pump started, so that it has to run again.
     again: bool,
     stop: CancellationToken,
@@ -182,7 +182,7 @@ impl Pumps {
                 running.again = true;
                 return;
             }
-            state.running.insert(job, Running::default());
+            state.running.insert(job, RunningPump::default());
         }
         Self::start(node, job);
     }
@@ -212,7 +212,7 @@ impl Pumps {
             if state.running.contains_key(&job) || !state.led.contains(&job.shard()) {
                 return;
             }
-            state.running.insert(job, Running::default());
+            state.running.insert(job, RunningPump::default());
         }
         Self::start(node, job);
     }
@@ -294,7 +294,7 @@ impl Pumps {
         self.stop.cancel();
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, PumpTable> {
         // No code panics while it holds the lock, so the state is valid even if the lock is
         // poisoned.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
@@ -308,7 +308,7 @@ impl Pumps {
     }
 
     /// Records how a pump ended. Returns whether it has to run again.
-    fn ended(&self, job: Job, ended: &Ended) -> bool {
+    fn ended(&self, job: Job, ended: &PumpEnd) -> bool {
         let mut state = self.lock();
         let again = state.running.remove(&job).is_some_and(|r| r.again);
         if !state.led.contains(&job.shard()) {
@@ -319,21 +319,21 @@ impl Pumps {
             message: message.into(),
         };
         match ended {
-            Ended::Stopped => {}
-            Ended::CaughtUp => {
+            PumpEnd::Stopped => {}
+            PumpEnd::CaughtUp => {
                 state.blocked.remove(&job);
             }
-            Ended::Full(message) => {
+            PumpEnd::Full(message) => {
                 state.blocked.insert(job, problem("TargetFull", message));
             }
-            Ended::StillFull => {
+            PumpEnd::StillFull => {
                 let still = || problem("TargetFull", "the queue it goes to is full");
                 state.blocked.entry(job).or_insert_with(still);
             }
-            Ended::Away(message) => {
+            PumpEnd::Away(message) => {
                 state.blocked.insert(job, problem("ShardAway", message));
             }
-            Ended::Stuck(message) => {
+            PumpEnd::Stuck(message) => {
                 let stalled = problem("Stalled", message);
                 if state.blocked.get(&job) != Some(&stalled) {
                     // Logged only once for as long as the reason lasts, however often the pump is
@@ -344,7 +344,7 @@ impl Pumps {
             }
         }
         if again {
-            state.running.insert(job, Running::default());
+            state.running.insert(job, RunningPump::default());
         }
         again
     }
@@ -360,7 +360,7 @@ async fn run(node: Arc<Node>, job: Job) {
         let ended = tokio::select! {
             biased;
             () = node.pumps.stop.cancelled() => return,
-            () = stops.cancelled() => Ended::Stopped,
+            () = stops.cancelled() => PumpEnd::Stopped,
             ended = step(&node, job) => ended,
         };
         if !node.pumps.ended(job, &ended) {
@@ -369,7 +369,7 @@ async fn run(node: Arc<Node>, job: Job) {
     }
 }
 
-async fn step(node: &Arc<Node>, job: Job) -> Ended {
+async fn step(node: &Arc<Node>, job: Job) -> PumpEnd {
     match job {
         Job::Transfer { shard, queue } => transfer::run(node, shard, queue).await,
         Job::Dead { shard, queue } => dead::run(node, shard, queue).await,

@@ -212,7 +212,7 @@ impl Worker {
     fn roster_changed(&mut self) {
         self.rehost = true;
         for (_, shard) in self.shards.all_mut() {
-            shard.upset();
+            shard.mark_dirty();
         }
     }
 

@@ -19,7 +19,7 @@ use super::class::{CLASS_SHARDS_MAX, ShardClass};
 use super::clients::Origin;
 use super::compile;
 use super::declared::{Declared, DeclaredSpec, DeletionPolicy, Removed};
-use super::placed::{Lane, Place, Placed, PlacedState, Placement};
+use super::placed::{Lane, Placed, PlacedState, Placement, QueueLog};
 use super::problem::{self, DEAD_LETTER_HOPS_MAX};
 use super::roster::REPLICATION_MAX;
 use super::starts::starts;
@@ -27,7 +27,7 @@ use super::topology::{Before, Scene};
 use super::{Catalogue, DELTA_OBJECTS_MAX};
 
 /// A delta that is being applied.
-pub(super) struct Change<'a> {
+pub(super) struct Transaction<'a> {
     catalogue: &'a mut Catalogue,
     /// The objects that the delta has changed, as they were before it, by address.
     before: Before,
@@ -44,7 +44,7 @@ pub(super) struct Changed {
     pub(super) objects_looked_at: usize,
 }
 
-impl<'a> Change<'a> {
+impl<'a> Transaction<'a> {
     pub(super) const fn new(catalogue: &'a mut Catalogue, now: Wall) -> Self {
         Self {
             now,
@@ -153,8 +153,8 @@ impl<'a> Change<'a> {
                 let shard = self.least_loaded(class, |_| (0, 0));
                 Placement::Queue {
                     shard,
-                    queue: Place::new(self.mint()),
-                    dead: Place::new(self.mint()),
+                    queue: QueueLog::new(self.mint()),
+                    dead: QueueLog::new(self.mint()),
                 }
             }
             (DeclaredSpec::Topic(topic), Some(Placement::Topic { partitions, told })) => {

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use millrace_types::{Address, BINDINGS_MAX, BOUND_QUEUES_MAX, ErrorCode, Refusal, Wall};
 use serde::{Deserialize, Serialize};
 
-use super::change::Change;
+use super::change::Transaction;
 use super::check;
 use super::placed::{Placed, PlacedState};
 use super::room::within;
@@ -34,7 +34,7 @@ pub enum Origin {
     /// A Kubernetes resource or a topology file.
     #[default]
     Resource,
-    /// A client.
+    /// A client, by a call of the API.
     Client,
     /// First a client, and then a resource or a topology file, which has adopted the object.
     Adopted {
@@ -317,9 +317,9 @@ impl Catalogue {
 
     /// Applies changes by a client; the revision of the resources stays as it is. Returns whether
     /// anything has changed.
-    fn change_for_client(&mut self, now: Wall, apply: impl FnOnce(&mut Change<'_>)) -> bool {
+    fn change_for_client(&mut self, now: Wall, apply: impl FnOnce(&mut Transaction<'_>)) -> bool {
         let resources = self.topology.resources_revision();
-        let mut change = Change::new(self, now);
+        let mut change = Transaction::new(self, now);
         apply(&mut change);
         let changed = change.finish().anything;
         if changed {

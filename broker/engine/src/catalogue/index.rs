@@ -16,7 +16,7 @@ use super::placed::{Lane, Placed};
 use super::topology::Topology;
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Index {
+pub(super) struct TopologyIndex {
     /// For each address, the queues that are bound to it or send their dead letters to it, whether
     /// or not an object with this address exists. Implicit dead-letter queues are left out, because
     /// only their own queue refers to them.
@@ -27,19 +27,19 @@ pub(super) struct Index {
     /// Orphans that are removed after some time, in the order of their removal.
     expiring: BTreeSet<(Wall, Arc<Address>)>,
     /// For each shard, the logs with changes that the shard has not applied yet.
-    untold: BTreeMap<ShardId, BTreeMap<LogId, Change>>,
+    untold: BTreeMap<ShardId, BTreeMap<LogId, UnappliedChange>>,
 }
 
 /// A change of a log that its shard has not applied yet.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Change {
+pub(super) struct UnappliedChange {
     /// Address of the queue or topic that the log belongs to.
     pub(super) owner: Arc<Address>,
     /// The topology revision that made the change.
     pub(super) told: u64,
 }
 
-impl Index {
+impl TopologyIndex {
     pub(super) fn of(topology: &Topology) -> Self {
         let mut index = Self::default();
         for placed in topology.objects.iter() {
@@ -147,7 +147,7 @@ impl Index {
     pub(super) fn tell(&mut self, lane: Lane, owner: &Arc<Address>, told: u64) {
         let owner = Arc::clone(owner);
         let untold = self.untold.entry(lane.shard).or_default();
-        untold.insert(lane.log, Change { owner, told });
+        untold.insert(lane.log, UnappliedChange { owner, told });
     }
 
     /// Drops the changes of a log that was removed.
@@ -176,7 +176,7 @@ impl Index {
         &self,
         shard: ShardId,
         after: Option<LogId>,
-    ) -> impl Iterator<Item = (LogId, &Change)> {
+    ) -> impl Iterator<Item = (LogId, &UnappliedChange)> {
         let from = (
             after.map_or(Bound::Unbounded, Bound::Excluded),
             Bound::Unbounded,

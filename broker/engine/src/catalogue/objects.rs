@@ -214,12 +214,12 @@ mod tests {
     use millrace_types::{LogId, ShardId};
 
     use super::super::declared::testing::queue;
-    use super::super::placed::{Place, PlacedState, Placement};
+    use super::super::placed::{PlacedState, Placement, QueueLog};
     use super::super::{DeclaredSpec, ShardClass};
     use super::*;
 
     fn placed(name: u32, generation: i64) -> Arc<Placed> {
-        let place = Place::new(LogId::new(1));
+        let place = QueueLog::new(LogId::new(1));
         Arc::new(Placed {
             address: Arc::new(address(name)),
             uid: "uid".into(),

@@ -57,9 +57,9 @@ pub(super) enum Placement {
     Queue {
         /// The queue and its implicit dead-letter queue are on the same shard.
         shard: ShardId,
-        queue: Place,
+        queue: QueueLog,
         /// The implicit dead-letter queue.
-        dead: Place,
+        dead: QueueLog,
     },
     Topic {
         /// Shard and log of each partition, by partition number.
@@ -71,13 +71,13 @@ pub(super) enum Placement {
 
 /// One log of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Place {
+pub(super) struct QueueLog {
     pub(super) log: LogId,
     /// Topology revision of the latest change that the shard must apply to this log.
     pub(super) told: u64,
 }
 
-impl Place {
+impl QueueLog {
     pub(super) const fn new(log: LogId) -> Self {
         Self { log, told: 0 }
     }
@@ -129,7 +129,7 @@ impl Placed {
     pub(super) fn lanes(&self) -> impl Iterator<Item = Lane> {
         let (pair, partitions): (_, &[_]) = match &self.placement {
             Placement::Queue { shard, queue, dead } => {
-                let lane = |place: &Place, part| Lane {
+                let lane = |place: &QueueLog, part| Lane {
                     shard: *shard,
                     log: place.log,
                     told: place.told,

@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 use millrace_types::{DIRECTORY_LEVEL, LogIndex, NodeId, ReplicaId, SHARDS_MAX, ShardId};
 use serde::{Deserialize, Serialize};
 
-pub use command::{Founded, Registration, RosterCommand, Wish};
+pub use command::{Founded, Registration, RosterCommand, WantedReplica};
 use directory::Directory;
 pub use directory::{NODE_ADDRESSES_MAX, NodeAddress};
 

@@ -1,5 +1,5 @@
 //! Encodes and restores the state of the catalogue. A golden file fixes format version 2: the shape
-//! of `Frozen` and of anything in it stays. What is added to them is a numbered field.
+//! of `FrozenCatalogue` and of anything in it stays. What is added to them is a numbered field.
 
 mod first;
 
@@ -11,7 +11,7 @@ use millrace_types::{LogId, LogIndex, SHARDS_MAX, ShardId};
 use serde::{Deserialize, Serialize};
 
 use super::declared::DeclaredSpec;
-use super::index::Index;
+use super::index::TopologyIndex;
 use super::placed::{Placed, Placement};
 use super::roster::Roster;
 use super::topology::Topology;
@@ -25,7 +25,7 @@ const VERSION: u8 = 2;
 
 /// The state of the catalogue at one moment. It is cheap to make and can be encoded later.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Frozen {
+pub struct FrozenCatalogue {
     applied: LogIndex,
     last_log: LogId,
     topology: Topology,
@@ -33,9 +33,9 @@ pub struct Frozen {
     roster: Arc<Roster>,
 }
 
-numbered! { struct Frozen { 1: topology, 2: roster } }
+numbered! { struct FrozenCatalogue { 1: topology, 2: roster } }
 
-impl Frozen {
+impl FrozenCatalogue {
     pub(super) fn of(catalogue: &Catalogue) -> Self {
         Self {
             applied: catalogue.applied,
@@ -55,11 +55,11 @@ impl Frozen {
 }
 
 pub(super) fn checksum(catalogue: &Catalogue) -> u64 {
-    codec::checksum(VERSION, &Frozen::of(catalogue))
+    codec::checksum(VERSION, &FrozenCatalogue::of(catalogue))
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Catalogue, DecodeError> {
-    let Frozen {
+    let FrozenCatalogue {
         applied,
         last_log,
         mut topology,
@@ -91,7 +91,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Catalogue, DecodeError> {
         return Err(DecodeError::Inconsistent("a log id was never assigned"));
     }
     roster.check().map_err(DecodeError::Inconsistent)?;
-    let index = Index::of(&topology);
+    let index = TopologyIndex::of(&topology);
     Ok(Catalogue {
         applied,
         last_log,

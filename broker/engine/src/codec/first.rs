@@ -32,7 +32,7 @@ pub(super) fn entry(bytes: &[u8]) -> postcard::Result<(Entry, &[u8])> {
     let (command, left) = match kind {
         CONFIGURE_QUEUE => convert::<ConfigureQueue, _>(fields)?,
         CONFIGURE_PARTITION => convert::<ConfigurePartition, _>(fields)?,
-        PUBLISH => convert::<Publish, _>(fields)?,
+        PUBLISH => convert::<PublishV1, _>(fields)?,
         _ => take(rest)?,
     };
     Ok((Entry { stamp, command }, left))
@@ -61,13 +61,13 @@ struct ConfigureQueue {
     log: LogId,
     address: Address,
     revision: u64,
-    spec: Queue,
+    spec: QueueSpecV1,
     dead_letters: DeadLetters,
 }
 
 /// `QueueSpec` in version 1.
 #[derive(Deserialize)]
-pub(crate) struct Queue {
+pub(crate) struct QueueSpecV1 {
     bindings: Vec<BoundTopic>,
     lease_ms: u64,
     in_flight_max: u32,
@@ -80,8 +80,8 @@ pub(crate) struct Queue {
     message_bytes_max: u32,
 }
 
-impl From<Queue> for QueueSpec {
-    fn from(old: Queue) -> Self {
+impl From<QueueSpecV1> for QueueSpec {
+    fn from(old: QueueSpecV1) -> Self {
         Self {
             bindings: old.bindings,
             lease_ms: old.lease_ms,
@@ -117,20 +117,20 @@ struct ConfigurePartition {
     address: Address,
     partition: u32,
     revision: u64,
-    spec: Partition,
+    spec: PartitionSpecV1,
 }
 
 /// `PartitionSpec` in version 1.
 #[derive(Deserialize)]
-pub(crate) struct Partition {
+pub(crate) struct PartitionSpecV1 {
     age_ms_max: Option<u64>,
     bytes_max: Option<u64>,
     messages_max: Option<u64>,
     message_bytes_max: u32,
 }
 
-impl From<Partition> for PartitionSpec {
-    fn from(old: Partition) -> Self {
+impl From<PartitionSpecV1> for PartitionSpec {
+    fn from(old: PartitionSpecV1) -> Self {
         Self {
             age_ms_max: old.age_ms_max,
             bytes_max: old.bytes_max,
@@ -154,13 +154,13 @@ impl From<ConfigurePartition> for Command {
 }
 
 #[derive(Deserialize)]
-struct Publish {
+struct PublishV1 {
     log: LogId,
     batch: BatchHeader,
 }
 
-impl From<Publish> for Command {
-    fn from(Publish { log, batch }: Publish) -> Self {
+impl From<PublishV1> for Command {
+    fn from(PublishV1 { log, batch }: PublishV1) -> Self {
         let dedup = None;
         Self::Publish { log, batch, dedup }
     }
@@ -169,12 +169,12 @@ impl From<Publish> for Command {
 #[derive(Deserialize)]
 struct ApplyTopology {
     base_revision: u64,
-    upserts: Vec<Object>,
+    upserts: Vec<DeclaredV1>,
     removals: Vec<Removed>,
 }
 
 #[derive(Deserialize)]
-struct Object {
+struct DeclaredV1 {
     address: Address,
     uid: String,
     generation: i64,
@@ -206,7 +206,7 @@ pub(crate) struct ObjectQueue {
 #[derive(Deserialize)]
 pub(crate) struct ObjectTopic {
     partitions: u32,
-    partition: Partition,
+    partition: PartitionSpecV1,
     deletion: DeletionPolicy,
 }
 
@@ -214,14 +214,14 @@ impl From<ApplyTopology> for CatalogueCommand {
     fn from(old: ApplyTopology) -> Self {
         Self::ApplyTopology {
             base_revision: old.base_revision,
-            upserts: old.upserts.into_iter().map(Object::into).collect(),
+            upserts: old.upserts.into_iter().map(DeclaredV1::into).collect(),
             removals: old.removals,
         }
     }
 }
 
-impl From<Object> for Declared {
-    fn from(old: Object) -> Self {
+impl From<DeclaredV1> for Declared {
+    fn from(old: DeclaredV1) -> Self {
         Self {
             address: old.address,
             uid: old.uid,

@@ -11,20 +11,20 @@ use crate::spans::Spans;
 
 /// The fields of `Partition` in version 1.
 #[derive(Deserialize)]
-pub(crate) struct First {
+pub(crate) struct PartitionV1 {
     log: LogId,
     topic: Address,
     partition: u32,
     revision: u64,
-    spec: first::Partition,
+    spec: first::PartitionSpecV1,
     frozen: bool,
     first: Offset,
     end: Offset,
     spans: Spans,
 }
 
-impl From<First> for Partition {
-    fn from(old: First) -> Self {
+impl From<PartitionV1> for Partition {
+    fn from(old: PartitionV1) -> Self {
         Self {
             log: old.log,
             topic: old.topic,

@@ -3,7 +3,7 @@
 
 use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, Stamp};
 
-use super::arrivals::Held;
+use super::arrivals::ArrivalRefusal;
 use super::{Arrivals, Queue};
 use crate::ahead::Ahead;
 use crate::command::BatchHeader;
@@ -79,9 +79,9 @@ impl Queue {
     ) -> Outcome {
         match self.arrivals.check(source, number) {
             Ok(()) => {}
-            Err(Held::Before(_)) if millrace_types::mutant!(NumberNotChecked) => {}
-            Err(Held::Before(arrived)) => return Outcome::Numbered(arrived),
-            Err(Held::TooMany) => {
+            Err(ArrivalRefusal::Before(_)) if millrace_types::mutant!(NumberNotChecked) => {}
+            Err(ArrivalRefusal::Before(arrived)) => return Outcome::Numbered(arrived),
+            Err(ArrivalRefusal::TooMany) => {
                 let (what, limit) = ("queues that send their dead letters", SOURCES_MAX as u64);
                 return Outcome::Refused(refusal::limit_reached(&self.address, what, limit));
             }

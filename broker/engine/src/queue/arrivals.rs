@@ -23,7 +23,7 @@ struct Arrival {
 pub(crate) struct Arrivals(Chunks<LogId, Arrival>);
 
 /// Why a queue does not accept dead letters of a source.
-pub(crate) enum Held {
+pub(crate) enum ArrivalRefusal {
     /// Some of these dead letters have arrived or were recalled. The value is one past the last
     /// number that has arrived.
     Before(u64),
@@ -42,10 +42,10 @@ impl Arrivals {
     }
 
     /// Checks whether dead letters starting with `number` can be accepted.
-    pub(crate) fn check(&self, source: LogId, number: u64) -> Result<(), Held> {
+    pub(crate) fn check(&self, source: LogId, number: u64) -> Result<(), ArrivalRefusal> {
         match self.0.get(&source) {
-            Some(arrival) if number < arrival.next => Err(Held::Before(arrival.arrived)),
-            None if self.0.len() >= SOURCES_MAX => Err(Held::TooMany),
+            Some(arrival) if number < arrival.next => Err(ArrivalRefusal::Before(arrival.arrived)),
+            None if self.0.len() >= SOURCES_MAX => Err(ArrivalRefusal::TooMany),
             _ => Ok(()),
         }
     }

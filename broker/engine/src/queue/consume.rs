@@ -10,15 +10,15 @@ use millrace_types::{
 };
 
 use super::Queue;
-use super::ledger::{Lease, Sent, State};
-use crate::command::{Blame, Held, LEASE_UNTIMED, SentLeases, Window};
+use super::ledger::{DeliveryState, Lease, Sent};
+use crate::command::{Blame, LEASE_UNTIMED, LeaseId, SentLeases, Window};
 use crate::limits::{ACQUIRE_MESSAGES_MAX, DELIVERIES_MAX, SESSION_TTL_MS_MAX, SESSIONS_MAX};
 use crate::outcome::{DeathCause, Delivery, Effect, Outcome};
 use crate::refusal;
 use crate::session::{Connection, Session};
 
 /// Upper bounds of what a `Receive` call gets, as in `Command::Acquire`.
-pub(crate) struct Wish {
+pub(crate) struct AcquireLimits {
     pub(crate) owner: SessionId,
     pub(crate) messages_max: Count,
     pub(crate) bytes_max: u64,
@@ -140,7 +140,7 @@ impl Queue {
         self.may_deliver_together().then_some(offset)
     }
 
-    pub(crate) fn acquire(&mut self, wish: &Wish, stamp: Stamp) -> Outcome {
+    pub(crate) fn acquire(&mut self, wish: &AcquireLimits, stamp: Stamp) -> Outcome {
         if self.frozen {
             return Outcome::Refused(refusal::orphaned(&self.address));
         }
@@ -261,7 +261,7 @@ impl Queue {
         &mut self,
         id: SessionId,
         window: Window,
-        held: &[Held],
+        held: &[LeaseId],
         now: Elapsed,
     ) -> Outcome {
         if held.len() > IN_FLIGHT_MAX as usize {
@@ -280,17 +280,17 @@ impl Queue {
             session.window = window;
             session.connection = Connection::Attached;
         });
-        let mut claimed: BTreeSet<Held> = held.iter().copied().collect();
+        let mut claimed: BTreeSet<LeaseId> = held.iter().copied().collect();
         let mut again = Vec::new();
         for offset in leases {
             let Some(exception) = self.ledger.exception(offset).copied() else {
                 continue;
             };
-            let State::Leased(lease) = exception.state else {
+            let DeliveryState::Leased(lease) = exception.state else {
                 continue;
             };
             let (acquired, attempts) = (exception.acquired, exception.attempts);
-            if claimed.remove(&Held { offset, acquired }) {
+            if claimed.remove(&LeaseId { offset, acquired }) {
                 // The leader decides anew what the end of this lease means.
                 self.mark(offset, exception, lease, Sent::Yes, Blame::default());
                 continue;
@@ -352,7 +352,7 @@ impl Queue {
 
     fn release_unsent(&mut self, offset: Offset) {
         if let Some(exception) = self.ledger.exception(offset)
-            && let State::Leased(lease) = exception.state
+            && let DeliveryState::Leased(lease) = exception.state
             && lease.sent == Sent::No
         {
             self.release(offset);

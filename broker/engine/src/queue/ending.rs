@@ -4,7 +4,7 @@
 use millrace_types::{Offset, Refusal, Stamp};
 
 use super::Queue;
-use super::ledger::State;
+use super::ledger::DeliveryState;
 use crate::command::{BatchHeader, Change};
 use crate::limits::PURGED_MAX;
 use crate::outcome::{DeathCause, Outcome};
@@ -133,8 +133,8 @@ impl Queue {
         let state = self.ledger.exception(offset).map(|e| e.state);
         match state {
             // A consumer that is at work on the message may finish.
-            Some(State::Leased(_)) => self.ledger.expire_later(offset),
-            Some(State::Dying) => self.ledger.cancel_expiry(offset),
+            Some(DeliveryState::Leased(_)) => self.ledger.expire_later(offset),
+            Some(DeliveryState::Dying) => self.ledger.cancel_expiry(offset),
             _ => self.end_unheld(offset, DeathCause::Expired, stamp),
         }
     }

@@ -16,11 +16,11 @@ use crate::spec::DeadLetters;
 
 /// The fields of `Queue` in version 1.
 #[derive(Deserialize)]
-pub(crate) struct First {
+pub(crate) struct QueueV1 {
     log: LogId,
     address: Address,
     revision: u64,
-    spec: first::Queue,
+    spec: first::QueueSpecV1,
     dead_letters: DeadLetters,
     frozen: bool,
     ledger: Ledger,
@@ -32,8 +32,8 @@ pub(crate) struct First {
     starved: bool,
 }
 
-impl From<First> for Queue {
-    fn from(old: First) -> Self {
+impl From<QueueV1> for Queue {
+    fn from(old: QueueV1) -> Self {
         Self {
             log: old.log,
             address: old.address,

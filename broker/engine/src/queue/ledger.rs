@@ -29,9 +29,9 @@ use crate::marks::Mark;
 use crate::outcome::{MessageState, MessageView};
 use crate::rules::{Ordering, QueueRules};
 use crate::spans::Spans;
-use index::Index;
+use index::LedgerIndex;
 
-pub(crate) use exception::{Exception, Lease, Sent, State};
+pub(crate) use exception::{DeliveryState, Exception, Lease, Sent};
 
 /// Upper bound of the time between the first and last message of a span, and thus of the error of
 /// `Spans::oldest`.
@@ -50,7 +50,7 @@ pub(crate) struct Ledger {
     #[serde(skip)]
     aside: Option<Box<Aside>>,
     #[serde(skip)]
-    index: Index,
+    index: LedgerIndex,
 }
 
 numbered! { struct Ledger { 1: exceptions, 2: spans, 3: aside } }
@@ -160,7 +160,7 @@ impl Ledger {
         };
         let leased = Exception {
             acquired: old.acquired.saturating_add(1),
-            state: State::Leased(lease),
+            state: DeliveryState::Leased(lease),
             blame: Blame::default(),
             lapsed: None,
             ..old
@@ -173,7 +173,10 @@ impl Ledger {
     /// be removed. `None` if a consumer holds the message, or if it is dead or settled.
     pub(crate) fn pull(&mut self, offset: Offset) -> Option<Exception> {
         if let Some(exception) = self.exceptions.get(&offset).copied() {
-            let waits = matches!(exception.state, State::Returned | State::Delayed { .. });
+            let waits = matches!(
+                exception.state,
+                DeliveryState::Returned | DeliveryState::Delayed { .. }
+            );
             return waits.then(|| {
                 self.remove(offset);
                 exception
@@ -289,8 +292,10 @@ impl Ledger {
             .filter_map(|(_, offset)| {
                 let exception = self.exceptions.get(&offset)?;
                 match exception.state {
-                    State::Leased(lease) => Some((offset, exception, lease)),
-                    State::Returned | State::Delayed { .. } | State::Dying => None,
+                    DeliveryState::Leased(lease) => Some((offset, exception, lease)),
+                    DeliveryState::Returned
+                    | DeliveryState::Delayed { .. }
+                    | DeliveryState::Dying => None,
                 }
             })
     }
@@ -304,8 +309,10 @@ impl Ledger {
         self.exceptions
             .iter()
             .filter_map(|(offset, exception)| match exception.state {
-                State::Leased(lease) => Some((*offset, exception, lease)),
-                State::Returned | State::Delayed { .. } | State::Dying => None,
+                DeliveryState::Leased(lease) => Some((*offset, exception, lease)),
+                DeliveryState::Returned | DeliveryState::Delayed { .. } | DeliveryState::Dying => {
+                    None
+                }
             })
     }
 
@@ -338,7 +345,10 @@ impl Ledger {
     /// holds.
     pub(crate) fn unheld(&self, end: Offset, max: usize) -> Vec<Offset> {
         let waits = |exception: &Exception| {
-            matches!(exception.state, State::Returned | State::Delayed { .. })
+            matches!(
+                exception.state,
+                DeliveryState::Returned | DeliveryState::Delayed { .. }
+            )
         };
         let touched = self.exceptions.iter();
         let touched = touched.filter(|(_, exception)| waits(exception));
@@ -488,7 +498,7 @@ impl Ledger {
     pub(crate) fn forget_leases(&mut self) {
         let leases: Vec<_> = self.leases().map(|(at, e, _)| (at, *e)).collect();
         for (offset, exception) in leases {
-            let state = State::Returned;
+            let state = DeliveryState::Returned;
             self.put(offset, Exception { state, ..exception });
         }
     }
@@ -511,7 +521,7 @@ impl Ledger {
         if self.next > self.end || !are_skipped {
             return Err(wrong("offsets of a queue are out of order"));
         }
-        self.index = Index::default();
+        self.index = LedgerIndex::default();
         for (offset, exception) in self.exceptions.iter() {
             self.index.add(*offset, exception);
         }
@@ -529,11 +539,11 @@ fn view(offset: Offset, exception: &Exception) -> MessageView {
     MessageView {
         offset,
         state: match exception.state {
-            State::Returned if exception.is_parked => MessageState::Parked,
-            State::Returned => MessageState::Ready,
-            State::Delayed { .. } => MessageState::Delayed,
-            State::Leased(_) => MessageState::InFlight,
-            State::Dying => MessageState::Dying,
+            DeliveryState::Returned if exception.is_parked => MessageState::Parked,
+            DeliveryState::Returned => MessageState::Ready,
+            DeliveryState::Delayed { .. } => MessageState::Delayed,
+            DeliveryState::Leased(_) => MessageState::InFlight,
+            DeliveryState::Dying => MessageState::Dying,
         },
         attempts: exception.attempts,
         acquired: exception.acquired,

@@ -4,7 +4,7 @@
 use millrace_types::{Elapsed, Offset};
 
 use super::Queue;
-use super::ledger::{Exception, State};
+use super::ledger::{DeliveryState, Exception};
 use crate::command::Blame;
 use crate::limits::RETRIED_MAX;
 use crate::outcome::Outcome;
@@ -14,7 +14,7 @@ impl Queue {
     /// Keeps a message that has failed.
     pub(super) fn park(&mut self, offset: Offset, exception: Exception) {
         let parked = Exception {
-            state: State::Returned,
+            state: DeliveryState::Returned,
             is_parked: true,
             is_suspect: false,
             is_expired: false,

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use millrace_types::{LogId, Offset, Stamp};
 
 use super::Queue;
-use super::ledger::{Exception, State};
+use super::ledger::{DeliveryState, Exception};
 use super::outbox::{Dead, Outbox};
 use crate::limits::{SENT_MAX, SOURCES_MAX};
 use crate::outcome::{DeadLetter, Outcome};
@@ -87,7 +87,7 @@ impl Queue {
     /// Sets the state of a message that leaves this queue for another one.
     pub(super) fn leave(&mut self, offset: Offset, exception: Exception) {
         let leaving = Exception {
-            state: State::Dying,
+            state: DeliveryState::Dying,
             blame: crate::command::Blame::default(),
             is_suspect: false,
             lapsed: None,

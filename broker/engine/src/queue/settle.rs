@@ -6,9 +6,9 @@ use millrace_types::{DELAY_MS_MAX, Elapsed, LogId, NOTE_BYTES_MAX, Offset, Refus
 
 use super::Queue;
 use super::backoff::backoff_ms;
-use super::ledger::{Exception, Lease, Sent, State};
+use super::ledger::{DeliveryState, Exception, Lease, Sent};
 use super::outbox::Dead;
-use crate::command::{Blame, Held, Settle, Settlement};
+use crate::command::{Blame, LeaseId, Settle, Settlement};
 use crate::limits::SETTLEMENTS_MAX;
 use crate::outcome::{DeathCause, Outcome};
 use crate::refusal;
@@ -42,7 +42,7 @@ impl Queue {
         } = settlement;
         let exception = self.ledger.exception(held.offset).copied();
         let lease = exception.and_then(|exception| match exception.state {
-            State::Leased(lease) if exception.acquired == held.acquired => {
+            DeliveryState::Leased(lease) if exception.acquired == held.acquired => {
                 (lease.owner == *owner).then_some((exception, lease))
             }
             _ => None,
@@ -106,7 +106,7 @@ impl Queue {
 
     /// Settles a message whose lease has ended and that was not delivered again since. Its former
     /// consumer has handled it, so no other consumer has to.
-    fn settle_late(&mut self, held: Held, settle: &Settle, stamp: Stamp) -> Result<(), Refusal> {
+    fn settle_late(&mut self, held: LeaseId, settle: &Settle, stamp: Stamp) -> Result<(), Refusal> {
         match (settle, self.ledger.exception(held.offset).copied()) {
             (Settle::Accept, Some(_)) => self.finish(held.offset),
             (Settle::Reject { note }, Some(exception)) => {
@@ -153,18 +153,18 @@ impl Queue {
             return;
         };
         match exception.state {
-            State::Delayed { .. } => self.put_back(offset, exception, 0, stamp.elapsed),
-            State::Leased(lease) => {
+            DeliveryState::Delayed { .. } => self.put_back(offset, exception, 0, stamp.elapsed),
+            DeliveryState::Leased(lease) => {
                 self.lapse(offset, exception, lease, stamp);
             }
-            State::Returned | State::Dying => {}
+            DeliveryState::Returned | DeliveryState::Dying => {}
         }
     }
 
     /// Makes a leased message ready again without counting a failure.
     pub(super) fn release(&mut self, offset: Offset) {
         if let Some(exception) = self.ledger.exception(offset).copied()
-            && let State::Leased(lease) = exception.state
+            && let DeliveryState::Leased(lease) = exception.state
         {
             self.end_lease(offset, lease);
             self.put_back(offset, exception, 0, Elapsed::default());
@@ -190,7 +190,7 @@ impl Queue {
         lease: Lease,
         now: Elapsed,
     ) {
-        let state = State::Leased(Lease {
+        let state = DeliveryState::Leased(Lease {
             deadline: now.plus_millis(lease.lease_ms),
             ..lease
         });
@@ -221,8 +221,8 @@ impl Queue {
         now: Elapsed,
     ) {
         let state = match delay_ms.min(DELAY_MS_MAX) {
-            0 => State::Returned,
-            delay_ms => State::Delayed {
+            0 => DeliveryState::Returned,
+            delay_ms => DeliveryState::Delayed {
                 until: now.plus_millis(delay_ms),
             },
         };

@@ -13,9 +13,9 @@ use alloc::vec::Vec;
 use millrace_types::{Elapsed, Offset, SessionId, Stamp};
 
 use super::Queue;
-use super::ledger::{Exception, Lease, Sent, State};
+use super::ledger::{DeliveryState, Exception, Lease, Sent};
 use super::settle::Failure;
-use crate::command::{Blame, Held, SentLeases};
+use crate::command::{Blame, LeaseId, SentLeases};
 use crate::outcome::Delivery;
 
 /// One in this many sessions may hold suspects, but at least one session.
@@ -31,7 +31,7 @@ impl Queue {
             let Some(exception) = exception.filter(|e| e.acquired == held.acquired) else {
                 continue;
             };
-            let State::Leased(lease) = exception.state else {
+            let DeliveryState::Leased(lease) = exception.state else {
                 continue;
             };
             if lease.owner != sent.session {
@@ -56,7 +56,7 @@ impl Queue {
         blame: Blame,
     ) {
         if lease.sent != sent || exception.blame != blame {
-            let state = State::Leased(Lease { sent, ..lease });
+            let state = DeliveryState::Leased(Lease { sent, ..lease });
             let marked = Exception {
                 state,
                 blame,
@@ -78,7 +78,7 @@ impl Queue {
         self.end_lease(offset, lease);
         let acquired = exception.acquired;
         let lost = self.notes().lost.entry(lease.owner).or_default();
-        lost.push(Held { offset, acquired });
+        lost.push(LeaseId { offset, acquired });
         let decided = exception.blame;
         let exception = Exception {
             blame: Blame::default(),
@@ -120,7 +120,7 @@ impl Queue {
             let Some(exception) = self.ledger.exception(offset).copied() else {
                 continue;
             };
-            if let State::Leased(lease) = exception.state
+            if let DeliveryState::Leased(lease) = exception.state
                 && exception.blame != Blame::Undecided
             {
                 self.lapse(offset, exception, lease, stamp);
@@ -131,10 +131,13 @@ impl Queue {
 
     /// Whether a lease has ended without a settlement, and its message has not been delivered
     /// since: its owner may still say that it handled the message.
-    pub(super) fn is_late(&self, owner: SessionId, held: Held) -> bool {
+    pub(super) fn is_late(&self, owner: SessionId, held: LeaseId) -> bool {
         let exception = self.ledger.exception(held.offset);
         exception.is_some_and(|exception| {
-            let waits = matches!(exception.state, State::Returned | State::Delayed { .. });
+            let waits = matches!(
+                exception.state,
+                DeliveryState::Returned | DeliveryState::Delayed { .. }
+            );
             waits && exception.acquired == held.acquired && exception.lapsed == Some(owner)
         })
     }

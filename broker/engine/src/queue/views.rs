@@ -9,7 +9,7 @@ use millrace_types::{Address, Elapsed, LogId, Offset, SessionId, Wall};
 use super::ending::Load;
 use super::outbox::Outbox;
 use super::{Queue, ledger};
-use crate::command::{Held, Window};
+use crate::command::{LeaseId, Window};
 use crate::outcome::{DeadLetter, Delivery, DueLease, MessageView, QueueStats, Room, SessionView};
 use crate::rules::Paused;
 use crate::spec::QueueSpec;
@@ -227,10 +227,10 @@ impl Queue {
     }
 
     /// All leases with their owners, in order of offset.
-    pub fn lease_holders(&self) -> impl Iterator<Item = (SessionId, Held)> {
+    pub fn lease_holders(&self) -> impl Iterator<Item = (SessionId, LeaseId)> {
         self.ledger.leases().map(|(offset, exception, lease)| {
             let acquired = exception.acquired;
-            (lease.owner, Held { offset, acquired })
+            (lease.owner, LeaseId { offset, acquired })
         })
     }
 
@@ -243,7 +243,7 @@ impl Queue {
             queue: self.log,
             owner: lease.owner,
             epoch: self.sessions.get(lease.owner).map(|session| session.epoch),
-            held: Held {
+            held: LeaseId {
                 offset,
                 acquired: exception.acquired,
             },
@@ -276,7 +276,7 @@ impl Queue {
             .map(|session| session.leases.keys());
         let lease = |offset: &Offset| {
             let exception = self.ledger.exception(*offset)?;
-            let ledger::State::Leased(lease) = exception.state else {
+            let ledger::DeliveryState::Leased(lease) = exception.state else {
                 return None;
             };
             Some(Delivery {

@@ -9,7 +9,7 @@ use super::{Changes, Shard, own};
 use crate::command::Command;
 use crate::log::Log;
 use crate::outcome::{BodyChange, Effect, Outcome};
-use crate::partition::{Configuration, Partition};
+use crate::partition::{Partition, PartitionConfiguration};
 use crate::queue::{self, Queue};
 use crate::refusal;
 
@@ -34,7 +34,7 @@ impl Shard {
                 revision,
                 spec,
             } => {
-                let configuration = Configuration {
+                let configuration = PartitionConfiguration {
                     topic: address,
                     partition: *partition,
                     revision: *revision,
@@ -63,7 +63,7 @@ impl Shard {
         else {
             return;
         };
-        let configuration = queue::Configuration {
+        let configuration = queue::QueueConfiguration {
             address,
             revision: *revision,
             spec: self.specs.share(spec),
@@ -92,7 +92,7 @@ impl Shard {
     fn configure_partition(
         &mut self,
         log: LogId,
-        configuration: &Configuration<'_>,
+        configuration: &PartitionConfiguration<'_>,
         changes: &mut Changes,
     ) {
         match own(&mut self.partitions, log) {

@@ -7,7 +7,7 @@ use crate::ahead::Ahead;
 use crate::command::{BatchHeader, Command, Dedup};
 use crate::dedup::DedupReach;
 use crate::limits::FORGOTTEN_MAX;
-use crate::log::{Log, Publish};
+use crate::log::{Log, PublishRequest};
 use crate::outcome::Outcome;
 use crate::refusal;
 
@@ -20,7 +20,7 @@ impl Shard {
         changes: &mut Changes,
     ) -> Outcome {
         let (stamp, before) = (self.stamp, self.dedup_ids_of(log));
-        let publish = Publish {
+        let publish = PublishRequest {
             batch,
             dedup,
             of_shard: self.dedup_ids,
@@ -55,7 +55,7 @@ impl Shard {
         let Command::Publish { log, batch, dedup } = command else {
             return false;
         };
-        let publish = Publish {
+        let publish = PublishRequest {
             batch,
             dedup: dedup.as_ref(),
             of_shard: self.dedup_ids,

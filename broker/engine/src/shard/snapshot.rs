@@ -22,7 +22,7 @@ const VERSION: u8 = 2;
 /// The state of a shard at one moment. It shares with the shard what has not changed since, so it
 /// is cheap to make and another thread can encode it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Frozen {
+pub struct FrozenShard {
     pub(super) id: ShardId,
     pub(super) applied: LogIndex,
     pub(super) stamp: Stamp,
@@ -34,9 +34,9 @@ pub struct Frozen {
     pub(super) departed: BTreeMap<LogId, Arrivals>,
 }
 
-numbered! { struct Frozen { 1: queues, 2: partitions } }
+numbered! { struct FrozenShard { 1: queues, 2: partitions } }
 
-impl Frozen {
+impl FrozenShard {
     /// Index of the last applied entry.
     #[must_use]
     pub const fn applied(&self) -> LogIndex {

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use millrace_types::{Address, Elapsed, LogId, LogIndex, SessionId, ShardId, Wall};
 
-use super::{Frozen, Shard};
+use super::{FrozenShard, Shard};
 use crate::codec::DecodeError;
 use crate::outcome::DueLease;
 use crate::partition::Partition;
@@ -140,8 +140,8 @@ impl Shard {
     /// A copy of the present state, to be encoded on another thread. It is cheap at any size,
     /// because it shares its content with the shard.
     #[must_use]
-    pub fn freeze(&self) -> Frozen {
-        Frozen {
+    pub fn freeze(&self) -> FrozenShard {
+        FrozenShard {
             id: self.id,
             applied: self.applied,
             stamp: self.stamp,
@@ -165,7 +165,7 @@ impl Shard {
     /// # Errors
     /// If the bytes are not a snapshot of a known version, or contradict themselves.
     pub fn restore(bytes: &[u8]) -> Result<Self, DecodeError> {
-        Frozen::decode(bytes)?.thaw()
+        FrozenShard::decode(bytes)?.thaw()
     }
 
     /// A checksum for comparing replicas: equal on all of them at the same log index.

@@ -4,7 +4,7 @@
 use millrace_engine::Catalogue;
 use millrace_engine::catalogue::{
     CLASS_SHARDS_MAX, Declared, DeclaredSpec, Founded, NodeFacts, ProblemKind, Registration,
-    Replicas, Role, RosterCommand, ShardClass, Wish,
+    Replicas, Role, RosterCommand, ShardClass, WantedReplica,
 };
 use millrace_types::{ErrorCode, NodeId, ReplicaId, ShardId};
 
@@ -53,7 +53,7 @@ fn replicas(desk: &Desk, shard: u32) -> &Replicas {
 }
 
 fn place(shard: u32, nodes: &[NodeId], role: Role) -> RosterCommand {
-    let wish = |node: &NodeId| Wish {
+    let wish = |node: &NodeId| WantedReplica {
         node: *node,
         role,
         replica: None,
@@ -175,7 +175,7 @@ fn a_shard_begins_with_the_replicas_of_its_first_target_as_voters() {
     assert_eq!(replicas(&desk, 1).born(ReplicaId::new(11)), None);
 
     // A new target does not change the first replicas of the shard.
-    let kept = Wish {
+    let kept = WantedReplica {
         node: A,
         role: Role::Voter,
         replica: Some(ids[0]),

@@ -245,7 +245,7 @@ fn an_unknown_field_stops_the_reader() {
 
     let section = [9, 1, 7];
     let newer = [after(open(None)).snapshot(), section.to_vec()].concat();
-    assert_eq!(Shard::restore(&newer).map(drop), unknown("Frozen"));
+    assert_eq!(Shard::restore(&newer).map(drop), unknown("FrozenShard"));
 }
 
 #[test]

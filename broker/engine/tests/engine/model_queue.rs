@@ -4,7 +4,7 @@
 
 mod steps;
 
-use millrace_engine::command::{Blame, Command, Held, SentLeases, Settle, Settlement};
+use millrace_engine::command::{Blame, Command, LeaseId, SentLeases, Settle, Settlement};
 use millrace_engine::outcome::{Applied, Delivery, Effect, Outcome};
 use millrace_engine::spec::{DeadLetters, QueueSpec};
 use millrace_engine::{Queue, Shard};
@@ -33,7 +33,7 @@ fn spec() -> QueueSpec {
 struct Pair {
     bench: Bench,
     naive: Naive,
-    leases: Vec<(u64, Held)>,
+    leases: Vec<(u64, LeaseId)>,
     revision: u64,
     /// The declared dead-letter queue, and the one to which the waiting dead letters may have been
     /// sent.
@@ -298,7 +298,7 @@ impl Pair {
     }
 
     /// Some of the leases that a session or `Receive` call has or had.
-    fn some_of(&self, id: u64, which: u64) -> Vec<Held> {
+    fn some_of(&self, id: u64, which: u64) -> Vec<LeaseId> {
         let own = self.leases.iter().filter(|(owner, _)| *owner == id);
         let some = own.enumerate().filter(|(n, _)| which >> (n % 64) & 1 == 1);
         some.map(|(_, (_, held))| *held).collect()
@@ -347,7 +347,7 @@ impl Pair {
         };
         let id = *session;
         let place = self.naive.sessions.iter().position(|s| s.id == id);
-        let (command, claimed) = self.session_command(step, id, place);
+        let (command, claimed) = self.command_of(step, id, place);
         let applied = self.bench.apply(command);
         let possible = match step {
             Step::Open { .. } => !self.naive.frozen && place.is_none(),
@@ -401,7 +401,7 @@ impl Pair {
         self.follow(applied, &claimed);
     }
 
-    fn session_command(&self, step: &Step, id: u64, place: Option<usize>) -> (Command, Vec<Held>) {
+    fn command_of(&self, step: &Step, id: u64, place: Option<usize>) -> (Command, Vec<LeaseId>) {
         let session = SessionId::new(id);
         let epoch = place.map_or(1, |place| self.naive.sessions[place].epoch);
         let mut claimed = Vec::new();
@@ -441,7 +441,7 @@ impl Pair {
 
     /// Passes deliveries on to the model. A lease may only be delivered a second time if its
     /// session has attached without claiming it.
-    fn follow(&mut self, applied: Applied, claimed: &[Held]) {
+    fn follow(&mut self, applied: Applied, claimed: &[LeaseId]) {
         let mut handed = Vec::new();
         for effect in applied.effects {
             let Effect::Deliver {
@@ -455,8 +455,9 @@ impl Pair {
             let session = session.get();
             for delivery in deliveries {
                 let (offset, acquired) = (delivery.offset, delivery.acquired);
-                if self.leases.contains(&(session, Held { offset, acquired })) {
-                    assert!(!claimed.contains(&Held { offset, acquired }));
+                let held = LeaseId { offset, acquired };
+                if self.leases.contains(&(session, held)) {
+                    assert!(!claimed.contains(&held));
                     self.again(session, &delivery);
                 } else {
                     self.note(session, &delivery);
@@ -492,7 +493,7 @@ impl Pair {
 
     fn note(&mut self, owner: u64, delivery: &Delivery) {
         let (offset, acquired) = (delivery.offset, delivery.acquired);
-        self.leases.push((owner, Held { offset, acquired }));
+        self.leases.push((owner, LeaseId { offset, acquired }));
     }
 
     fn check(&mut self) {

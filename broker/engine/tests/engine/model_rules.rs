@@ -2,7 +2,7 @@
 //! overflow, purge and pause. The model is a list of all messages, which every query searches.
 
 use millrace_engine::Shard;
-use millrace_engine::command::{BatchHeader, Change, Command, Held, Settle};
+use millrace_engine::command::{BatchHeader, Change, Command, LeaseId, Settle};
 use millrace_engine::marks::{Mark, Marks, OrderKey};
 use millrace_engine::outcome::{MessageState, Outcome};
 use millrace_engine::spec::{Ordering, Overflow, Paused, QueueRules, QueueSpec};
@@ -233,7 +233,7 @@ impl Model {
 struct Pair {
     bench: Bench,
     model: Model,
-    leases: Vec<Held>,
+    leases: Vec<LeaseId>,
 }
 
 impl Pair {

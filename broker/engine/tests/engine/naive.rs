@@ -1,7 +1,7 @@
 //! A simple model of a queue: a list of all messages, which each query searches. It follows the
 //! deliveries of the engine and panics if one was not allowed.
 
-use millrace_engine::command::{Blame, Held, Settle, Window};
+use millrace_engine::command::{Blame, LeaseId, Settle, Window};
 use millrace_engine::outcome::{Delivery, MessageState, MessageView};
 use millrace_types::Offset;
 
@@ -286,7 +286,7 @@ impl Naive {
 
     /// Marks a message as sent and records what the end of its lease means, if the owner still has
     /// this lease.
-    pub(crate) fn note_sent(&mut self, id: u64, held: Held, blame: Blame) {
+    pub(crate) fn note_sent(&mut self, id: u64, held: LeaseId, blame: Blame) {
         let offset = usize::try_from(held.offset.get()).unwrap();
         if let Some(message) = self.messages.get_mut(offset)
             && message.acquired == held.acquired
@@ -337,7 +337,7 @@ impl Naive {
     }
 
     /// Settles a lease and returns whether it existed.
-    pub(crate) fn settle(&mut self, by: u64, held: Held, settle: &Settle) -> bool {
+    pub(crate) fn settle(&mut self, by: u64, held: LeaseId, settle: &Settle) -> bool {
         let offset = usize::try_from(held.offset.get()).unwrap();
         let now = self.now;
         let Some(message) = self.messages.get_mut(offset) else {

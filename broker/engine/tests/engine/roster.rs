@@ -6,7 +6,7 @@ use std::sync::Arc;
 use millrace_engine::Catalogue;
 use millrace_engine::catalogue::{
     Assigned, CatalogueCommand, CatalogueEntry, Founded, Hosting, Leading, NODES_MAX, NodeAddress,
-    NodeFacts, Registration, Role, Roster, RosterCommand, Wish,
+    NodeFacts, Registration, Role, Roster, RosterCommand, WantedReplica,
 };
 use millrace_types::{
     DIRECTORY_LEVEL, ErrorCode, LogIndex, NodeId, Refusal, ReplicaId, ShardId, Stamp, Wall,
@@ -68,16 +68,16 @@ fn registration(node: NodeId, peer_address: &str, feature_level: u32) -> RosterC
     })
 }
 
-fn kept(node: NodeId, replica: u64) -> Wish {
-    Wish {
+fn kept(node: NodeId, replica: u64) -> WantedReplica {
+    WantedReplica {
         node,
         role: Role::Voter,
         replica: Some(ReplicaId::new(replica)),
     }
 }
 
-fn new(node: NodeId) -> Wish {
-    Wish {
+fn new(node: NodeId) -> WantedReplica {
+    WantedReplica {
         node,
         role: Role::Voter,
         replica: None,
@@ -129,7 +129,11 @@ impl Town {
         self.apply(command).unwrap_err().code
     }
 
-    fn place(&mut self, replicas: &[Wish], leader: Option<NodeId>) -> Result<bool, Refusal> {
+    fn place(
+        &mut self,
+        replicas: &[WantedReplica],
+        leader: Option<NodeId>,
+    ) -> Result<bool, Refusal> {
         let revision = self.roster().shard(SHARD).unwrap().target().revision();
         self.apply(RosterCommand::Place {
             shard: SHARD,
@@ -321,7 +325,7 @@ fn a_target_is_made_against_the_one_before() {
 #[test]
 fn a_target_that_makes_no_sense_is_refused() {
     let mut town = Town::new();
-    let learner = Wish {
+    let learner = WantedReplica {
         role: Role::Learner,
         ..kept(A, 11)
     };
@@ -508,7 +512,7 @@ fn any_role() -> impl Strategy<Value = Role> {
 
 fn any_command() -> impl Strategy<Value = RosterCommand> {
     let wish = (any_node(), any_role(), prop::option::of(1_u64..20));
-    let wish = wish.prop_map(|(node, role, replica)| Wish {
+    let wish = wish.prop_map(|(node, role, replica)| WantedReplica {
         node,
         role,
         replica: replica.map(ReplicaId::new),

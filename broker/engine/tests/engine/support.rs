@@ -1,7 +1,7 @@
 //! A shard with a clock for the tests, and short functions for frequent commands.
 
 use millrace_engine::command::{
-    BatchHeader, Blame, Command, Entry, Held, SentLeases, Settle, Settlement, Window,
+    BatchHeader, Blame, Command, Entry, LeaseId, SentLeases, Settle, Settlement, Window,
 };
 use millrace_engine::outcome::{Applied, BodyChange, Delivery, Effect, Outcome};
 use millrace_engine::spec::{BoundTopic, DeadLetters, Filter, PartitionSpec, QueueSpec};
@@ -120,8 +120,8 @@ pub(crate) fn window(messages: u32) -> Window {
     }
 }
 
-pub(crate) fn held(offset: u64, acquired: u32) -> Held {
-    Held {
+pub(crate) fn held(offset: u64, acquired: u32) -> LeaseId {
+    LeaseId {
         offset: Offset::new(offset),
         acquired,
     }
@@ -217,7 +217,7 @@ impl Bench {
         })
     }
 
-    pub(crate) fn attach(&mut self, session: u64, window: Window, held: Vec<Held>) -> Applied {
+    pub(crate) fn attach(&mut self, session: u64, window: Window, held: Vec<LeaseId>) -> Applied {
         let session = SessionId::new(session);
         self.apply(Command::AttachSession {
             session,
@@ -227,12 +227,12 @@ impl Bench {
     }
 
     /// Records that the first connection of a session has sent these leases.
-    pub(crate) fn sent(&mut self, session: u64, held: Vec<Held>) -> Applied {
+    pub(crate) fn sent(&mut self, session: u64, held: Vec<LeaseId>) -> Applied {
         self.judge(session, held, Blame::Undecided)
     }
 
     /// Like `sent`, and also records what the end of these leases means.
-    pub(crate) fn judge(&mut self, session: u64, held: Vec<Held>, blame: Blame) -> Applied {
+    pub(crate) fn judge(&mut self, session: u64, held: Vec<LeaseId>, blame: Blame) -> Applied {
         let session = SessionId::new(session);
         let (epoch, queue) = (1, None);
         let sent = vec![SentLeases {
@@ -269,7 +269,7 @@ impl Bench {
         }
     }
 
-    pub(crate) fn settle(&mut self, owner: u64, held: Held, settle: Settle) -> Applied {
+    pub(crate) fn settle(&mut self, owner: u64, held: LeaseId, settle: Settle) -> Applied {
         self.apply(Command::Settle {
             queue: QUEUE,
             settlements: vec![Settlement {
@@ -282,7 +282,7 @@ impl Bench {
     }
 
     /// Settles a lease and asserts that this succeeds.
-    pub(crate) fn settled(&mut self, owner: u64, held: Held, settle: Settle) -> Applied {
+    pub(crate) fn settled(&mut self, owner: u64, held: LeaseId, settle: Settle) -> Applied {
         let applied = self.settle(owner, held, settle);
         assert_eq!(applied.outcome, Outcome::Settled(vec![Ok(())]));
         applied

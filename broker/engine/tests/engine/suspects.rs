@@ -1,7 +1,7 @@
 //! Consumers that vanish: which of their messages have failed, and how the message that made them
 //! vanish is found.
 
-use millrace_engine::command::{Blame, Command, Held, LEASE_UNTIMED, SentLeases, Settle};
+use millrace_engine::command::{Blame, Command, LEASE_UNTIMED, LeaseId, SentLeases, Settle};
 use millrace_engine::outcome::{Applied, DeathCause, MessageState};
 use millrace_engine::spec::QueueSpec;
 use millrace_types::{ErrorCode, SessionId};
@@ -24,10 +24,10 @@ fn state(bench: &Bench, offset: u64) -> (MessageState, u32) {
 }
 
 /// A session takes all ready messages and vanishes.
-fn vanish(bench: &mut Bench, session: u64, blame: Blame) -> Vec<Held> {
+fn vanish(bench: &mut Bench, session: u64, blame: Blame) -> Vec<LeaseId> {
     let applied = bench.open(session, window(100));
     let taken = delivered(&applied, session);
-    let taken: Vec<Held> = taken
+    let taken: Vec<LeaseId> = taken
         .iter()
         .map(|(at, acquired)| held(*at, *acquired))
         .collect();

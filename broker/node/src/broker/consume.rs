@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use millrace_engine::command::{Command, Held, Settle, Settlement, Window};
+use millrace_engine::command::{Command, LeaseId, Settle, Settlement, Window};
 use millrace_engine::outcome::{Delivery, MessageState};
 use millrace_storage::ReadError;
 use millrace_types::{
@@ -126,7 +126,7 @@ impl Broker {
         for (delivery, record) in leased.deliveries.iter().zip(records) {
             match record {
                 Ok(record) => {
-                    let held = Held {
+                    let held = LeaseId {
                         offset: delivery.offset,
                         acquired: delivery.acquired,
                     };
@@ -399,7 +399,7 @@ impl Leased {
         }
         let settlements = unseen.iter().map(|delivery| Settlement {
             owner: self.owner,
-            held: Held {
+            held: LeaseId {
                 offset: delivery.offset,
                 acquired: delivery.acquired,
             },
@@ -422,7 +422,7 @@ impl Drop for Leased {
 }
 
 /// The messages of this queue and session that the client still holds. Other tags are ignored.
-fn held(resume: &Resume, queue: LogId) -> Vec<Held> {
+fn held(resume: &Resume, queue: LogId) -> Vec<LeaseId> {
     let tags = resume.held.iter().filter_map(|tag| Tag::decode(tag));
     tags.filter(|tag| tag.queue == queue && tag.owner == resume.session)
         .map(|tag| tag.held)

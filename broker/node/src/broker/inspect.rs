@@ -14,7 +14,7 @@ use super::facts::{
     QueueCondition, QueueFacts, ShardFacts, Stats, Summary, SummaryKind, TopicFacts,
 };
 use super::log_facts::{self, LOGS_SLICE, LogFacts};
-use super::shown::Load;
+use super::shown::Activity;
 use crate::catalogue::view::{CatalogueView, Object, ObjectKind};
 use crate::node::options::{MESSAGES_MAX, RETRY_AFTER_MS};
 use crate::peers::leaders::Led;
@@ -467,8 +467,12 @@ impl Broker {
     }
 }
 
-const fn load(is_busy: bool) -> Load {
-    if is_busy { Load::Busy } else { Load::Idle }
+const fn load(is_busy: bool) -> Activity {
+    if is_busy {
+        Activity::Busy
+    } else {
+        Activity::Idle
+    }
 }
 
 const fn unsettled(queue: QueueStats) -> u64 {

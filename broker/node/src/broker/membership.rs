@@ -14,7 +14,7 @@ pub use millrace_engine::catalogue::{NodeFacts, Registration};
 
 use super::Broker;
 use crate::peers::leaders::Led;
-use crate::worker::bereft::{Outcome, RecoveredShard, Recovery};
+use crate::worker::bereft::{RecoveredShard, Recovery, RecoveryOutcome};
 use crate::worker::input::Input;
 use crate::worker::reply::Reply;
 
@@ -93,7 +93,7 @@ impl Broker {
     /// `NODE_IN_USE` if no shard has lost a majority.
     pub async fn recover(&self, recovery: Recovery) -> Result<Vec<RecoveredShard>, Refusal> {
         let recovery = Arc::new(recovery);
-        let mut all = Outcome::default();
+        let mut all = RecoveryOutcome::default();
         for inbox in &self.node.workers.inboxes {
             let (reply, pending) = Reply::channel();
             inbox.send(Input::GoOnAlone(Arc::clone(&recovery), reply));

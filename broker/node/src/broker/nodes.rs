@@ -3,7 +3,7 @@
 
 use futures::future::join_all;
 use millrace_engine::catalogue::{
-    Hosting, Leading, NodeAddress, NodeFacts, RosterCommand, Target, Wish,
+    Hosting, Leading, NodeAddress, NodeFacts, RosterCommand, Target, WantedReplica,
 };
 use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
 
@@ -215,8 +215,8 @@ impl Broker {
             let text = format!("replicas of shard {shard} are moving already");
             return Err(Refusal::new(ErrorCode::RevisionConflict, text));
         }
-        let moved = |wish: Wish| match wish.node == from {
-            true => Wish {
+        let moved = |wish: WantedReplica| match wish.node == from {
+            true => WantedReplica {
                 node: to,
                 replica: None,
                 ..wish
@@ -233,7 +233,7 @@ impl Broker {
         &self,
         shard: ShardId,
         revision: u64,
-        replicas: Vec<Wish>,
+        replicas: Vec<WantedReplica>,
         leader: Option<NodeId>,
     ) -> Result<(), Refusal> {
         self.order_roster(RosterCommand::Place {
@@ -296,8 +296,8 @@ impl Broker {
     }
 }
 
-fn kept(target: &Target) -> impl Iterator<Item = Wish> + '_ {
-    target.replicas().iter().map(|it| Wish {
+fn kept(target: &Target) -> impl Iterator<Item = WantedReplica> + '_ {
+    target.replicas().iter().map(|it| WantedReplica {
         node: it.node,
         role: it.role,
         replica: Some(it.replica),

@@ -26,13 +26,13 @@ use crate::worker::input::{Caller, Proposal, Published, Publishing};
 use crate::worker::reply::{Pending, Reply};
 
 /// One result for each batch, in the order of the batches.
-type Results = Vec<Result<Acknowledged, Refusal>>;
+type PublishResults = Vec<Result<Acknowledged, Refusal>>;
 
 /// Resolves to one result for each batch, in the order of the batches.
-pub struct PublishFuture(Pin<Box<dyn Future<Output = Results> + Send>>);
+pub struct PublishFuture(Pin<Box<dyn Future<Output = PublishResults> + Send>>);
 
 impl Future for PublishFuture {
-    type Output = Results;
+    type Output = PublishResults;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         self.0.as_mut().poll(context)

@@ -19,7 +19,7 @@ pub(crate) struct Shown(Mutex<BTreeMap<Address, Instant>>);
 
 /// Whether an object holds messages or has consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Load {
+pub(crate) enum Activity {
     Busy,
     Idle,
 }
@@ -29,9 +29,9 @@ pub(crate) struct Choice<'a, T> {
     shown: &'a Shown,
     max: usize,
     now: Instant,
-    before: Vec<(Address, Load, T)>,
-    busy: Vec<(Address, Load, T)>,
-    idle: Vec<(Address, Load, T)>,
+    before: Vec<(Address, Activity, T)>,
+    busy: Vec<(Address, Activity, T)>,
+    idle: Vec<(Address, Activity, T)>,
     busy_total: u64,
 }
 
@@ -60,14 +60,14 @@ impl Shown {
 
 impl<T> Choice<'_, T> {
     /// Adds a candidate with its figures. Candidates beyond `max` of each kind are dropped.
-    pub(crate) fn offer(&mut self, address: &Address, load: Load, figures: T) {
-        self.busy_total += u64::from(load == Load::Busy);
+    pub(crate) fn offer(&mut self, address: &Address, load: Activity, figures: T) {
+        self.busy_total += u64::from(load == Activity::Busy);
         let some = if self.shown.lock().contains_key(address) {
             &mut self.before
         } else {
             match load {
-                Load::Busy => &mut self.busy,
-                Load::Idle => &mut self.idle,
+                Activity::Busy => &mut self.busy,
+                Activity::Idle => &mut self.idle,
             }
         };
         if some.len() < self.max {
@@ -81,7 +81,7 @@ impl<T> Choice<'_, T> {
         let (mut chosen, mut omitted) = (Vec::new(), self.busy_total);
         let mut known = self.shown.lock();
         for (address, load, figures) in all.take(self.max) {
-            if load == Load::Busy {
+            if load == Activity::Busy {
                 omitted = omitted.saturating_sub(1);
                 known.insert(address, self.now);
             }
@@ -95,7 +95,7 @@ impl<T> Choice<'_, T> {
 mod tests {
     use super::*;
 
-    fn choose(shown: &Shown, now: Instant, objects: &[(&str, Load)]) -> (Vec<String>, u64) {
+    fn choose(shown: &Shown, now: Instant, objects: &[(&str, Activity)]) -> (Vec<String>, u64) {
         let mut choice = shown.choose(2, now);
         for (name, load) in objects {
             let address = format!("queue/a/{name}").parse().unwrap();
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn busy_objects_come_before_idle_ones_and_stay_for_an_hour() {
         let (shown, start) = (Shown::default(), Instant::now());
-        let (busy, idle) = (Load::Busy, Load::Idle);
+        let (busy, idle) = (Activity::Busy, Activity::Idle);
 
         let first = choose(&shown, start, &[("a", idle), ("b", idle), ("z", busy)]);
         assert_eq!(first, (vec!["z".to_owned(), "a".to_owned()], 0));

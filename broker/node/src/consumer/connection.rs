@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use millrace_engine::command::{Blame, Held, Window};
+use millrace_engine::command::{Blame, LeaseId, Window};
 use millrace_engine::outcome::{Delivery, DueLease};
 use millrace_engine::spec::in_flight_of_one;
 use millrace_types::{Count, LogId, Refusal, SessionId, ShardId};
@@ -49,12 +49,12 @@ pub(crate) struct Connection {
     /// Whether leases end by time. Otherwise they end only with the session, so the client must not
     /// be silent.
     is_timed: bool,
-    state: Mutex<State>,
+    state: Mutex<ConnectionState>,
     changed: Notify,
 }
 
 #[derive(Debug)]
-struct State {
+struct ConnectionState {
     leases: Leases,
     /// Upper bound of what the session may have in flight, whatever the client has credit for.
     window: Window,
@@ -93,7 +93,7 @@ pub(crate) enum Notice {
     /// Answer to a settlement.
     Settled(SettleResults),
     /// Leases that have ended after their messages were sent.
-    Lost(Vec<Held>),
+    Lost(Vec<LeaseId>),
     /// The node is stopping.
     Drain,
     /// The session has ended, or another connection has taken it over.
@@ -118,7 +118,7 @@ pub(crate) enum Next {
 /// What the worker has to do about a connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Health {
-    /// Nothing.
+    /// Leave the connection as it is.
     Good,
     /// End the connection: the client is silent, and has no leases that end by time.
     Silent,
@@ -154,7 +154,7 @@ impl Connection {
             queue: place.1,
             asked: asked.messages,
             is_timed: true,
-            state: Mutex::new(State {
+            state: Mutex::new(ConnectionState {
                 leases: Leases::default(),
                 window,
                 notices: VecDeque::new(),
@@ -215,7 +215,7 @@ impl Connection {
 
     /// Notes that the session has attached this connection with an epoch, and that its client has
     /// these messages.
-    pub(crate) fn attached(&self, epoch: u32, held: &[Held]) {
+    pub(crate) fn attached(&self, epoch: u32, held: &[LeaseId]) {
         let mut state = self.lock();
         state.epoch = epoch;
         state.leases.claim(held);
@@ -247,7 +247,7 @@ impl Connection {
     }
 
     /// Removes leases that the client has ended.
-    pub(crate) fn settled(&self, held: impl IntoIterator<Item = Held>) {
+    pub(crate) fn settled(&self, held: impl IntoIterator<Item = LeaseId>) {
         let mut state = self.lock();
         // Leases that were never sent were ended by the broker, so they are no sign of life.
         let by_client = !state.leases.end(held).is_empty();
@@ -258,7 +258,7 @@ impl Connection {
     }
 
     /// Notes that the client has begun to handle these messages.
-    pub(crate) fn begin(&self, held: impl IntoIterator<Item = Held>) {
+    pub(crate) fn begin(&self, held: impl IntoIterator<Item = LeaseId>) {
         self.lock().leases.begin(held);
     }
 
@@ -278,23 +278,23 @@ impl Connection {
     }
 
     /// Returns which of these leases were sent. The others will never be sent.
-    pub(crate) fn split_sent(&self, due: &[Held]) -> Vec<Held> {
+    pub(crate) fn split_sent(&self, due: &[LeaseId]) -> Vec<LeaseId> {
         self.lock().leases.split_sent(due)
     }
 
     /// Decides what it means that these leases have run out. Messages that were not sent yet will
     /// not be sent under them. Until its next sign of life, the client gets no new messages, except
     /// for a single one after a while, as a test.
-    pub(crate) fn judge_due(&self, due: &[DueLease], now: Instant) -> Vec<(Blame, Vec<Held>)> {
+    pub(crate) fn judge_due(&self, due: &[DueLease], now: Instant) -> Vec<(Blame, Vec<LeaseId>)> {
         let state = &mut *self.lock();
         let out = state.leases.sent_len();
-        let held: Vec<Held> = due.iter().map(|lease| lease.held).collect();
+        let held: Vec<LeaseId> = due.iter().map(|lease| lease.held).collect();
         let sent = state.leases.split_sent(&held);
         // An earlier connection has sent these messages, and the client did not claim them when it
         // attached, so it does not have them.
         let is_lost = |lease: &&DueLease| lease.is_sent && !state.leases.is_sent(&lease.held);
         let lost = due.iter().filter(is_lost);
-        let lost: Vec<Held> = lost.map(|lease| lease.held).collect();
+        let lost: Vec<LeaseId> = lost.map(|lease| lease.held).collect();
         let mut verdicts = vec![(Blame::Spared, lost)];
         if !sent.is_empty() {
             state.open = 0;
@@ -309,7 +309,7 @@ impl Connection {
 
     /// Decides what the end of the connection means for all messages that the client has. If the
     /// connection ended because of a broker, no message is blamed.
-    pub(crate) fn judge_all(&self, now: Instant) -> Vec<(Blame, Vec<Held>)> {
+    pub(crate) fn judge_all(&self, now: Instant) -> Vec<(Blame, Vec<LeaseId>)> {
         let state = &mut *self.lock();
         let (out, sent) = (state.leases.sent_len(), state.leases.sent());
         if state.draining || state.is_relayed {
@@ -320,7 +320,7 @@ impl Connection {
 
     /// All leases that were sent and have not ended. The list does not grow any more once the
     /// connection is abandoned or closed.
-    pub(crate) fn sent(&self) -> Vec<Held> {
+    pub(crate) fn sent(&self) -> Vec<LeaseId> {
         self.lock().leases.sent()
     }
 
@@ -337,7 +337,7 @@ impl Connection {
     }
 
     /// Removes leases that have ended. The client is told only of those that were sent to it.
-    pub(crate) fn lose(&self, held: Vec<Held>) {
+    pub(crate) fn lose(&self, held: Vec<LeaseId>) {
         let mut state = self.lock();
         let seen = state.leases.end(held);
         if !state.leases.is_waiting() {
@@ -479,14 +479,14 @@ impl Connection {
         Health::Good
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ConnectionState> {
         // No code panics while it holds the lock, so the state is valid even if the lock is
         // poisoned.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl ConnectionState {
     /// Notes a sign of life. Returns whether the client had been silent for too long.
     fn hear(&mut self, now: Instant) -> bool {
         self.heard = now;

@@ -18,13 +18,13 @@ use crate::worker::input::{Caller, Proposal};
 use crate::worker::reply::Reply;
 
 /// The result for each tag, in order.
-pub(crate) type Results = Vec<Result<(), Refusal>>;
+pub(crate) type TagResults = Vec<Result<(), Refusal>>;
 
 /// Upper bound of the settlements in one command, as the engine limits it.
 const SETTLEMENTS_MAX: usize = 10_000;
 
 /// The shard and the log id of a queue.
-type Place = (ShardId, LogId);
+type LogInShard = (ShardId, LogId);
 
 /// Settlements of one queue, and the positions of their results.
 #[derive(Default)]
@@ -35,7 +35,7 @@ struct Group {
 
 /// Results that arrive from several commands.
 struct Collected<F> {
-    results: Results,
+    results: TagResults,
     missing: usize,
     done: Option<F>,
 }
@@ -46,9 +46,9 @@ struct Collected<F> {
 /// are refused as `INVALID_TAG`.
 pub(crate) fn start(
     node: &Arc<Node>,
-    only: Option<Place>,
+    only: Option<LogInShard>,
     settlements: Vec<SettleTag>,
-    done: impl FnOnce(Results) + Send + 'static,
+    done: impl FnOnce(TagResults) + Send + 'static,
 ) {
     let (groups, results) = sort(only, settlements);
     if groups.is_empty() {
@@ -88,9 +88,12 @@ pub(crate) fn start(
 
 /// Groups the settlements by queue. Also returns the results, with refusals for tags that are
 /// invalid.
-fn sort(only: Option<Place>, settlements: Vec<SettleTag>) -> (Vec<(Place, Group)>, Results) {
-    let mut groups: BTreeMap<(Place, usize), Group> = BTreeMap::new();
-    let mut counts: BTreeMap<Place, usize> = BTreeMap::new();
+fn sort(
+    only: Option<LogInShard>,
+    settlements: Vec<SettleTag>,
+) -> (Vec<(LogInShard, Group)>, TagResults) {
+    let mut groups: BTreeMap<(LogInShard, usize), Group> = BTreeMap::new();
+    let mut counts: BTreeMap<LogInShard, usize> = BTreeMap::new();
     let mut results = Vec::with_capacity(settlements.len());
     for (position, SettleTag { tag, settle, lease }) in settlements.into_iter().enumerate() {
         let tag = Tag::decode(&tag).filter(|tag| {
@@ -124,7 +127,7 @@ fn settlement(tag: &Tag, settle: Settle, lease: Option<Duration>) -> Settlement 
     }
 }
 
-fn collect<F: FnOnce(Results)>(
+fn collect<F: FnOnce(TagResults)>(
     collected: &Mutex<Collected<F>>,
     positions: &[usize],
     outcome: Result<Outcome, Refusal>,
@@ -177,7 +180,7 @@ fn about_tags(refusal: Refusal) -> Refusal {
 
 #[cfg(test)]
 mod tests {
-    use millrace_engine::command::Held;
+    use millrace_engine::command::LeaseId;
     use millrace_types::{Offset, SessionId};
 
     use super::*;
@@ -187,7 +190,7 @@ mod tests {
             shard: ShardId::new(shard),
             queue: LogId::new(queue),
             owner: SessionId::new(5),
-            held: Held {
+            held: LeaseId {
                 offset: Offset::new(offset),
                 acquired: 1,
             },
@@ -239,7 +242,7 @@ mod tests {
         let given = Arc::new(Mutex::new(Vec::new()));
         let done = {
             let given = Arc::clone(&given);
-            move |results: Results| given.lock().unwrap().push(results)
+            move |results: TagResults| given.lock().unwrap().push(results)
         };
         let collected = Mutex::new(Collected {
             results: vec![Ok(()); 3],

@@ -3,7 +3,7 @@
 //! guessed, because it contains the random id of the lease's owner.
 
 use bytes::Bytes;
-use millrace_engine::command::Held;
+use millrace_engine::command::LeaseId;
 use millrace_types::{ErrorCode, LogId, Offset, Refusal, SessionId, ShardId};
 
 /// The first byte. Another value means another layout.
@@ -23,7 +23,7 @@ pub(crate) struct Tag {
     /// The session or `Receive` call that holds the lease.
     pub(crate) owner: SessionId,
     /// The lease.
-    pub(crate) held: Held,
+    pub(crate) held: LeaseId,
 }
 
 impl Tag {
@@ -52,7 +52,7 @@ impl Tag {
         Some(Self {
             shard: ShardId::new(fields.u32()?),
             queue: LogId::new(fields.u64()?),
-            held: Held {
+            held: LeaseId {
                 offset: Offset::new(fields.u64()?),
                 acquired: fields.u32()?,
             },
@@ -95,7 +95,7 @@ mod tests {
             shard: ShardId::new(3),
             queue: LogId::new(0x0102_0304_0506_0708),
             owner: SessionId::new(u64::MAX - 5),
-            held: Held {
+            held: LeaseId {
                 offset: Offset::new(42),
                 acquired: 7,
             },

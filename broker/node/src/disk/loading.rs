@@ -6,7 +6,7 @@ use std::sync::Arc;
 use millrace_replica::Entry;
 use millrace_storage::{JournalRecord, Wanted};
 
-use super::records::{self, Record};
+use super::records::{self, RaftRecord};
 use crate::host;
 use crate::node::Node;
 use crate::worker::inbox::Inbox;
@@ -39,7 +39,7 @@ pub(crate) fn start(node: &Arc<Node>, inbox: &Arc<Inbox<Input>>, wanted: Wanted)
 
 fn entry(record: JournalRecord) -> Option<Entry> {
     match records::read(record)? {
-        Record::Entry(entry) => Some(entry),
-        Record::HardState(_) | Record::Install(_) => None,
+        RaftRecord::Entry(entry) => Some(entry),
+        RaftRecord::HardState(_) | RaftRecord::Install(_) => None,
     }
 }

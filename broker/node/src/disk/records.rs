@@ -7,7 +7,7 @@ use millrace_types::{ReplicaId, ShardId};
 
 /// The content of a journal record.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Record {
+pub(crate) enum RaftRecord {
     /// The replica's term, vote and commit index.
     HardState(HardState),
     /// Marks that a snapshot was installed.
@@ -60,7 +60,7 @@ pub(crate) fn of_write(
 }
 
 /// Decodes a record; `None` if that fails.
-pub(crate) fn read(record: JournalRecord) -> Option<Record> {
+pub(crate) fn read(record: JournalRecord) -> Option<RaftRecord> {
     let mark = Mark {
         index: record.index,
         term: record.term,
@@ -68,18 +68,18 @@ pub(crate) fn read(record: JournalRecord) -> Option<Record> {
     let kind = match record.kind {
         RecordKind::HardState => {
             let vote = record.header.clone().try_get_u64_le().ok()?;
-            return Some(Record::HardState(HardState {
+            return Some(RaftRecord::HardState(HardState {
                 term: record.term,
                 vote: (vote != 0).then(|| ReplicaId::new(vote)),
                 commit: record.index,
             }));
         }
-        RecordKind::Snapshot => return Some(Record::Install(mark)),
+        RecordKind::Snapshot => return Some(RaftRecord::Install(mark)),
         RecordKind::Entry => EntryKind::Command,
         RecordKind::Lead => EntryKind::Lead,
         RecordKind::Members => EntryKind::Members,
     };
-    Some(Record::Entry(Entry {
+    Some(RaftRecord::Entry(Entry {
         term: mark.term,
         index: mark.index,
         kind,
@@ -131,10 +131,10 @@ mod tests {
                 .all(|r| (r.shard, r.replica) == (shard, replica))
         );
         assert_eq!(&records[3].header[..], replica.get().to_le_bytes());
-        let read: Vec<Record> = records.into_iter().map(|r| read(r).unwrap()).collect();
-        let entries = entries.into_iter().map(Record::Entry);
-        let mut expected: Vec<Record> = entries.collect();
-        expected.push(Record::HardState(hard_state));
+        let read: Vec<RaftRecord> = records.into_iter().map(|r| read(r).unwrap()).collect();
+        let entries = entries.into_iter().map(RaftRecord::Entry);
+        let mut expected: Vec<RaftRecord> = entries.collect();
+        expected.push(RaftRecord::HardState(hard_state));
         assert_eq!(read, expected);
     }
 

@@ -20,7 +20,7 @@ use millrace_storage::{
 use millrace_types::{Elapsed, LogIndex, ShardId, Wall};
 
 use super::checkpoint_plan::{CheckpointPlan, Thresholds};
-use super::records::{self, Record};
+use super::records::{self, RaftRecord};
 use crate::node::options::{CHECKPOINT_MEMORY_PARTS, IN_FLIGHT_BYTES_MAX, NodeOptions};
 use crate::shards::data_state::DataState;
 use crate::shards::metadata_state::MetadataState;
@@ -175,18 +175,18 @@ impl<T: Apply> Recovered<T> {
     pub(crate) fn replay(&mut self, record: JournalRecord) -> Result<(), String> {
         let index = record.index;
         match records::read(record).ok_or("a record of the journal cannot be read")? {
-            Record::HardState(state) => {
+            RaftRecord::HardState(state) => {
                 self.hard_state = Some(state);
                 if let Upto::Index(upto) = &mut self.upto {
                     *upto = state.commit.max(*upto);
                 }
             }
-            Record::Install(_) if index <= self.covered() => {}
-            Record::Install(_) => {
+            RaftRecord::Install(_) if index <= self.covered() => {}
+            RaftRecord::Install(_) => {
                 return Err(format!("the state of a snapshot at {index} is missing"));
             }
-            Record::Entry(_) if index <= self.covered() => {}
-            Record::Entry(entry) => {
+            RaftRecord::Entry(_) if index <= self.covered() => {}
+            RaftRecord::Entry(entry) => {
                 let last = self.last();
                 if millrace_types::mutant!(QuarantinedVotes) && index != last.next() {
                     return Ok(());

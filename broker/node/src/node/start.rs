@@ -53,7 +53,7 @@ pub(crate) struct Started {
 }
 
 /// The replicas that were found on disk. An error is the reason why a shard is quarantined.
-struct Found {
+struct ReplicasOnDisk {
     metadata: Option<Result<Opened<MetadataState>, String>>,
     data: BTreeMap<ShardId, Result<Opened<DataState>, String>>,
 }
@@ -144,7 +144,7 @@ fn reserve(options: &NodeOptions) -> ReserveOptions {
 /// Starts the workers, the background tasks and the scrubber.
 fn run_node(
     node: Arc<Node>,
-    found: Found,
+    found: ReplicasOnDisk,
     mut disk: Vec<Box<dyn Join>>,
 ) -> Result<Started, StartError> {
     let workers = run_workers(&node, workers_of(&node, found))?;
@@ -161,7 +161,7 @@ fn run_node(
 }
 
 /// The first view of the catalogue, before its shard runs.
-fn first_view(found: &Found) -> CatalogueView {
+fn first_view(found: &ReplicasOnDisk) -> CatalogueView {
     match &found.metadata {
         Some(Err(why)) => CatalogueView::unavailable(quarantined(ShardId::METADATA, why)),
         Some(Ok(_)) | None => CatalogueView::unavailable(not_leader(ShardId::METADATA, None)),
@@ -250,7 +250,7 @@ fn recover(
     journal: &mut Journal,
     recovery: Recovery,
     (host, options): (&dyn Host, &NodeOptions),
-) -> Result<Found, StartError> {
+) -> Result<ReplicasOnDisk, StartError> {
     if let Some(torn) = &recovery.torn {
         tracing::info!(path = %torn.path.display(), at = torn.at, bytes = torn.bytes,
             "the journal's torn tail was cut; nothing in it was acknowledged");
@@ -286,7 +286,7 @@ fn recover(
         found.insert(shard, opened(recovered, dir, shard, (host, options))?);
     }
     let open = |found| opened(found, dir, ShardId::METADATA, (host, options));
-    Ok(Found {
+    Ok(ReplicasOnDisk {
         metadata: metadata.map(open).transpose()?,
         data: found,
     })
@@ -363,7 +363,7 @@ pub(crate) fn worker_of(shard: ShardId, workers: usize) -> usize {
 }
 
 /// One slot for each possible shard.
-fn slots(found: &Found, inboxes: &[Arc<Inbox<Input>>]) -> Vec<Slot> {
+fn slots(found: &ReplicasOnDisk, inboxes: &[Arc<Inbox<Input>>]) -> Vec<Slot> {
     let slot = |shard| {
         let content = match shard {
             ShardId::METADATA => content(found.metadata.as_ref(), |found| &found.store),
@@ -393,7 +393,7 @@ fn content<T>(
     }
 }
 
-fn workers_of(node: &Arc<Node>, found: Found) -> Vec<Worker> {
+fn workers_of(node: &Arc<Node>, found: ReplicasOnDisk) -> Vec<Worker> {
     let now = node.host.now();
     let mut workers: Vec<Worker> = node
         .workers

@@ -133,7 +133,7 @@ pub(crate) enum Question {
     /// revision that it knows then. Nodes below the feature level `CLIENT_OBJECTS_LEVEL` do not
     /// know this question.
     Await {
-        /// The topology revision.
+        /// The revision to wait for. Each change of the declared queues and topics has a new one.
         revision: u64,
     },
     /// What namespaces use at the node. Answer: `NodeUsage`. Nodes below the feature level

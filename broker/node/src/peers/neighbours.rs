@@ -27,7 +27,7 @@ const PARTITIONS_MAX: usize = 10_000;
 /// Cursors in shards of which this node has no replica.
 #[derive(Debug, Default)]
 pub(crate) struct Neighbours {
-    state: Mutex<State>,
+    state: Mutex<NeighbourState>,
     running: AtomicBool,
 }
 
@@ -42,7 +42,7 @@ pub(crate) enum Hold {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct NeighbourState {
     plan: Arc<Plan>,
     /// By partition and shard: the lowest cursor of the shard's queues, or `None` if none of them
     /// is bound to the partition. If there is no entry, the cursor is unknown.
@@ -215,7 +215,7 @@ impl Neighbours {
         plan
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, NeighbourState> {
         // No code panics while it holds the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

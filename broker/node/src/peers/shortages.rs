@@ -25,11 +25,11 @@ const RETRY_AFTER_MS: u64 = 1_000;
 pub(crate) struct Shortages {
     /// Whether there are any reports. If not, `check` does not take the lock.
     any: AtomicBool,
-    state: Mutex<State>,
+    state: Mutex<ShortageState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct ShortageState {
     short: BTreeMap<NodeId, Short>,
     /// By shard that this node leads: the other nodes that vote.
     voters: BTreeMap<ShardId, Vec<NodeId>>,
@@ -92,7 +92,7 @@ impl Shortages {
             .retry_after_millis(RETRY_AFTER_MS))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ShortageState> {
         // The state is valid after each statement, so a poisoned lock does no harm.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

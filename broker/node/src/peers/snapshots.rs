@@ -28,10 +28,10 @@ use tokio_util::task::TaskTracker;
 use crate::host::Host;
 use crate::node::options::NodeOptions;
 use pace::Pace;
-pub(crate) use prepared::{Prepared, State, promote, replaced};
+pub(crate) use prepared::{Prepared, SnapshotState, promote, replaced};
 use receiving::Incoming;
 pub(crate) use receiving::receive;
-pub(crate) use sending::{Fate, Order, send};
+pub(crate) use sending::{Order, SendOutcome, send};
 
 /// Upper bound of the snapshots that a node sends at a time. One alone can reach the speed limit,
 /// and a few keep a slow follower from delaying the others.

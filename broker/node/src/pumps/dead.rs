@@ -21,7 +21,7 @@ use millrace_storage::{ReadError, StoredRecord};
 use millrace_types::{Address, Count, ErrorCode, LogId, MESSAGE_LEVEL, Refusal, ShardId};
 
 use super::message::{self, History};
-use super::{Ended, Job, Pumps, STEP_BYTES_MAX};
+use super::{Job, PumpEnd, Pumps, STEP_BYTES_MAX};
 use crate::node::Node;
 use crate::peers::leaders::Led;
 
@@ -55,7 +55,7 @@ struct Outbox {
 
 /// Runs until all outboxes of the queue are empty. A target that accepts nothing delays only its
 /// own outbox.
-pub(super) async fn run(node: &Arc<Node>, shard: ShardId, queue: LogId) -> Ended {
+pub(super) async fn run(node: &Arc<Node>, shard: ShardId, queue: LogId) -> PumpEnd {
     let mut ended = empty(node, shard, queue, Reason::Died).await;
     let targets = move |shard: &millrace_engine::Shard| {
         let queue = shard.queue(queue);
@@ -63,11 +63,11 @@ pub(super) async fn run(node: &Arc<Node>, shard: ShardId, queue: LogId) -> Ended
     };
     let targets = match node.ask(shard, targets).await {
         Ok(targets) => targets,
-        Err(refusal) => return Ended::refused(&refusal),
+        Err(refusal) => return PumpEnd::refused(&refusal),
     };
     for target in targets {
         let one = empty(node, shard, queue, Reason::Sent(target)).await;
-        if ended == Ended::CaughtUp {
+        if ended == PumpEnd::CaughtUp {
             ended = one;
         }
     }
@@ -75,7 +75,7 @@ pub(super) async fn run(node: &Arc<Node>, shard: ShardId, queue: LogId) -> Ended
 }
 
 /// Runs until an outbox is empty.
-async fn empty(node: &Arc<Node>, shard: ShardId, queue: LogId, reason: Reason) -> Ended {
+async fn empty(node: &Arc<Node>, shard: ShardId, queue: LogId, reason: Reason) -> PumpEnd {
     let mut sent_to = None;
     loop {
         let outbox = match ask(node, shard, queue, reason).await {
@@ -87,9 +87,9 @@ async fn empty(node: &Arc<Node>, shard: ShardId, queue: LogId, reason: Reason) -
                 sent_to
                     .into_iter()
                     .for_each(|target| Pumps::room(node, target));
-                return Ended::CaughtUp;
+                return PumpEnd::CaughtUp;
             }
-            Err(refusal) => return Ended::refused(&refusal),
+            Err(refusal) => return PumpEnd::refused(&refusal),
         };
         let done = if outbox.recall {
             redirect(node, (shard, queue), &outbox).await
@@ -142,7 +142,7 @@ async fn ask(
 
 /// Asks the old dead-letter queue which letters have arrived, and redirects the others to the new
 /// one.
-async fn redirect(node: &Node, place: (ShardId, LogId), outbox: &Outbox) -> Result<(), Ended> {
+async fn redirect(node: &Node, place: (ShardId, LogId), outbox: &Outbox) -> Result<(), PumpEnd> {
     let (shard, queue) = place;
     let from = outbox.target;
     node.pumps.expect_room(from, Job::Dead { shard, queue });
@@ -158,7 +158,7 @@ async fn redirect(node: &Node, place: (ShardId, LogId), outbox: &Outbox) -> Resu
 
 /// Makes the target refuse further letters of this outbox. Returns one past the number of the last
 /// letter that has arrived.
-async fn arrived(node: &Node, outbox: &Outbox) -> Result<u64, Ended> {
+async fn arrived(node: &Node, outbox: &Outbox) -> Result<u64, PumpEnd> {
     let arrived = match node.catalogue.logs.arrivals(outbox.target) {
         _ if millrace_types::mutant!(RecallSkipped) => Some(outbox.first),
         Some(home) => recall(node, home, outbox).await?,
@@ -169,7 +169,7 @@ async fn arrived(node: &Node, outbox: &Outbox) -> Result<u64, Ended> {
 
 /// Makes a queue refuse further letters of this outbox. Returns one past the number of the last
 /// letter that has arrived; `None` if the shard does not know the queue, not even as a removed one.
-async fn recall(node: &Node, home: ShardId, outbox: &Outbox) -> Result<Option<u64>, Ended> {
+async fn recall(node: &Node, home: ShardId, outbox: &Outbox) -> Result<Option<u64>, PumpEnd> {
     let command = Command::RecallDead {
         queue: outbox.target,
         source: outbox.source,
@@ -177,17 +177,17 @@ async fn recall(node: &Node, home: ShardId, outbox: &Outbox) -> Result<Option<u6
     };
     match node.order(home, command, Bytes::new()).await {
         Ok(Outcome::Numbered(arrived)) => Ok(Some(arrived)),
-        Ok(other) => Err(Ended::Stuck(format!(
+        Ok(other) => Err(PumpEnd::Stuck(format!(
             "recalling was answered with {other:?}"
         ))),
         Err(refusal) if refusal.code == ErrorCode::NoSuchQueue => Ok(None),
-        Err(refusal) => Err(Ended::refused(&refusal)),
+        Err(refusal) => Err(PumpEnd::refused(&refusal)),
     }
 }
 
 /// Like `recall`, for a queue that no replica on this node knows. Asks the leaders of all shards on
 /// other nodes, because the replicas on this node may be behind.
-async fn recall_anywhere(node: &Node, outbox: &Outbox) -> Result<Option<u64>, Ended> {
+async fn recall_anywhere(node: &Node, outbox: &Outbox) -> Result<Option<u64>, PumpEnd> {
     for home in (1..=node.data_shards()).map(ShardId::new) {
         if node.led(home) == Led::Here && node.hosts(home) {
             continue;
@@ -198,7 +198,7 @@ async fn recall_anywhere(node: &Node, outbox: &Outbox) -> Result<Option<u64>, En
     }
     if is_declared(node, outbox.target)? {
         // The queue is not configured yet. Its configuration will wake this pump again.
-        return Err(Ended::CaughtUp);
+        return Err(PumpEnd::CaughtUp);
     }
     // The queue was removed, and no letter is known to have arrived in it.
     Ok(None)
@@ -206,20 +206,20 @@ async fn recall_anywhere(node: &Node, outbox: &Outbox) -> Result<Option<u64>, En
 
 /// Whether the catalogue has a log that no shard knows: then the log will be configured, and was
 /// not removed.
-fn is_declared(node: &Node, log: LogId) -> Result<bool, Ended> {
+fn is_declared(node: &Node, log: LogId) -> Result<bool, PumpEnd> {
     let catalogue = node.catalogue.view.borrow().clone();
     let topology = catalogue.topology();
-    let topology = topology.map_err(|refusal| Ended::refused(&refusal))?;
+    let topology = topology.map_err(|refusal| PumpEnd::refused(&refusal))?;
     Ok(topology.has_log(log))
 }
 
-async fn order(node: &Node, shard: ShardId, command: Command) -> Result<Outcome, Ended> {
+async fn order(node: &Node, shard: ShardId, command: Command) -> Result<Outcome, PumpEnd> {
     let outcome = node.order(shard, command, Bytes::new()).await;
-    outcome.map_err(|refusal| Ended::refused(&refusal))
+    outcome.map_err(|refusal| PumpEnd::refused(&refusal))
 }
 
-async fn send(node: &Node, place: (ShardId, LogId), outbox: &Outbox) -> Result<(), Ended> {
-    let refused = |refusal: Refusal| Ended::refused(&refusal);
+async fn send(node: &Node, place: (ShardId, LogId), outbox: &Outbox) -> Result<(), PumpEnd> {
+    let refused = |refusal: Refusal| PumpEnd::refused(&refusal);
     let (shard, queue) = place;
     let target = outbox.target;
     node.pumps.expect_room(target, Job::Dead { shard, queue });
@@ -237,13 +237,13 @@ async fn send(node: &Node, place: (ShardId, LogId), outbox: &Outbox) -> Result<(
             .await;
         }
         // The queue is not configured yet. Its configuration will wake this pump again.
-        return Err(Ended::CaughtUp);
+        return Err(PumpEnd::CaughtUp);
     };
     let bodies = node.bodies(shard).map_err(refused)?;
     let offsets = outbox.letters.iter().map(|letter| letter.offset).collect();
     let bodies = bodies.each(queue, offsets, STEP_BYTES_MAX).await;
     let Some(room) = node.room(home, target).await.map_err(refused)? else {
-        return Err(Ended::CaughtUp);
+        return Err(PumpEnd::CaughtUp);
     };
     let history = match node.has_level(MESSAGE_LEVEL) {
         true => History::All,
@@ -263,7 +263,7 @@ async fn send(node: &Node, place: (ShardId, LogId), outbox: &Outbox) -> Result<(
     order(node, shard, command).await.map(|_| ())
 }
 
-async fn manage(node: &Node, place: (ShardId, LogId), change: Change) -> Result<(), Ended> {
+async fn manage(node: &Node, place: (ShardId, LogId), change: Change) -> Result<(), PumpEnd> {
     let (shard, queue) = place;
     let change = Some(change);
     let ordered = order(node, shard, Command::Manage { queue, change });
@@ -277,7 +277,7 @@ async fn accept(
     home: ShardId,
     outbox: &Outbox,
     (number, count, records): (u64, Count, Vec<u8>),
-) -> Result<u64, Ended> {
+) -> Result<u64, PumpEnd> {
     let batch = BatchHeader {
         count,
         bytes: records.len() as u64,
@@ -302,9 +302,9 @@ async fn accept(
         }
         Err(refusal) => Err(match refusal.code {
             ErrorCode::QueueFull | ErrorCode::Orphaned | ErrorCode::NoSuchQueue => {
-                Ended::Full(refusal.message)
+                PumpEnd::Full(refusal.message)
             }
-            _ => Ended::refused(&refusal),
+            _ => PumpEnd::refused(&refusal),
         }),
     }
 }
@@ -316,7 +316,7 @@ fn encode(
     bodies: Vec<Result<StoredRecord, ReadError>>,
     room: Room,
     history: History,
-) -> Result<(Vec<u8>, Count), Ended> {
+) -> Result<(Vec<u8>, Count), PumpEnd> {
     let mut records = Vec::new();
     let mut count = 0;
     for (letter, body) in outbox.letters.iter().zip(bodies) {
@@ -334,7 +334,7 @@ fn encode(
             Err(_) if count > 0 => break,
             Err(why) => {
                 let at = letter.offset;
-                return Err(Ended::Stuck(format!(
+                return Err(PumpEnd::Stuck(format!(
                     "the dead letter at offset {at}: {why}"
                 )));
             }
@@ -346,7 +346,7 @@ fn encode(
             break;
         }
         if !fits && room.awaited {
-            return Err(Ended::StillFull);
+            return Err(PumpEnd::StillFull);
         }
         push_record(&mut records, &buried);
         count += 1;

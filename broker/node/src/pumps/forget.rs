@@ -10,7 +10,7 @@ use bytes::Bytes;
 use millrace_engine::command::{Command, queue_of_source};
 use millrace_types::{LogId, Refusal, ShardId};
 
-use super::Ended;
+use super::PumpEnd;
 use crate::node::Node;
 
 /// Upper bound of the sources that are checked between two commands.
@@ -24,15 +24,15 @@ struct Sources {
 }
 
 /// Checks all sources of a queue once.
-pub(super) async fn run(node: &Arc<Node>, shard: ShardId, queue: LogId) -> Ended {
+pub(super) async fn run(node: &Arc<Node>, shard: ShardId, queue: LogId) -> PumpEnd {
     let mut after = None;
     loop {
         let sources = match ask(node, shard, queue, after).await {
             Ok(sources) => sources,
-            Err(refusal) => return Ended::refused(&refusal),
+            Err(refusal) => return PumpEnd::refused(&refusal),
         };
         let Some(last) = sources.logs.last().copied() else {
-            return Ended::CaughtUp;
+            return PumpEnd::CaughtUp;
         };
         after = Some(last);
         let mut forgotten = Vec::new();
@@ -51,7 +51,7 @@ pub(super) async fn run(node: &Arc<Node>, shard: ShardId, queue: LogId) -> Ended
             sources: forgotten,
         };
         if let Err(refusal) = node.start(shard, command, Bytes::new()).answer().await {
-            return Ended::refused(&refusal);
+            return PumpEnd::refused(&refusal);
         }
     }
 }
@@ -71,13 +71,13 @@ async fn ask(
 
 /// Whether a queue still has to record the arrivals of a source, because the source may send it
 /// dead letters. True in case of doubt: the source can be forgotten later.
-async fn sends(node: &Node, source: LogId, queue: LogId, departed: bool) -> Result<bool, Ended> {
+async fn sends(node: &Node, source: LogId, queue: LogId, departed: bool) -> Result<bool, PumpEnd> {
     let is_sent_on_request = source != queue_of_source(source);
     let source = queue_of_source(source);
     let view = node.catalogue.view.borrow().clone();
     let topology = view
         .topology()
-        .map_err(|refusal| Ended::refused(&refusal))?;
+        .map_err(|refusal| PumpEnd::refused(&refusal))?;
     if topology.applied_revision() < topology.revision() {
         // Some shard may not have applied yet that the source, or the dead-letter queue itself, was
         // removed.
@@ -95,7 +95,7 @@ async fn sends(node: &Node, source: LogId, queue: LogId, departed: bool) -> Resu
         return Ok(true);
     }
     let answer = node.sends(home, source).await;
-    let answer = answer.map_err(|refusal| Ended::refused(&refusal))?;
+    let answer = answer.map_err(|refusal| PumpEnd::refused(&refusal))?;
     // If the answer comes from an older state, the source may have begun to send its dead letters
     // to the queue since.
     Ok(answer.revision < topology.revision() || answer.to == Some(queue))

@@ -19,7 +19,7 @@ use millrace_types::{
 };
 
 use super::message;
-use super::{Ended, Pumps, STEP_BYTES_MAX, STEP_MESSAGES_MAX};
+use super::{PumpEnd, Pumps, STEP_BYTES_MAX, STEP_MESSAGES_MAX};
 use crate::catalogue::view::CatalogueView;
 use crate::disk::bodies::Bodies;
 use crate::marks;
@@ -69,7 +69,7 @@ enum Source {
 }
 
 /// What a partition contains from a cursor on.
-enum Found {
+enum PartitionRead {
     /// There are no messages after the cursor.
     Nothing,
     /// Messages from `first` on; all before it were trimmed. The last one comes before `end`.
@@ -81,7 +81,7 @@ enum Found {
 }
 
 /// The content of the command that one step proposes.
-struct Step {
+struct TransferStep {
     to: Offset,
     records: Vec<u8>,
     count: Count,
@@ -89,7 +89,7 @@ struct Step {
     asked: Vec<Mark>,
 }
 
-impl Step {
+impl TransferStep {
     /// Moves the cursor and copies nothing.
     const fn skip(to: Offset) -> Self {
         Self {
@@ -108,27 +108,27 @@ enum Stepped {
     /// The partition has no more messages.
     AtEnd,
     /// The transfer cannot continue.
-    Ended(Ended),
+    Ended(PumpEnd),
 }
 
 /// Runs all bindings of a queue until each has caught up. If the queue's configuration changes
 /// meanwhile, they continue with the new filters.
-pub(super) async fn run(node: &Arc<Node>, shard: ShardId, queue: LogId) -> Ended {
+pub(super) async fn run(node: &Arc<Node>, shard: ShardId, queue: LogId) -> PumpEnd {
     loop {
         let bound = match ask(node, shard, queue).await {
             Ok(Some(bound)) => bound,
             // The queue is frozen or gone. If it comes back, this pump is woken again.
-            Ok(None) => return Ended::CaughtUp,
-            Err(refusal) => return Ended::refused(&refusal),
+            Ok(None) => return PumpEnd::CaughtUp,
+            Err(refusal) => return PumpEnd::refused(&refusal),
         };
-        if let Some(ended) = run_configured(node, shard, queue, bound).await {
+        if let Some(ended) = run_revision(node, shard, queue, bound).await {
             return ended;
         }
     }
 }
 
 /// Runs the bindings of a queue in turn; `None` if the queue's configuration has changed meanwhile.
-async fn run_configured(node: &Node, shard: ShardId, queue: LogId, bound: Bound) -> Option<Ended> {
+async fn run_revision(node: &Node, shard: ShardId, queue: LogId, bound: Bound) -> Option<PumpEnd> {
     let (revision, mut room) = (bound.revision, bound.room);
     let mut lanes = Vec::new();
     let mut stuck = None;
@@ -138,7 +138,7 @@ async fn run_configured(node: &Node, shard: ShardId, queue: LogId, bound: Bound)
         let filters = match filters {
             Ok(filters) => Arc::new(filters),
             Err(error) => {
-                stuck = Some(Ended::Stuck(error.to_string()));
+                stuck = Some(PumpEnd::Stuck(error.to_string()));
                 continue;
             }
         };
@@ -151,7 +151,7 @@ async fn run_configured(node: &Node, shard: ShardId, queue: LogId, bound: Bound)
                 // The partition is not configured yet. Its configuration wakes this pump again.
                 Ok(None) => continue,
                 Err(refusal) => {
-                    stuck = Some(Ended::refused(&refusal));
+                    stuck = Some(PumpEnd::refused(&refusal));
                     continue;
                 }
             };
@@ -179,7 +179,7 @@ async fn run_configured(node: &Node, shard: ShardId, queue: LogId, bound: Bound)
                 Stepped::AtEnd => {
                     lanes.swap_remove(at);
                 }
-                Stepped::Ended(ended @ (Ended::Stuck(_) | Ended::Away(_))) => {
+                Stepped::Ended(ended @ (PumpEnd::Stuck(_) | PumpEnd::Away(_))) => {
                     stuck = Some(ended);
                     lanes.swap_remove(at);
                 }
@@ -189,11 +189,11 @@ async fn run_configured(node: &Node, shard: ShardId, queue: LogId, bound: Bound)
         match look(node, shard, queue).await {
             Ok(Some((now, _))) if now != revision => return None,
             Ok(Some((_, now))) => room = now,
-            Ok(None) => return Some(Ended::CaughtUp),
-            Err(refusal) => return Some(Ended::refused(&refusal)),
+            Ok(None) => return Some(PumpEnd::CaughtUp),
+            Err(refusal) => return Some(PumpEnd::refused(&refusal)),
         }
     }
-    Some(stuck.unwrap_or(Ended::CaughtUp))
+    Some(stuck.unwrap_or(PumpEnd::CaughtUp))
 }
 
 async fn ask(node: &Node, shard: ShardId, queue: LogId) -> Result<Option<Bound>, Refusal> {
@@ -251,8 +251,8 @@ impl Lane<'_> {
             return self.seek(start).await;
         }
         let (first, messages) = match self.read(self.cursor).await {
-            Ok(Found::Nothing) => return Stepped::AtEnd,
-            Ok(Found::Messages {
+            Ok(PartitionRead::Nothing) => return Stepped::AtEnd,
+            Ok(PartitionRead::Messages {
                 first, messages, ..
             }) => (first, messages),
             Err(ended) => return Stepped::Ended(ended),
@@ -265,10 +265,10 @@ impl Lane<'_> {
         } else {
             match select(&self.filters, &messages, room, self.ordering) {
                 Ok(step) if step.to == self.cursor => {
-                    return Stepped::Ended(Ended::StillFull);
+                    return Stepped::Ended(PumpEnd::StillFull);
                 }
                 Ok(step) => step,
-                Err(why) => return Stepped::Ended(Ended::Stuck(why)),
+                Err(why) => return Stepped::Ended(PumpEnd::Stuck(why)),
             }
         };
         // Free the memory of the messages first, because `propose` may wait for memory.
@@ -277,7 +277,7 @@ impl Lane<'_> {
     }
 
     /// Reads messages of the partition, beginning with an offset.
-    async fn read(&self, from: Offset) -> Result<Found, Ended> {
+    async fn read(&self, from: Offset) -> Result<PartitionRead, PumpEnd> {
         match &self.source {
             Source::Here(bodies) => self.read_here(bodies, from).await,
             Source::There(shard) => self.read_there(*shard, from).await,
@@ -286,13 +286,13 @@ impl Lane<'_> {
 
     /// Reads what this node's replica has applied. These messages are committed, so every replica
     /// gets them.
-    async fn read_here(&self, bodies: &Bodies, from: Offset) -> Result<Found, Ended> {
+    async fn read_here(&self, bodies: &Bodies, from: Offset) -> Result<PartitionRead, PumpEnd> {
         let Some(extent) = self.node.catalogue.logs.extent(self.partition) else {
-            return Ok(Found::Nothing);
+            return Ok(PartitionRead::Nothing);
         };
         let extent = *extent.borrow();
         if from >= extent.end {
-            return Ok(Found::Nothing);
+            return Ok(PartitionRead::Nothing);
         }
         let mut messages = Vec::new();
         if from >= extent.start {
@@ -304,10 +304,10 @@ impl Lane<'_> {
             match read.await {
                 Ok(records) => messages = records,
                 Err(ReadError::Discarded { .. }) => {}
-                Err(error) => return Err(Ended::Stuck(error.to_string())),
+                Err(error) => return Err(PumpEnd::Stuck(error.to_string())),
             }
         }
-        Ok(Found::Messages {
+        Ok(PartitionRead::Messages {
             first: extent.start,
             end: extent.end,
             messages,
@@ -315,14 +315,14 @@ impl Lane<'_> {
     }
 
     /// Reads from the leader of the partition's shard.
-    async fn read_there(&self, shard: ShardId, from: Offset) -> Result<Found, Ended> {
+    async fn read_there(&self, shard: ShardId, from: Offset) -> Result<PartitionRead, PumpEnd> {
         let found = self.node.read_there(shard, self.partition, from);
-        let found = found.await.map_err(|refusal| Ended::refused(&refusal))?;
+        let found = found.await.map_err(|refusal| PumpEnd::refused(&refusal))?;
         if from >= found.end {
-            return Ok(Found::Nothing);
+            return Ok(PartitionRead::Nothing);
         }
         let messages = found.messages.into_iter();
-        Ok(Found::Messages {
+        Ok(PartitionRead::Messages {
             first: found.first,
             end: found.end,
             messages: messages
@@ -336,7 +336,7 @@ impl Lane<'_> {
     }
 
     /// Skips messages that were trimmed before they were read: moves the cursor to `first`.
-    async fn miss(&self, first: Offset) -> Step {
+    async fn miss(&self, first: Offset) -> TransferStep {
         // A new binding starts at 0. Messages that were trimmed before the binding was declared are
         // not counted as missed.
         if self.cursor > Offset::default() {
@@ -345,7 +345,7 @@ impl Lane<'_> {
             let now = self.node.host.now();
             figures.missed.add(self.address, self.topic, missed, now);
         }
-        Step::skip(first)
+        TransferStep::skip(first)
     }
 
     /// Number of messages from the cursor up to `end`. 0 if it is not known, because the partition
@@ -375,7 +375,7 @@ impl Lane<'_> {
                     self.source = Source::Here(bodies);
                     Stepped::On
                 }
-                Err(refusal) => Stepped::Ended(Ended::refused(&refusal)),
+                Err(refusal) => Stepped::Ended(PumpEnd::refused(&refusal)),
             };
         }
         let extent = self.node.catalogue.logs.extent(self.partition);
@@ -383,13 +383,13 @@ impl Lane<'_> {
         if moved || matches!(self.source, Source::There(_)) {
             return Stepped::On;
         }
-        Stepped::Ended(Ended::Stuck(format!(
+        Stepped::Ended(PumpEnd::Stuck(format!(
             "partition {} has no message at {} though it should",
             self.partition, self.cursor
         )))
     }
 
-    async fn propose(&mut self, step: Step) -> Stepped {
+    async fn propose(&mut self, step: TransferStep) -> Stepped {
         let count = step.count;
         let batch = (count > 0).then(|| BatchHeader {
             count,
@@ -422,11 +422,11 @@ impl Lane<'_> {
             }
             Err(refusal) => {
                 return Stepped::Ended(match refusal.code {
-                    ErrorCode::QueueFull => Ended::Full(refusal.message),
+                    ErrorCode::QueueFull => PumpEnd::Full(refusal.message),
                     ErrorCode::Orphaned | ErrorCode::NoSuchQueue | ErrorCode::NoSuchPartition => {
-                        Ended::CaughtUp
+                        PumpEnd::CaughtUp
                     }
-                    _ => Ended::refused(&refusal),
+                    _ => PumpEnd::refused(&refusal),
                 });
             }
         }
@@ -442,10 +442,10 @@ fn select(
     records: &[StoredRecord],
     room: Room,
     ordering: Ordering,
-) -> Result<Step, String> {
+) -> Result<TransferStep, String> {
     let first = records.first().map(|first| first.offset);
     let first = first.unwrap_or_default();
-    let mut step = Step::skip(first);
+    let mut step = TransferStep::skip(first);
     for StoredRecord {
         offset,
         stored_at,

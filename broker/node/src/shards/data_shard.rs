@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use millrace_engine::command::{Command, Entry, Held, Settle, Settlement};
+use millrace_engine::command::{Command, Entry, LeaseId, Settle, Settlement};
 use millrace_engine::outcome::{Delivery, Effect, Outcome};
 use millrace_engine::{Ahead, DecodeError, Shard};
 use millrace_types::{Elapsed, ErrorCode, LogId, Refusal, SessionId};
@@ -312,7 +312,7 @@ impl DataShard {
             .iter()
             .map(|delivery| Settlement {
                 owner,
-                held: Held {
+                held: LeaseId {
                     offset: delivery.offset,
                     acquired: delivery.acquired,
                 },

@@ -11,7 +11,7 @@ use millrace_storage::{EncodeSnapshot, Store};
 use millrace_types::{Count, Elapsed, LogIndex, Wall};
 
 use super::shard_work::ShardState;
-use crate::peers::snapshots::State;
+use crate::peers::snapshots::SnapshotState;
 
 /// Engine state and message bodies of one data shard.
 pub(crate) struct DataState {
@@ -64,13 +64,13 @@ impl ShardState for DataState {
         Box::new(move || frozen.encode().into())
     }
 
-    fn successor(&self, snapshot: State, store: Arc<Store>) -> Option<Self> {
+    fn successor(&self, snapshot: SnapshotState, store: Arc<Store>) -> Option<Self> {
         match snapshot {
-            State::Data(shard) => Some(Self {
+            SnapshotState::Data(shard) => Some(Self {
                 shard: *shard,
                 store,
             }),
-            State::Metadata(_) => None,
+            SnapshotState::Metadata(_) => None,
         }
     }
 

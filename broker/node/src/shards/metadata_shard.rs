@@ -143,8 +143,8 @@ impl ShardWork for MetadataWork {
     fn housekeeping(shard: &mut MetadataShard, now: Instant) {
         shard.place(now);
         shard.expire(now);
-        if shard.steering.is_restless() {
-            shard.steering.upset();
+        if shard.steering.needs_recheck() {
+            shard.steering.mark_dirty();
         }
         shard.push(now);
     }
@@ -275,7 +275,7 @@ impl MetadataShard {
         self.plan.covered() < self.state.catalogue.applied()
             || (self.log.leads()
                 && (self.work.replan
-                    || self.steering.is_restless()
+                    || self.steering.needs_recheck()
                     || self.may_expire()
                     || behind()))
     }

@@ -7,7 +7,7 @@ use millrace_storage::{EncodeSnapshot, Store};
 use millrace_types::{Elapsed, LogIndex, Wall};
 
 use super::shard_work::ShardState;
-use crate::peers::snapshots::State;
+use crate::peers::snapshots::SnapshotState;
 
 pub(crate) struct MetadataState {
     pub(crate) catalogue: Catalogue,
@@ -45,15 +45,15 @@ impl ShardState for MetadataState {
         Box::new(move || frozen.encode().into())
     }
 
-    fn successor(&self, snapshot: State, store: Arc<Store>) -> Option<Self> {
+    fn successor(&self, snapshot: SnapshotState, store: Arc<Store>) -> Option<Self> {
         match snapshot {
-            State::Metadata(catalogue) => Some(Self {
+            SnapshotState::Metadata(catalogue) => Some(Self {
                 catalogue: *catalogue,
                 wall: self.wall,
                 elapsed: self.elapsed,
                 store,
             }),
-            State::Data(_) => None,
+            SnapshotState::Data(_) => None,
         }
     }
 

@@ -63,7 +63,7 @@ pub(crate) trait OwnedShard {
     }
 
     /// Makes the shard compare its members with the catalogue in the next turn.
-    fn upset(&mut self);
+    fn mark_dirty(&mut self);
 
     /// Whether `housekeeping` has anything to do.
     fn needs_housekeeping(&self) -> bool;

@@ -12,7 +12,7 @@ use millrace_types::{ErrorCode, LogIndex, Refusal, ShardId};
 use crate::node::options::{READERS_WAITING_MAX, RETRY_AFTER_MS};
 
 /// Waiting questions of type `Q`.
-pub(crate) struct Reading<Q> {
+pub(crate) struct ReadIndexQueue<Q> {
     /// Questions that wait for the next read-index round.
     waiting: Vec<Q>,
     /// Questions in a running read-index round.
@@ -30,7 +30,7 @@ pub(crate) struct Due<Q> {
     pub(crate) refused: Vec<Q>,
 }
 
-impl<Q> Default for Reading<Q> {
+impl<Q> Default for ReadIndexQueue<Q> {
     fn default() -> Self {
         Self {
             waiting: Vec::new(),
@@ -41,7 +41,7 @@ impl<Q> Default for Reading<Q> {
     }
 }
 
-impl<Q> Reading<Q> {
+impl<Q> ReadIndexQueue<Q> {
     /// Refuses a further question if too many are waiting.
     ///
     /// # Errors

@@ -29,7 +29,7 @@ use millrace_types::{LogIndex, Refusal, Term};
 
 use crate::disk::records;
 use crate::worker::outbound::{Outbound, SyncMark};
-use install::{Held, Install};
+use install::{Install, WriteHold};
 use keeping::Keeping;
 pub(crate) use keeping::Keeps;
 pub(crate) use proposed::Proposed;
@@ -201,11 +201,11 @@ impl ShardLog {
     /// the staged state of a snapshot in place and then call `installed`.
     pub(crate) fn synced(&mut self, number: ReadyNumber) -> bool {
         let held = self.hold_back(number);
-        if held == Held::No {
+        if held == WriteHold::No {
             self.replica.synced(number);
             self.news = true;
         }
-        held == Held::Promote
+        held == WriteHold::Promote
     }
 
     /// Passes the replica's records and messages to `out`. Returns the affected commands if the

@@ -15,7 +15,7 @@ use millrace_storage::{CheckpointError, Reached};
 use millrace_types::{LogIndex, Refusal, ShardId};
 
 use super::owned_shard::OwnedShard;
-use super::reading::Reading;
+use super::reading::ReadIndexQueue;
 use super::shard_log::{Committed, Lost, Proposed, ShardLog, Standing};
 use super::shard_work::{Ordered, ShardState, ShardWork};
 use super::slot::Content;
@@ -43,7 +43,7 @@ pub(crate) struct ShardReplica<W: ShardWork> {
     pub(super) clock: Clock,
     pub(super) plan: CheckpointPlan,
     pub(super) steering: Steering,
-    reading: Reading<W::Question>,
+    reading: ReadIndexQueue<W::Question>,
     /// The state of a snapshot that is being installed.
     prepared: Option<Box<Prepared>>,
     pub(super) work: W,
@@ -68,7 +68,7 @@ impl<W: ShardWork> ShardReplica<W> {
             clock: Clock::new(wall, elapsed, now),
             plan: found.plan,
             steering: Steering::default(),
-            reading: Reading::default(),
+            reading: ReadIndexQueue::default(),
             prepared: None,
             work: W::default(),
         };
@@ -181,9 +181,9 @@ impl<W: ShardWork> ShardReplica<W> {
     /// has changed.
     fn steer(&mut self, now: Instant) {
         if self.log.regrouped() {
-            self.steering.upset();
+            self.steering.mark_dirty();
         }
-        if self.steering.is_upset() {
+        if self.steering.is_dirty() {
             self.steering.steer(&self.node, &mut self.log, now);
         }
     }
@@ -312,8 +312,8 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
         !(self.log.is_idle() && self.proposed.is_empty())
     }
 
-    fn upset(&mut self) {
-        self.steering.upset();
+    fn mark_dirty(&mut self) {
+        self.steering.mark_dirty();
     }
 
     fn needs_housekeeping(&self) -> bool {

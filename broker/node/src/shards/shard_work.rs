@@ -11,7 +11,7 @@ use millrace_types::{Elapsed, LogIndex, Refusal, Wall};
 use super::shard_replica::ShardReplica;
 use crate::disk::recovery::Apply;
 use crate::host::Host;
-use crate::peers::snapshots::State;
+use crate::peers::snapshots::SnapshotState;
 use crate::worker::turn::Turn;
 
 /// The state that results from a shard's log.
@@ -29,7 +29,7 @@ pub(crate) trait ShardState: Apply + Sized {
 
     /// The state of a snapshot, which replaces this one; `None` if the snapshot is of the other
     /// kind of shard.
-    fn successor(&self, snapshot: State, store: Arc<Store>) -> Option<Self>;
+    fn successor(&self, snapshot: SnapshotState, store: Arc<Store>) -> Option<Self>;
 
     /// Splits the state into the message bodies and the rest.
     fn into_parts(self) -> (Arc<Store>, Box<dyn Send>);

@@ -38,7 +38,7 @@ pub struct RecoveredShard {
 
 /// Result of a recovery for the shards of one or several workers.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Outcome {
+pub(crate) struct RecoveryOutcome {
     pub(crate) recovered: Vec<RecoveredShard>,
     /// Reasons for shards without a leader that were not recovered.
     pub(crate) refused: Vec<Refusal>,
@@ -47,8 +47,8 @@ pub(crate) struct Outcome {
 impl Worker {
     /// Recovers shards without a leader: removes all other members, so that this node's replica can
     /// lead alone.
-    pub(super) fn go_on_alone(&mut self, recovery: &Recovery) -> Outcome {
-        let mut outcome = Outcome::default();
+    pub(super) fn go_on_alone(&mut self, recovery: &Recovery) -> RecoveryOutcome {
+        let mut outcome = RecoveryOutcome::default();
         let leaders = &self.node.peers.leaders;
         let level = self.node.catalogue.view.borrow().roster().feature_level();
         // The level is unknown (0) if the catalogue is lost, too. Then all nodes are assumed to
@@ -66,7 +66,7 @@ impl Worker {
     }
 }
 
-impl Outcome {
+impl RecoveryOutcome {
     fn add(&mut self, one: Result<RecoveredShard, Refusal>) {
         match one {
             Ok(recovered) => self.recovered.push(recovered),

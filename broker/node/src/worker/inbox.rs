@@ -9,12 +9,12 @@ use millrace_storage::Signal;
 
 #[derive(Debug)]
 pub(crate) struct Inbox<T> {
-    state: Mutex<State<T>>,
+    state: Mutex<InboxState<T>>,
     filled: Signal,
 }
 
 #[derive(Debug)]
-struct State<T> {
+struct InboxState<T> {
     waiting: VecDeque<T>,
     closed: bool,
 }
@@ -22,7 +22,7 @@ struct State<T> {
 impl<T> Inbox<T> {
     pub(crate) fn new() -> Self {
         Self {
-            state: Mutex::new(State {
+            state: Mutex::new(InboxState {
                 waiting: VecDeque::new(),
                 closed: false,
             }),
@@ -67,7 +67,7 @@ impl<T> Inbox<T> {
         drop(dropped);
     }
 
-    fn lock(&self) -> MutexGuard<'_, State<T>> {
+    fn lock(&self) -> MutexGuard<'_, InboxState<T>> {
         // No code panics while holding the lock, so the state is consistent even if it is poisoned.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -22,7 +22,7 @@ use crate::broker::pipeline::Pipeline;
 use crate::catalogue::placement::standing::ShardStanding;
 use crate::consumer::connection::Connection;
 use crate::consumer::waiters::Waiter;
-use crate::peers::snapshots::{Fate, Prepared};
+use crate::peers::snapshots::{Prepared, SendOutcome};
 
 /// A question about a data shard. It runs on the worker's thread and must be short.
 pub(crate) type Question = Box<dyn FnOnce(Result<&Shard, Refusal>) + Send>;
@@ -69,7 +69,7 @@ pub(crate) enum Input {
     /// The catalogue has changes of nodes or replicas.
     Roster,
     /// The transfer of a snapshot to a replica has ended.
-    SnapshotEnded(ShardId, ReplicaId, Fate),
+    SnapshotEnded(ShardId, ReplicaId, SendOutcome),
     /// The state of a received snapshot has replaced the old one on disk.
     Promoted(ShardId, Box<Prepared>),
     /// A checkpoint has succeeded or failed.
@@ -86,7 +86,7 @@ pub(crate) enum Input {
     /// Takes away the votes of all replicas that are not the only voter of their shard.
     Disown(Reply<()>),
     /// Recovers shards that have lost a majority of their voters.
-    GoOnAlone(Arc<Recovery>, Reply<bereft::Outcome>),
+    GoOnAlone(Arc<Recovery>, Reply<bereft::RecoveryOutcome>),
     /// Makes a checkpoint of each shard with new entries.
     Checkpoint,
     /// Tells consumers that the node is shutting down.

@@ -6,7 +6,7 @@ use millrace_replica::{Message, SnapshotChunk};
 use millrace_types::{NodeId, ReplicaId, ShardId};
 
 use super::Worker;
-use crate::peers::snapshots::{self, Fate, Prepared};
+use crate::peers::snapshots::{self, Prepared, SendOutcome};
 
 impl Worker {
     /// Takes a chunk of a snapshot, if the shard expects it from this node.
@@ -34,7 +34,7 @@ impl Worker {
     }
 
     /// Tells the shard that the transfer of a snapshot to a replica has ended.
-    pub(super) fn snapshot_ended(&mut self, shard: ShardId, to: ReplicaId, fate: Fate) {
+    pub(super) fn snapshot_ended(&mut self, shard: ShardId, to: ReplicaId, fate: SendOutcome) {
         if let Some(shard) = self.shards.get_mut(shard) {
             shard.log_mut().snapshot_ended(to, fate);
         }

@@ -13,8 +13,8 @@ use millrace_types::{
 use super::{
     Assigned, Founded, GONE_MAX, Hosting, KnownNode, Leading, NODE_ADDRESS_BYTES_MAX,
     NODE_ADDRESSES_MAX, NODES_MAX, NodeAddress, NodeFacts, REPLICAS_MAX, REPLICATION_MAX,
-    Registration, Replicas, Report, Role, Roster, RosterCommand, Target, VERSION_BYTES_MAX, Wish,
-    ZONE_BYTES_MAX,
+    Registration, Replicas, Report, Role, Roster, RosterCommand, Target, VERSION_BYTES_MAX,
+    WantedReplica, ZONE_BYTES_MAX,
 };
 use crate::refusal::{being_founded, invalid};
 
@@ -267,7 +267,7 @@ impl Roster {
         &mut self,
         shard: ShardId,
         revision: u64,
-        wishes: &[Wish],
+        wishes: &[WantedReplica],
         leader: Option<NodeId>,
     ) -> Result<bool, Refusal> {
         let target = &self.shard_of(shard)?.target;
@@ -312,11 +312,15 @@ impl Roster {
 
     /// Assigns replica ids to the new replicas of a target. Returns all replicas of the target, and
     /// the replica id that was assigned last.
-    fn granted(&self, shard: ShardId, wishes: &[Wish]) -> Result<(Vec<Assigned>, u64), Refusal> {
+    fn granted(
+        &self,
+        shard: ShardId,
+        wishes: &[WantedReplica],
+    ) -> Result<(Vec<Assigned>, u64), Refusal> {
         let current = self.shard_of(shard)?;
         let mut minted = self.minted;
         let mut replicas = Vec::new();
-        for Wish {
+        for WantedReplica {
             node,
             role,
             replica,

@@ -54,7 +54,7 @@ pub enum RosterCommand {
         /// at another.
         revision: u64,
         /// All replicas of the new target.
-        replicas: Vec<Wish>,
+        replicas: Vec<WantedReplica>,
         /// The node that should lead the shard.
         leader: Option<NodeId>,
     },
@@ -100,7 +100,7 @@ pub struct Registration {
 
 /// A replica in a proposed target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wish {
+pub struct WantedReplica {
     /// The node that should have the replica.
     pub node: NodeId,
     /// Whether the replica should vote.

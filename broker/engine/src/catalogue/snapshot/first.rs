@@ -18,11 +18,11 @@ use super::super::placed::{Placed, PlacedState, Placement};
 use super::super::roster::Roster;
 use super::super::starts::Starts;
 use super::super::topology::Topology;
-use super::Frozen;
+use super::FrozenCatalogue;
 use crate::codec::first;
 
 #[derive(Deserialize)]
-struct First {
+struct CatalogueV1 {
     applied: LogIndex,
     last_log: LogId,
     topology: FirstTopology,
@@ -68,9 +68,9 @@ impl From<FirstPlaced> for Placed {
 }
 
 /// Reads a state and returns the bytes after it.
-pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(Frozen, &[u8])> {
-    let (old, left) = postcard::take_from_bytes::<First>(bytes)?;
-    let now = Frozen {
+pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenCatalogue, &[u8])> {
+    let (old, left) = postcard::take_from_bytes::<CatalogueV1>(bytes)?;
+    let now = FrozenCatalogue {
         applied: old.applied,
         last_log: old.last_log,
         topology: Topology {

@@ -13,7 +13,7 @@ pub(crate) struct Exception {
     pub(crate) attempts: u32,
     /// How often the message has been delivered.
     pub(crate) acquired: u32,
-    pub(crate) state: State,
+    pub(crate) state: DeliveryState,
     /// The message may have killed its consumer, and is delivered alone.
     #[serde(skip)]
     pub(crate) is_suspect: bool,
@@ -49,7 +49,7 @@ impl Exception {
         Self {
             attempts: 0,
             acquired: 0,
-            state: State::Returned,
+            state: DeliveryState::Returned,
             is_suspect: false,
             blame: Blame::Undecided,
             lapsed: None,
@@ -62,13 +62,13 @@ impl Exception {
     /// Whether later messages with the same key have to wait for this one.
     pub(super) fn holds_key(&self) -> bool {
         let yields = self.is_parked && millrace_types::mutant!(ParkedYields);
-        self.state != State::Dying && !yields
+        self.state != DeliveryState::Dying && !yields
     }
 }
 
 /// The state of a message that was delivered at least once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum State {
+pub(crate) enum DeliveryState {
     /// Ready for delivery, before messages that were never delivered, unless it is parked.
     Returned,
     /// Ready for delivery again at this time.

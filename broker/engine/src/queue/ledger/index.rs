@@ -2,7 +2,7 @@
 
 use millrace_types::{Elapsed, Offset};
 
-use super::exception::{Exception, State};
+use super::exception::{DeliveryState, Exception};
 use crate::chunks::{ChunkSet, Chunks};
 use crate::marks::OrderKey;
 use crate::queue::aside::{Rank, rank};
@@ -12,7 +12,7 @@ const NEVER: Elapsed = Elapsed::from_millis(u64::MAX);
 
 /// Sets and counts that are computed from the entries, not stored.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Index {
+pub(super) struct LedgerIndex {
     /// Messages that are ready for delivery again, without suspects.
     pub(super) returned: ChunkSet<(Rank, Offset)>,
     /// Suspects that are ready for delivery.
@@ -34,32 +34,32 @@ pub(super) struct Index {
     pub(super) heads: ChunkSet<Offset>,
 }
 
-impl Index {
+impl LedgerIndex {
     pub(super) fn add(&mut self, offset: Offset, exception: &Exception) {
         let suspect = u64::from(exception.is_suspect);
         self.suspects_all = self.suspects_all.saturating_add(suspect);
         match exception.state {
-            State::Returned if exception.is_parked => {
+            DeliveryState::Returned if exception.is_parked => {
                 self.parked.add(offset);
             }
-            State::Returned if exception.is_suspect => {
+            DeliveryState::Returned if exception.is_suspect => {
                 self.suspects.add(offset);
             }
-            State::Returned => {
+            DeliveryState::Returned => {
                 self.returned.add((rank(exception.priority), offset));
             }
-            State::Delayed { until } => {
+            DeliveryState::Delayed { until } => {
                 self.timers.add((until, offset));
                 self.delayed = self.delayed.saturating_add(1);
             }
-            State::Leased(lease) => {
+            DeliveryState::Leased(lease) => {
                 if lease.deadline != NEVER {
                     self.timers.add((lease.deadline, offset));
                 }
                 self.leased = self.leased.saturating_add(1);
                 self.suspects_leased = self.suspects_leased.saturating_add(suspect);
             }
-            State::Dying => self.dying = self.dying.saturating_add(1),
+            DeliveryState::Dying => self.dying = self.dying.saturating_add(1),
         }
     }
 
@@ -67,23 +67,23 @@ impl Index {
         let suspect = u64::from(exception.is_suspect);
         self.suspects_all = self.suspects_all.saturating_sub(suspect);
         match exception.state {
-            State::Returned if exception.is_parked => {
+            DeliveryState::Returned if exception.is_parked => {
                 self.parked.remove(&offset);
             }
-            State::Returned => {
+            DeliveryState::Returned => {
                 self.suspects.remove(&offset);
                 self.returned.remove(&(rank(exception.priority), offset));
             }
-            State::Delayed { until } => {
+            DeliveryState::Delayed { until } => {
                 self.timers.remove(&(until, offset));
                 self.delayed = self.delayed.saturating_sub(1);
             }
-            State::Leased(lease) => {
+            DeliveryState::Leased(lease) => {
                 self.timers.remove(&(lease.deadline, offset));
                 self.leased = self.leased.saturating_sub(1);
                 self.suspects_leased = self.suspects_leased.saturating_sub(suspect);
             }
-            State::Dying => self.dying = self.dying.saturating_sub(1),
+            DeliveryState::Dying => self.dying = self.dying.saturating_sub(1),
         }
     }
 }

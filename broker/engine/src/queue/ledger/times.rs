@@ -4,7 +4,7 @@ use core::ops::Range;
 
 use millrace_types::{Offset, Wall};
 
-use super::{Exception, Ledger, State};
+use super::{DeliveryState, Exception, Ledger};
 use crate::queue::aside::rank;
 
 impl Ledger {
@@ -84,7 +84,7 @@ impl Ledger {
     pub(crate) fn expire_later(&mut self, offset: Offset) {
         self.cancel_expiry(offset);
         if let Some(exception) = self.exceptions.get(&offset).copied()
-            && matches!(exception.state, State::Leased(_))
+            && matches!(exception.state, DeliveryState::Leased(_))
         {
             let is_expired = true;
             self.put(

@@ -8,27 +8,27 @@ use millrace_types::{LogId, LogIndex, SessionId, ShardId, Stamp};
 use serde::Deserialize;
 
 use super::super::Logs;
-use super::Frozen;
+use super::FrozenShard;
 use crate::queue::Arrivals;
 use crate::{partition, queue};
 
 #[derive(Deserialize)]
-struct First {
+struct ShardV1 {
     id: ShardId,
     applied: LogIndex,
     stamp: Stamp,
     configured: u64,
     leaders: u64,
     detaching: Option<SessionId>,
-    queues: BTreeMap<LogId, queue::First>,
-    partitions: BTreeMap<LogId, partition::First>,
+    queues: BTreeMap<LogId, queue::QueueV1>,
+    partitions: BTreeMap<LogId, partition::PartitionV1>,
     departed: BTreeMap<LogId, Arrivals>,
 }
 
 /// Reads a state and returns the bytes after it.
-pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(Frozen, &[u8])> {
-    let (old, left) = postcard::take_from_bytes::<First>(bytes)?;
-    let now = Frozen {
+pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
+    let (old, left) = postcard::take_from_bytes::<ShardV1>(bytes)?;
+    let now = FrozenShard {
         id: old.id,
         applied: old.applied,
         stamp: old.stamp,

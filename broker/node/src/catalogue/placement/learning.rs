@@ -29,9 +29,9 @@ const AGAIN_LAZILY: Duration = Duration::from_secs(10);
 
 /// The latest roster from another node, if it was later than this node's own one.
 #[derive(Debug, Default)]
-pub(crate) struct Heard(Mutex<Arc<Roster>>);
+pub(crate) struct PeerRoster(Mutex<Arc<Roster>>);
 
-impl Heard {
+impl PeerRoster {
     fn get(&self) -> Arc<Roster> {
         // The roster is replaced as a whole, so a poisoned lock does no harm.
         Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner))

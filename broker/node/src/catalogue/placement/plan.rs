@@ -16,10 +16,12 @@ mod data;
 mod draft;
 mod metadata;
 
-use millrace_engine::catalogue::{Hosting, KnownNode, Replicas, Role, Roster, RosterCommand, Wish};
+use millrace_engine::catalogue::{
+    Hosting, KnownNode, Replicas, Role, Roster, RosterCommand, WantedReplica,
+};
 use millrace_types::{NodeId, ShardId};
 
-use draft::{Drafts, Load};
+use draft::{Drafts, NodeLoads};
 
 /// Upper bound of the data shards that move at a time: each may send its whole state over the
 /// network.
@@ -45,7 +47,7 @@ pub(crate) fn plan(roster: &Roster) -> Vec<RosterCommand> {
 
 /// What happens to a replica. Replicas with later variants are replaced first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Fate {
+enum ReplicaFate {
     /// The replica may stay on its node.
     Stays,
     /// The node must not have replicas any more.
@@ -54,8 +56,8 @@ enum Fate {
     Dead,
 }
 
-impl Fate {
-    fn of(roster: &Roster, shard: ShardId, wish: &Wish) -> Self {
+impl ReplicaFate {
+    fn of(roster: &Roster, shard: ShardId, wish: &WantedReplica) -> Self {
         let Some(known) = roster.node(wish.node) else {
             return Self::Dead;
         };
@@ -74,20 +76,21 @@ impl Fate {
 /// The nodes in the target of a moving shard that can never get their replica, because it is
 /// damaged or its node must not have replicas any more. Empty if no voter has the shard's state any
 /// more.
-fn stuck(roster: &Roster, shard: ShardId, wishes: &[Wish]) -> Vec<NodeId> {
+fn stuck(roster: &Roster, shard: ShardId, wishes: &[WantedReplica]) -> Vec<NodeId> {
     let Some(replicas) = roster.shard(shard) else {
         return Vec::new();
     };
-    let is_there = |wish: &Wish| {
+    let is_there = |wish: &WantedReplica| {
         let actual = wish.replica.and_then(|id| replicas.actual().find(id));
         actual.is_some_and(|it| it.role == wish.role)
     };
-    let is_stuck = |wish: &&Wish| match Fate::of(roster, shard, wish) {
-        Fate::Stays => false,
-        Fate::Leaves => !is_there(wish),
-        Fate::Dead => true,
+    let is_stuck = |wish: &&WantedReplica| match ReplicaFate::of(roster, shard, wish) {
+        ReplicaFate::Stays => false,
+        ReplicaFate::Leaves => !is_there(wish),
+        ReplicaFate::Dead => true,
     };
-    let has_state = |wish: &Wish| Fate::of(roster, shard, wish) != Fate::Dead;
+    let has_state =
+        |wish: &WantedReplica| ReplicaFate::of(roster, shard, wish) != ReplicaFate::Dead;
     if !voters_there(replicas).any(|wish| has_state(&wish)) {
         return Vec::new();
     }
@@ -95,10 +98,10 @@ fn stuck(roster: &Roster, shard: ShardId, wishes: &[Wish]) -> Vec<NodeId> {
 }
 
 /// The voters that a shard has, as its leader has reported them.
-fn voters_there(replicas: &Replicas) -> impl Iterator<Item = Wish> {
+fn voters_there(replicas: &Replicas) -> impl Iterator<Item = WantedReplica> {
     let voters = replicas.actual().members().iter();
     let voters = voters.filter(|it| it.role == Role::Voter);
-    voters.map(|it| Wish {
+    voters.map(|it| WantedReplica {
         node: it.node,
         role: it.role,
         replica: Some(it.replica),
@@ -114,7 +117,7 @@ fn open_nodes(roster: &Roster) -> usize {
 /// Chooses a leader for each shard with several voters, and relieves nodes that lead more shards
 /// than others. A shard that is moving keeps its leader if that may stay.
 fn spread_leaders(roster: &Roster, drafts: &mut Drafts) {
-    let mut leads = Load::default();
+    let mut leads = NodeLoads::default();
     for draft in drafts.iter() {
         leads.extend(draft.leader);
     }
@@ -125,7 +128,8 @@ fn spread_leaders(roster: &Roster, drafts: &mut Drafts) {
             continue;
         };
         let voters = draft.voters().count();
-        let stays = |wish: &&Wish| Fate::of(roster, shard, wish) == Fate::Stays;
+        let stays =
+            |wish: &&WantedReplica| ReplicaFate::of(roster, shard, wish) == ReplicaFate::Stays;
         let fit: Vec<NodeId> = draft.voters().filter(stays).map(|w| w.node).collect();
         let fits = |node: &NodeId| voters > 1 && fit.contains(node);
         if let Some(former) = draft.leader.filter(|node| !fits(node)) {

@@ -21,7 +21,7 @@ const REPLICATION_DEFAULT: u32 = 3;
 
 /// Which registrations are worth sending.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Told {
+enum RegistrationScope {
     /// Registrations that differ from the catalogue.
     AsItIs,
     /// All registrations, even if the catalogue has them already.
@@ -52,8 +52,8 @@ async fn register(weak: Weak<Node>) {
         let news = has_news.notified();
         let roster = Arc::clone(view.borrow_and_update().roster());
         let told = match !is_back && is_replaced(&node, &roster) {
-            true => Told::Again,
-            false => Told::AsItIs,
+            true => RegistrationScope::Again,
+            false => RegistrationScope::AsItIs,
         };
         let Some(command) = announcement(&node, &roster, told) else {
             drop(node);
@@ -82,13 +82,13 @@ async fn register(weak: Weak<Node>) {
 }
 
 fn is_known(node: &Node, roster: &Roster) -> bool {
-    announcement(node, roster, Told::AsItIs).is_none()
+    announcement(node, roster, RegistrationScope::AsItIs).is_none()
 }
 
 /// The next command by which this node corrects its entry in the catalogue; `None` if the entry is
 /// correct. The registration comes first, then the addresses for clients of other protocols and
 /// networks.
-fn announcement(node: &Node, roster: &Roster, told: Told) -> Option<RosterCommand> {
+fn announcement(node: &Node, roster: &Roster, told: RegistrationScope) -> Option<RosterCommand> {
     if let Some(registration) = registration(node, roster, told) {
         return Some(RosterCommand::RegisterNode(registration));
     }
@@ -110,7 +110,7 @@ fn is_replaced(node: &Node, roster: &Roster) -> bool {
 }
 
 /// The registration that has to be sent; `None` if there is none.
-fn registration(node: &Node, roster: &Roster, told: Told) -> Option<Registration> {
+fn registration(node: &Node, roster: &Roster, told: RegistrationScope) -> Option<Registration> {
     if !roster.is_founded() {
         return None;
     }
@@ -121,7 +121,7 @@ fn registration(node: &Node, roster: &Roster, told: Told) -> Option<Registration
         let is_told = |(shard, id): &(ShardId, ReplicaId)| known.lost.get(shard) == Some(id);
         known.facts == facts && lost.iter().all(is_told)
     });
-    (!known || told == Told::Again).then_some(Registration {
+    (!known || told == RegistrationScope::Again).then_some(Registration {
         node: own,
         facts,
         lost,

@@ -36,7 +36,7 @@ pub(crate) struct Scene<'a> {
 
 /// The next step of a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum SteeringStep {
     /// Nothing: the members match the target, or one of them has to catch up first.
     Rest,
     /// Change the members.
@@ -47,10 +47,12 @@ pub(crate) enum Step {
 
 impl Scene<'_> {
     /// The next step towards the target.
-    pub(crate) fn next_change(&self) -> Step {
+    pub(crate) fn next_change(&self) -> SteeringStep {
         let steps = [Self::make_way, Self::add, Self::seat, Self::remove_learner];
         let mut steps = steps.iter().map(|step| step(self));
-        steps.find(|step| *step != Step::Rest).unwrap_or(Step::Rest)
+        steps
+            .find(|step| *step != SteeringStep::Rest)
+            .unwrap_or(SteeringStep::Rest)
     }
 
     /// Whether the members match the target.
@@ -80,7 +82,7 @@ impl Scene<'_> {
     }
 
     /// Removes an outdated replica from a node, so that the node can get a new one.
-    fn make_way(&self) -> Step {
+    fn make_way(&self) -> SteeringStep {
         for wanted in self.missing() {
             let there = self.members.iter().find(|m| m.node == wanted.node);
             let Some(there) = there.filter(|m| self.is_dispensable(m.replica)) else {
@@ -92,24 +94,24 @@ impl Scene<'_> {
             }
             let change = vec![Change::Remove { replica }];
             if role(there.seat) == Some(Role::Learner) || self.keeps_majority(&change) {
-                return Step::Change(change);
+                return SteeringStep::Change(change);
             }
         }
-        Step::Rest
+        SteeringStep::Rest
     }
 
     /// Adds a missing replica as a learner.
-    fn add(&self) -> Step {
+    fn add(&self) -> SteeringStep {
         let mut missing = self.missing();
         let free = missing.find(|wanted| self.members.iter().all(|m| m.node != wanted.node));
-        free.map_or(Step::Rest, |&Assigned { replica, node, .. }| {
-            Step::Change(vec![Change::Add { replica, node }])
+        free.map_or(SteeringStep::Rest, |&Assigned { replica, node, .. }| {
+            SteeringStep::Change(vec![Change::Add { replica, node }])
         })
     }
 
     /// Turns learners into voters once they have caught up, and removes the voters that they
     /// replace.
-    fn seat(&self) -> Step {
+    fn seat(&self) -> SteeringStep {
         let wanted = self.target().iter().filter(|it| it.role == Role::Voter);
         let is_voter = |replica| self.voters().any(|member| member.replica == replica);
         let coming: Vec<ReplicaId> = wanted
@@ -136,7 +138,7 @@ impl Scene<'_> {
         going.truncate(surplus);
         if going.iter().any(|change| change.replica() == self.own) {
             let step = self.hand_over();
-            if step != Step::Rest {
+            if step != SteeringStep::Rest {
                 return step;
             }
             // The leader stays until another voter can take over.
@@ -145,18 +147,20 @@ impl Scene<'_> {
         let promote = |replica| Change::Promote { replica };
         let changes: Vec<Change> = ready.into_iter().map(promote).chain(going).collect();
         if changes.is_empty() || !self.keeps_majority(&changes) {
-            return Step::Rest;
+            return SteeringStep::Rest;
         }
-        Step::Change(changes)
+        SteeringStep::Change(changes)
     }
 
-    fn remove_learner(&self) -> Step {
+    fn remove_learner(&self) -> SteeringStep {
         let learners = self.members.iter().filter(|m| m.seat == Seat::Learner);
         let mut going = learners.filter(|m| self.is_dispensable(m.replica));
-        going.next().map_or(Step::Rest, |Member { replica, .. }| {
-            let replica = *replica;
-            Step::Change(vec![Change::Remove { replica }])
-        })
+        going
+            .next()
+            .map_or(SteeringStep::Rest, |Member { replica, .. }| {
+                let replica = *replica;
+                SteeringStep::Change(vec![Change::Remove { replica }])
+            })
     }
 
     /// The change by which a voter leaves; `None` if it stays.
@@ -172,12 +176,13 @@ impl Scene<'_> {
     }
 
     /// Hands leadership over to a voter that stays, if one is ready.
-    fn hand_over(&self) -> Step {
+    fn hand_over(&self) -> SteeringStep {
         let mut fit: Vec<Member> = self.voters().copied().collect();
         fit.retain(|m| {
             m.replica != self.own && self.wants_voter(m.replica) && self.is_ready(m.replica)
         });
-        self.most_advanced(&fit).map_or(Step::Rest, Step::HandOver)
+        self.most_advanced(&fit)
+            .map_or(SteeringStep::Rest, SteeringStep::HandOver)
     }
 
     fn most_advanced(&self, among: &[Member]) -> Option<ReplicaId> {

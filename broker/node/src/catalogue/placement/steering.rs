@@ -12,7 +12,7 @@ use millrace_engine::catalogue::{Assigned, KnownNode, Replicas, Roster, RosterCo
 use millrace_replica::{ChangeError, Member, Members};
 use millrace_types::ReplicaId;
 
-use super::steer::{Scene, Step, role};
+use super::steer::{Scene, SteeringStep, role};
 use crate::node::Node;
 use crate::pumps::Pumps;
 use crate::shards::shard_log::ShardLog;
@@ -30,9 +30,9 @@ const LEAD_AT_LEAST: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(crate) struct Steering {
     /// Set when members, the target or the roster may have changed since the last check.
-    upset: bool,
+    dirty: bool,
     /// Set when a change is not complete, so that the shard has to be checked again in a second.
-    restless: bool,
+    unfinished: bool,
     led_since: Option<Instant>,
     handed_over: Option<Instant>,
     reported: Option<(Instant, Vec<Assigned>)>,
@@ -40,24 +40,24 @@ pub(crate) struct Steering {
 
 impl Steering {
     /// Makes sure that the next turn checks whether the members match their target.
-    pub(crate) const fn upset(&mut self) {
-        self.upset = true;
+    pub(crate) const fn mark_dirty(&mut self) {
+        self.dirty = true;
     }
 
     /// Whether the shard has to be checked now.
-    pub(crate) const fn is_upset(&self) -> bool {
-        self.upset
+    pub(crate) const fn is_dirty(&self) -> bool {
+        self.dirty
     }
 
     /// Whether the shard has to be checked again in a second.
-    pub(crate) const fn is_restless(&self) -> bool {
-        self.restless
+    pub(crate) const fn needs_recheck(&self) -> bool {
+        self.unfinished
     }
 
     /// Takes the next step, if this node leads the shard.
     pub(crate) fn steer(&mut self, node: &Arc<Node>, log: &mut ShardLog, now: Instant) {
-        self.upset = false;
-        self.restless = false;
+        self.dirty = false;
+        self.unfinished = false;
         if !log.leads() {
             *self = Self::default();
             return;
@@ -82,9 +82,9 @@ impl Steering {
             progress: &progress,
             last: log.reach().last,
         };
-        self.restless |= !scene.is_converged();
+        self.unfinished |= !scene.is_converged();
         match scene.next_change() {
-            Step::Change(changes) => {
+            SteeringStep::Change(changes) => {
                 let (shard, changed) = (log.shard(), log.change_members(&changes));
                 match changed {
                     Ok(()) => {
@@ -95,8 +95,8 @@ impl Steering {
                     Err(error) => tracing::warn!(%shard, %error, ?changes, "members do not change"),
                 }
             }
-            Step::HandOver(heir) => self.hand_over(log, heir, now),
-            Step::Rest => self.prefer(log, &scene, &roster, now),
+            SteeringStep::HandOver(heir) => self.hand_over(log, heir, now),
+            SteeringStep::Rest => self.prefer(log, &scene, &roster, now),
         }
     }
 
@@ -106,7 +106,7 @@ impl Steering {
         let own = log.members().find(scene.own).map(|member| member.node);
         let preferred = scene.replicas.target().leader();
         let must_not = own.is_some_and(|own| roster.node(own).is_some() && !may_lead(own));
-        self.restless |= must_not || (preferred != own && preferred.is_some_and(may_lead));
+        self.unfinished |= must_not || (preferred != own && preferred.is_some_and(may_lead));
         let Some(heir) = scene.heir(|node| may_lead(node) || (!must_not && Some(node) == own))
         else {
             return;
@@ -118,7 +118,7 @@ impl Steering {
     }
 
     fn hand_over(&mut self, log: &mut ShardLog, heir: ReplicaId, now: Instant) {
-        self.restless = true;
+        self.unfinished = true;
         let lately = |at: Instant| now.saturating_duration_since(at) < HAND_OVER_AGAIN;
         if self.handed_over.is_some_and(lately) {
             return;
@@ -140,7 +140,7 @@ impl Steering {
             self.reported = None;
             return;
         }
-        self.restless = true;
+        self.unfinished = true;
         if !log.confirm_members() {
             // The shard is checked again when the entry that confirms its members is applied.
             return;

@@ -15,7 +15,7 @@ use millrace_replica::{Change, Flow, Member, Progress, Seat};
 use millrace_types::{LogIndex, NodeId, ReplicaId, ShardId, Stamp};
 
 use super::plan::plan;
-use super::steer::{Scene, Step, role};
+use super::steer::{Scene, SteeringStep, role};
 
 /// Upper bound of the rounds until there is nothing left to change.
 const ROUNDS_MAX: usize = 400;
@@ -332,9 +332,9 @@ impl Group {
         };
         let may_lead = |node: NodeId| roster.node(node).is_some_and(KnownNode::may_lead);
         match scene.next_change() {
-            Step::Change(changes) => self.change(&changes, &progress),
-            Step::HandOver(to) => self.lead(to),
-            Step::Rest => match scene.heir(may_lead) {
+            SteeringStep::Change(changes) => self.change(&changes, &progress),
+            SteeringStep::HandOver(to) => self.lead(to),
+            SteeringStep::Rest => match scene.heir(may_lead) {
                 Some(heir) => self.lead(heir),
                 None => return grown,
             },

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use millrace_engine::command::Held;
+use millrace_engine::command::LeaseId;
 use millrace_engine::outcome::Delivery;
 use millrace_types::Offset;
 
@@ -12,7 +12,7 @@ use millrace_types::Offset;
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     /// Deliveries that wait to be sent, in order of arrival.
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, UnsentDelivery>,
     /// Key of the next delivery in `waiting`.
     next: u64,
     all: BTreeMap<Offset, Lease>,
@@ -25,7 +25,7 @@ pub(super) struct Leases {
 
 /// A delivery that waits to be sent.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Waiting {
+pub(super) struct UnsentDelivery {
     pub(super) delivery: Delivery,
     pub(super) since: Instant,
 }
@@ -33,11 +33,11 @@ pub(super) struct Waiting {
 #[derive(Clone, Copy, Debug)]
 struct Lease {
     acquired: u32,
-    stage: Stage,
+    stage: DeliveryStage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum DeliveryStage {
     /// The message waits to be sent, under this key.
     Waits(u64),
     /// The message will not be sent: it goes back to the queue.
@@ -48,7 +48,7 @@ enum Stage {
     Begun,
 }
 
-impl Stage {
+impl DeliveryStage {
     const fn is_sent(self) -> bool {
         matches!(self, Self::Sent | Self::Begun)
     }
@@ -71,11 +71,11 @@ impl Leases {
     }
 
     /// Notes that the client has begun to handle these messages.
-    pub(super) fn begin(&mut self, held: impl IntoIterator<Item = Held>) {
+    pub(super) fn begin(&mut self, held: impl IntoIterator<Item = LeaseId>) {
         for held in held {
             self.tells_begun = true;
-            if self.get(&held) == Some(Stage::Sent) {
-                self.put(&held, Stage::Begun);
+            if self.get(&held) == Some(DeliveryStage::Sent) {
+                self.put(&held, DeliveryStage::Begun);
             }
         }
     }
@@ -86,13 +86,13 @@ impl Leases {
     }
 
     /// Whether the client has a message.
-    pub(super) fn is_sent(&self, held: &Held) -> bool {
-        self.get(held).is_some_and(Stage::is_sent)
+    pub(super) fn is_sent(&self, held: &LeaseId) -> bool {
+        self.get(held).is_some_and(DeliveryStage::is_sent)
     }
 
     /// Whether the client has begun to handle a message.
-    pub(super) fn is_begun(&self, held: &Held) -> bool {
-        self.get(held) == Some(Stage::Begun)
+    pub(super) fn is_begun(&self, held: &LeaseId) -> bool {
+        self.get(held) == Some(DeliveryStage::Begun)
     }
 
     /// Whether any delivery waits to be sent.
@@ -101,9 +101,9 @@ impl Leases {
     }
 
     /// Adds leases of messages that the client has already.
-    pub(super) fn claim(&mut self, held: &[Held]) {
+    pub(super) fn claim(&mut self, held: &[LeaseId]) {
         for held in held {
-            self.put(held, Stage::Sent);
+            self.put(held, DeliveryStage::Sent);
         }
     }
 
@@ -112,9 +112,10 @@ impl Leases {
         for delivery in deliveries {
             let place = self.next;
             self.next += 1;
-            self.put(&held(delivery), Stage::Waits(place));
+            self.put(&held(delivery), DeliveryStage::Waits(place));
             let delivery = *delivery;
-            self.waiting.insert(place, Waiting { delivery, since });
+            self.waiting
+                .insert(place, UnsentDelivery { delivery, since });
         }
     }
 
@@ -137,16 +138,16 @@ impl Leases {
     }
 
     /// Marks the first waiting delivery as sent.
-    pub(super) fn send_first(&mut self) -> Option<Waiting> {
+    pub(super) fn send_first(&mut self) -> Option<UnsentDelivery> {
         let (_, waiting) = self.waiting.pop_first()?;
-        self.put(&held(&waiting.delivery), Stage::Sent);
+        self.put(&held(&waiting.delivery), DeliveryStage::Sent);
         Some(waiting)
     }
 
     /// Marks the first waiting delivery as returned to the queue.
     pub(super) fn return_first(&mut self) {
         if let Some((_, waiting)) = self.waiting.pop_first() {
-            self.put(&held(&waiting.delivery), Stage::Returned);
+            self.put(&held(&waiting.delivery), DeliveryStage::Returned);
         }
     }
 
@@ -155,29 +156,29 @@ impl Leases {
         let returned = std::mem::take(&mut self.waiting);
         let returned: Vec<Delivery> = returned.into_values().map(|w| w.delivery).collect();
         for delivery in &returned {
-            self.put(&held(delivery), Stage::Returned);
+            self.put(&held(delivery), DeliveryStage::Returned);
         }
         returned
     }
 
     /// Returns which of these leases were sent. The others will never be sent.
-    pub(super) fn split_sent(&mut self, due: &[Held]) -> Vec<Held> {
+    pub(super) fn split_sent(&mut self, due: &[LeaseId]) -> Vec<LeaseId> {
         let mut sent = Vec::new();
         for held in due {
             match self.get(held) {
-                Some(Stage::Sent | Stage::Begun) => sent.push(*held),
-                Some(Stage::Waits(_)) => self.put(held, Stage::Returned),
-                Some(Stage::Returned) | None => {}
+                Some(DeliveryStage::Sent | DeliveryStage::Begun) => sent.push(*held),
+                Some(DeliveryStage::Waits(_)) => self.put(held, DeliveryStage::Returned),
+                Some(DeliveryStage::Returned) | None => {}
             }
         }
         sent
     }
 
     /// All leases that were sent and have not ended.
-    pub(super) fn sent(&self) -> Vec<Held> {
+    pub(super) fn sent(&self) -> Vec<LeaseId> {
         let sent = self.all.iter();
         let sent = sent.filter(|(_, lease)| lease.stage.is_sent());
-        sent.map(|(offset, lease)| Held {
+        sent.map(|(offset, lease)| LeaseId {
             offset: *offset,
             acquired: lease.acquired,
         })
@@ -185,7 +186,7 @@ impl Leases {
     }
 
     /// Removes leases that have ended. Returns those that were sent.
-    pub(super) fn end(&mut self, held: impl IntoIterator<Item = Held>) -> Vec<Held> {
+    pub(super) fn end(&mut self, held: impl IntoIterator<Item = LeaseId>) -> Vec<LeaseId> {
         let mut sent = Vec::new();
         for held in held {
             let Some(stage) = self.get(&held) else {
@@ -202,11 +203,11 @@ impl Leases {
 
     /// Compares the known leases with `leases`, which are all that exist. Returns the leases that
     /// are missing here, and the known ones that have ended.
-    pub(super) fn compare(&self, leases: &[Delivery]) -> (Vec<Delivery>, Vec<Held>) {
+    pub(super) fn compare(&self, leases: &[Delivery]) -> (Vec<Delivery>, Vec<LeaseId>) {
         let unheard = |delivery: &&Delivery| self.get(&held(delivery)).is_none();
         let missed = leases.iter().filter(unheard).copied().collect();
         let live: BTreeMap<Offset, u32> = leases.iter().map(|d| (d.offset, d.acquired)).collect();
-        let known = self.all.iter().map(|(offset, lease)| Held {
+        let known = self.all.iter().map(|(offset, lease)| LeaseId {
             offset: *offset,
             acquired: lease.acquired,
         });
@@ -214,40 +215,40 @@ impl Leases {
         (missed, over.collect())
     }
 
-    fn get(&self, held: &Held) -> Option<Stage> {
+    fn get(&self, held: &LeaseId) -> Option<DeliveryStage> {
         let lease = self.all.get(&held.offset)?;
         (lease.acquired == held.acquired).then_some(lease.stage)
     }
 
     /// Sets the stage of a lease. It replaces an earlier lease of the same message, which has
     /// ended.
-    fn put(&mut self, held: &Held, stage: Stage) {
+    fn put(&mut self, held: &LeaseId, stage: DeliveryStage) {
         let acquired = held.acquired;
         let old = self.all.insert(held.offset, Lease { acquired, stage });
         if let Some(old) = old {
             self.leave(old.stage);
         }
         self.sent += usize::from(stage.is_sent());
-        self.begun += usize::from(stage == Stage::Begun);
+        self.begun += usize::from(stage == DeliveryStage::Begun);
     }
 
-    fn leave(&mut self, stage: Stage) {
+    fn leave(&mut self, stage: DeliveryStage) {
         match stage {
-            Stage::Waits(place) => {
+            DeliveryStage::Waits(place) => {
                 self.waiting.remove(&place);
             }
-            Stage::Sent => self.sent -= 1,
-            Stage::Begun => {
+            DeliveryStage::Sent => self.sent -= 1,
+            DeliveryStage::Begun => {
                 self.sent -= 1;
                 self.begun -= 1;
             }
-            Stage::Returned => {}
+            DeliveryStage::Returned => {}
         }
     }
 }
 
-const fn held(delivery: &Delivery) -> Held {
-    Held {
+const fn held(delivery: &Delivery) -> LeaseId {
+    LeaseId {
         offset: delivery.offset,
         acquired: delivery.acquired,
     }

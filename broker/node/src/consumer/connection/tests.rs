@@ -37,8 +37,8 @@ fn delivery(offset: u64) -> Delivery {
     }
 }
 
-fn held(offset: u64) -> Held {
-    Held {
+fn held(offset: u64) -> LeaseId {
+    LeaseId {
         offset: Offset::new(offset),
         acquired: 1,
     }

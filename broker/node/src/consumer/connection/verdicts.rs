@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use millrace_engine::command::{Blame, Held};
+use millrace_engine::command::{Blame, LeaseId};
 use millrace_types::Count;
 
 use super::leases::Leases;
@@ -37,9 +37,9 @@ impl Verdicts {
         &mut self,
         leases: &Leases,
         out: usize,
-        ending: Vec<Held>,
+        ending: Vec<LeaseId>,
         now: Instant,
-    ) -> Vec<(Blame, Vec<Held>)> {
+    ) -> Vec<(Blame, Vec<LeaseId>)> {
         // The leases of one client end one after the other, and the first decision also counts for
         // the later ones.
         let known = self.latest.map(|latest| latest.others);
@@ -57,8 +57,8 @@ impl Verdicts {
             others,
             is_rested,
         });
-        let is_begun = |held: &Held| leases.is_begun(held);
-        let (begun, rest): (Vec<Held>, Vec<Held>) = ending.into_iter().partition(is_begun);
+        let is_begun = |held: &LeaseId| leases.is_begun(held);
+        let (begun, rest): (Vec<LeaseId>, Vec<LeaseId>) = ending.into_iter().partition(is_begun);
         let verdicts = [(Blame::Failed, begun), (others, rest)];
         verdicts
             .into_iter()

@@ -29,10 +29,10 @@ const COMPARE_EVERY: Duration = Duration::from_secs(1);
 
 /// The time of day for all shards of a node.
 #[derive(Debug)]
-pub(crate) struct WallClock(Mutex<State>);
+pub(crate) struct WallClock(Mutex<ClockState>);
 
 #[derive(Debug)]
-struct State {
+struct ClockState {
     /// The time of day at `at`.
     wall: Wall,
     at: Instant,
@@ -84,7 +84,7 @@ impl WallClock {
     /// Starts with the time of the system's clock.
     pub(crate) fn new(now: Instant, system: SystemTime) -> Self {
         let wall = wall(system);
-        Self(Mutex::new(State {
+        Self(Mutex::new(ClockState {
             wall,
             at: now,
             started: wall,
@@ -115,13 +115,13 @@ impl WallClock {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ClockState> {
         // No code panics while it holds the lock.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl ClockState {
     fn read(&mut self, now: Instant, system: Wall) -> Wall {
         let expected = self.wall.plus_millis(millis(now, self.at));
         let ahead_ms = difference(system, expected);

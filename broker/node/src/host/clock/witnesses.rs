@@ -17,15 +17,15 @@ const COUNTS_FOR: Duration = Duration::from_secs(3600);
 
 /// The clocks of the other nodes, as they were reported last.
 #[derive(Debug, Default)]
-pub(super) struct Witnesses(BTreeMap<NodeId, Told>);
+pub(super) struct Witnesses(BTreeMap<NodeId, PeerTime>);
 
 #[derive(Debug)]
-struct Told {
+struct PeerTime {
     wall: Wall,
     at: Instant,
 }
 
-impl Told {
+impl PeerTime {
     /// The time that this clock shows at `now`.
     fn wall(&self, now: Instant) -> Wall {
         self.wall.plus_millis(millis(now, self.at))
@@ -40,7 +40,7 @@ impl Witnesses {
     /// Notes the time that a node has reported.
     pub(super) fn note(&mut self, node: NodeId, wall: Wall, now: Instant) {
         self.0.retain(|_, told| !told.is_older(COUNTS_FOR, now));
-        self.0.insert(node, Told { wall, at: now });
+        self.0.insert(node, PeerTime { wall, at: now });
     }
 
     /// The time that more than half of all nodes show, including this one with `own`; `None` if

@@ -24,7 +24,7 @@ pub(crate) struct Prepared {
     /// The last entry that the state covers, and the members as of that entry.
     pub(crate) point: Point,
     /// The state in memory.
-    pub(crate) state: State,
+    pub(crate) state: SnapshotState,
 }
 
 /// Why a staged state cannot be used.
@@ -36,7 +36,7 @@ pub(super) enum Unfit {
 }
 
 /// The state of a shard in memory.
-pub(crate) enum State {
+pub(crate) enum SnapshotState {
     /// The state of the metadata shard.
     Metadata(Box<Catalogue>),
     /// The state of a data shard.
@@ -102,7 +102,7 @@ impl Prepared {
     }
 }
 
-fn read(shard: ShardId, staged: &Staged) -> Result<(Point, State), String> {
+fn read(shard: ShardId, staged: &Staged) -> Result<(Point, SnapshotState), String> {
     let covered = staged.covered();
     let members = Members::decode(&covered.members).map_err(|error| error.to_string())?;
     let mark = Mark {
@@ -113,14 +113,14 @@ fn read(shard: ShardId, staged: &Staged) -> Result<(Point, State), String> {
     let (state, applied) = if shard == ShardId::METADATA {
         let catalogue = Catalogue::restore(staged.snapshot()).map_err(unreadable)?;
         let applied = catalogue.applied();
-        (State::Metadata(Box::new(catalogue)), applied)
+        (SnapshotState::Metadata(Box::new(catalogue)), applied)
     } else {
         let state = Shard::restore(staged.snapshot()).map_err(unreadable)?;
         if state.id() != shard {
             return Err(format!("it is of shard {}", state.id()));
         }
         let applied = state.applied();
-        (State::Data(Box::new(state)), applied)
+        (SnapshotState::Data(Box::new(state)), applied)
     };
     if applied != covered.index {
         return Err(format!(

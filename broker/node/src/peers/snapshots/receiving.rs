@@ -33,25 +33,25 @@ const QUIET_MIN: Duration = Duration::from_secs(10);
 
 /// A snapshot that is arriving, or has arrived.
 pub(super) struct Incoming {
-    peer: Peer,
+    peer: TransferIdentity,
     chunks: mpsc::Sender<Chunk>,
     stop: CancellationToken,
     /// When the last chunk arrived.
     heard: Instant,
     total: u64,
-    stage: Stage,
+    stage: InstallStage,
 }
 
 /// What identifies a transfer: its sender, the receiving replica, and its id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Peer {
+struct TransferIdentity {
     node: NodeId,
     sender: ReplicaId,
     own: ReplicaId,
     id: u64,
 }
 
-enum Stage {
+enum InstallStage {
     /// Chunks are missing.
     Arriving,
     /// The snapshot is complete, and waits for the replica.
@@ -60,7 +60,7 @@ enum Stage {
     Installing,
 }
 
-impl Stage {
+impl InstallStage {
     /// Whether this is the state that a message of Raft announces.
     fn fits(&self, message: &Message) -> bool {
         match (self, &message.payload) {
@@ -83,7 +83,7 @@ pub(crate) fn receive(node: &Arc<Node>, from: NodeId, shard: ShardId, chunk: Sna
     let is_sound = bytes > 0
         && chunk.data.len() <= CHUNK_BYTES_MAX
         && end.is_some_and(|end| end <= chunk.total);
-    let peer = Peer {
+    let peer = TransferIdentity {
         node: from,
         sender: chunk.from,
         own: chunk.to,
@@ -101,7 +101,7 @@ pub(crate) fn receive(node: &Arc<Node>, from: NodeId, shard: ShardId, chunk: Sna
     if let Some(incoming) = transfers.incoming.get_mut(&shard) {
         if incoming.peer == peer && incoming.total == chunk.total {
             incoming.heard = now;
-            let Stage::Arriving = incoming.stage else {
+            let InstallStage::Arriving = incoming.stage else {
                 let total = incoming.total;
                 drop(transfers);
                 return answer(node, shard, peer, Next::From(total));
@@ -113,7 +113,7 @@ pub(crate) fn receive(node: &Arc<Node>, from: NodeId, shard: ShardId, chunk: Sna
         }
         let quiet = now.saturating_duration_since(incoming.heard) >= QUIET_MIN;
         let succeeds = incoming.peer.sender == peer.sender && incoming.peer.node == from;
-        if matches!(incoming.stage, Stage::Installing) || !(quiet || succeeds) {
+        if matches!(incoming.stage, InstallStage::Installing) || !(quiet || succeeds) {
             drop(transfers);
             return answer(node, shard, peer, Next::Refused);
         }
@@ -131,7 +131,7 @@ pub(crate) fn receive(node: &Arc<Node>, from: NodeId, shard: ShardId, chunk: Sna
 fn begin(
     node: &Arc<Node>,
     mut transfers: MutexGuard<'_, Transfers>,
-    (shard, peer): (ShardId, Peer),
+    (shard, peer): (ShardId, TransferIdentity),
     chunk: SnapshotChunk,
 ) {
     let (chunks, arrived) = mpsc::channel(CHUNKS_MAX);
@@ -144,7 +144,7 @@ fn begin(
         stop: stop.clone(),
         heard: node.host.now(),
         total: chunk.total,
-        stage: Stage::Arriving,
+        stage: InstallStage::Arriving,
     };
     let before = transfers.incoming.insert(shard, incoming);
     let files = Arc::clone(transfers.files.entry(shard).or_default());
@@ -173,7 +173,7 @@ fn let_go(node: &Node, what: impl Send + 'static) {
     node.host.blocking(Box::new(move || drop(what)));
 }
 
-fn answer(node: &Node, shard: ShardId, peer: Peer, next: Next) {
+fn answer(node: &Node, shard: ShardId, peer: TransferIdentity, next: Next) {
     let body = Body::Ack(SnapshotAck {
         from: peer.own,
         to: peer.sender,
@@ -202,9 +202,9 @@ impl Snapshots {
         if !incoming.stage.fits(message) {
             return None;
         }
-        match std::mem::replace(&mut incoming.stage, Stage::Installing) {
-            Stage::Staged(prepared) => Some(prepared),
-            Stage::Arriving | Stage::Installing => None,
+        match std::mem::replace(&mut incoming.stage, InstallStage::Installing) {
+            InstallStage::Staged(prepared) => Some(prepared),
+            InstallStage::Arriving | InstallStage::Installing => None,
         }
     }
 
@@ -212,7 +212,7 @@ impl Snapshots {
     pub(crate) fn give_back(&self, shard: ShardId, prepared: Box<Prepared>) {
         let mut transfers = self.lock();
         if let Some(incoming) = transfers.incoming.get_mut(&shard) {
-            incoming.stage = Stage::Staged(prepared);
+            incoming.stage = InstallStage::Staged(prepared);
             // The task that writes the files will remove them.
             incoming.stop.cancel();
         }
@@ -230,7 +230,7 @@ impl Snapshots {
         let transfers = self.lock();
         let incoming = transfers.incoming.get(&shard);
         // An installation cannot be cancelled; it ends by itself.
-        let is_free = |incoming: &&Incoming| !matches!(incoming.stage, Stage::Installing);
+        let is_free = |incoming: &&Incoming| !matches!(incoming.stage, InstallStage::Installing);
         if let Some(incoming) = incoming.filter(is_free) {
             // The task that writes the files will remove them.
             incoming.stop.cancel();
@@ -261,13 +261,13 @@ impl Snapshots {
 struct Receiver {
     node: Arc<Node>,
     shard: ShardId,
-    peer: Peer,
+    peer: TransferIdentity,
     total: u64,
     arrived: mpsc::Receiver<Chunk>,
 }
 
 /// Why a snapshot was not installed.
-enum Ended {
+enum InstallFailure {
     /// The transfer was cancelled, or its sender is silent.
     CalledOff,
     /// This disk or this version cannot take the snapshot.
@@ -278,13 +278,13 @@ enum Ended {
     Host,
 }
 
-impl From<ImportError> for Ended {
+impl From<ImportError> for InstallFailure {
     fn from(error: ImportError) -> Self {
         Self::Import(error)
     }
 }
 
-impl From<DiskFailure> for Ended {
+impl From<DiskFailure> for InstallFailure {
     fn from(failure: DiskFailure) -> Self {
         Self::Import(ImportError::Disk(failure))
     }
@@ -302,13 +302,13 @@ impl Receiver {
         };
         let is_ours = self.remove();
         let why = match ended {
-            Ended::CalledOff | Ended::Host => return,
-            Ended::Import(ImportError::Disk(failure)) => {
+            InstallFailure::CalledOff | InstallFailure::Host => return,
+            InstallFailure::Import(ImportError::Disk(failure)) => {
                 node.fail(format!("{failure}: {}", failure.source));
                 return;
             }
-            Ended::Import(error) => error.to_string(),
-            Ended::Unusable(why) => why,
+            InstallFailure::Import(error) => error.to_string(),
+            InstallFailure::Unusable(why) => why,
         };
         node.figures.snapshots_failed.add(1);
         tracing::warn!(%shard, node = %self.peer.node, why, "a snapshot is refused");
@@ -331,19 +331,22 @@ impl Receiver {
         is_ours
     }
 
-    async fn take_all(&mut self, stop: &CancellationToken) -> Result<Box<Prepared>, Ended> {
-        let store = self.store().ok_or(Ended::CalledOff)?;
+    async fn take_all(
+        &mut self,
+        stop: &CancellationToken,
+    ) -> Result<Box<Prepared>, InstallFailure> {
+        let store = self.store().ok_or(InstallFailure::CalledOff)?;
         let (total, reserve) = (self.total, self.node.options.disk_reserve_bytes);
         if self.node.has_level(FRAMES_LEVEL) {
             store.allow_gaps();
         }
         let begun = self.on_pool(move || Import::begin(&store, total, reserve));
-        let mut import = begun.await?.map_err(Ended::Import)?;
+        let mut import = begun.await?.map_err(InstallFailure::Import)?;
         while !import.is_complete() {
             let chunks = self.next_chunks(stop).await;
             if chunks.is_empty() {
                 self.on_pool(move || import.discard()).await??;
-                return Err(Ended::CalledOff);
+                return Err(InstallFailure::CalledOff);
             }
             let written = self.on_pool(move || {
                 let written = write(&mut import, chunks);
@@ -360,7 +363,7 @@ impl Receiver {
         let prepared = self.on_pool(move || {
             let prepared = Prepared::new(shard, finish()?);
             prepared.map_err(|unfit| match unfit {
-                Unfit::State(why) => Ended::Unusable(why),
+                Unfit::State(why) => InstallFailure::Unusable(why),
                 Unfit::Disk(failure) => failure.into(),
             })
         });
@@ -386,7 +389,7 @@ impl Receiver {
         &self,
         prepared: Box<Prepared>,
         stop: &CancellationToken,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), InstallFailure> {
         let (shard, index) = (self.shard, prepared.point.mark.index);
         {
             let mut transfers = self.node.peers.snapshots.lock();
@@ -397,7 +400,7 @@ impl Receiver {
                 let_go(&self.node, prepared);
                 return Ok(());
             };
-            incoming.stage = Stage::Staged(prepared);
+            incoming.stage = InstallStage::Staged(prepared);
         }
         self.node.figures.snapshot_received_bytes.add(self.total);
         tracing::info!(%shard, %index, bytes = self.total, "a snapshot has arrived");
@@ -412,11 +415,11 @@ impl Receiver {
             let mut transfers = self.node.peers.snapshots.lock();
             let found = transfers.incoming.get(&shard);
             let is_left = found.is_some_and(|incoming| {
-                incoming.peer == self.peer && matches!(incoming.stage, Stage::Staged(_))
+                incoming.peer == self.peer && matches!(incoming.stage, InstallStage::Staged(_))
             });
             is_left.then(|| transfers.incoming.remove(&shard)).flatten()
         };
-        if let Some(Stage::Staged(prepared)) = left.map(|incoming| incoming.stage) {
+        if let Some(InstallStage::Staged(prepared)) = left.map(|incoming| incoming.stage) {
             self.on_pool(move || prepared.staged.discard()).await??;
         }
         Ok(())
@@ -433,9 +436,9 @@ impl Receiver {
     async fn on_pool<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Ended> {
+    ) -> Result<T, InstallFailure> {
         let done = host::blocking(&self.node.host, work).await;
-        done.ok_or(Ended::Host)
+        done.ok_or(InstallFailure::Host)
     }
 }
 

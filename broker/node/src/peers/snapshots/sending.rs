@@ -19,7 +19,7 @@ use millrace_types::{NodeId, ShardId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::window::{Heard, Window};
+use super::window::{AckProgress, Window};
 use super::{EVENTS_MAX, Event, Outgoing};
 use crate::host;
 use crate::node::Node;
@@ -53,7 +53,7 @@ pub(crate) struct Order {
 
 /// How a transfer ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum SendOutcome {
     /// The follower has the snapshot.
     Sent,
     /// The follower does not have the snapshot, and a later attempt may succeed.
@@ -85,7 +85,7 @@ pub(crate) fn send(node: &Arc<Node>, order: Order) {
     }
     let inbox = Arc::clone(&node.slots.owned(shard).inbox);
     let Ok(id) = node.host.random() else {
-        inbox.send(Input::SnapshotEnded(shard, to, Fate::Failed));
+        inbox.send(Input::SnapshotEnded(shard, to, SendOutcome::Failed));
         return;
     };
     let (events, heard) = mpsc::channel(EVENTS_MAX);
@@ -137,22 +137,22 @@ impl Sender {
         }
     }
 
-    async fn fate(&mut self) -> Fate {
+    async fn fate(&mut self) -> SendOutcome {
         let (shard, to) = (self.order.shard, self.order.message.to);
         let failed = match self.transfer().await {
             Ok(()) => {
                 self.outgoing(|outgoing| outgoing.failures = 0);
                 self.node.figures.snapshots_sent.add(1);
-                return Fate::Sent;
+                return SendOutcome::Sent;
             }
             Err(failed) => failed,
         };
         let (why, fate) = match failed {
-            Failed::Refused => ("its receiver refuses it".into(), Fate::Failed),
-            Failed::Silent => ("its receiver does not answer".into(), Fate::Failed),
-            Failed::NoCheckpoint => ("there is no checkpoint".into(), Fate::NoCheckpoint),
-            Failed::Unreadable(why) => (why, Fate::Failed),
-            Failed::Ended => return Fate::Failed,
+            Failed::Refused => ("its receiver refuses it".into(), SendOutcome::Failed),
+            Failed::Silent => ("its receiver does not answer".into(), SendOutcome::Failed),
+            Failed::NoCheckpoint => ("there is no checkpoint".into(), SendOutcome::NoCheckpoint),
+            Failed::Unreadable(why) => (why, SendOutcome::Failed),
+            Failed::Ended => return SendOutcome::Failed,
         };
         let failures = self.outgoing(|outgoing| {
             outgoing.failures = outgoing.failures.saturating_add(1);
@@ -288,7 +288,7 @@ impl Sender {
         match event {
             Event::Ack(Next::Refused) => return Err(Failed::Refused),
             Event::Ack(Next::From(from)) => {
-                if window.heard(from) == Heard::Progress {
+                if window.heard(from) == AckProgress::Progress {
                     *progress = self.node.host.now();
                 }
             }

@@ -29,7 +29,7 @@ pub(super) struct Window {
 
 /// What an answer means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Heard {
+pub(super) enum AckProgress {
     /// The receiver has more than before.
     Progress,
     /// The receiver has no more than before.
@@ -62,16 +62,16 @@ impl Window {
     }
 
     /// Notes that the receiver needs the bytes from `from` on.
-    pub(super) fn heard(&mut self, from: u64) -> Heard {
+    pub(super) fn heard(&mut self, from: u64) -> AckProgress {
         if from > self.reached {
             // The receiver cannot have bytes that were never sent.
-            return Heard::Nothing;
+            return AckProgress::Nothing;
         }
         if from > self.acknowledged {
             self.acknowledged = from;
             self.next = self.next.max(from);
             self.again = None;
-            return Heard::Progress;
+            return AckProgress::Progress;
         }
         // A chunk was lost, or the receiver was restarted.
         if self.again != Some(from) {
@@ -79,7 +79,7 @@ impl Window {
             self.acknowledged = from;
             self.next = from;
         }
-        Heard::Nothing
+        AckProgress::Nothing
     }
 
     /// Sends everything again that was not acknowledged.
@@ -113,7 +113,7 @@ mod tests {
     fn a_window_of_stretches_is_under_way() {
         let mut window = Window::new(MANY);
         assert_eq!(sent(&mut window), (0..16).collect::<Vec<_>>());
-        assert_eq!(window.heard(2 * CHUNK_BYTES), Heard::Progress);
+        assert_eq!(window.heard(2 * CHUNK_BYTES), AckProgress::Progress);
         assert_eq!(sent(&mut window), [16, 17]);
         assert!(!window.is_done());
         let mut short = Window::new(7);
@@ -131,11 +131,11 @@ mod tests {
         sent(&mut window);
         for _ in 0..5 {
             // The receiver answers every chunk after the lost one with the same position.
-            assert_eq!(window.heard(3 * CHUNK_BYTES), Heard::Nothing);
+            assert_eq!(window.heard(3 * CHUNK_BYTES), AckProgress::Nothing);
             let again = sent(&mut window);
             assert!(again.is_empty() || again.first() == Some(&3));
         }
-        assert_eq!(window.heard(9 * CHUNK_BYTES), Heard::Progress);
+        assert_eq!(window.heard(9 * CHUNK_BYTES), AckProgress::Progress);
         window.rewind();
         assert_eq!(sent(&mut window).first(), Some(&9));
     }
@@ -147,13 +147,13 @@ mod tests {
         window.heard(10 * CHUNK_BYTES);
         window.heard(0);
         assert_eq!(window.next(), Some(0..CHUNK_BYTES));
-        assert_eq!(window.heard(10 * CHUNK_BYTES), Heard::Progress);
+        assert_eq!(window.heard(10 * CHUNK_BYTES), AckProgress::Progress);
         assert_eq!(
             window.next().map(|range| range.start / CHUNK_BYTES),
             Some(10)
         );
-        assert_eq!(window.heard(u64::MAX), Heard::Nothing);
-        assert_eq!(window.heard(MANY), Heard::Nothing);
+        assert_eq!(window.heard(u64::MAX), AckProgress::Nothing);
+        assert_eq!(window.heard(MANY), AckProgress::Nothing);
         assert_eq!(
             window.next().map(|range| range.start / CHUNK_BYTES),
             Some(11)

@@ -3,7 +3,7 @@
 
 use millrace_types::{Offset, Wall};
 
-use super::{Ended, Found, Lane, Step, Stepped};
+use super::{Lane, PartitionRead, PumpEnd, Stepped, TransferStep};
 
 /// Where a binding starts in a partition.
 enum Start {
@@ -28,7 +28,7 @@ impl Lane<'_> {
         };
         if to > self.cursor {
             // The next step looks again from there.
-            return match self.propose(Step::skip(to)).await {
+            return match self.propose(TransferStep::skip(to)).await {
                 // A new message wakes the pump, which then looks at its time.
                 Stepped::On if !is_found && !is_over => Stepped::AtEnd,
                 moved => moved,
@@ -36,7 +36,7 @@ impl Lane<'_> {
         }
         if is_over {
             // A transfer that does not move the cursor tells the queue to forget the start.
-            let there = self.propose(Step::skip(to)).await;
+            let there = self.propose(TransferStep::skip(to)).await;
             if !matches!(there, Stepped::On) || self.cursor != to {
                 return there;
             }
@@ -48,8 +48,8 @@ impl Lane<'_> {
         Stepped::On
     }
 
-    async fn find(&self, start: Wall) -> Result<Start, Ended> {
-        let Found::Messages { first, end, .. } = self.read(self.cursor).await? else {
+    async fn find(&self, start: Wall) -> Result<Start, PumpEnd> {
+        let PartitionRead::Messages { first, end, .. } = self.read(self.cursor).await? else {
             return Ok(Start::Later(self.cursor));
         };
         // The messages before `low` are older than the start, and those from `high` on are not.
@@ -57,9 +57,9 @@ impl Lane<'_> {
         while low < high {
             let middle = low.plus(low.until(high) / 2);
             let messages = match self.read(middle).await? {
-                Found::Messages { messages, .. } if !messages.is_empty() => messages,
-                Found::Messages { first, .. } => return Ok(Start::Trimmed(first)),
-                Found::Nothing => return Ok(Start::Trimmed(middle)),
+                PartitionRead::Messages { messages, .. } if !messages.is_empty() => messages,
+                PartitionRead::Messages { first, .. } => return Ok(Start::Trimmed(first)),
+                PartitionRead::Nothing => return Ok(Start::Trimmed(middle)),
             };
             match messages.iter().position(|it| it.stored_at >= start) {
                 Some(0) => high = middle,

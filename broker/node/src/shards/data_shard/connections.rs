@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use millrace_engine::command::{Blame, Command, Held, SentLeases, Settle, Settlement, Window};
+use millrace_engine::command::{Blame, Command, LeaseId, SentLeases, Settle, Settlement, Window};
 use millrace_engine::outcome::DueLease;
 use millrace_types::{ErrorCode, Refusal, SUSPECTS_LEVEL, SessionId};
 
@@ -27,9 +27,9 @@ const UNHEARD_MAX: u32 = 10;
 pub(super) struct Begun<'a> {
     pub(super) epoch: u32,
     /// Messages that the client claims to hold.
-    pub(super) claimed: &'a [Held],
+    pub(super) claimed: &'a [LeaseId],
     /// Claimed messages whose leases have ended.
-    pub(super) lost: &'a [Held],
+    pub(super) lost: &'a [LeaseId],
 }
 
 impl DataShard {
@@ -44,9 +44,9 @@ impl DataShard {
             self.propose(Proposal::silent(self.id, command), now);
             return;
         }
-        let lost: BTreeSet<Held> = begun.lost.iter().copied().collect();
+        let lost: BTreeSet<LeaseId> = begun.lost.iter().copied().collect();
         let claimed = begun.claimed.iter().copied();
-        let held: Vec<Held> = claimed.filter(|held| !lost.contains(held)).collect();
+        let held: Vec<LeaseId> = claimed.filter(|held| !lost.contains(held)).collect();
         connection.attached(epoch, &held);
         if !lost.is_empty() {
             connection.tell(Notice::Lost(begun.lost.to_vec()));
@@ -163,7 +163,7 @@ impl DataShard {
         let knows_suspects = self.knows_suspects();
         let mut sent: Vec<SentLeases> = Vec::new();
         for (owner, due) in owners {
-            let held: Vec<Held> = due.iter().map(|lease| lease.held).collect();
+            let held: Vec<LeaseId> = due.iter().map(|lease| lease.held).collect();
             match self.work.connections.get(&owner) {
                 Some(connection) => {
                     let verdicts = match knows_suspects {
@@ -187,7 +187,7 @@ impl DataShard {
     /// call may not have arrived.
     fn judge_unconnected(&mut self, owner: SessionId, due: &[DueLease]) -> Vec<SentLeases> {
         let is_unheard = self.work.unheard.remove(&owner);
-        let mut verdicts: BTreeMap<Blame, Vec<Held>> = BTreeMap::new();
+        let mut verdicts: BTreeMap<Blame, Vec<LeaseId>> = BTreeMap::new();
         for lease in due.iter().filter(|lease| lease.is_sent) {
             let is_call = lease.epoch.is_none();
             let blame = match lease.blame {
@@ -305,7 +305,11 @@ impl DataShard {
 
 /// The records for `NoteSent` about leases of a connection. `epoch` is the present one of its
 /// session.
-fn sent_leases(of: &Connection, epoch: u32, verdicts: Vec<(Blame, Vec<Held>)>) -> Vec<SentLeases> {
+fn sent_leases(
+    of: &Connection,
+    epoch: u32,
+    verdicts: Vec<(Blame, Vec<LeaseId>)>,
+) -> Vec<SentLeases> {
     let session = of.session;
     let verdicts = verdicts.into_iter().filter(|(_, held)| !held.is_empty());
     let noted = verdicts.map(|(blame, held)| SentLeases {

@@ -62,7 +62,7 @@ impl DataShard {
         if self.plan.covered() < applied || !self.log.leads() {
             return self.plan.covered() < applied || self.work.sweep.is_due(applied);
         }
-        self.steering.is_restless()
+        self.steering.needs_recheck()
             || !self.work.connections.is_empty()
             || !self.work.unrecorded.is_empty()
             || self.work.sweep.is_due(applied)
@@ -76,8 +76,8 @@ impl DataShard {
             self.look_around(now);
             return;
         }
-        if self.steering.is_restless() {
-            self.steering.upset();
+        if self.steering.needs_recheck() {
+            self.steering.mark_dirty();
         }
         Neighbours::look(&self.node);
         for command in std::mem::take(&mut self.work.unrecorded) {

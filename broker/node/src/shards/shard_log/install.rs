@@ -9,7 +9,7 @@ use millrace_replica::{Message, Point, ReadyNumber, SnapshotChunk};
 use millrace_types::{LogIndex, NodeId, ReplicaId};
 
 use super::ShardLog;
-use crate::peers::snapshots::Fate;
+use crate::peers::snapshots::SendOutcome;
 
 /// Progress of installing a snapshot.
 #[derive(Debug, Default)]
@@ -68,19 +68,19 @@ impl ShardLog {
     }
 
     /// Decides whether a synced write counts now, or must wait for the snapshot before it.
-    pub(super) fn hold_back(&mut self, number: ReadyNumber) -> Held {
+    pub(super) fn hold_back(&mut self, number: ReadyNumber) -> WriteHold {
         match std::mem::take(&mut self.install) {
             Install::Writing(install, point) if number >= install => {
                 self.install = Install::Written(number, point);
-                Held::Promote
+                WriteHold::Promote
             }
             Install::Written(_, point) => {
                 self.install = Install::Written(number, point);
-                Held::Waits
+                WriteHold::Waits
             }
             other => {
                 self.install = other;
-                Held::No
+                WriteHold::No
             }
         }
     }
@@ -100,11 +100,11 @@ impl ShardLog {
     }
 
     /// Tells the replica how the transfer of a snapshot to a follower has ended.
-    pub(crate) fn snapshot_ended(&mut self, to: ReplicaId, fate: Fate) {
+    pub(crate) fn snapshot_ended(&mut self, to: ReplicaId, fate: SendOutcome) {
         match fate {
-            Fate::Sent => self.replica.snapshot_sent(to),
-            Fate::Failed => self.replica.snapshot_failed(to),
-            Fate::NoCheckpoint => {
+            SendOutcome::Sent => self.replica.snapshot_sent(to),
+            SendOutcome::Failed => self.replica.snapshot_failed(to),
+            SendOutcome::NoCheckpoint => {
                 self.wanted = true;
                 self.replica.snapshot_failed(to);
             }
@@ -115,7 +115,7 @@ impl ShardLog {
 
 /// Effect of a snapshot that is being installed on a synced write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Held {
+pub(super) enum WriteHold {
     /// There is none. The write counts.
     No,
     /// The write counts when the snapshot is installed.

@@ -9,13 +9,13 @@ use millrace_types::{LogIndex, Term};
 #[derive(Debug)]
 pub(crate) struct Proposed<E> {
     /// Sorted by index.
-    waiting: VecDeque<Waiting<E>>,
+    waiting: VecDeque<PendingProposal<E>>,
     /// Size of all commands.
     bytes: u64,
 }
 
 #[derive(Debug)]
-struct Waiting<E> {
+struct PendingProposal<E> {
     index: LogIndex,
     term: Term,
     bytes: u64,
@@ -48,7 +48,7 @@ impl<E> Proposed<E> {
     /// Adds a command that the log has accepted at this index and term.
     pub(super) fn push(&mut self, (index, term): (LogIndex, Term), bytes: u64, entry: E) {
         self.bytes += bytes;
-        self.waiting.push_back(Waiting {
+        self.waiting.push_back(PendingProposal {
             index,
             term,
             bytes,

@@ -2,16 +2,16 @@
 
 use std::cmp::Reverse;
 
-use millrace_engine::catalogue::{Replicas, Role, Roster, Wish};
+use millrace_engine::catalogue::{Replicas, Role, Roster, WantedReplica};
 use millrace_types::{NodeId, ShardId};
 
-use super::draft::{Draft, Drafts, Load, zone_of};
-use super::{Fate, MOVES_MAX, open_nodes, stuck, voters_there};
+use super::draft::{Draft, Drafts, NodeLoads, zone_of};
+use super::{MOVES_MAX, ReplicaFate, open_nodes, stuck, voters_there};
 
 /// Gives each shard the right number of replicas, on nodes that may have them. Once that is done,
 /// moves replicas from nodes with many to nodes with few.
 pub(super) fn plan(roster: &Roster, drafts: &mut Drafts) {
-    let mut load = Load::default();
+    let mut load = NodeLoads::default();
     for (_, draft) in drafts.data() {
         load.extend(draft.wishes.iter().map(|wish| wish.node));
     }
@@ -22,7 +22,7 @@ pub(super) fn plan(roster: &Roster, drafts: &mut Drafts) {
         let Some(draft) = drafts.get_mut(shard) else {
             continue;
         };
-        let mut sketch = Sketch {
+        let mut sketch = DataPlanner {
             roster,
             shard,
             draft,
@@ -50,16 +50,16 @@ fn size(roster: &Roster, replicas: &Replicas) -> usize {
 }
 
 /// The target of one shard while it is planned.
-struct Sketch<'a> {
+struct DataPlanner<'a> {
     roster: &'a Roster,
     shard: ShardId,
     draft: &'a mut Draft,
-    load: &'a mut Load,
+    load: &'a mut NodeLoads,
 }
 
-impl Sketch<'_> {
-    fn fate(&self, wish: &Wish) -> Fate {
-        Fate::of(self.roster, self.shard, wish)
+impl DataPlanner<'_> {
+    fn fate(&self, wish: &WantedReplica) -> ReplicaFate {
+        ReplicaFate::of(self.roster, self.shard, wish)
     }
 
     /// Replaces the replicas of a target that can never arrive. Returns whether there were any.
@@ -74,8 +74,9 @@ impl Sketch<'_> {
         while self.draft.wishes.len() < size {
             // An existing voter is preferred: a new replica on its node would have to wait for its
             // removal.
-            let is_left =
-                |wish: &Wish| self.fate(wish) == Fate::Stays && !self.draft.is_on(wish.node);
+            let is_left = |wish: &WantedReplica| {
+                self.fate(wish) == ReplicaFate::Stays && !self.draft.is_on(wish.node)
+            };
             if let Some(wish) = voters_there(replicas).find(is_left) {
                 self.keep(wish);
                 continue;
@@ -106,12 +107,14 @@ impl Sketch<'_> {
             return true;
         }
         let wishes = self.draft.wishes.iter().copied();
-        let mut unsound: Vec<Wish> = wishes.filter(|w| self.fate(w) != Fate::Stays).collect();
+        let mut unsound: Vec<WantedReplica> = wishes
+            .filter(|w| self.fate(w) != ReplicaFate::Stays)
+            .collect();
         unsound.sort_by_key(|wish| Reverse(self.fate(wish)));
         let mut changed = false;
         let minority = (have.saturating_sub(1) / 2).max(1);
         for wish in unsound.into_iter().take(minority) {
-            if have == 1 && self.fate(&wish) == Fate::Dead {
+            if have == 1 && self.fate(&wish) == ReplicaFate::Dead {
                 // The only replica is damaged, and no other replica has its data, so it has to
                 // stay.
                 break;
@@ -159,14 +162,14 @@ impl Sketch<'_> {
     }
 
     fn put_on(&mut self, node: NodeId) {
-        self.keep(Wish {
+        self.keep(WantedReplica {
             node,
             role: Role::Voter,
             replica: None,
         });
     }
 
-    fn keep(&mut self, wish: Wish) {
+    fn keep(&mut self, wish: WantedReplica) {
         self.load.add(wish.node);
         self.draft.wishes.push(wish);
         // Existing replicas keep their order, so that an unchanged target compares equal.
@@ -192,7 +195,7 @@ struct Move {
 /// Moves replicas from nodes with many to nodes with few, and out of crowded zones. Each move
 /// improves the spread over zones, or leaves it as it is and improves the spread over nodes. So the
 /// moves cannot go on for ever.
-fn balance(roster: &Roster, drafts: &mut Drafts, load: &mut Load) {
+fn balance(roster: &Roster, drafts: &mut Drafts, load: &mut NodeLoads) {
     for _ in 0..MOVES_MAX {
         let Some(best) = best_move(roster, drafts, load) else {
             return;
@@ -201,7 +204,7 @@ fn balance(roster: &Roster, drafts: &mut Drafts, load: &mut Load) {
             return;
         };
         let (shard, from, to) = (best.shard, best.from, best.to);
-        let mut sketch = Sketch {
+        let mut sketch = DataPlanner {
             roster,
             shard,
             draft,
@@ -212,7 +215,7 @@ fn balance(roster: &Roster, drafts: &mut Drafts, load: &mut Load) {
     }
 }
 
-fn best_move(roster: &Roster, drafts: &Drafts, load: &Load) -> Option<Move> {
+fn best_move(roster: &Roster, drafts: &Drafts, load: &NodeLoads) -> Option<Move> {
     let nodes: Vec<NodeId> = roster
         .nodes()
         .filter(|(_, node)| node.takes_replicas())
@@ -239,7 +242,7 @@ fn best_move(roster: &Roster, drafts: &Drafts, load: &Load) -> Option<Move> {
 fn gain(
     roster: &Roster,
     draft: &Draft,
-    load: &Load,
+    load: &NodeLoads,
     (from, to): (NodeId, NodeId),
 ) -> Option<(usize, usize)> {
     let (old, new) = (zone_of(roster, from), zone_of(roster, to));

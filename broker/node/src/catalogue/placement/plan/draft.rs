@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::catalogue::{Role, Roster, RosterCommand, Wish};
+use millrace_engine::catalogue::{Role, Roster, RosterCommand, WantedReplica};
 use millrace_types::{NodeId, ShardId};
 
 /// The target of one shard while it is planned.
@@ -10,15 +10,15 @@ use millrace_types::{NodeId, ShardId};
 pub(super) struct Draft {
     revision: u64,
     /// The planned replicas: in the order of the present target, new ones at the end.
-    pub(super) wishes: Vec<Wish>,
+    pub(super) wishes: Vec<WantedReplica>,
     /// The node that should lead.
     pub(super) leader: Option<NodeId>,
-    before: (Vec<Wish>, Option<NodeId>),
+    before: (Vec<WantedReplica>, Option<NodeId>),
 }
 
 impl Draft {
     /// The planned replicas that vote.
-    pub(super) fn voters(&self) -> impl Iterator<Item = &Wish> {
+    pub(super) fn voters(&self) -> impl Iterator<Item = &WantedReplica> {
         self.wishes.iter().filter(|wish| wish.role == Role::Voter)
     }
 
@@ -58,12 +58,12 @@ impl Drafts {
     pub(super) fn of(roster: &Roster) -> Self {
         let drafts = roster.shards().map(|(shard, replicas)| {
             let target = replicas.target();
-            let wishes = target.replicas().iter().map(|it| Wish {
+            let wishes = target.replicas().iter().map(|it| WantedReplica {
                 node: it.node,
                 role: it.role,
                 replica: Some(it.replica),
             });
-            let wishes: Vec<Wish> = wishes.collect();
+            let wishes: Vec<WantedReplica> = wishes.collect();
             let leader = target.leader();
             let draft = Draft {
                 revision: target.revision(),
@@ -107,9 +107,9 @@ impl Drafts {
 
 /// Counts replicas or leaders by node.
 #[derive(Debug, Default)]
-pub(super) struct Load(BTreeMap<NodeId, usize>);
+pub(super) struct NodeLoads(BTreeMap<NodeId, usize>);
 
-impl Load {
+impl NodeLoads {
     pub(super) fn of(&self, node: NodeId) -> usize {
         self.0.get(&node).copied().unwrap_or(0)
     }
@@ -125,7 +125,7 @@ impl Load {
     }
 }
 
-impl Extend<NodeId> for Load {
+impl Extend<NodeId> for NodeLoads {
     fn extend<T: IntoIterator<Item = NodeId>>(&mut self, nodes: T) {
         nodes.into_iter().for_each(|node| self.add(node));
     }

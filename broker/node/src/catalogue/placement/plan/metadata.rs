@@ -3,11 +3,11 @@
 
 use std::cmp::Reverse;
 
-use millrace_engine::catalogue::{Replicas, Role, Roster, Wish};
+use millrace_engine::catalogue::{Replicas, Role, Roster, WantedReplica};
 use millrace_types::{NodeId, ShardId};
 
 use super::draft::{Draft, Drafts, zone_of};
-use super::{Fate, open_nodes, stuck, voters_there};
+use super::{ReplicaFate, open_nodes, stuck, voters_there};
 
 /// Upper bound of the voters: more would make commits slower, and nothing safer.
 const VOTERS_MAX: usize = 5;
@@ -18,7 +18,7 @@ pub(super) fn plan(roster: &Roster, drafts: &mut Drafts) {
     let Some((replicas, draft)) = roster.shard(shard).zip(drafts.get_mut(shard)) else {
         return;
     };
-    let sketch = Sketch {
+    let sketch = MetadataPlanner {
         roster,
         replicas,
         draft,
@@ -30,13 +30,13 @@ pub(super) fn plan(roster: &Roster, drafts: &mut Drafts) {
     }
 }
 
-struct Sketch<'a> {
+struct MetadataPlanner<'a> {
     roster: &'a Roster,
     replicas: &'a Replicas,
     draft: &'a mut Draft,
 }
 
-impl Sketch<'_> {
+impl MetadataPlanner<'_> {
     /// Continues while the shard is moving to its target: gives up replicas that can never arrive,
     /// and adds one on each node without a replica.
     fn go_on(self) {
@@ -45,7 +45,7 @@ impl Sketch<'_> {
         wishes.retain(|wish| !stuck.contains(&wish.node));
         if self.draft.voters().count() == 0 {
             // The voters that were to be replaced still have the state, so they stay.
-            let there: Vec<Wish> = voters_there(self.replicas).collect();
+            let there: Vec<WantedReplica> = voters_there(self.replicas).collect();
             let wishes = &mut self.draft.wishes;
             wishes.retain(|wish| there.iter().all(|it| it.node != wish.node));
             wishes.extend(there);
@@ -59,14 +59,17 @@ impl Sketch<'_> {
     fn settle(self) {
         let voters = self.draft.voters().count();
         let wanted = odd(open_nodes(self.roster).min(VOTERS_MAX));
-        let mut unsound: Vec<Wish> = self
+        let mut unsound: Vec<WantedReplica> = self
             .draft
             .voters()
             .filter(|wish| !self.is_sound(wish))
             .copied()
             .collect();
         unsound.sort_by_key(|wish| Reverse(self.fate(wish)));
-        let lone = voters == 1 && unsound.iter().any(|wish| self.fate(wish) == Fate::Dead);
+        let lone = voters == 1
+            && unsound
+                .iter()
+                .any(|wish| self.fate(wish) == ReplicaFate::Dead);
         if lone {
             // The only voter is damaged, and no other replica is known to have all of its data.
             return;
@@ -90,7 +93,7 @@ impl Sketch<'_> {
         let before = std::mem::replace(&mut self.draft.wishes, next);
         let missing: Vec<NodeId> = self.missing().collect();
         self.draft.wishes.extend(missing.into_iter().map(learner));
-        let mut sketch = Sketch {
+        let mut sketch = MetadataPlanner {
             roster,
             replicas,
             draft: self.draft,
@@ -169,25 +172,26 @@ impl Sketch<'_> {
         able.map(|(id, _)| id)
     }
 
-    fn fate(&self, wish: &Wish) -> Fate {
-        Fate::of(self.roster, ShardId::METADATA, wish)
+    fn fate(&self, wish: &WantedReplica) -> ReplicaFate {
+        ReplicaFate::of(self.roster, ShardId::METADATA, wish)
     }
 
-    fn is_sound(&self, wish: &Wish) -> bool {
-        self.fate(wish) == Fate::Stays
+    fn is_sound(&self, wish: &WantedReplica) -> bool {
+        self.fate(wish) == ReplicaFate::Stays
     }
 
     /// Whether a cordoned node still has replicas of data shards, and so needs the catalogue.
-    fn keeps_view(&self, wish: &Wish) -> bool {
+    fn keeps_view(&self, wish: &WantedReplica) -> bool {
         let data = self.roster.shards();
         let data = data.filter(|(id, _)| *id != ShardId::METADATA);
         let mut data = data.map(|(_, replicas)| replicas);
-        self.fate(wish) == Fate::Leaves && data.any(|it| it.nodes().any(|node| node == wish.node))
+        self.fate(wish) == ReplicaFate::Leaves
+            && data.any(|it| it.nodes().any(|node| node == wish.node))
     }
 }
 
-const fn learner(node: NodeId) -> Wish {
-    Wish {
+const fn learner(node: NodeId) -> WantedReplica {
+    WantedReplica {
         node,
         role: Role::Learner,
         replica: None,

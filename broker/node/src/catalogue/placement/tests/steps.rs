@@ -1,7 +1,7 @@
 //! Tests single steps of a leader.
 
 use super::*;
-use millrace_engine::catalogue::{Replicas, Wish};
+use millrace_engine::catalogue::{Replicas, WantedReplica};
 
 /// What the leader of a shard knows. Replicas are named by the numbers of their nodes.
 struct Table {
@@ -46,7 +46,7 @@ impl Table {
     /// Sets a target with voters on these nodes.
     fn want(&mut self, nodes: &[u64]) {
         let target = self.replicas().target().clone();
-        let wish = |n: &u64| Wish {
+        let wish = |n: &u64| WantedReplica {
             node: node(*n),
             role: Role::Voter,
             replica: self.world.roster().wanted(SHARD, node(*n)),
@@ -100,7 +100,7 @@ impl Table {
         })
     }
 
-    fn next(&self, leader: u64) -> Step {
+    fn next(&self, leader: u64) -> SteeringStep {
         self.see(leader, |scene| scene.next_change())
     }
 }
@@ -126,18 +126,18 @@ fn a_replacement_is_added_catches_up_and_takes_the_place_in_one_change() {
         replica: new,
         node: node(4),
     };
-    assert_eq!(table.next(1), Step::Change(vec![add]));
+    assert_eq!(table.next(1), SteeringStep::Change(vec![add]));
     table.join(4);
     table.behind.insert(4);
-    assert_eq!(table.next(1), Step::Rest);
+    assert_eq!(table.next(1), SteeringStep::Rest);
     table.behind.clear();
     let both = vec![
         Change::Promote { replica: new },
         Change::Remove { replica: gone },
     ];
-    assert_eq!(table.next(1), Step::Change(both));
+    assert_eq!(table.next(1), SteeringStep::Change(both));
     let heir = match table.next(3) {
-        Step::HandOver(heir) => heir,
+        SteeringStep::HandOver(heir) => heir,
         other => panic!("{other:?}"),
     };
     assert!([table.on(1), table.on(2)].contains(&heir));
@@ -153,7 +153,7 @@ fn a_learner_with_everything_of_a_shard_where_nothing_happens_comes_to_vote() {
     let promote = Change::Promote {
         replica: table.on(2),
     };
-    assert_eq!(table.next(1), Step::Change(vec![promote]));
+    assert_eq!(table.next(1), SteeringStep::Change(vec![promote]));
 }
 
 #[test]
@@ -166,12 +166,12 @@ fn the_second_and_third_voter_come_together() {
     table.join(2);
     table.join(3);
     table.behind.insert(3);
-    assert_eq!(table.next(1), Step::Rest);
+    assert_eq!(table.next(1), SteeringStep::Rest);
     table.behind.clear();
     let promote = |n| Change::Promote {
         replica: table.on(n),
     };
-    let Step::Change(changes) = table.next(1) else {
+    let SteeringStep::Change(changes) = table.next(1) else {
         panic!();
     };
     assert_eq!(changes.len(), 2);
@@ -187,9 +187,9 @@ fn whom_the_catalogue_has_not_named_as_a_member_is_not_removed() {
         node: node(4),
         seat: Seat::Voter,
     });
-    assert_eq!(table.next(1), Step::Rest);
+    assert_eq!(table.next(1), SteeringStep::Rest);
     table.members[3].seat = Seat::Learner;
-    assert_eq!(table.next(1), Step::Rest);
+    assert_eq!(table.next(1), SteeringStep::Rest);
 }
 
 #[test]
@@ -197,10 +197,10 @@ fn no_change_is_made_that_leaves_a_majority_out_of_reach() {
     let mut table = Table::of(3);
     table.want(&[1, 2]);
     let gone = table.on(3);
-    let remove = Step::Change(vec![Change::Remove { replica: gone }]);
+    let remove = SteeringStep::Change(vec![Change::Remove { replica: gone }]);
     assert_eq!(table.next(1), remove);
     table.silent.insert(2);
-    assert_eq!(table.next(1), Step::Rest);
+    assert_eq!(table.next(1), SteeringStep::Rest);
     table.silent.clear();
     // A voter that does not answer may be removed.
     table.silent.insert(3);
@@ -216,10 +216,10 @@ fn the_only_voter_moves_to_another_node_by_handing_over() {
     let (old, new) = (table.on(1), table.on(2));
     assert_eq!(
         table.next(1),
-        Step::Change(vec![Change::Promote { replica: new }])
+        SteeringStep::Change(vec![Change::Promote { replica: new }])
     );
     table.members[1].seat = Seat::Voter;
-    assert_eq!(table.next(1), Step::HandOver(new));
+    assert_eq!(table.next(1), SteeringStep::HandOver(new));
     let remove = Change::Remove { replica: old };
-    assert_eq!(table.next(2), Step::Change(vec![remove]));
+    assert_eq!(table.next(2), SteeringStep::Change(vec![remove]));
 }
