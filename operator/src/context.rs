@@ -13,7 +13,7 @@ use crate::backoff::Backoffs;
 use crate::bells::Bells;
 use crate::brokers::Brokers;
 use crate::cluster::Refusals;
-use crate::events::Events;
+use crate::events::EventPublisher;
 use crate::figures::{Allowance, Samples};
 use crate::metrics::Metrics;
 use crate::names::ClusterKey;
@@ -111,7 +111,7 @@ impl Reports {
 /// Everything that a reconciliation has access to.
 pub(crate) struct Context {
     pub(crate) client: Client,
-    pub(crate) events: Events,
+    pub(crate) events: EventPublisher,
     pub(crate) metrics: Arc<Metrics>,
     /// Name of this operator among others: `NAMESPACE/NAME` of its Lease.
     pub(crate) us: String,

@@ -22,7 +22,7 @@ use crate::bells::{Listeners, Rung, bells};
 use crate::brokers::{Brokers, Wire};
 use crate::cluster::Leftovers;
 use crate::context::{Context, Guarded, Reports};
-use crate::events::Events;
+use crate::events::EventPublisher;
 use crate::figures::Samples;
 use crate::metrics::Metrics;
 use crate::names::ClusterKey;
@@ -43,7 +43,7 @@ const CLUSTER: &str = "cluster";
 /// What the controllers need from the caller.
 pub(crate) struct Shared {
     pub(crate) client: Client,
-    pub(crate) events: Events,
+    pub(crate) events: EventPublisher,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) us: String,
     pub(crate) default_image: String,

@@ -17,7 +17,7 @@ const REPEATED_WITHIN: Duration = Duration::from_secs(360);
 
 /// Publishes events in the operator's name.
 #[derive(Clone)]
-pub(crate) struct Events {
+pub(crate) struct EventPublisher {
     client: Client,
     reporter: Reporter,
     recorders: Arc<Mutex<Recorders>>,
@@ -39,7 +39,7 @@ pub(crate) struct Note<'a> {
     pub(crate) related: Option<ObjectReference>,
 }
 
-impl Events {
+impl EventPublisher {
     pub(crate) fn new(client: Client, identity: &str) -> Self {
         let reporter = Reporter {
             controller: crate::names::FIELD_MANAGER.to_owned(),
@@ -133,7 +133,7 @@ mod tests {
     #[tokio::test]
     async fn events_are_counted_together_only_if_they_say_the_same() {
         let api = Api::default();
-        let events = Events::new(api.client(), "test");
+        let events = EventPublisher::new(api.client(), "test");
         let cluster: BrokerCluster = serde_json::from_value(cluster()).unwrap();
         for pod in ["main-0", "main-1", "main-1"] {
             let note = Note {

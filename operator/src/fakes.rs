@@ -23,7 +23,7 @@ use crate::cluster::certificates::{BrokerCertificate, Certificate};
 use crate::cluster::desired::ClusterId;
 use crate::cluster::facts::{Act, Answer, Question, Reply, Said, View};
 use crate::context::{Context, Guarded};
-use crate::events::Events;
+use crate::events::EventPublisher;
 use crate::metrics::Metrics;
 use crate::scope::Scope;
 use crate::topology::Departures;
@@ -31,7 +31,7 @@ use crate::watches::stores;
 
 mod broker;
 
-pub(crate) use broker::Broker;
+pub(crate) use broker::FakeBroker;
 
 pub(crate) const CLUSTER_ID: &str = "id0";
 /// Name of the operator under test.
@@ -178,7 +178,7 @@ pub(crate) fn context(api: &Api, control_port: u16, queues: &[Value]) -> (Contex
     let context = Context {
         brokers: Arc::new(Nobody),
         access: Access::new(client.clone(), Arc::new(Nobody), Scope::All),
-        events: Events::new(client.clone(), "test"),
+        events: EventPublisher::new(client.clone(), "test"),
         client,
         metrics: Arc::new(Metrics::new()),
         us: US.to_owned(),

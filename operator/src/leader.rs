@@ -17,7 +17,9 @@ use kube::api::{ObjectMeta, PostParams};
 use kube::{Api, Client};
 use tokio_util::sync::CancellationToken;
 
-use election::{Claim, Election, LEASE, PERIOD, RENEW_LIMIT, Turn, attempt_limit, left};
+use election::{
+    Election, LEASE, LeaseAction, LeaseHolder, PERIOD, RENEW_LIMIT, attempt_limit, left,
+};
 
 /// One process's part in the election.
 pub(crate) struct Elector {
@@ -153,12 +155,12 @@ impl Elector {
         let now = Instant::now();
         let turn = self.election.turn(claim, now);
         let written = match (found, turn) {
-            (_, Turn::Wait) => return Ok(false),
-            (None, Turn::Take | Turn::Renew) => {
+            (_, LeaseAction::Wait) => return Ok(false),
+            (None, LeaseAction::Take | LeaseAction::Renew) => {
                 let lease = self.lease(ObjectMeta::default(), None, turn);
                 self.api.create(&PostParams::default(), &lease).await
             }
-            (Some(found), Turn::Take | Turn::Renew) => {
+            (Some(found), LeaseAction::Take | LeaseAction::Renew) => {
                 let lease = self.lease(found.metadata, found.spec, turn);
                 self.api
                     .replace(&self.name, &PostParams::default(), &lease)
@@ -177,10 +179,10 @@ impl Elector {
         }
     }
 
-    fn lease(&self, metadata: ObjectMeta, before: Option<LeaseSpec>, turn: Turn) -> Lease {
+    fn lease(&self, metadata: ObjectMeta, before: Option<LeaseSpec>, turn: LeaseAction) -> Lease {
         let now = MicroTime(Timestamp::now());
         let before = before.unwrap_or_default();
-        let changes = turn == Turn::Take;
+        let changes = turn == LeaseAction::Take;
         Lease {
             metadata: ObjectMeta {
                 name: Some(self.name.clone()),
@@ -208,8 +210,8 @@ impl Elector {
     }
 }
 
-fn claim_of(lease: &Lease) -> Claim {
-    Claim {
+fn claim_of(lease: &Lease) -> LeaseHolder {
+    LeaseHolder {
         holder: lease
             .spec
             .as_ref()

@@ -26,7 +26,7 @@ use crate::names::STATUS_MANAGER;
 use crate::reasons::{self, condition};
 use crate::topology::declared::{Declares, address_of};
 
-pub(crate) use place::Place;
+pub(crate) use place::ClusterLookup;
 use place::{figures, place};
 pub(crate) use standing::{Previous, Standing, standing};
 
@@ -36,7 +36,7 @@ const RESYNC: Duration = Duration::from_secs(600);
 /// The status of a queue or topic could not be written.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write status")]
-pub(crate) struct Failure(#[from] kube::Error);
+pub(crate) struct StatusWriteError(#[from] kube::Error);
 
 /// A resource whose status this module writes.
 pub(crate) trait HasStanding: Declares {
@@ -54,7 +54,7 @@ pub(crate) trait HasStanding: Declares {
 pub(crate) async fn reconcile<K>(
     resource: Arc<Guarded<K>>,
     ctx: Arc<Context>,
-) -> Result<Action, Failure>
+) -> Result<Action, StatusWriteError>
 where
     K: HasStanding + Resource<DynamicType = (), Scope = NamespaceResourceScope>,
     K: Clone + Debug + DeserializeOwned,

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::controllers::{self, Shared};
-use crate::events::Events;
+use crate::events::EventPublisher;
 use crate::http::{self, Phase};
 use crate::leader::Elector;
 use crate::metrics::{Leads, Metrics};
@@ -84,7 +84,7 @@ async fn act(
     metrics.leads(Leads::Acting);
     phase.send_replace(Phase::Starting);
     let shared = Shared {
-        events: Events::new(client.clone(), &identity),
+        events: EventPublisher::new(client.clone(), &identity),
         us: format!("{namespace}/{}", options.lease_name),
         client,
         metrics: Arc::clone(&metrics),

@@ -39,7 +39,7 @@ const POLL: Duration = Duration::from_secs(1);
 const REMOVAL_LIMIT: Duration = Duration::from_secs(90);
 
 /// The test's cluster and queue, which have the same name.
-struct Stage {
+struct TestObjects {
     client: Client,
     key: ClusterKey,
 }
@@ -58,7 +58,7 @@ pub async fn self_test(options: SelfTestOptions) -> anyhow::Result<()> {
     let mut random = [0; 4];
     getrandom::fill(&mut random).context("no randomness")?;
     let key = ClusterKey::new(namespace, format!("self-test-{}", hash::hex(&random)));
-    let stage = Stage { client, key };
+    let stage = TestObjects { client, key };
     let tested = tokio::select! {
         tested = timeout(options.timeout, stage.test(options.storage_class)) => tested
             .unwrap_or_else(|_| Err(anyhow::anyhow!("not done within {:?}", options.timeout))),
@@ -78,7 +78,7 @@ pub async fn self_test(options: SelfTestOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
-impl Stage {
+impl TestObjects {
     async fn test(&self, storage_class: Option<String>) -> anyhow::Result<()> {
         let name = &self.key.name;
         let cluster = BrokerCluster::new(name, cluster_spec(storage_class));

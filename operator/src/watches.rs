@@ -262,7 +262,7 @@ fn clusters_of<K: Resource>(event: &watcher::Event<K>, stores: &Stores) -> Vec<C
     }
 }
 
-type Place = (String, String);
+type ObjectKey = (String, String);
 
 /// What an event changed about a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -276,7 +276,7 @@ enum What {
 /// Decides what has changed, by comparing each event with the last known version.
 #[derive(Default)]
 struct News {
-    seen: HashMap<Place, Version>,
+    seen: HashMap<ObjectKey, Version>,
     /// The list in progress, while the watch starts again.
     listing: Option<Listing>,
 }
@@ -285,8 +285,8 @@ struct News {
 /// over: a reconciliation before that would still see the old objects.
 #[derive(Default)]
 struct Listing {
-    there: HashSet<Place>,
-    new: HashSet<Place>,
+    there: HashSet<ObjectKey>,
+    new: HashSet<ObjectKey>,
 }
 
 /// The parts of an object whose change requires a reconciliation. A deletion also raises the
@@ -302,7 +302,7 @@ struct Version {
 
 impl News {
     /// The resources that an event concerns, with what has changed.
-    fn of<K: Resource>(&mut self, event: watcher::Event<K>) -> Vec<(Place, What)> {
+    fn of<K: Resource>(&mut self, event: watcher::Event<K>) -> Vec<(ObjectKey, What)> {
         match event {
             watcher::Event::Init => {
                 let broken_off = self.listing.take().unwrap_or_default();
@@ -350,15 +350,15 @@ impl News {
 
     /// The result of a complete list: what was created, changed or deleted while the watch was
     /// down.
-    fn listed(&mut self) -> Vec<(Place, What)> {
+    fn listed(&mut self) -> Vec<(ObjectKey, What)> {
         let Listing { there, new } = self.listing.take().unwrap_or_default();
         let gone = self.seen.keys().filter(|place| !there.contains(*place));
-        let went: Vec<Place> = gone.cloned().collect();
+        let went: Vec<ObjectKey> = gone.cloned().collect();
         for place in &went {
             self.seen.remove(place);
         }
         let same = there.into_iter().filter(|place| !new.contains(place));
-        let same: Vec<Place> = same.collect();
+        let same: Vec<ObjectKey> = same.collect();
         let objects = new.into_iter().chain(went);
         let objects = objects.map(|place| (place, What::Object));
         let same = same.into_iter().map(|place| (place, What::Status));
@@ -366,7 +366,7 @@ impl News {
     }
 }
 
-fn place<K: Resource>(object: &K) -> Place {
+fn place<K: Resource>(object: &K) -> ObjectKey {
     let meta = object.meta();
     (
         meta.namespace.clone().unwrap_or_default(),
@@ -389,7 +389,7 @@ mod tests {
     }
 
     /// Names of the resources of which more than the status has changed.
-    fn names(news: Vec<(Place, What)>) -> Vec<String> {
+    fn names(news: Vec<(ObjectKey, What)>) -> Vec<String> {
         let objects = news.into_iter().filter(|(_, what)| *what == What::Object);
         objects.map(|((_, name), _)| name).collect()
     }

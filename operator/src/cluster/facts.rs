@@ -70,7 +70,7 @@ pub struct Observed {
     /// Broker pods, sorted by name.
     pub pods: Vec<Pod>,
     /// Pods that should exist and do not, by name, with the reason if Kubernetes gives one.
-    pub missing: BTreeMap<String, Trouble>,
+    pub missing: BTreeMap<String, PodTrouble>,
     /// The claims of the cluster, including those of brokers that are to be removed.
     pub claims: Vec<Claim>,
     /// Expansions that the API server refused in the last minutes, by uid of the claim.
@@ -84,7 +84,7 @@ pub struct Observed {
     pub answer: Option<(Question, Answer)>,
     /// The queue or topic that requires the most replicas. Read only while the cluster is to
     /// shrink.
-    pub asked: Option<Asked>,
+    pub asked: Option<ReplicationWish>,
     /// Certificates of the brokers and their authority. Empty if no broker can have one.
     pub certificates: Certificates,
     /// Status as last written; `None` for a new cluster.
@@ -93,7 +93,7 @@ pub struct Observed {
 
 /// A queue or topic with a replication of its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Asked {
+pub struct ReplicationWish {
     /// Address of the queue or topic.
     pub by: String,
     /// Number of replicas that it requires.
@@ -379,7 +379,7 @@ pub struct Pod {
     /// IP address, once the pod has one.
     pub address: Option<IpAddr>,
     /// Why the pod does not serve, as far as Kubernetes says.
-    pub trouble: Option<Trouble>,
+    pub trouble: Option<PodTrouble>,
     /// Value of [`crate::labels::VOLUME_ID`]: uid of the pod's claim, once the pod was told.
     pub volume_id: Option<String>,
     /// Value of [`crate::labels::ACCESS_HASH`].
@@ -388,7 +388,7 @@ pub struct Pod {
 
 /// Why a pod does not serve, or does not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
+pub struct PodTrouble {
     /// One of the constants in `reasons`.
     pub reason: &'static str,
     /// Explanation for conditions and events.

@@ -28,7 +28,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(300);
 /// Wait after a check that failed.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-type Claim = PartialObjectMeta<PersistentVolumeClaim>;
+type ClaimMetadata = PartialObjectMeta<PersistentVolumeClaim>;
 
 /// Searches the operator's namespaces for claims whose cluster was deleted.
 pub(crate) struct Leftovers {
@@ -114,18 +114,21 @@ impl Leftovers {
     }
 
     /// Lists the claims that this operator has to delete together with their cluster, by namespace.
-    async fn bequeathed(&self, part: Option<&str>) -> kube::Result<BTreeMap<String, Vec<Claim>>> {
+    async fn bequeathed(
+        &self,
+        part: Option<&str>,
+    ) -> kube::Result<BTreeMap<String, Vec<ClaimMetadata>>> {
         // Any version that the API server has cached is recent enough, because the deletion names
         // the version that was read.
         let any = ListParams::default()
             .labels(labels::any_cluster())
             .match_any();
-        let mut found: BTreeMap<String, Vec<Claim>> = BTreeMap::new();
-        let api: Api<Claim> = match part {
+        let mut found: BTreeMap<String, Vec<ClaimMetadata>> = BTreeMap::new();
+        let api: Api<ClaimMetadata> = match part {
             Some(namespace) => Api::namespaced(self.client.clone(), namespace),
             None => Api::all(self.client.clone()),
         };
-        let ours = |claim: &Claim| is_bequeathed(claim, &self.us);
+        let ours = |claim: &ClaimMetadata| is_bequeathed(claim, &self.us);
         for claim in api.list(&any).await?.into_iter().filter(ours) {
             let namespace = claim.namespace().unwrap_or_default();
             found.entry(namespace).or_default().push(claim);
@@ -143,7 +146,7 @@ impl Leftovers {
 
     /// Deletes the authority of a claim's cluster. Without the claims, nothing is left that has a
     /// certificate of it. A failure does not keep the claims.
-    async fn delete_authority(&self, namespace: &str, claim: &Claim) {
+    async fn delete_authority(&self, namespace: &str, claim: &ClaimMetadata) {
         let Some(cluster) = claim.labels().get(labels::CLUSTER) else {
             return;
         };
@@ -168,7 +171,7 @@ impl Leftovers {
         }
     }
 
-    async fn delete(&self, namespace: &str, claim: &Claim) -> kube::Result<()> {
+    async fn delete(&self, namespace: &str, claim: &ClaimMetadata) -> kube::Result<()> {
         let api: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), namespace);
         let parameters = DeleteParams::default().preconditions(Preconditions {
             uid: claim.metadata.uid.clone(),
@@ -192,7 +195,7 @@ impl Leftovers {
 
 /// Whether the annotation of a claim says that this operator deletes it with its cluster. It must
 /// contain the claim's own uid, which a copy restored from a backup does not have.
-fn is_bequeathed(claim: &Claim, us: &str) -> bool {
+fn is_bequeathed(claim: &ClaimMetadata, us: &str) -> bool {
     let heir = claim.annotations().get(labels::DELETE_WITH);
     let named = heir.and_then(|heir| heir.split_once('/')?.1.split_once('/'));
     named.is_some_and(|(uid, by)| claim.metadata.uid.as_deref() == Some(uid) && by == us)
@@ -202,7 +205,12 @@ fn is_bequeathed(claim: &Claim, us: &str) -> bool {
 /// all clusters, which does not mean that their data is unwanted. So clusters have [`RETURN_LIMIT`]
 /// to return after the definition does. An operator that may not read definitions waits for the
 /// same time after it first found the claim without its cluster.
-fn is_due(definitions: &Definitions, claim: &Claim, alone: Timestamp, now: Timestamp) -> bool {
+fn is_due(
+    definitions: &Definitions,
+    claim: &ClaimMetadata,
+    alone: Timestamp,
+    now: Timestamp,
+) -> bool {
     let is_leaving = claim.metadata.deletion_timestamp.is_some();
     let created = claim.metadata.creation_timestamp.as_ref();
     let created = created.map(|created| created.0);

@@ -381,10 +381,10 @@ fn sized(desired: &Desired, observed: &Observed) -> Plan {
         return Plan::of(steps);
     }
     let next = match founding::stage(desired, observed) {
-        founding::Stage::Founded => founded(desired, observed),
-        founding::Stage::Due(steps) => Plan::of(steps),
+        founding::FoundingStage::Founded => founded(desired, observed),
+        founding::FoundingStage::Due(steps) => Plan::of(steps),
         // The brokers may be waiting for a change of the pod template.
-        founding::Stage::Waiting(waiting) => {
+        founding::FoundingStage::Waiting(waiting) => {
             let mut plan = roll::roll(desired, observed);
             plan.waiting = Some(waiting);
             plan

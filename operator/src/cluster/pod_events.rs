@@ -7,7 +7,7 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 
 use super::desired::Desired;
-use super::facts::{Observed, Trouble};
+use super::facts::{Observed, PodTrouble};
 use super::object::Kind;
 use super::size::size;
 use crate::reasons;
@@ -25,7 +25,7 @@ const UNSCHEDULED: &str = "FailedScheduling";
 
 /// Adds the reasons found in events to pods that do not start, and to pods that are missing.
 pub(super) async fn explain(client: &Client, desired: &Desired, observed: &mut Observed) {
-    let events = Events {
+    let events = EventReader {
         api: Api::namespaced(client.clone(), &desired.key.namespace),
         desired,
     };
@@ -60,7 +60,7 @@ pub(super) async fn explain(client: &Client, desired: &Desired, observed: &mut O
                     uid: Some(&pod.uid),
                 };
                 let of_pod = events.of(about).await;
-                pod.trouble = warning(&of_pod, now).map(|said| Trouble {
+                pod.trouble = warning(&of_pod, now).map(|said| PodTrouble {
                     reason: reasons::POD_CANNOT_START,
                     message: format!("pod {} cannot start: {said}", pod.name),
                 });
@@ -81,7 +81,7 @@ pub(super) async fn explain(client: &Client, desired: &Desired, observed: &mut O
                 let of_claim = events.of(about).await;
                 if let Some(said) = warning(&of_claim, now) {
                     let message = format!("pod {} has no disk: claim {name}: {said}", pod.name);
-                    pod.trouble = Some(Trouble { reason, message });
+                    pod.trouble = Some(PodTrouble { reason, message });
                 }
             }
             _ => {}
@@ -108,12 +108,12 @@ impl About<'_> {
     }
 }
 
-struct Events<'a> {
+struct EventReader<'a> {
     api: Api<Event>,
     desired: &'a Desired,
 }
 
-impl Events<'_> {
+impl EventReader<'_> {
     /// Lists the events of an object, the newest first. Returns none if they cannot be read.
     async fn of(&self, about: About<'_>) -> Vec<Event> {
         let About { kind, name, uid } = about;
@@ -153,7 +153,7 @@ fn first_seen(event: &Event) -> Timestamp {
 }
 
 /// Why the StatefulSet controller could not create a pod; `None` if its last attempt succeeded.
-fn refusal(of_set: &[Event], pod: &str) -> Option<Trouble> {
+fn refusal(of_set: &[Event], pod: &str) -> Option<PodTrouble> {
     /// Separates the StatefulSet controller's own text from the API server's message.
     const FAILED: &str = "failed error: ";
     let name = format!("Pod {pod} in StatefulSet");
@@ -168,7 +168,7 @@ fn refusal(of_set: &[Event], pod: &str) -> Option<Trouble> {
         latest.find(|event| is_about(event) && event.reason.as_deref() == Some("FailedCreate"))?;
     let said = failed.message.as_deref().unwrap_or_default();
     let said = said.split_once(FAILED).map_or(said, |(_, said)| said);
-    Some(Trouble {
+    Some(PodTrouble {
         reason: reasons::POD_NOT_CREATED,
         message: format!("Kubernetes does not create pod {pod}: {said}"),
     })

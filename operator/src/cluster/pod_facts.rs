@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Pod as KubePod, PodStatus};
 
-use super::facts::{Pod, Trouble};
+use super::facts::{Pod, PodTrouble};
 use crate::reasons;
 use crate::{labels, names};
 
@@ -50,16 +50,16 @@ fn broker_image(pod: &KubePod) -> Option<String> {
 
 /// Describes a pod in the phase `Failed`, as after an eviction. The StatefulSet controller replaces
 /// it.
-fn given_up(name: &str, status: &PodStatus) -> Trouble {
+fn given_up(name: &str, status: &PodStatus) -> PodTrouble {
     let reason = status.reason.as_deref().unwrap_or("Failed");
     let said = status.message.as_deref().unwrap_or_default();
-    Trouble {
+    PodTrouble {
         reason: reasons::POD_CANNOT_START,
         message: format!("pod {name} was given up: {reason}: {said}"),
     }
 }
 
-fn trouble(pod: &KubePod) -> Option<Trouble> {
+fn trouble(pod: &KubePod) -> Option<PodTrouble> {
     /// Number of restarts from which on a failing container is reported. Fewer may be harmless,
     /// because something that the pod needs can appear a moment later.
     const RESTARTS_MIN: i32 = 2;
@@ -70,7 +70,7 @@ fn trouble(pod: &KubePod) -> Option<Trouble> {
         (scheduled.status == "False").then(|| scheduled.message.clone().unwrap_or_default())
     });
     if let Some(message) = unscheduled {
-        return Some(Trouble {
+        return Some(PodTrouble {
             reason: reasons::POD_UNSCHEDULABLE,
             message: format!("no node takes pod {name}: {message}"),
         });
@@ -94,13 +94,13 @@ fn trouble(pod: &KubePod) -> Option<Trouble> {
         .unwrap_or_default();
     match reason {
         "ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull" => {
-            Some(Trouble {
+            Some(PodTrouble {
                 reason: reasons::IMAGE_UNAVAILABLE,
                 message: format!("{}: {reason}: {said}", broker.image),
             })
         }
         "CreateContainerConfigError" | "CreateContainerError" | "RunContainerError" => {
-            Some(Trouble {
+            Some(PodTrouble {
                 reason: reasons::POD_CANNOT_START,
                 message: format!("pod {name} cannot start: {reason}: {said}"),
             })
@@ -123,7 +123,7 @@ fn trouble(pod: &KubePod) -> Option<Trouble> {
                 FOREIGN_DISK => reasons::WRONG_CLUSTER,
                 _ => reasons::POD_CRASHING,
             };
-            Some(Trouble { reason, message })
+            Some(PodTrouble { reason, message })
         }
         _ => None,
     }

@@ -39,7 +39,7 @@ const UNSTABLE: Duration = Duration::from_secs(10);
 
 /// Why a reconciliation failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum ReconcileError {
     #[error("cannot read the cluster")]
     Read(#[source] kube::Error),
     #[error(transparent)]
@@ -52,7 +52,7 @@ pub(crate) enum Failure {
     Status(#[source] kube::Error),
 }
 
-impl Failure {
+impl ReconcileError {
     /// Reason for the cluster's conditions.
     const fn reason(&self) -> &'static str {
         match self {
@@ -86,7 +86,7 @@ struct Course {
 pub(crate) async fn reconcile(
     cached: Arc<Guarded<BrokerCluster>>,
     ctx: Arc<Context>,
-) -> Result<Action, Failure> {
+) -> Result<Action, ReconcileError> {
     let (name, namespace) = (cached.name_any(), cached.namespace().unwrap_or_default());
     // The cache may lack the id that was recorded a moment ago, and a second one would be created.
     let api: Api<DynamicObject> = Api::namespaced_with(
@@ -94,7 +94,7 @@ pub(crate) async fn reconcile(
         &namespace,
         &ApiResource::erase::<BrokerCluster>(&()),
     );
-    let Some(live) = api.get_opt(&name).await.map_err(Failure::Read)? else {
+    let Some(live) = api.get_opt(&name).await.map_err(ReconcileError::Read)? else {
         return Ok(Action::await_change());
     };
     let mut cluster = match live.clone().try_parse::<BrokerCluster>() {
@@ -155,7 +155,7 @@ pub(crate) async fn reconcile(
 }
 
 /// Whether this operator manages a cluster. Takes over a cluster that has no operator.
-async fn is_ours(ctx: &Context, cluster: &mut BrokerCluster) -> Result<bool, Failure> {
+async fn is_ours(ctx: &Context, cluster: &mut BrokerCluster) -> Result<bool, ReconcileError> {
     match owner(cluster, &ctx.us) {
         Owner::Us => return Ok(true),
         Owner::Nobody => take(ctx, cluster).await?,
@@ -170,13 +170,13 @@ async fn is_ours(ctx: &Context, cluster: &mut BrokerCluster) -> Result<bool, Fai
 
 /// Records in status that this operator manages the cluster. Fails if the cluster has changed since
 /// it was read.
-async fn take(ctx: &Context, cluster: &mut BrokerCluster) -> Result<(), Failure> {
+async fn take(ctx: &Context, cluster: &mut BrokerCluster) -> Result<(), ReconcileError> {
     let status = cluster.status.get_or_insert_default();
     status.operator = Some(ctx.us.clone());
     let status = status.clone();
     let version = cluster.metadata.resource_version.as_deref();
     let written = write_status_at(ctx, cluster, &status, version).await;
-    written.map_err(Failure::Status)?;
+    written.map_err(ReconcileError::Status)?;
     ctx.metrics.wrote();
     tracing::info!(
         cluster = cluster.name_any(),
@@ -208,11 +208,11 @@ async fn steps(
     cluster: &BrokerCluster,
     course: &mut Course,
     recorded: &mut BrokerClusterStatus,
-) -> Result<Outcome, Failure> {
+) -> Result<Outcome, ReconcileError> {
     let mut references = dereference(&ctx.client, cluster, &ctx.default_image).await?;
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
     let keys = ctx.access.keys(&ctx.client, &key).await;
-    references.keys = keys.map_err(Failure::Observe)?;
+    references.keys = keys.map_err(ReconcileError::Observe)?;
     let has_claims = references
         .claims
         .iter()
@@ -224,7 +224,7 @@ async fn steps(
     course.adopted = has_claims && recorded.cluster_id.is_none();
     let observed = observe(&ctx.client, &*ctx.brokers, desired, cluster.status.clone())
         .await
-        .map_err(Failure::Observe)?;
+        .map_err(ReconcileError::Observe)?;
     let observed = course.observed.insert(observed);
     ctx.access.attend(desired, &observed.pods);
     if size(desired, observed) > desired.replicas {
@@ -295,7 +295,7 @@ async fn unreadable(
     ctx: &Context,
     live: DynamicObject,
     invalid: &ParseDynamicObjectError,
-) -> Result<Action, Failure> {
+) -> Result<Action, ReconcileError> {
     let previous = previous(&live);
     let mut cluster = BrokerCluster::new("", millrace_crds::BrokerClusterSpec::default());
     cluster.metadata = live.metadata;
@@ -379,10 +379,10 @@ async fn report_status(
     ctx: &Context,
     cluster: &BrokerCluster,
     status: &BrokerClusterStatus,
-) -> Result<(), Failure> {
+) -> Result<(), ReconcileError> {
     match write_status(ctx, cluster, status).await {
         Err(kube::Error::Api(gone)) if gone.is_not_found() => Ok(()),
-        Err(error) => Err(Failure::Status(error)),
+        Err(error) => Err(ReconcileError::Status(error)),
         Ok(()) => {
             ctx.metrics.wrote();
             Ok(())

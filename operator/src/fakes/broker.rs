@@ -19,7 +19,7 @@ use super::CLUSTER_ID;
 /// A broker with a topology in memory. It refuses objects whose address contains `refused`, and
 /// those beyond its limit.
 #[derive(Clone, Default)]
-pub(crate) struct Broker {
+pub(crate) struct FakeBroker {
     state: Arc<Mutex<BrokerState>>,
 }
 
@@ -62,7 +62,7 @@ impl BrokerState {
     }
 }
 
-impl Broker {
+impl FakeBroker {
     /// Serves on a free port until the test ends.
     pub(crate) async fn serve(&self) -> u16 {
         let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -148,7 +148,7 @@ fn not_faked() -> tonic::Status {
 }
 
 #[tonic::async_trait]
-impl Cluster for Broker {
+impl Cluster for FakeBroker {
     async fn nodes(
         &self,
         _request: tonic::Request<millrace_proto::v1::NodesRequest>,

@@ -26,7 +26,7 @@ pub(super) fn left(renewed: Instant, now: Instant) -> Duration {
 
 /// The fields of a Lease that the election depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Claim {
+pub(super) struct LeaseHolder {
     /// Identity of the operator that holds the Lease; `None` or empty if it was given up.
     pub(super) holder: Option<String>,
     /// Resource version, which changes with every renewal.
@@ -35,7 +35,7 @@ pub(super) struct Claim {
 
 /// What an operator does with the Lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Turn {
+pub(super) enum LeaseAction {
     /// Take the Lease: no operator holds it, or it has expired.
     Take,
     /// Renew the Lease: this operator holds it.
@@ -49,7 +49,7 @@ pub(super) enum Turn {
 pub(super) struct Election {
     identity: String,
     /// The Lease as last seen, and when it was first seen like that.
-    seen: Option<(Claim, Instant)>,
+    seen: Option<(LeaseHolder, Instant)>,
 }
 
 impl Election {
@@ -61,9 +61,9 @@ impl Election {
     }
 
     /// Decides what to do, given the Lease that was just read.
-    pub(super) fn turn(&mut self, claim: Option<Claim>, now: Instant) -> Turn {
+    pub(super) fn turn(&mut self, claim: Option<LeaseHolder>, now: Instant) -> LeaseAction {
         let Some(claim) = claim else {
-            return Turn::Take;
+            return LeaseAction::Take;
         };
         let holder = claim.holder.clone().unwrap_or_default();
         let since = match &self.seen {
@@ -74,17 +74,21 @@ impl Election {
             }
         };
         if holder.is_empty() {
-            return Turn::Take;
+            return LeaseAction::Take;
         }
         if holder == self.identity {
-            return Turn::Renew;
+            return LeaseAction::Renew;
         }
         let expired = now.saturating_duration_since(since) >= LEASE;
-        if expired { Turn::Take } else { Turn::Wait }
+        if expired {
+            LeaseAction::Take
+        } else {
+            LeaseAction::Wait
+        }
     }
 
     /// Remembers the Lease as this operator has just written it.
-    pub(super) fn wrote(&mut self, claim: Claim, now: Instant) {
+    pub(super) fn wrote(&mut self, claim: LeaseHolder, now: Instant) {
         self.seen = Some((claim, now));
     }
 }
@@ -93,8 +97,8 @@ impl Election {
 mod tests {
     use super::*;
 
-    fn claim(holder: &str, version: &str) -> Option<Claim> {
-        Some(Claim {
+    fn claim(holder: &str, version: &str) -> Option<LeaseHolder> {
+        Some(LeaseHolder {
             holder: Some(holder.to_owned()),
             version: version.to_owned(),
         })
@@ -104,7 +108,7 @@ mod tests {
     fn a_lease_that_nobody_has_is_taken_at_once() {
         let now = Instant::now();
         for free in [None, claim("", "1")] {
-            assert_eq!(Election::new("me").turn(free, now), Turn::Take);
+            assert_eq!(Election::new("me").turn(free, now), LeaseAction::Take);
         }
     }
 
@@ -115,7 +119,7 @@ mod tests {
         for second in 0..60 {
             let renewed = claim("other", &(second / 2).to_string());
             let turn = election.turn(renewed, start + Duration::from_secs(second));
-            assert_eq!(turn, Turn::Wait);
+            assert_eq!(turn, LeaseAction::Wait);
         }
     }
 
@@ -124,12 +128,15 @@ mod tests {
         let mut election = Election::new("me");
         let start = Instant::now();
 
-        assert_eq!(election.turn(claim("other", "1"), start), Turn::Wait);
+        assert_eq!(election.turn(claim("other", "1"), start), LeaseAction::Wait);
         let almost = start + LEASE - Duration::from_millis(1);
-        assert_eq!(election.turn(claim("other", "1"), almost), Turn::Wait);
+        assert_eq!(
+            election.turn(claim("other", "1"), almost),
+            LeaseAction::Wait
+        );
         assert_eq!(
             election.turn(claim("other", "1"), start + LEASE),
-            Turn::Take
+            LeaseAction::Take
         );
     }
 
@@ -137,7 +144,10 @@ mod tests {
     fn our_own_lease_is_renewed_also_after_a_restart_under_the_same_name() {
         let mut election = Election::new("me");
 
-        assert_eq!(election.turn(claim("me", "1"), Instant::now()), Turn::Renew);
+        assert_eq!(
+            election.turn(claim("me", "1"), Instant::now()),
+            LeaseAction::Renew
+        );
     }
 
     #[test]

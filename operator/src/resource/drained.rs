@@ -1,13 +1,13 @@
 //! Decides the condition `Drained`: whether a queue is empty. Pure.
 
-use super::Place;
+use super::ClusterLookup;
 use crate::condition::{Truth, Verdict};
 use crate::figures::Figures;
 use crate::reasons::{self, condition};
-use crate::topology::report::Broker;
+use crate::topology::report::BrokerContact;
 
 /// The condition `Drained`; `None` for topics, and while the contents of the queue are unknown.
-pub(super) fn drained(figures: &Figures, place: &Place) -> Option<Verdict> {
+pub(super) fn drained(figures: &Figures, place: &ClusterLookup) -> Option<Verdict> {
     let is_drained = figures.is_drained()?;
     let verdict = |truth, reason: &str, message: String| {
         Some(Verdict::new(condition::DRAINED, truth, reason, message))
@@ -33,17 +33,17 @@ pub(super) fn drained(figures: &Figures, place: &Place) -> Option<Verdict> {
 }
 
 /// Why no broker can be asked about a resource; `None` if one has answered.
-fn unanswered(place: &Place) -> Option<&'static str> {
+fn unanswered(place: &ClusterLookup) -> Option<&'static str> {
     match place {
-        Place::Invalid(_) => Some(reasons::INVALID),
-        Place::Nowhere(unresolved) => Some(unresolved.reason),
-        Place::In { report: None, .. } => Some(reasons::BROKER_UNAVAILABLE),
-        Place::In {
+        ClusterLookup::Invalid(_) => Some(reasons::INVALID),
+        ClusterLookup::Nowhere(unresolved) => Some(unresolved.reason),
+        ClusterLookup::In { report: None, .. } => Some(reasons::BROKER_UNAVAILABLE),
+        ClusterLookup::In {
             report: Some(report),
             ..
         } => match &report.broker {
-            Broker::Unavailable { reason, .. } => Some(reason),
-            Broker::Answered(_) => None,
+            BrokerContact::Unavailable { reason, .. } => Some(reason),
+            BrokerContact::Answered(_) => None,
         },
     }
 }

@@ -16,7 +16,7 @@ use crate::topology::resolve::{Unresolved, resolve, target};
 
 /// Result of resolving a resource's reference to its cluster.
 #[derive(Clone, Debug)]
-pub(crate) enum Place {
+pub(crate) enum ClusterLookup {
     /// The resource cannot be parsed or is contradictory; the text says why.
     Invalid(String),
     /// The reference leads to no cluster, or to one that does not accept the resource.
@@ -35,11 +35,11 @@ pub(super) fn place<K: Declares>(
     resource: &Guarded<K>,
     previous: &Previous,
     ctx: &Context,
-) -> Option<Place> {
+) -> Option<ClusterLookup> {
     let home = resource.meta().namespace.as_deref().unwrap_or_default();
     let readable = match &resource.0 {
         Ok(readable) => readable,
-        Err(invalid) => return Some(Place::Invalid(invalid.error.clone())),
+        Err(invalid) => return Some(ClusterLookup::Invalid(invalid.error.clone())),
     };
     let named = readable.cluster_ref();
     let namespace = target(named, home);
@@ -49,7 +49,7 @@ pub(super) fn place<K: Declares>(
     let candidates = ctx.stores.candidates(namespace, home);
     let cluster = match resolve(named, home, &candidates) {
         Ok(cluster) => cluster,
-        Err(unresolved) => return Some(Place::Nowhere(unresolved)),
+        Err(unresolved) => return Some(ClusterLookup::Nowhere(unresolved)),
     };
     let there = ctx.stores.clusters.get(&cluster.object_ref());
     let there = there.as_ref().and_then(|it| it.0.as_ref().ok());
@@ -57,22 +57,22 @@ pub(super) fn place<K: Declares>(
         return None;
     }
     if let Err(problem) = readable.compile() {
-        return Some(Place::Invalid(problem));
+        return Some(ClusterLookup::Invalid(problem));
     }
     let report = ctx.reports.of(&cluster);
-    Some(Place::In { cluster, report })
+    Some(ClusterLookup::In { cluster, report })
 }
 
 /// Handles a reference to a namespace that this operator does not watch. Reports the reference as
 /// unresolved, unless status already names a cluster: then another operator has written it.
-fn unseen(namespace: &str, previous: &Previous) -> Option<Place> {
+fn unseen(namespace: &str, previous: &Previous) -> Option<ClusterLookup> {
     let said = previous.standing.as_ref();
     let is_known = said.is_some_and(|standing| standing.cluster != NO_CLUSTER);
     let unresolved = Unresolved {
         reason: reasons::CLUSTER_NOT_FOUND,
         message: format!("no operator that manages namespace {namespace} has seen this yet"),
     };
-    (!is_known).then_some(Place::Nowhere(unresolved))
+    (!is_known).then_some(ClusterLookup::Nowhere(unresolved))
 }
 
 /// The figures for a resource's status: first those that are due to be written, then the latest
@@ -80,9 +80,9 @@ fn unseen(namespace: &str, previous: &Previous) -> Option<Place> {
 pub(super) fn figures<K: Declares>(
     ctx: &Context,
     address: &str,
-    place: &Place,
+    place: &ClusterLookup,
 ) -> (Option<Figures>, Option<Figures>) {
-    let Place::In { cluster: key, .. } = place else {
+    let ClusterLookup::In { cluster: key, .. } = place else {
         return (None, None);
     };
     let cluster = ctx.stores.clusters.get(&key.object_ref());

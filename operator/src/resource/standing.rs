@@ -6,13 +6,13 @@ use millrace_crds::{Queue, Topic};
 use serde::Serialize;
 
 use super::drained::drained;
-use super::{HasStanding, Place};
+use super::{ClusterLookup, HasStanding};
 use crate::condition::{Truth, Verdict, conditions};
 use crate::figures::Figures;
 use crate::names::ClusterKey;
 use crate::reasons::{self, condition};
 use crate::topology::declared::{Declares, Duplicate};
-use crate::topology::report::{Broker, Held, Report};
+use crate::topology::report::{BrokerContact, ObjectOnBroker, Report};
 
 /// Value of `status.cluster` while no cluster is known; the same as the default in the schema.
 pub(super) const NO_CLUSTER: &str = "unknown";
@@ -90,13 +90,13 @@ impl HasStanding for Topic {
 pub(crate) fn standing<K: Declares>(
     meta: &ObjectMeta,
     address: &str,
-    place: &Place,
+    place: &ClusterLookup,
     figures: Option<Figures>,
     previous: &Previous,
     now: Timestamp,
 ) -> Standing {
     let before = previous.standing.as_ref();
-    let (Place::In { report: None, .. }, Some(before)) = (place, before) else {
+    let (ClusterLookup::In { report: None, .. }, Some(before)) = (place, before) else {
         let said = || before.map(|before| before.figures.clone());
         let figures = figures.or_else(said);
         let figures = figures.unwrap_or_else(|| Figures::unknown(K::KIND));
@@ -109,7 +109,7 @@ pub(crate) fn standing<K: Declares>(
 fn decided(
     meta: &ObjectMeta,
     address: &str,
-    place: &Place,
+    place: &ClusterLookup,
     figures: Figures,
     before: Option<&Standing>,
     now: Timestamp,
@@ -117,33 +117,34 @@ fn decided(
     let generation = meta.generation.unwrap_or_default();
     let namespace = meta.namespace.as_deref().unwrap_or_default();
     let held = match place {
-        Place::In { report, .. } => report
+        ClusterLookup::In { report, .. } => report
             .as_ref()
             .and_then(|report| report.answer())
             .and_then(|a| a.objects.get(address)),
-        Place::Invalid(_) | Place::Nowhere(_) => None,
+        ClusterLookup::Invalid(_) | ClusterLookup::Nowhere(_) => None,
     };
     let held = held.filter(|held| Some(held.uid.as_str()) == meta.uid.as_deref());
     let mut verdicts = match place {
-        Place::Invalid(problem) => both(reasons::INVALID, problem),
-        Place::Nowhere(unresolved) => both(unresolved.reason, &unresolved.message),
-        Place::In { report: None, .. } => {
+        ClusterLookup::Invalid(problem) => both(reasons::INVALID, problem),
+        ClusterLookup::Nowhere(unresolved) => both(unresolved.reason, &unresolved.message),
+        ClusterLookup::In { report: None, .. } => {
             both(reasons::BROKER_UNAVAILABLE, "the broker was not asked yet")
         }
-        Place::In {
+        ClusterLookup::In {
             report: Some(report),
             cluster,
         } => match &report.broker {
-            Broker::Unavailable { reason, .. } => {
+            BrokerContact::Unavailable { reason, .. } => {
                 let cluster = shown(cluster, namespace);
                 let message = format!("see condition Synced of BrokerCluster {cluster}");
                 both(reason, &message)
             }
-            Broker::Answered(_) => match meta.uid.as_ref().and_then(|it| report.duplicates.get(it))
-            {
-                Some(duplicate) => both(reasons::DUPLICATE_NAME, &taken(duplicate)),
-                None => in_cluster(report, address, generation, held),
-            },
+            BrokerContact::Answered(_) => {
+                match meta.uid.as_ref().and_then(|it| report.duplicates.get(it)) {
+                    Some(duplicate) => both(reasons::DUPLICATE_NAME, &taken(duplicate)),
+                    None => in_cluster(report, address, generation, held),
+                }
+            }
         },
     };
     verdicts.extend(drained(&figures, place));
@@ -160,8 +161,8 @@ fn decided(
         applied_generation: applied.or_else(|| before.and_then(|b| b.applied_generation)),
         address: Some(address.to_owned()),
         cluster: match place {
-            Place::In { cluster, .. } => shown(cluster, namespace),
-            Place::Invalid(_) | Place::Nowhere(_) => NO_CLUSTER.to_owned(),
+            ClusterLookup::In { cluster, .. } => shown(cluster, namespace),
+            ClusterLookup::Invalid(_) | ClusterLookup::Nowhere(_) => NO_CLUSTER.to_owned(),
         },
         figures,
     }
@@ -191,7 +192,7 @@ fn in_cluster(
     report: &Report,
     address: &str,
     generation: i64,
-    held: Option<&Held>,
+    held: Option<&ObjectOnBroker>,
 ) -> Vec<Verdict> {
     if let Some(refused) = report.refused.get(address)
         && refused.generation == generation
@@ -253,7 +254,7 @@ mod tests {
 
     use super::*;
     use crate::condition::find;
-    use crate::topology::report::{Answer, Problem, Refused};
+    use crate::topology::report::{BrokerTopology, Problem, Refused};
     use crate::topology::resolve::Unresolved;
 
     fn meta() -> ObjectMeta {
@@ -266,8 +267,8 @@ mod tests {
         }
     }
 
-    fn held() -> Held {
-        Held {
+    fn held() -> ObjectOnBroker {
+        ObjectOnBroker {
             uid: "u1".to_owned(),
             generation: 3,
             applied: true,
@@ -278,12 +279,12 @@ mod tests {
         }
     }
 
-    fn holding(held: Held) -> Report {
+    fn holding(held: ObjectOnBroker) -> Report {
         let objects = [("queue/shop/orders".to_owned(), held)].into();
         Report {
-            broker: Broker::Answered(Answer {
+            broker: BrokerContact::Answered(BrokerTopology {
                 objects,
-                ..Answer::default()
+                ..BrokerTopology::default()
             }),
             serves: true,
             refused: [].into(),
@@ -296,7 +297,7 @@ mod tests {
     }
 
     fn within(report: Report) -> Standing {
-        let place = Place::In {
+        let place = ClusterLookup::In {
             cluster: ClusterKey::new("shop", "main"),
             report: Some(Arc::new(report)),
         };
@@ -333,19 +334,19 @@ mod tests {
     #[test]
     fn what_the_broker_has_of_an_older_generation_or_another_uid_is_still_syncing() {
         for other in [
-            Held {
+            ObjectOnBroker {
                 generation: 2,
                 ..held()
             },
-            Held {
+            ObjectOnBroker {
                 uid: "older".to_owned(),
                 ..held()
             },
-            Held {
+            ObjectOnBroker {
                 applied: false,
                 ..held()
             },
-            Held {
+            ObjectOnBroker {
                 orphaned: true,
                 expires_at: None,
                 ..held()
@@ -373,7 +374,7 @@ mod tests {
 
     #[test]
     fn a_queue_that_clients_had_declared_before_says_so() {
-        let adopted = Held {
+        let adopted = ObjectOnBroker {
             adopted: true,
             ..held()
         };
@@ -387,7 +388,7 @@ mod tests {
 
     #[test]
     fn a_queue_whose_name_an_older_one_has_says_which() {
-        let mut report = holding(Held {
+        let mut report = holding(ObjectOnBroker {
             uid: "u0".to_owned(),
             ..held()
         });
@@ -419,7 +420,7 @@ mod tests {
             problem("TargetFull", "b is full"),
         ];
 
-        let standing = within(holding(Held { problems, ..held() }));
+        let standing = within(holding(ObjectOnBroker { problems, ..held() }));
 
         assert_eq!(says(&standing, "Synced"), ("True", reasons::READY));
         assert_eq!(says(&standing, "Ready"), ("False", "TopicNotFound"));
@@ -430,7 +431,7 @@ mod tests {
     #[test]
     fn a_refusal_counts_only_for_the_generation_that_was_refused() {
         for (generation, reason) in [(3, reasons::REFUSED), (2, reasons::SYNCING)] {
-            let mut report = holding(Held {
+            let mut report = holding(ObjectOnBroker {
                 generation: 1,
                 ..held()
             });
@@ -455,7 +456,7 @@ mod tests {
             standing: Some(within(holding(held()))),
         };
         let gone = Report::unavailable(reasons::BROKER_UNAVAILABLE, "gone");
-        let place = Place::In {
+        let place = ClusterLookup::In {
             cluster: ClusterKey::new("shop", "main"),
             report: Some(Arc::new(gone)),
         };
@@ -478,7 +479,7 @@ mod tests {
 
     #[test]
     fn a_reference_that_leads_nowhere_is_the_reason() {
-        let place = Place::Nowhere(Unresolved {
+        let place = ClusterLookup::Nowhere(Unresolved {
             reason: reasons::CLUSTER_NOT_FOUND,
             message: "none".to_owned(),
         });
@@ -503,7 +504,7 @@ mod tests {
     #[test]
     fn an_operator_that_has_not_asked_yet_leaves_what_the_one_before_it_wrote() {
         let ready = within(holding(held()));
-        let place = Place::In {
+        let place = ClusterLookup::In {
             cluster: ClusterKey::new("shop", "main"),
             report: None,
         };

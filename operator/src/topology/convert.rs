@@ -6,13 +6,13 @@ use k8s_openapi::jiff::Timestamp;
 use millrace_proto::v1::{MetadataResponse, ObjectState, TopologyObject};
 use prost::Message as _;
 
-use super::report::{Answer, Held, Problem};
+use super::report::{BrokerTopology, ObjectOnBroker, Problem};
 
 /// Converts what a broker reports of itself and its queues and topics.
 #[must_use]
-pub fn answer(metadata: MetadataResponse) -> Answer {
+pub fn answer(metadata: MetadataResponse) -> BrokerTopology {
     let topology = metadata.topology.unwrap_or_default();
-    Answer {
+    BrokerTopology {
         version: metadata.version,
         node_id: metadata.node_id,
         revision: topology.revision,
@@ -42,12 +42,12 @@ fn time(wire: prost_types::Timestamp) -> Option<Timestamp> {
     Timestamp::new(wire.seconds, wire.nanos).ok()
 }
 
-fn held(state: ObjectState) -> (String, Held) {
+fn held(state: ObjectState) -> (String, ObjectOnBroker) {
     let problem = |problem: millrace_proto::v1::ObjectProblem| Problem {
         reason: problem.reason,
         message: problem.message,
     };
-    let held = Held {
+    let held = ObjectOnBroker {
         uid: state.uid,
         generation: state.generation,
         applied: state.applied,

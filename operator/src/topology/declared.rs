@@ -10,7 +10,7 @@ use millrace_proto::v1::topology_object::Spec;
 use millrace_proto::v1::{DeletionPolicy, TopologyObject};
 
 use super::resolve::{Choice, resolve, target};
-use crate::cluster::facts::Asked;
+use crate::cluster::facts::ReplicationWish;
 use crate::names::ClusterKey;
 use crate::reasons;
 
@@ -143,7 +143,7 @@ pub struct Duplicate {
 impl Declared {
     /// The object with the highest replication of its own; `None` if all use the cluster's.
     #[must_use]
-    pub fn most_copies(&self) -> Option<Asked> {
+    pub fn most_copies(&self) -> Option<ReplicationWish> {
         let copies = |object: &TopologyObject| match object.spec.as_ref()? {
             Spec::Queue(queue) => queue.replication,
             Spec::Topic(topic) => topic.replication,
@@ -152,7 +152,7 @@ impl Declared {
         let asked = asked.filter_map(|(address, object)| Some((copies(object)?, address)));
         let (copies, by) = asked.max_by_key(|(copies, _)| *copies)?;
         let by = by.clone();
-        Some(Asked { by, copies })
+        Some(ReplicationWish { by, copies })
     }
 
     /// Adds the resources of one kind. `candidates` returns the clusters that a resource in the
@@ -320,7 +320,7 @@ mod tests {
             declared.objects.insert(address.to_owned(), object);
         }
 
-        let asked = Asked {
+        let asked = ReplicationWish {
             by: "queue/shop/precious".to_owned(),
             copies: 3,
         };

@@ -9,7 +9,7 @@ use millrace_proto::v1::{ApplyTopologyRequest, Removal, TopologyObject};
 
 use super::convert;
 use super::declared::{Declared, resource_of};
-use super::report::{Answer, Held};
+use super::report::{BrokerTopology, ObjectOnBroker};
 use crate::scope::Scope;
 
 /// Upper bound of upserts and removals in one call; the broker refuses more.
@@ -53,7 +53,7 @@ impl Candidate {
 /// Compares what is declared with what the broker has. A resource that was deleted and created
 /// again under its name is an upsert and no removal, so that its messages are kept.
 #[must_use]
-pub fn delta(scope: &Scope, declared: &Declared, answer: &Answer) -> Delta {
+pub fn delta(scope: &Scope, declared: &Declared, answer: &BrokerTopology) -> Delta {
     let mut upserts: Vec<TopologyObject> = declared
         .objects
         .values()
@@ -90,7 +90,7 @@ pub fn everything(declared: &Declared) -> Vec<TopologyObject> {
     declared.objects.values().cloned().collect()
 }
 
-fn is_held(object: &TopologyObject, held: Option<&Held>) -> bool {
+fn is_held(object: &TopologyObject, held: Option<&ObjectOnBroker>) -> bool {
     held.is_some_and(|held| {
         !held.orphaned && held.uid == object.uid && held.generation == object.generation
     })
@@ -205,8 +205,8 @@ mod tests {
         Scope::Only(["a".to_owned()].into())
     }
 
-    fn held(uid: &str, generation: i64) -> Held {
-        Held {
+    fn held(uid: &str, generation: i64) -> ObjectOnBroker {
+        ObjectOnBroker {
             uid: uid.to_owned(),
             generation,
             applied: true,
@@ -217,13 +217,13 @@ mod tests {
         }
     }
 
-    fn answer(objects: &[(&str, Held)]) -> Answer {
+    fn answer(objects: &[(&str, ObjectOnBroker)]) -> BrokerTopology {
         let objects = objects
             .iter()
             .map(|(address, held)| ((*address).to_owned(), held.clone()));
-        Answer {
+        BrokerTopology {
             objects: objects.collect(),
-            ..Answer::default()
+            ..BrokerTopology::default()
         }
     }
 
@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn what_is_new_changed_created_again_or_orphaned_is_upserted_topics_first() {
-        let orphan = Held {
+        let orphan = ObjectOnBroker {
             orphaned: true,
             expires_at: None,
             ..held("u", 1)
@@ -280,7 +280,7 @@ mod tests {
     fn only_what_has_no_resource_of_any_shape_is_a_candidate_for_removal() {
         let mut declared = declared(&[("queue/a/there", "u", 1)]);
         declared.kept.insert("queue/a/broken".to_owned());
-        let orphan = Held {
+        let orphan = ObjectOnBroker {
             orphaned: true,
             expires_at: None,
             ..held("u", 1)
@@ -310,7 +310,7 @@ mod tests {
             let object = object(address, "u", 1);
             declared.barred.insert(address.to_owned(), object);
         }
-        let frozen = Held {
+        let frozen = ObjectOnBroker {
             orphaned: true,
             ..held("u", 1)
         };

@@ -53,13 +53,13 @@ struct Ledger {
     /// When the brokers were allowed to remove each object without a confirmation.
     let_go: HashMap<Candidate, Instant>,
     /// The deletions for which the operator has asked a user to confirm.
-    asked: Option<Asked>,
+    asked: Option<OpenConfirmation>,
     /// When the next reconciliation has to follow.
     due: Option<Instant>,
 }
 
 #[derive(Debug)]
-struct Asked {
+struct OpenConfirmation {
     about: HashSet<Candidate>,
     word: String,
 }
@@ -193,7 +193,9 @@ impl Ledger {
                 .extend(gone.iter().map(|gone| (gone.clone(), now)));
             return Ok(gone);
         }
-        let asked = self.asked.get_or_insert_with(|| Asked::about(&gone));
+        let asked = self
+            .asked
+            .get_or_insert_with(|| OpenConfirmation::about(&gone));
         if word == Some(asked.word.as_str()) {
             return Ok(gone);
         }
@@ -205,7 +207,7 @@ impl Ledger {
     }
 }
 
-impl Asked {
+impl OpenConfirmation {
     /// The value depends only on the deleted resources. So a confirmation is still valid after a
     /// restart of the operator, and never applies to other resources.
     fn about(gone: &[Candidate]) -> Self {

@@ -11,7 +11,7 @@ use millrace_client::{ClientOptions, Code, Control, Error};
 
 use super::convert;
 use super::delta::Page;
-use super::report::{Answer, Refused};
+use super::report::{BrokerTopology, Refused};
 use crate::cluster::build::Token;
 use crate::cluster::desired::ClusterId;
 use crate::{names, reasons};
@@ -41,7 +41,7 @@ pub struct Exchange<'a> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Looked {
     /// What the broker reports.
-    pub answer: Answer,
+    pub answer: BrokerTopology,
     /// SHA-256 of the encoded objects that the broker serves, in order of their addresses.
     pub digest: Vec<u8>,
 }
@@ -59,7 +59,7 @@ pub struct Pushed {
 
 /// Why an exchange with a broker ended early.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Failure {
+pub enum ExchangeError {
     /// The broker does not answer, refuses the call or belongs to another cluster.
     #[error("{message}")]
     Unavailable {
@@ -86,7 +86,11 @@ impl<'a> Exchange<'a> {
     ///
     /// # Errors
     /// When the token cannot be sent in a header.
-    pub fn open(url: &str, token: &Token, cluster_id: &'a ClusterId) -> Result<Self, Failure> {
+    pub fn open(
+        url: &str,
+        token: &Token,
+        cluster_id: &'a ClusterId,
+    ) -> Result<Self, ExchangeError> {
         let options = ClientOptions {
             // Only used if the URL begins with https.
             tls_authorities: Some(token.authorities().into()),
@@ -107,7 +111,7 @@ impl<'a> Exchange<'a> {
     ///
     /// # Errors
     /// When the broker does not answer or belongs to another cluster.
-    pub async fn look(&self, known: Option<&Answer>) -> Result<Looked, Failure> {
+    pub async fn look(&self, known: Option<&BrokerTopology>) -> Result<Looked, ExchangeError> {
         let fingerprint = known.map_or(&[][..], |known| &known.fingerprint);
         let metadata = self.control.metadata_unless(fingerprint).await;
         let metadata = metadata.map_err(failure)?;
@@ -117,7 +121,7 @@ impl<'a> Exchange<'a> {
                 metadata.cluster_id,
                 self.cluster_id.as_str()
             );
-            return Err(Failure::Unavailable {
+            return Err(ExchangeError::Unavailable {
                 reason: reasons::WRONG_CLUSTER,
                 message,
             });
@@ -147,7 +151,7 @@ impl<'a> Exchange<'a> {
         &self,
         mut revision: u64,
         mut pages: VecDeque<Page>,
-    ) -> Result<Pushed, Failure> {
+    ) -> Result<Pushed, ExchangeError> {
         let mut refused = BTreeMap::new();
         for _ in 0..CALLS_MAX {
             let Some(page) = pages.pop_front() else {
@@ -201,14 +205,14 @@ fn is_about_an_object(error: &Error) -> bool {
     (code || error.reason == LIMIT_REACHED) && !of_the_call.contains(&error.reason.as_str())
 }
 
-fn failure(error: Error) -> Failure {
+fn failure(error: Error) -> ExchangeError {
     match error.reason.as_str() {
-        REVISION_CONFLICT => Failure::Conflict,
-        WRONG_CLUSTER => Failure::Unavailable {
+        REVISION_CONFLICT => ExchangeError::Conflict,
+        WRONG_CLUSTER => ExchangeError::Unavailable {
             reason: reasons::WRONG_CLUSTER,
             message: error.message,
         },
-        _ => Failure::Unavailable {
+        _ => ExchangeError::Unavailable {
             reason: reasons::BROKER_UNAVAILABLE,
             message: error.to_string(),
         },

@@ -11,7 +11,7 @@ use super::declared::{Duplicate, resource_of};
 #[derive(Clone, Debug, PartialEq)]
 pub struct Report {
     /// Answer of the broker that was asked.
-    pub broker: Broker,
+    pub broker: BrokerContact,
     /// Revision of the topology after the last change that was sent. An answer with an older
     /// revision is outdated.
     pub sent: u64,
@@ -41,7 +41,7 @@ pub struct HeldBack {
 
 /// Whether a broker answered.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Broker {
+pub enum BrokerContact {
     /// No broker could be asked.
     Unavailable {
         /// One of the constants in `reasons`.
@@ -50,12 +50,12 @@ pub enum Broker {
         message: String,
     },
     /// A broker answered.
-    Answered(Answer),
+    Answered(BrokerTopology),
 }
 
 /// A broker's version and topology.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Answer {
+pub struct BrokerTopology {
     /// Version of the broker.
     pub version: String,
     /// Id of the broker's node.
@@ -65,13 +65,13 @@ pub struct Answer {
     /// Revision that all shards have applied.
     pub applied_revision: u64,
     /// State of each object, by address. Includes orphans and dead-letter queues.
-    pub objects: BTreeMap<String, Held>,
+    pub objects: BTreeMap<String, ObjectOnBroker>,
     /// Opaque value that the operator sends with the next question, for the broker to omit objects
     /// that have not changed.
     pub fingerprint: Vec<u8>,
 }
 
-impl Answer {
+impl BrokerTopology {
     /// Number of queues and topics that the broker serves for resources; orphans do not count.
     #[must_use]
     pub fn served(&self) -> usize {
@@ -90,7 +90,7 @@ impl Answer {
 
 /// State of one object on the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct ObjectOnBroker {
     /// Uid of the resource that the object was created from.
     pub uid: String,
     /// Generation of the resource that the broker has.
@@ -139,7 +139,7 @@ impl Report {
     #[must_use]
     pub fn unavailable(reason: &'static str, message: impl Into<String>) -> Self {
         Self {
-            broker: Broker::Unavailable {
+            broker: BrokerContact::Unavailable {
                 reason,
                 message: message.into(),
             },
@@ -155,17 +155,17 @@ impl Report {
 
     /// The broker's answer; `None` if no broker could be asked.
     #[must_use]
-    pub fn answer(&self) -> Option<&Answer> {
+    pub fn answer(&self) -> Option<&BrokerTopology> {
         match &self.broker {
-            Broker::Answered(answer) => Some(answer),
-            Broker::Unavailable { .. } => None,
+            BrokerContact::Answered(answer) => Some(answer),
+            BrokerContact::Unavailable { .. } => None,
         }
     }
 
     /// Whether all changes were sent and all shards have applied them.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        let settled = |answer: &Answer| answer.revision >= self.sent && answer.is_settled();
+        let settled = |answer: &BrokerTopology| answer.revision >= self.sent && answer.is_settled();
         self.unsent == 0 && self.answer().is_some_and(settled)
     }
 
@@ -183,10 +183,10 @@ impl Report {
     pub fn touched_since(&self, before: Option<&Self>) -> Touched {
         let (old, new) = match (before.map(|before| &before.broker), &self.broker) {
             (
-                Some(Broker::Unavailable { reason: old, .. }),
-                Broker::Unavailable { reason: new, .. },
+                Some(BrokerContact::Unavailable { reason: old, .. }),
+                BrokerContact::Unavailable { reason: new, .. },
             ) if old == new => return Touched::Some(BTreeSet::new()),
-            (Some(Broker::Answered(old)), Broker::Answered(new)) => (old, new),
+            (Some(BrokerContact::Answered(old)), BrokerContact::Answered(new)) => (old, new),
             _ => return Touched::All,
         };
         let Some(before) = before.filter(|before| before.serves == self.serves) else {
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     fn report(objects: &[(&str, i64)]) -> Report {
-        let held = |generation| Held {
+        let held = |generation| ObjectOnBroker {
             uid: "u".to_owned(),
             generation,
             applied: true,
@@ -223,9 +223,9 @@ mod tests {
             .iter()
             .map(|(address, generation)| ((*address).to_owned(), held(*generation)));
         Report {
-            broker: Broker::Answered(Answer {
+            broker: BrokerContact::Answered(BrokerTopology {
                 objects: objects.collect(),
-                ..Answer::default()
+                ..BrokerTopology::default()
             }),
             sent: 0,
             serves: true,

@@ -22,7 +22,7 @@ use super::exchange::{self, Exchange, Looked, Pushed};
 use super::removal::{
     Confirmed, Definitions, Frozen, confirm, data_since, definitions, is_returning,
 };
-use super::report::{Answer, Broker, Refused, Report};
+use super::report::{BrokerContact, BrokerTopology, Refused, Report};
 use crate::brokers::addresses;
 use crate::cluster::desired::ClusterId;
 use crate::cluster::observe::{pods, token};
@@ -50,7 +50,7 @@ const SETTLING_MS: [u64; 6] = [10, 20, 40, 80, 160, 320];
 
 /// Why an exchange failed before a broker was called.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum SyncError {
     #[error("cannot read what is needed to reach the broker")]
     Api(#[from] kube::Error),
 }
@@ -62,7 +62,7 @@ pub(crate) enum Failure {
 pub(crate) async fn reconcile(
     cluster: Arc<Guarded<BrokerCluster>>,
     ctx: Arc<Context>,
-) -> Result<Action, Failure> {
+) -> Result<Action, SyncError> {
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
     let Ok(cluster) = &cluster.0 else {
         return Ok(Action::await_change());
@@ -121,7 +121,7 @@ async fn report(
     ctx: &Context,
     key: &ClusterKey,
     cluster: &BrokerCluster,
-) -> Result<Report, Failure> {
+) -> Result<Report, SyncError> {
     let unavailable = |message: String| Report::unavailable(reasons::BROKER_UNAVAILABLE, message);
     let id = cluster
         .status
@@ -139,7 +139,7 @@ async fn report(
         let message = format!("Secret {} holds no token", key.control_secret());
         return Ok(Report::unavailable(reasons::CONTROL_TOKEN_MISSING, message));
     };
-    let mut last = exchange::Failure::Conflict;
+    let mut last = exchange::ExchangeError::Conflict;
     // One broker that answers is enough, because it forwards changes to the leader.
     for address in addresses {
         let is_encrypted = ctx.brokers.is_encrypted(address, &token).await;
@@ -170,8 +170,10 @@ async fn report(
         }
     }
     Ok(match last {
-        exchange::Failure::Unavailable { reason, message } => Report::unavailable(reason, message),
-        exchange::Failure::Conflict | exchange::Failure::Behind { .. } => {
+        exchange::ExchangeError::Unavailable { reason, message } => {
+            Report::unavailable(reason, message)
+        }
+        exchange::ExchangeError::Conflict | exchange::ExchangeError::Behind { .. } => {
             unavailable(last.to_string())
         }
     })
@@ -183,10 +185,10 @@ async fn agree(
     key: &ClusterKey,
     cluster: &BrokerCluster,
     exchange: &Exchange<'_>,
-) -> Result<Report, exchange::Failure> {
+) -> Result<Report, exchange::ExchangeError> {
     for wait_ms in CONFLICTS_MS {
         match converse(ctx, key, cluster, exchange).await {
-            Err(exchange::Failure::Conflict) => {}
+            Err(exchange::ExchangeError::Conflict) => {}
             other => return other,
         }
         tokio::time::sleep(Duration::from_millis(wait_ms)).await;
@@ -201,7 +203,7 @@ async fn converse(
     key: &ClusterKey,
     cluster: &BrokerCluster,
     exchange: &Exchange<'_>,
-) -> Result<Report, exchange::Failure> {
+) -> Result<Report, exchange::ExchangeError> {
     let declared = declared(ctx, key);
     let before = ctx.reports.of(key);
     let newest = before.as_deref().map_or(0, Report::known_revision);
@@ -229,7 +231,7 @@ async fn converse(
     if upserts.is_empty() && removals.is_empty() {
         return Ok(Report {
             sent: looked.answer.revision,
-            broker: Broker::Answered(looked.answer),
+            broker: BrokerContact::Answered(looked.answer),
             serves: false,
             refused: BTreeMap::new(),
             duplicates: declared.duplicates,
@@ -256,7 +258,7 @@ async fn converse(
     let answer = settled(exchange, revision).await?;
     made_empty(ctx, key, &looked.answer, &answer);
     Ok(Report {
-        broker: Broker::Answered(answer),
+        broker: BrokerContact::Answered(answer),
         sent: revision,
         serves: false,
         refused,
@@ -298,7 +300,7 @@ async fn freeze(
     exchange: &Exchange<'_>,
     pushed: Pushed,
     barred: Vec<TopologyObject>,
-) -> Result<Pushed, exchange::Failure> {
+) -> Result<Pushed, exchange::ExchangeError> {
     let is_taken = |it: &TopologyObject| !pushed.refused.contains_key(&it.address);
     let taken = barred.into_iter().filter(is_taken);
     let removals: Vec<Candidate> = taken.map(Candidate::of).collect();
@@ -313,7 +315,7 @@ async fn freeze(
 }
 
 /// Records that new queues and topics are empty, so that their first status shows figures.
-fn made_empty(ctx: &Context, key: &ClusterKey, before: &Answer, after: &Answer) {
+fn made_empty(ctx: &Context, key: &ClusterKey, before: &BrokerTopology, after: &BrokerTopology) {
     let made = after.objects.keys();
     let made = made.filter(|address| !before.objects.contains_key(*address));
     let nothing = |address: &String| {
@@ -336,21 +338,24 @@ fn refusal<'a>(
 /// computed from an outdated topology would be refused, or changes would be overlooked.
 async fn look(
     exchange: &Exchange<'_>,
-    before: Option<&Answer>,
+    before: Option<&BrokerTopology>,
     known: u64,
-) -> Result<Looked, exchange::Failure> {
+) -> Result<Looked, exchange::ExchangeError> {
     let looked = look_until(exchange, before, |answer| answer.revision >= known).await?;
     let shown = looked.answer.revision;
     if shown < known {
-        return Err(exchange::Failure::Behind { shown, known });
+        return Err(exchange::ExchangeError::Behind { shown, known });
     }
     Ok(looked)
 }
 
 /// Reads the broker's topology once all shards have applied it, or after a short wait. A report of
 /// each intermediate state would cause a write to every resource.
-async fn settled(exchange: &Exchange<'_>, sent: u64) -> Result<Answer, exchange::Failure> {
-    let is_done = |answer: &Answer| answer.revision >= sent && answer.is_settled();
+async fn settled(
+    exchange: &Exchange<'_>,
+    sent: u64,
+) -> Result<BrokerTopology, exchange::ExchangeError> {
+    let is_done = |answer: &BrokerTopology| answer.revision >= sent && answer.is_settled();
     Ok(look_until(exchange, None, is_done).await?.answer)
 }
 
@@ -358,9 +363,9 @@ async fn settled(exchange: &Exchange<'_>, sent: u64) -> Result<Answer, exchange:
 /// last one.
 async fn look_until(
     exchange: &Exchange<'_>,
-    known: Option<&Answer>,
-    is_enough: impl Fn(&Answer) -> bool,
-) -> Result<Looked, exchange::Failure> {
+    known: Option<&BrokerTopology>,
+    is_enough: impl Fn(&BrokerTopology) -> bool,
+) -> Result<Looked, exchange::ExchangeError> {
     let mut looked = exchange.look(known).await?;
     for wait_ms in SETTLING_MS {
         if is_enough(&looked.answer) {
@@ -397,7 +402,7 @@ fn agrees(declared: &Declared, looked: &Looked) -> bool {
     hash.finalize().as_slice() == looked.digest
 }
 
-fn serves_exactly(declared: &Declared, answer: &Answer) -> bool {
+fn serves_exactly(declared: &Declared, answer: &BrokerTopology) -> bool {
     let own_dead_letters = |address: &str| address.split('/').count() > 3;
     let served = answer
         .objects

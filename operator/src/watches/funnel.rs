@@ -17,10 +17,10 @@ pub(super) struct Funnel<K>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + 'static,
 {
-    state: Mutex<State<K>>,
+    state: Mutex<FunnelState<K>>,
 }
 
-struct State<K>
+struct FunnelState<K>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + 'static,
 {
@@ -40,7 +40,7 @@ where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + 'static,
 {
     pub(super) fn new(writer: Writer<K>, parts: usize) -> Self {
-        let state = State {
+        let state = FunnelState {
             store: writer.as_reader(),
             writer,
             parts,
@@ -91,7 +91,7 @@ where
     }
 }
 
-impl<K> State<K>
+impl<K> FunnelState<K>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + 'static,
 {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::jiff::Timestamp;
 use millrace_operator::cluster::build;
 use millrace_operator::cluster::desired::Desired;
-use millrace_operator::cluster::facts::{Act, Answer, Blocker, Observed, Question, Trouble};
+use millrace_operator::cluster::facts::{Act, Answer, Blocker, Observed, PodTrouble, Question};
 use millrace_operator::cluster::object::Kind;
 use millrace_operator::cluster::plan::{Plan, Step, question};
 use millrace_operator::cluster::status::recorded;
@@ -226,7 +226,7 @@ fn a_pod_that_does_not_come_back_stops_the_roll_until_a_change_helps_it() {
         let step = next(&desired, &observed);
         carry_out(&desired, &mut observed, &step);
     }
-    observed.pods[0].trouble = Some(Trouble {
+    observed.pods[0].trouble = Some(PodTrouble {
         reason: reasons::IMAGE_UNAVAILABLE,
         message: "no such image".to_owned(),
     });

@@ -2,7 +2,9 @@
 
 use k8s_openapi::jiff::Timestamp;
 use millrace_operator::cluster::desired::Desired;
-use millrace_operator::cluster::facts::{Act, Answer, Asked, Blocker, Observed, Question};
+use millrace_operator::cluster::facts::{
+    Act, Answer, Blocker, Observed, Question, ReplicationWish,
+};
 use millrace_operator::cluster::object::Kind;
 use millrace_operator::cluster::plan::{Plan, Record, Step, question};
 use millrace_operator::cluster::size::size;
@@ -161,7 +163,7 @@ fn nobody_goes_while_another_broker_is_missed() {
     let mut silent = whole.clone();
     silent.view = None;
     let mut asked = whole.clone();
-    asked.asked = Some(Asked {
+    asked.asked = Some(ReplicationWish {
         by: "queue/shop/precious".to_owned(),
         copies: 3,
     });

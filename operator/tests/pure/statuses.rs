@@ -4,12 +4,14 @@ use k8s_openapi::jiff::Timestamp;
 use millrace_crds::BrokerClusterStatus;
 use millrace_crds::access::Mode;
 use millrace_operator::cluster::desired::Desired;
-use millrace_operator::cluster::facts::{Observed, Trouble};
+use millrace_operator::cluster::facts::{Observed, PodTrouble};
 use millrace_operator::cluster::plan::{Plan, Record, Waiting};
 use millrace_operator::cluster::status::{Inputs, Outcome, recorded, status};
 use millrace_operator::condition;
 use millrace_operator::reasons;
-use millrace_operator::topology::report::{Answer, Broker, Held, HeldBack, Refused, Report};
+use millrace_operator::topology::report::{
+    BrokerContact, BrokerTopology, HeldBack, ObjectOnBroker, Refused, Report,
+};
 
 use serde_json::json;
 
@@ -53,12 +55,12 @@ fn of(desired: &Desired, observed: &Observed, report: Option<&Report>) -> Broker
 fn a_cluster_that_serves_is_ready_and_says_where() {
     let desired = desired();
     let report = Report {
-        broker: Broker::Answered(Answer {
+        broker: BrokerContact::Answered(BrokerTopology {
             version: "0.2.0".to_owned(),
             node_id: node(0),
             revision: 7,
             applied_revision: 7,
-            ..Answer::default()
+            ..BrokerTopology::default()
         }),
         serves: true,
         refused: [].into(),
@@ -115,7 +117,7 @@ fn what_keeps_the_pod_from_serving_is_the_reason() {
         ("False", reasons::STARTING)
     );
 
-    observed.pods[0].trouble = Some(Trouble {
+    observed.pods[0].trouble = Some(PodTrouble {
         reason: reasons::IMAGE_UNAVAILABLE,
         message: "no such image".to_owned(),
     });
@@ -138,7 +140,7 @@ fn a_cluster_that_cannot_be_founded_says_why_a_pod_is_missing() {
     observed.pods.truncate(1);
     observed.pods[0].ready = false;
     observed.claims.clear();
-    let trouble = Trouble {
+    let trouble = PodTrouble {
         reason: reasons::POD_NOT_CREATED,
         message: "no PriorityClass with name vip was found".to_owned(),
     };
@@ -403,7 +405,7 @@ fn a_failing_api_server_takes_nothing_away_from_a_broker_that_serves() {
 
 #[test]
 fn a_cluster_is_not_synced_while_its_broker_lacks_something_declared() {
-    let held = |applied| Held {
+    let held = |applied| ObjectOnBroker {
         uid: "u".to_owned(),
         generation: 1,
         applied,
@@ -413,9 +415,9 @@ fn a_cluster_is_not_synced_while_its_broker_lacks_something_declared() {
         adopted: false,
     };
     let report = |applied| Report {
-        broker: Broker::Answered(Answer {
+        broker: BrokerContact::Answered(BrokerTopology {
             objects: [("queue/shop/a".to_owned(), held(applied))].into(),
-            ..Answer::default()
+            ..BrokerTopology::default()
         }),
         serves: true,
         refused: [].into(),
@@ -452,7 +454,7 @@ fn a_cluster_is_not_synced_while_its_broker_lacks_something_declared() {
 
 #[test]
 fn orphans_are_counted_and_the_first_of_them_named() {
-    let held = |orphaned| Held {
+    let held = |orphaned| ObjectOnBroker {
         uid: "u".to_owned(),
         generation: 1,
         applied: true,
@@ -464,9 +466,9 @@ fn orphans_are_counted_and_the_first_of_them_named() {
     let orphans = (0..60).map(|n| (format!("queue/shop/{n:02}"), held(true)));
     let served = ("queue/shop/served".to_owned(), held(false));
     let mut report = Report::unavailable(reasons::BROKER_UNAVAILABLE, "");
-    report.broker = Broker::Answered(Answer {
+    report.broker = BrokerContact::Answered(BrokerTopology {
         objects: orphans.chain([served.clone()]).collect(),
-        ..Answer::default()
+        ..BrokerTopology::default()
     });
     let desired = desired();
     let observed = converged(&desired);
@@ -477,9 +479,9 @@ fn orphans_are_counted_and_the_first_of_them_named() {
     assert_eq!((orphans.count, orphans.first.len()), (60, 50));
     assert_eq!(orphans.first[1].address, "queue/shop/01");
     assert!(orphans.first[1].expires_at.is_some());
-    report.broker = Broker::Answered(Answer {
+    report.broker = BrokerContact::Answered(BrokerTopology {
         objects: [served].into(),
-        ..Answer::default()
+        ..BrokerTopology::default()
     });
     assert_eq!(of(&desired, &observed, Some(&report)).orphans, None);
 }

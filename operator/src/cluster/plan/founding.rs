@@ -15,7 +15,7 @@ use crate::reasons;
 
 /// Progress of the founding.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Stage {
+pub(super) enum FoundingStage {
     /// The cluster is founded.
     Founded,
     /// These steps come next.
@@ -25,15 +25,15 @@ pub(super) enum Stage {
 }
 
 /// Decides the next step of the founding.
-pub(super) fn stage(desired: &Desired, observed: &Observed) -> Stage {
+pub(super) fn stage(desired: &Desired, observed: &Observed) -> FoundingStage {
     if let Some(waiting) = strangers(desired, observed) {
-        return Stage::Waiting(waiting);
+        return FoundingStage::Waiting(waiting);
     }
     let recorded = observed.status.as_ref().and_then(|s| s.founding.as_ref());
     match recorded {
-        Some(founding) if founding.done => Stage::Founded,
+        Some(founding) if founding.done => FoundingStage::Founded,
         Some(founding) => carry_on(desired, observed, founding),
-        None if is_member_known(desired, observed) => Stage::Founded,
+        None if is_member_known(desired, observed) => FoundingStage::Founded,
         None => begin(desired, observed),
     }
 }
@@ -80,7 +80,7 @@ fn strangers(desired: &Desired, observed: &Observed) -> Option<Waiting> {
 }
 
 /// Begins the founding if every wanted broker answers and has an empty disk.
-fn begin(desired: &Desired, observed: &Observed) -> Stage {
+fn begin(desired: &Desired, observed: &Observed) -> FoundingStage {
     let mut founders = Vec::new();
     let mut missing = Vec::new();
     for ordinal in 0..desired.replicas {
@@ -94,7 +94,7 @@ fn begin(desired: &Desired, observed: &Observed) -> Stage {
         }
     }
     if !missing.is_empty() {
-        return Stage::Waiting(Waiting {
+        return FoundingStage::Waiting(Waiting {
             reason: reasons::FOUNDING,
             message: format!(
                 "{} brokers are to found the cluster; waiting until these answer: {}",
@@ -111,14 +111,14 @@ fn begin(desired: &Desired, observed: &Observed) -> Stage {
     };
     let mut steps = vec![Step::Record(Record::Founding(founding.clone()))];
     steps.extend(tell(observed, &founding));
-    Stage::Due(steps)
+    FoundingStage::Due(steps)
 }
 
 /// Sends the recorded founding to founders that do not have it, and completes it when all do.
-fn carry_on(desired: &Desired, observed: &Observed, founding: &FoundingStatus) -> Stage {
+fn carry_on(desired: &Desired, observed: &Observed, founding: &FoundingStatus) -> FoundingStage {
     let due: Vec<Step> = tell(observed, founding).collect();
     if !due.is_empty() {
-        return Stage::Due(due);
+        return FoundingStage::Due(due);
     }
     let is_told = |founder: &&FounderStatus| {
         let mut all = observed.brokers.values();
@@ -127,14 +127,14 @@ fn carry_on(desired: &Desired, observed: &Observed, founding: &FoundingStatus) -
     let (told, missing): (Vec<&FounderStatus>, Vec<&FounderStatus>) =
         founding.founders.iter().partition(is_told);
     let Some(first) = missing.first() else {
-        return Stage::Due(vec![Step::Record(Record::Founded)]);
+        return FoundingStage::Due(vec![Step::Record(Record::Founded)]);
     };
     let everybody_answers = (0..desired.replicas).all(|ordinal| {
         let said = said(observed, &desired.key.pod(ordinal));
         said.is_some_and(|said| said.node_id().is_some())
     });
     if !everybody_answers {
-        return Stage::Waiting(Waiting {
+        return FoundingStage::Waiting(Waiting {
             reason: reasons::FOUNDING,
             message: format!("waiting until the broker at {} answers", first.address),
         });
@@ -142,9 +142,9 @@ fn carry_on(desired: &Desired, observed: &Observed, founding: &FoundingStatus) -
     if told.len() * 2 > founding.founders.len() {
         // A majority has the record, so the founding is complete. A founder that has lost its disk
         // joins as a new node.
-        return Stage::Due(vec![Step::Record(Record::Founded)]);
+        return FoundingStage::Due(vec![Step::Record(Record::Founded)]);
     }
-    Stage::Waiting(Waiting {
+    FoundingStage::Waiting(Waiting {
         reason: reasons::FOUNDER_LOST,
         message: format!(
             "node {} lost its disk before the cluster was founded, and no majority is left; delete \

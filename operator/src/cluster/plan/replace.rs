@@ -18,7 +18,7 @@ use crate::reasons;
 pub const REPLACE_NODE: &str = "ReplaceNode";
 
 /// Progress of a replacement.
-enum Turn<'a> {
+enum ReplaceAction<'a> {
     /// The spec names the node with this id, which still has this claim.
     Begin(&'a Claim, &'a str),
     /// The operation is recorded; this claim and its pod are to be deleted.
@@ -31,21 +31,21 @@ enum Turn<'a> {
 /// The question that the brokers have to answer before [`replace`] can decide.
 pub(super) fn question(desired: &Desired, observed: &Observed) -> Option<Question> {
     match turn(desired, observed)? {
-        Turn::Begin(claim, node_id) => {
+        ReplaceAction::Begin(claim, node_id) => {
             let pod = desired.key.pod(claim.ordinal);
             (!serves(observed, &pod)).then(|| Question::CanStop(node_id.to_owned()))
         }
-        Turn::Empty(_) => None,
-        Turn::Return(pod, _) => member(observed, pod).map(Question::CaughtUp),
+        ReplaceAction::Empty(_) => None,
+        ReplaceAction::Return(pod, _) => member(observed, pod).map(Question::CaughtUp),
     }
 }
 
 /// The next step of a replacement; `None` if no node is to be replaced.
 pub(super) fn replace(desired: &Desired, observed: &Observed) -> Option<Plan> {
     Some(match turn(desired, observed)? {
-        Turn::Begin(claim, node_id) => begin(desired, observed, claim, node_id),
-        Turn::Empty(claim) => empty(desired, observed, claim),
-        Turn::Return(pod, lost) => come_back(observed, pod, lost),
+        ReplaceAction::Begin(claim, node_id) => begin(desired, observed, claim, node_id),
+        ReplaceAction::Empty(claim) => empty(desired, observed, claim),
+        ReplaceAction::Return(pod, lost) => come_back(observed, pod, lost),
     })
 }
 
@@ -62,20 +62,22 @@ fn under_way(observed: &Observed) -> Option<(&str, &str)> {
     names.filter(|_| is_ours)
 }
 
-fn turn<'a>(desired: &'a Desired, observed: &'a Observed) -> Option<Turn<'a>> {
+fn turn<'a>(desired: &'a Desired, observed: &'a Observed) -> Option<ReplaceAction<'a>> {
     let claim_of = |node_id: &str| {
         let mut claims = observed.claims.iter();
         claims.find(|claim| claim.node_id.as_deref() == Some(node_id))
     };
     if let Some((pod, node_id)) = under_way(observed) {
-        return Some(claim_of(node_id).map_or(Turn::Return(pod, node_id), Turn::Empty));
+        return Some(
+            claim_of(node_id).map_or(ReplaceAction::Return(pod, node_id), ReplaceAction::Empty),
+        );
     }
     let operation = observed.status.as_ref().and_then(|s| s.operation.as_ref());
     if operation.is_some() {
         return None;
     }
     let mut named = desired.replace_nodes.iter();
-    named.find_map(|node_id| Some(Turn::Begin(claim_of(node_id)?, node_id)))
+    named.find_map(|node_id| Some(ReplaceAction::Begin(claim_of(node_id)?, node_id)))
 }
 
 fn serves(observed: &Observed, pod: &str) -> bool {

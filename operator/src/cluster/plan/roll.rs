@@ -17,7 +17,7 @@ use crate::cluster::outdated::Wanted;
 use crate::reasons;
 
 /// The next action of a rolling restart, with the pod that it concerns.
-enum Turn<'a> {
+enum RollAction<'a> {
     /// There is nothing to do: every pod is up to date, or another operation has precedence.
     Nobody,
     /// The next restart has to wait.
@@ -37,8 +37,8 @@ enum Turn<'a> {
 /// The question that the brokers have to answer before [`roll`] can decide.
 pub(super) fn question(desired: &Desired, observed: &Observed) -> Option<Question> {
     match turn(desired, observed) {
-        Turn::Begin(pod) | Turn::Stop(pod) => can_stop(observed, pod),
-        Turn::Return(pod) if pod.ready => caught_up(observed, pod),
+        RollAction::Begin(pod) | RollAction::Stop(pod) => can_stop(observed, pod),
+        RollAction::Return(pod) if pod.ready => caught_up(observed, pod),
         _ => None,
     }
 }
@@ -46,17 +46,17 @@ pub(super) fn question(desired: &Desired, observed: &Observed) -> Option<Questio
 /// The next step of the rolling restart; an empty plan if there is none.
 pub(super) fn roll(desired: &Desired, observed: &Observed) -> Plan {
     match turn(desired, observed) {
-        Turn::Nobody => Plan::default(),
-        Turn::Wait(waiting) => Plan::waiting(waiting),
-        Turn::Begin(pod) => begin(desired, observed, pod),
-        Turn::Stop(pod) => stop(desired, observed, pod),
-        Turn::Return(pod) => come_back(observed, pod),
-        Turn::Replace(pod) => Plan::of(vec![delete(desired, observed, pod)]),
-        Turn::Forget => Plan::of(vec![Step::Record(Record::Finished)]),
+        RollAction::Nobody => Plan::default(),
+        RollAction::Wait(waiting) => Plan::waiting(waiting),
+        RollAction::Begin(pod) => begin(desired, observed, pod),
+        RollAction::Stop(pod) => stop(desired, observed, pod),
+        RollAction::Return(pod) => come_back(observed, pod),
+        RollAction::Replace(pod) => Plan::of(vec![delete(desired, observed, pod)]),
+        RollAction::Forget => Plan::of(vec![Step::Record(Record::Finished)]),
     }
 }
 
-fn turn<'a>(desired: &Desired, observed: &'a Observed) -> Turn<'a> {
+fn turn<'a>(desired: &Desired, observed: &'a Observed) -> RollAction<'a> {
     let wanted = Wanted::of(desired, observed);
     let is_old = |pod: &&Pod| wanted.is_old(pod);
     let is_seen = is_seen_by_its_controller(observed, &desired.key.stateful_set());
@@ -64,54 +64,54 @@ fn turn<'a>(desired: &Desired, observed: &'a Observed) -> Turn<'a> {
     if let Some(pod) = observed.pods.iter().find(idle)
         && is_seen
     {
-        return Turn::Replace(pod);
+        return RollAction::Replace(pod);
     }
     let operation = observed.status.as_ref().and_then(|s| s.operation.as_ref());
     if let Some(operation) = operation {
         let name = operation.pod.as_deref().unwrap_or_default();
         if shrink::is_ours(operation) || operation.type_ == RECOVER {
-            return Turn::Nobody;
+            return RollAction::Nobody;
         }
         let is_ours = desired
             .key
             .ordinal(name)
             .is_some_and(|n| n < desired.replicas);
         if operation.type_ != RESTART_POD || !is_ours {
-            return Turn::Forget;
+            return RollAction::Forget;
         }
         let pod = observed.pods.iter().find(|pod| pod.name == name);
         return match pod {
-            Some(pod) if !pod.leaving && is_old(&pod) => Turn::Stop(pod),
-            Some(pod) if !pod.leaving => Turn::Return(pod),
-            _ => Turn::Wait(restarting(format!("pod {name} is being created again"))),
+            Some(pod) if !pod.leaving && is_old(&pod) => RollAction::Stop(pod),
+            Some(pod) if !pod.leaving => RollAction::Return(pod),
+            _ => RollAction::Wait(restarting(format!("pod {name} is being created again"))),
         };
     }
     if observed.pods.iter().any(|pod| pod.leaving) {
-        return Turn::Nobody;
+        return RollAction::Nobody;
     }
     let old: Vec<&Pod> = observed.pods.iter().filter(is_old).collect();
     let Some(first) = old.first().copied() else {
-        return Turn::Nobody;
+        return RollAction::Nobody;
     };
     if !is_seen {
-        return Turn::Wait(Waiting {
+        return RollAction::Wait(Waiting {
             reason: reasons::APPLYING,
             message: "the StatefulSet controller has not seen the change yet".to_owned(),
         });
     }
     // A pod that is down comes first, because the change may repair it.
     if let Some(down) = old.iter().copied().find(|pod| !pod.ready) {
-        return Turn::Begin(down);
+        return RollAction::Begin(down);
     }
     if let Some(held) = hold::restart(desired, observed, &old) {
-        return Turn::Wait(held);
+        return RollAction::Wait(held);
     }
     let down = observed.pods.iter().find(|pod| !pod.ready);
     let missing = (observed.pods.len() as u64) < u64::from(desired.replicas);
     match down {
-        Some(down) => Turn::Wait(blocked(first, &format!("pod {} is not ready", down.name))),
-        None if missing => Turn::Wait(blocked(first, "a pod is missing")),
-        None => Turn::Begin(first),
+        Some(down) => RollAction::Wait(blocked(first, &format!("pod {} is not ready", down.name))),
+        None if missing => RollAction::Wait(blocked(first, "a pod is missing")),
+        None => RollAction::Begin(first),
     }
 }
 
@@ -160,9 +160,9 @@ fn stop(desired: &Desired, observed: &Observed, pod: &Pod) -> Plan {
 /// Whether a pod that leads shards may be stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Led {
-    /// It may: it will be drained first.
+    /// The pod may stop, because its broker is drained first.
     Fine,
-    /// It may not: it is about to be deleted.
+    /// The pod may not stop yet, because the next step deletes it.
     Blocks,
 }
 

@@ -10,7 +10,9 @@ use millrace_crds::{Keeping, OperationStatus};
 use super::roll::listed;
 use super::{Plan, Record, Step, Waiting, hold};
 use crate::cluster::desired::{ClusterId, Desired, NODES_MAX};
-use crate::cluster::facts::{Act, Answer, Asked, Claim, Node, Observed, Pod, Question, Said, View};
+use crate::cluster::facts::{
+    Act, Answer, Claim, Node, Observed, Pod, Question, ReplicationWish, Said, View,
+};
 use crate::reasons;
 
 /// Value of `status.operation.type` while a broker's replicas move to the others.
@@ -184,7 +186,7 @@ fn begin(desired: &Desired, observed: &Observed, ordinal: u32) -> Plan {
         Plan::waiting(Waiting { reason, message })
     };
     if let Some(asked) = observed.asked.as_ref().filter(|it| it.copies > ordinal) {
-        let Asked { by, copies } = asked;
+        let ReplicationWish { by, copies } = asked;
         return blocked(format!("{by} asks for {copies} copies of its messages"));
     }
     let Some(node_id) = node_in(observed, &pod, ordinal) else {

@@ -16,7 +16,7 @@ const CLUSTER: &str = "/apis/millrace.dev/v1alpha1/namespaces/shop/brokercluster
 const SERVICE: &str = "/api/v1/namespaces/shop/services/main";
 
 /// Reconciles the cluster; returns reason and message of each `Ready` condition that was written.
-async fn ready_after(api: &FakeApi) -> (Result<Action, Failure>, Vec<(String, String)>) {
+async fn ready_after(api: &FakeApi) -> (Result<Action, ReconcileError>, Vec<(String, String)>) {
     let pods = serde_json::json!({ "metadata": {}, "items": [] });
     api.has("/api/v1/namespaces/shop/pods", pods);
     let (context, _listeners) = context(api, 1, &[]);
@@ -161,7 +161,10 @@ async fn a_status_that_was_not_taken_is_written_again() {
 
     let (result, _) = ready_after(&api).await;
 
-    assert!(matches!(result, Err(Failure::Status(_))), "{result:?}");
+    assert!(
+        matches!(result, Err(ReconcileError::Status(_))),
+        "{result:?}"
+    );
 }
 
 #[tokio::test]
@@ -175,7 +178,10 @@ async fn nothing_is_made_while_the_id_could_not_be_written_down() {
 
     let (result, _) = ready_after(&api).await;
 
-    assert!(matches!(result, Err(Failure::Apply(_))), "{result:?}");
+    assert!(
+        matches!(result, Err(ReconcileError::Apply(_))),
+        "{result:?}"
+    );
     let made = api.asked(&Method::PATCH).into_iter();
     let made: Vec<String> = made.map(|asked| asked.path).collect();
     assert!(
@@ -311,7 +317,7 @@ async fn a_cluster_without_pods_says_what_only_events_say() {
 async fn with_brokers<B: Brokers + 'static>(
     api: &FakeApi,
     brokers: &Arc<B>,
-) -> Result<Action, Failure> {
+) -> Result<Action, ReconcileError> {
     let (context, _listeners) = context(api, 1, &[]);
     let context = Context {
         brokers: Arc::<B>::clone(brokers),
@@ -339,7 +345,10 @@ async fn no_broker_is_told_of_a_founding_that_could_not_be_written_down() {
 
     let result = with_brokers(&api, &brokers).await;
 
-    assert!(matches!(result, Err(Failure::Apply(_))), "{result:?}");
+    assert!(
+        matches!(result, Err(ReconcileError::Apply(_))),
+        "{result:?}"
+    );
     assert_eq!(brokers.told(), []);
 }
 
@@ -351,7 +360,10 @@ async fn a_broker_that_was_not_reached_is_told_the_same_by_the_next_operator() {
     brokers.is_deaf_after(1);
 
     let failed = with_brokers(&api, &brokers).await;
-    assert!(matches!(failed, Err(Failure::Apply(_))), "{failed:?}");
+    assert!(
+        matches!(failed, Err(ReconcileError::Apply(_))),
+        "{failed:?}"
+    );
     let recorded = written(&api);
     assert_eq!(
         recorded["founding"]["founders"].as_array().map(Vec::len),
@@ -430,7 +442,10 @@ async fn a_recovery_waits_for_an_order_and_is_written_down_before_the_broker_get
     let conflict = failure(409, "Conflict", "the object has been modified");
     api.answer(Method::PATCH, &format!("{CLUSTER}/status"), 409, conflict);
     let failed = with_brokers(&api, &brokers).await;
-    assert!(matches!(failed, Err(Failure::Apply(_))), "{failed:?}");
+    assert!(
+        matches!(failed, Err(ReconcileError::Apply(_))),
+        "{failed:?}"
+    );
     assert_eq!(brokers.ordered(), []);
 
     let api = with_order(&order);

@@ -7,7 +7,7 @@ use crate::cluster::desired::Desired;
 use crate::cluster::facts::{Node, Observed, Pod, Said};
 use crate::cluster::plan::is_founded;
 use crate::cluster::size::size;
-use crate::topology::report::{Answer, Report};
+use crate::topology::report::{BrokerTopology, Report};
 
 /// The nodes, ordered by pod. A node whose pod is missing or does not answer keeps the values that
 /// were last known.
@@ -40,7 +40,7 @@ fn one(
     name: &str,
     pod: Option<&Pod>,
     before: Option<&NodeStatus>,
-    answer: Option<&Answer>,
+    answer: Option<&BrokerTopology>,
 ) -> NodeStatus {
     let said = observed.brokers.get(name);
     let node_id = match said.and_then(Said::node_id) {

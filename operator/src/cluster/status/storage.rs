@@ -33,7 +33,7 @@ pub(super) fn verdict(inputs: Inputs<'_>) -> Verdict {
     let brokers = size(desired, observed);
     let used = observed.claims.iter();
     let used = used.filter(|claim| claim.ordinal < brokers && claim.volume.is_there());
-    let mut troubles: Vec<Trouble> = used
+    let mut troubles: Vec<DiskTrouble> = used
         .filter_map(|claim| trouble(desired, observed, claim))
         .collect();
     troubles.sort_by_key(|trouble| trouble.rank);
@@ -46,7 +46,7 @@ pub(super) fn verdict(inputs: Inputs<'_>) -> Verdict {
 }
 
 /// A problem of one disk.
-struct Trouble {
+struct DiskTrouble {
     /// Severity: the problem with the lowest rank determines the reason of the condition.
     rank: u8,
     reason: &'static str,
@@ -54,7 +54,7 @@ struct Trouble {
 }
 
 /// The most severe problem of a disk. For a full disk, the message also says why it does not grow.
-fn trouble(desired: &Desired, observed: &Observed, claim: &Claim) -> Option<Trouble> {
+fn trouble(desired: &Desired, observed: &Observed, claim: &Claim) -> Option<DiskTrouble> {
     let growth = growth(desired, observed, claim);
     let room = disks::room(desired, observed, claim);
     let Some(Room { reserve, .. }) = room.filter(|room| room.free < room.reserve) else {
@@ -71,7 +71,7 @@ fn trouble(desired: &Desired, observed: &Observed, claim: &Claim) -> Option<Trou
          free; {next}",
         reserve.as_str()
     );
-    Some(Trouble {
+    Some(DiskTrouble {
         rank: 0,
         reason: reasons::DISK_FULL,
         message,
@@ -93,11 +93,11 @@ fn offline(desired: &Desired) -> String {
 }
 
 /// The problem of a disk that should grow; `None` if it has the size that it should.
-fn growth(desired: &Desired, observed: &Observed, claim: &Claim) -> Option<Trouble> {
+fn growth(desired: &Desired, observed: &Observed, claim: &Claim) -> Option<DiskTrouble> {
     /// Words by which the API server reports an exceeded quota.
     const QUOTA: &str = "exceeded quota";
     let trouble = |rank, reason, message| {
-        Some(Trouble {
+        Some(DiskTrouble {
             rank,
             reason,
             message,
@@ -147,7 +147,7 @@ fn growth(desired: &Desired, observed: &Observed, claim: &Claim) -> Option<Troub
         let message = format!("claim {name} grows from {has} to {wanted}");
         return trouble(4, reasons::GROWING, message);
     }
-    disks::is_at_its_end(desired, observed, claim).then(|| Trouble {
+    disks::is_at_its_end(desired, observed, claim).then(|| DiskTrouble {
         rank: 3,
         reason: reasons::CEILING_REACHED,
         message: format!(

@@ -5,7 +5,7 @@ use millrace_crds::OperationStatus;
 
 use super::crew::{Crew, crew};
 use super::{Inputs, Outcome, certificates, storage};
-use crate::cluster::facts::Trouble;
+use crate::cluster::facts::PodTrouble;
 use crate::cluster::listeners;
 use crate::cluster::plan::{
     EMPTY_NODE, HELD, RECOVER, REMOVE_POD, REPLACE_NODE, RESTART_POD, Waiting, objection,
@@ -13,7 +13,7 @@ use crate::cluster::plan::{
 use crate::cluster::size::size;
 use crate::condition::{Truth, Verdict, find};
 use crate::reasons::{self, condition};
-use crate::topology::report::{Broker, Report};
+use crate::topology::report::{BrokerContact, Report};
 
 /// Reasons for which a plan may wait without an effect on the condition `Ready`.
 const HARMLESS: [&str; 14] = [
@@ -88,7 +88,7 @@ fn ready(inputs: Inputs<'_>, operation: Option<&OperationStatus>) -> Verdict {
     let pods = pods.unwrap_or_default();
     let of_pods = pods.iter().find_map(|pod| pod.trouble.as_ref());
     let of_missing = || inputs.observed?.missing.values().next();
-    if let Some(Trouble { reason, message }) = of_pods.or_else(of_missing) {
+    if let Some(PodTrouble { reason, message }) = of_pods.or_else(of_missing) {
         return refuse(reason, message);
     }
     if let Some(Waiting { reason, message }) = founding {
@@ -310,12 +310,12 @@ fn synced(report: Option<&Report>, before: &[Condition]) -> Verdict {
             .unwrap_or_else(|| verdict(Truth::Unknown, reasons::BROKER_UNAVAILABLE, message));
     };
     match &report.broker {
-        Broker::Unavailable { reason, message } => verdict(Truth::False, reason, message),
-        Broker::Answered(_) if !report.is_settled() => {
+        BrokerContact::Unavailable { reason, message } => verdict(Truth::False, reason, message),
+        BrokerContact::Answered(_) if !report.is_settled() => {
             let message = "not every shard has applied all that is declared yet";
             verdict(Truth::False, reasons::SYNCING, message)
         }
-        Broker::Answered(_) => synced_but(report).map_or_else(
+        BrokerContact::Answered(_) => synced_but(report).map_or_else(
             || {
                 let message = "queues and topics are as declared";
                 verdict(Truth::True, reasons::READY, message)

@@ -4,7 +4,7 @@ use axum::http::Method;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::fakes::{Api, Broker as FakeBroker, CLUSTER_UID, cluster, context, failure, queue};
+use crate::fakes::{Api, CLUSTER_UID, FakeBroker, cluster, context, failure, queue};
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const NAMESPACE: &str = "/apis/millrace.dev/v1alpha1/namespaces/shop";
@@ -261,8 +261,8 @@ async fn a_broker_that_cannot_be_asked_is_a_report_not_an_error() {
         let report = exchange(&api, &FakeBroker::default(), &[]).await;
 
         match &report.broker {
-            Broker::Unavailable { reason, .. } => assert_eq!(*reason, expected),
-            Broker::Answered(_) => panic!("the broker answered, though {expected}"),
+            BrokerContact::Unavailable { reason, .. } => assert_eq!(*reason, expected),
+            BrokerContact::Answered(_) => panic!("the broker answered, though {expected}"),
         }
     }
 }
@@ -347,10 +347,10 @@ async fn a_broker_that_does_not_get_on_is_asked_ever_less_often() {
     let (context, _listeners) = context(&api(), 1, &[]);
     let key = ClusterKey::new("shop", "main");
     let report = |revision, applied_revision| Report {
-        broker: Broker::Answered(Answer {
+        broker: BrokerContact::Answered(BrokerTopology {
             revision,
             applied_revision,
-            ..Answer::default()
+            ..BrokerTopology::default()
         }),
         sent: revision,
         serves: true,
@@ -460,9 +460,9 @@ async fn brokers_that_went_back_to_an_older_topology_are_believed_the_second_tim
     let key = ClusterKey::new("shop", "main");
     let cached = context.stores.clusters.get(&key.object_ref()).unwrap();
     let mut before = Report::unavailable(reasons::BROKER_UNAVAILABLE, "");
-    before.broker = Broker::Answered(Answer {
+    before.broker = BrokerContact::Answered(BrokerTopology {
         revision: 7,
-        ..Answer::default()
+        ..BrokerTopology::default()
     });
     context.reports.put(key.clone(), Arc::new(before));
     let round = || reconcile(Arc::clone(&cached), Arc::clone(&context));
