@@ -26,7 +26,7 @@ enum Verb {
     ClusterCommand(Box<ClusterCommand>),
     /// Check topology files: the YAML that declares queues and topics
     #[command(subcommand)]
-    Topology(topology::Verb),
+    Topology(topology::TopologyVerb),
 }
 
 /// Parses a duration such as `250ms`, `10s`, `5m` or `1h30m`, in the same form as the Kubernetes

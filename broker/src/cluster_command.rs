@@ -14,10 +14,10 @@ use crate::{
 
 /// One of these commands, with its options.
 #[derive(Debug)]
-pub struct ClusterCommand(Verb);
+pub struct ClusterCommand(ClusterVerb);
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum ClusterVerb {
     /// Send messages to a queue or topic
     #[command(after_help = EXIT_CODES)]
     Publish(publish::Args),
@@ -45,7 +45,7 @@ enum Verb {
     /// Undo `pause`
     #[command(after_help = EXIT_CODES)]
     Resume(manage::QueueArgs),
-    /// Deliver parked messages again: those that have failed and hold back their keys
+    /// Deliver parked messages again: failed messages that block later ones with the same key
     #[command(after_help = EXIT_CODES)]
     Retry(manage::RetryArgs),
     /// Remove messages that were never delivered, such as delayed ones, or that are parked
@@ -96,7 +96,7 @@ enum Verb {
     /// Undo `cordon`: let a node get replicas again
     #[command(after_help = EXIT_CODES)]
     Uncordon(nodes::NodeArgs),
-    /// Remove a node that has no replicas from the cluster for good
+    /// Remove a node that has no replicas from the list of the cluster's nodes
     #[command(after_help = EXIT_CODES)]
     Forget(nodes::NodeArgs),
     /// Make another node the leader of a shard
@@ -180,8 +180,8 @@ impl ClusterCommand {
     #[must_use]
     pub const fn respondent(&self) -> Respondent<'_> {
         match &self.0 {
-            Verb::Recover(args) => Respondent::Node(args.from.as_str()),
-            Verb::Restore(_) => Respondent::Any,
+            ClusterVerb::Recover(args) => Respondent::Node(args.from.as_str()),
+            ClusterVerb::Restore(_) => Respondent::Any,
             _ => Respondent::Ready,
         }
     }
@@ -207,37 +207,37 @@ impl ClusterCommand {
     /// When the command fails; the error has a text for people and an exit code.
     pub async fn run(self) -> Result<(), Failure> {
         match self.0 {
-            Verb::Publish(args) => publish::run(args).await,
-            Verb::Request(args) => request::run(args).await,
-            Verb::Consume(args) => consume::run(args).await,
-            Verb::Read(args) => read::run(args).await,
-            Verb::Peek(args) => peek::run(args).await,
-            Verb::Redrive(args) => redrive::run(args).await,
-            Verb::Purge(args) => manage::purge(args).await,
-            Verb::Pause(args) => manage::pause(args).await,
-            Verb::Resume(args) => manage::resume(args).await,
-            Verb::Retry(args) => manage::retry(args).await,
-            Verb::Cancel(args) => manage::cancel(args).await,
-            Verb::Describe(args) => describe::run(args).await,
-            Verb::List(args) => list::run(args).await,
-            Verb::Quotas(args) => quotas::run(args).await,
-            Verb::Declare(args) => declare::run(args).await,
-            Verb::Delete(args) => delete::run(args).await,
-            Verb::Bind(args) => bind::bind(args).await,
-            Verb::Unbind(args) => bind::unbind(args).await,
-            Verb::Export(args) => export::run(args).await,
-            Verb::Nodes(args) => nodes::nodes(args).await,
-            Verb::Shards(args) => nodes::shards(args).await,
-            Verb::CanStop(args) => nodes::can_stop(args).await,
-            Verb::Drain(args) => nodes::drain(args).await,
-            Verb::Undrain(args) => nodes::undrain(args).await,
-            Verb::Cordon(args) => nodes::cordon(args).await,
-            Verb::Uncordon(args) => nodes::uncordon(args).await,
-            Verb::Forget(args) => nodes::forget(args).await,
-            Verb::Transfer(args) => nodes::transfer(args).await,
-            Verb::Move(args) => nodes::move_replica(args).await,
-            Verb::Recover(args) => nodes::recover(args).await,
-            Verb::Restore(args) => restore::restore(args).await,
+            ClusterVerb::Publish(args) => publish::run(args).await,
+            ClusterVerb::Request(args) => request::run(args).await,
+            ClusterVerb::Consume(args) => consume::run(args).await,
+            ClusterVerb::Read(args) => read::run(args).await,
+            ClusterVerb::Peek(args) => peek::run(args).await,
+            ClusterVerb::Redrive(args) => redrive::run(args).await,
+            ClusterVerb::Purge(args) => manage::purge(args).await,
+            ClusterVerb::Pause(args) => manage::pause(args).await,
+            ClusterVerb::Resume(args) => manage::resume(args).await,
+            ClusterVerb::Retry(args) => manage::retry(args).await,
+            ClusterVerb::Cancel(args) => manage::cancel(args).await,
+            ClusterVerb::Describe(args) => describe::run(args).await,
+            ClusterVerb::List(args) => list::run(args).await,
+            ClusterVerb::Quotas(args) => quotas::run(args).await,
+            ClusterVerb::Declare(args) => declare::run(args).await,
+            ClusterVerb::Delete(args) => delete::run(args).await,
+            ClusterVerb::Bind(args) => bind::bind(args).await,
+            ClusterVerb::Unbind(args) => bind::unbind(args).await,
+            ClusterVerb::Export(args) => export::run(args).await,
+            ClusterVerb::Nodes(args) => nodes::nodes(args).await,
+            ClusterVerb::Shards(args) => nodes::shards(args).await,
+            ClusterVerb::CanStop(args) => nodes::can_stop(args).await,
+            ClusterVerb::Drain(args) => nodes::drain(args).await,
+            ClusterVerb::Undrain(args) => nodes::undrain(args).await,
+            ClusterVerb::Cordon(args) => nodes::cordon(args).await,
+            ClusterVerb::Uncordon(args) => nodes::uncordon(args).await,
+            ClusterVerb::Forget(args) => nodes::forget(args).await,
+            ClusterVerb::Transfer(args) => nodes::transfer(args).await,
+            ClusterVerb::Move(args) => nodes::move_replica(args).await,
+            ClusterVerb::Recover(args) => nodes::recover(args).await,
+            ClusterVerb::Restore(args) => restore::restore(args).await,
         }
     }
 
@@ -246,43 +246,47 @@ impl ClusterCommand {
         let clients = |connection, namespace| (PortOptions::Clients(connection), Some(namespace));
         let control = |port| (PortOptions::Control(port), None);
         match &mut self.0 {
-            Verb::Publish(args) => clients(&mut args.connection, &mut args.target.namespace),
-            Verb::Request(args) => clients(&mut args.connection, &mut args.target.namespace),
-            Verb::Consume(args) => clients(&mut args.connection, &mut args.target.namespace),
-            Verb::Read(args) => clients(&mut args.connection, &mut args.target.namespace),
-            Verb::Peek(args) => clients(&mut args.connection, &mut args.target.namespace),
-            Verb::Redrive(args) => clients(&mut args.connection, &mut args.target.namespace),
-            Verb::Purge(args) | Verb::Resume(args) => {
+            ClusterVerb::Publish(args) => clients(&mut args.connection, &mut args.target.namespace),
+            ClusterVerb::Request(args) => clients(&mut args.connection, &mut args.target.namespace),
+            ClusterVerb::Consume(args) => clients(&mut args.connection, &mut args.target.namespace),
+            ClusterVerb::Read(args) => clients(&mut args.connection, &mut args.target.namespace),
+            ClusterVerb::Peek(args) => clients(&mut args.connection, &mut args.target.namespace),
+            ClusterVerb::Redrive(args) => clients(&mut args.connection, &mut args.target.namespace),
+            ClusterVerb::Purge(args) | ClusterVerb::Resume(args) => {
                 clients(&mut args.connection, &mut args.target.namespace)
             }
-            Verb::Pause(args) => {
+            ClusterVerb::Pause(args) => {
                 clients(&mut args.queue.connection, &mut args.queue.target.namespace)
             }
-            Verb::Retry(args) => {
+            ClusterVerb::Retry(args) => {
                 clients(&mut args.queue.connection, &mut args.queue.target.namespace)
             }
-            Verb::Cancel(args) => {
+            ClusterVerb::Cancel(args) => {
                 clients(&mut args.queue.connection, &mut args.queue.target.namespace)
             }
-            Verb::Describe(args) => clients(&mut args.connection, &mut args.target.namespace),
-            Verb::List(args) => clients(&mut args.connection, &mut args.namespace),
-            Verb::Quotas(args) => (PortOptions::Clients(&mut args.connection), None),
-            Verb::Declare(args) => clients(&mut args.connection, &mut args.namespace),
-            Verb::Delete(args) => clients(&mut args.connection, &mut args.namespace),
-            Verb::Bind(args) => clients(&mut args.binding.connection, &mut args.binding.namespace),
-            Verb::Unbind(args) => clients(&mut args.connection, &mut args.namespace),
-            Verb::Export(args) => clients(&mut args.connection, &mut args.namespace),
-            Verb::Nodes(args) | Verb::Shards(args) => control(&mut args.port),
-            Verb::CanStop(args) => control(&mut args.node.port),
-            Verb::Drain(args) => control(&mut args.node.port),
-            Verb::Undrain(args)
-            | Verb::Cordon(args)
-            | Verb::Uncordon(args)
-            | Verb::Forget(args) => control(&mut args.port),
-            Verb::Transfer(args) => control(&mut args.port),
-            Verb::Move(args) => control(&mut args.port),
-            Verb::Recover(args) => control(&mut args.port),
-            Verb::Restore(args) => control(&mut args.port),
+            ClusterVerb::Describe(args) => {
+                clients(&mut args.connection, &mut args.target.namespace)
+            }
+            ClusterVerb::List(args) => clients(&mut args.connection, &mut args.namespace),
+            ClusterVerb::Quotas(args) => (PortOptions::Clients(&mut args.connection), None),
+            ClusterVerb::Declare(args) => clients(&mut args.connection, &mut args.namespace),
+            ClusterVerb::Delete(args) => clients(&mut args.connection, &mut args.namespace),
+            ClusterVerb::Bind(args) => {
+                clients(&mut args.binding.connection, &mut args.binding.namespace)
+            }
+            ClusterVerb::Unbind(args) => clients(&mut args.connection, &mut args.namespace),
+            ClusterVerb::Export(args) => clients(&mut args.connection, &mut args.namespace),
+            ClusterVerb::Nodes(args) | ClusterVerb::Shards(args) => control(&mut args.port),
+            ClusterVerb::CanStop(args) => control(&mut args.node.port),
+            ClusterVerb::Drain(args) => control(&mut args.node.port),
+            ClusterVerb::Undrain(args)
+            | ClusterVerb::Cordon(args)
+            | ClusterVerb::Uncordon(args)
+            | ClusterVerb::Forget(args) => control(&mut args.port),
+            ClusterVerb::Transfer(args) => control(&mut args.port),
+            ClusterVerb::Move(args) => control(&mut args.port),
+            ClusterVerb::Recover(args) => control(&mut args.port),
+            ClusterVerb::Restore(args) => control(&mut args.port),
         }
     }
 }
@@ -294,7 +298,7 @@ enum PortOptions<'a> {
 
 impl FromArgMatches for ClusterCommand {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Verb::from_arg_matches(matches).map(Self)
+        ClusterVerb::from_arg_matches(matches).map(Self)
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -304,14 +308,14 @@ impl FromArgMatches for ClusterCommand {
 
 impl Subcommand for ClusterCommand {
     fn augment_subcommands(command: Command) -> Command {
-        Verb::augment_subcommands(command)
+        ClusterVerb::augment_subcommands(command)
     }
 
     fn augment_subcommands_for_update(command: Command) -> Command {
-        Verb::augment_subcommands_for_update(command)
+        ClusterVerb::augment_subcommands_for_update(command)
     }
 
     fn has_subcommand(name: &str) -> bool {
-        Verb::has_subcommand(name)
+        ClusterVerb::has_subcommand(name)
     }
 }

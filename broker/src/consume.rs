@@ -16,7 +16,7 @@ use crate::cli::duration;
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::interrupt::Interrupts;
-use crate::output::Format;
+use crate::output::MessageFormat;
 use crate::target::Target;
 use crate::{call, json, tell};
 
@@ -67,7 +67,7 @@ pub(crate) struct Args {
     note: String,
     /// How each message is written
     #[arg(long, value_enum, default_value = "json")]
-    format: Format,
+    format: MessageFormat,
     /// Stop when no message has arrived for this long
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     wait: Option<Duration>,
@@ -96,8 +96,8 @@ impl Args {
     /// Formats a message as `--format` says, without a line end.
     fn text(&self, delivery: &Delivery) -> Vec<u8> {
         match self.format {
-            Format::Json => json::received(delivery).to_string().into_bytes(),
-            Format::Raw => delivery.message.payload.to_vec(),
+            MessageFormat::Json => json::received(delivery).to_string().into_bytes(),
+            MessageFormat::Raw => delivery.message.payload.to_vec(),
         }
     }
 }
@@ -126,7 +126,7 @@ When a message counts as done:
 Examples:
   millrace consume queue/orders --format raw --exec ./handle-order
   millrace consume queue/rates --format raw --reply --exec ./look-up-rate
-  Send dead letters back to their queue; each stays where it is if the queue refuses it:
+  Publish dead letters again (`millrace redrive` sends them back exactly once):
   millrace consume queue/default/orders/dead --wait 1s \\
       --exec 'millrace publish queue/orders --format json'
 ";
@@ -160,7 +160,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         },
         interrupts: Interrupts::listen()?,
         settling: FuturesUnordered::new(),
-        tally: Tally::default(),
+        tally: ConsumeTally::default(),
         stop: None,
         active_at: Instant::now(),
     };
@@ -212,7 +212,7 @@ struct Session<'a> {
     interrupts: Interrupts,
     /// Settlements without an answer, each with the offset of its message.
     settling: FuturesUnordered<BoxFuture<'static, (u64, Result<(), Error>)>>,
-    tally: Tally,
+    tally: ConsumeTally,
     stop: Option<Stop>,
     /// When the last message arrived or was handled. `--wait` counts from here.
     active_at: Instant,
@@ -275,7 +275,7 @@ async fn sleep_until_some(moment: Option<Instant>) {
 
 /// Counts messages by their outcome, for the summary.
 #[derive(Debug, Default)]
-struct Tally {
+struct ConsumeTally {
     received: u64,
     settled: u64,
     /// Part of `settled`: messages that went back to the queue unread.
@@ -284,7 +284,7 @@ struct Tally {
     commands_failed: u64,
 }
 
-impl Tally {
+impl ConsumeTally {
     fn settled(&mut self, (offset, settled): (u64, Result<(), Error>)) {
         match settled {
             Ok(()) => self.settled += 1,

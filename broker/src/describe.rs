@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::json::time;
-use crate::list::{Output, declared_by, state, summary};
+use crate::list::{ListFormat, declared_by, state, summary};
 use crate::table::{age, bytes, table};
 use crate::target::Target;
 use crate::{call, output};
@@ -31,7 +31,7 @@ pub(crate) struct Args {
     pub(crate) connection: Connection,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
-    output: Output,
+    output: ListFormat,
 }
 
 /// Runs `millrace describe`.
@@ -41,15 +41,15 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let described = client.admin().describe(&address.to_string()).await;
     let described = described.map_err(|error| Failure::call(&address, client.url(), &error))?;
     match args.output {
-        Output::Json => output::text(&format!("{:#}", value(&described))),
-        Output::Table => output::text(&text(&described)),
+        ListFormat::Json => output::text(&format!("{:#}", value(&described))),
+        ListFormat::Table => output::text(&text(&described)),
     }
 }
 
 /// Text with one name and value on each line, in two columns.
-struct Fields(String);
+struct FieldTable(String);
 
-impl Fields {
+impl FieldTable {
     fn add(&mut self, name: &str, value: impl std::fmt::Display) {
         // Writing to a string cannot fail.
         writeln!(self.0, "{:<24}{value}", format!("{name}:")).ok();
@@ -67,7 +67,7 @@ impl Fields {
 }
 
 fn text(described: &DescribeResponse) -> String {
-    let mut fields = Fields(String::new());
+    let mut fields = FieldTable(String::new());
     if let Some(summary) = &described.summary {
         fields.add("Address", &summary.address);
         fields.add("State", state(summary));
@@ -94,7 +94,7 @@ fn text(described: &DescribeResponse) -> String {
     fields.0
 }
 
-fn stats(fields: &mut Fields, stats: Option<&Stats>) {
+fn stats(fields: &mut FieldTable, stats: Option<&Stats>) {
     match stats {
         Some(Stats::Queue(stats)) => {
             fields.add("Ready", stats.ready);
@@ -120,7 +120,7 @@ fn stats(fields: &mut Fields, stats: Option<&Stats>) {
 }
 
 /// Adds what is paused, and the numbers of messages that wait for their key or are suspects.
-fn condition(fields: &mut Fields, condition: Option<QueueCondition>) {
+fn condition(fields: &mut FieldTable, condition: Option<QueueCondition>) {
     let Some(condition) = condition else {
         return;
     };
@@ -137,7 +137,7 @@ fn condition(fields: &mut Fields, condition: Option<QueueCondition>) {
 }
 
 /// The rules of a queue, without those that have their defaults.
-fn rules(fields: &mut Fields, spec: &QueueSpec) {
+fn rules(fields: &mut FieldTable, spec: &QueueSpec) {
     let spec = spec::queue(spec);
     if spec.ordering != Ordering::None {
         fields.add("Ordering", format_args!("{:?}", spec.ordering));
@@ -170,7 +170,7 @@ fn rules(fields: &mut Fields, spec: &QueueSpec) {
     }
 }
 
-fn queue(fields: &mut Fields, spec: &QueueSpec) {
+fn queue(fields: &mut FieldTable, spec: &QueueSpec) {
     if let Some(delivery) = &spec.delivery {
         fields.add("Ack deadline", wire_span(delivery.ack_deadline.as_ref()));
         fields.add("Max in flight", delivery.max_in_flight);
@@ -216,7 +216,7 @@ fn queue(fields: &mut Fields, spec: &QueueSpec) {
     }
 }
 
-fn topic(fields: &mut Fields, spec: &TopicSpec) {
+fn topic(fields: &mut FieldTable, spec: &TopicSpec) {
     let mut parts = Vec::new();
     if let Some(retention) = &spec.retention {
         if retention.age.is_some() {
@@ -240,7 +240,11 @@ fn topic(fields: &mut Fields, spec: &TopicSpec) {
     deletion(fields, spec.deletion_policy(), spec.orphan_ttl.as_ref());
 }
 
-fn deletion(fields: &mut Fields, deletion: DeletionPolicy, ttl: Option<&prost_types::Duration>) {
+fn deletion(
+    fields: &mut FieldTable,
+    deletion: DeletionPolicy,
+    ttl: Option<&prost_types::Duration>,
+) {
     let mut text = policy(deletion).to_owned();
     if ttl.is_some() {
         text = format!("{text} for {}", wire_span(ttl));
@@ -248,7 +252,7 @@ fn deletion(fields: &mut Fields, deletion: DeletionPolicy, ttl: Option<&prost_ty
     fields.add("Deletion policy", text);
 }
 
-fn parts(fields: &mut Fields, described: &DescribeResponse) {
+fn parts(fields: &mut FieldTable, described: &DescribeResponse) {
     let summary = described.summary.iter();
     let rows: Vec<_> = summary
         .flat_map(|summary| &summary.client_bindings)

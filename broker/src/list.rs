@@ -27,7 +27,7 @@ enum What {
 
 /// How to print the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Output {
+pub(crate) enum ListFormat {
     /// Aligned columns
     Table,
     /// Indented JSON
@@ -51,7 +51,7 @@ pub(crate) struct Args {
     all_namespaces: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
-    output: Output,
+    output: ListFormat,
 }
 
 /// Lists the queues and topics of all namespaces, in the format of `--output json`.
@@ -89,7 +89,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     };
     let items = client.admin().list(kind, namespace).await;
     let items = items.map_err(|error| Failure::call("cannot list", client.url(), &error))?;
-    if args.output == Output::Json {
+    if args.output == ListFormat::Json {
         let items: Vec<Value> = items.iter().map(summary).collect();
         return output::text(&format!("{:#}", Value::Array(items)));
     }

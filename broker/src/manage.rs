@@ -47,7 +47,7 @@ enum Part {
 pub(crate) struct CancelArgs {
     #[command(flatten)]
     pub(crate) queue: QueueArgs,
-    /// Offsets of the messages, as `millrace publish` has printed them; at most 1000
+    /// Offsets of the messages, as `millrace peek` shows them; at most 1000
     #[arg(value_name = "OFFSET", required = true, num_args = 1..=1000)]
     offsets: Vec<u64>,
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::cli::duration;
 use crate::connection::ControlPort;
 use crate::exit::Failure;
-use crate::list::Output;
+use crate::list::ListFormat;
 use crate::table::table;
 use crate::{output, tell};
 
@@ -30,7 +30,7 @@ pub(crate) struct ListArgs {
     pub(crate) port: ControlPort,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
-    output: Output,
+    output: ListFormat,
     /// The same as --output json
     #[arg(long)]
     json: bool,
@@ -38,7 +38,7 @@ pub(crate) struct ListArgs {
 
 impl ListArgs {
     fn is_json(&self) -> bool {
-        self.json || self.output == Output::Json
+        self.json || self.output == ListFormat::Json
     }
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct ListedNodeArgs {
     pub(crate) node: NodeArgs,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
-    output: Output,
+    output: ListFormat,
 }
 
 /// Options of `millrace drain`.
@@ -308,7 +308,7 @@ pub(crate) async fn can_stop(args: ListedNodeArgs) -> Result<(), Failure> {
     let answer = answer.map_err(|error| port.failed("cannot tell", &error))?;
     let blockers = answer.blockers;
     match args.output {
-        Output::Json => {
+        ListFormat::Json => {
             let of = |blocker: &Blocker| {
                 let Blocker { shard, message, .. } = blocker;
                 json!({"shard": shard, "message": message})
@@ -317,10 +317,10 @@ pub(crate) async fn can_stop(args: ListedNodeArgs) -> Result<(), Failure> {
             let value = json!({"node": node, "can_stop": list.is_empty(), "blockers": list});
             output::text(&format!("{value:#}"))?;
         }
-        Output::Table if blockers.is_empty() => {
+        ListFormat::Table if blockers.is_empty() => {
             output::text(&format!("node {node} can be stopped"))?;
         }
-        Output::Table => {
+        ListFormat::Table => {
             let row = |blocker: &Blocker| vec![blocker.shard.to_string(), blocker.message.clone()];
             let rows: Vec<_> = blockers.iter().map(row).collect();
             output::text(&table(&["SHARD", "BLOCKER"], &rows))?;

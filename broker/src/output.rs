@@ -10,7 +10,7 @@ use crate::exit::Failure;
 
 /// How messages are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Format {
+pub(crate) enum MessageFormat {
     /// One JSON object per line: payload, key, subject, headers, offset and more. A payload that is
     /// not UTF-8 is in payload_base64, and a key in key_base64
     Json,
@@ -43,13 +43,13 @@ pub(crate) fn line(bytes: &[u8]) -> Result<Reader, Failure> {
 
 /// Writes a message. `value` is called only for the JSON format.
 pub(crate) fn message(
-    format: Format,
+    format: MessageFormat,
     payload: &[u8],
     value: impl FnOnce() -> Value,
 ) -> Result<Reader, Failure> {
     match format {
-        Format::Json => line(value().to_string().as_bytes()),
-        Format::Raw => line(payload),
+        MessageFormat::Json => line(value().to_string().as_bytes()),
+        MessageFormat::Raw => line(payload),
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::connection::Connection;
 use crate::exit::Failure;
-use crate::output::{self, Format, Reader};
+use crate::output::{self, MessageFormat, Reader};
 use crate::target::Target;
 use crate::{call, json};
 
@@ -26,7 +26,7 @@ pub(crate) struct Args {
     count: u64,
     /// How each message is written
     #[arg(long, value_enum, default_value = "json")]
-    format: Format,
+    format: MessageFormat,
 }
 
 /// Runs `millrace peek`.

@@ -45,7 +45,7 @@ pub(crate) struct Args {
     message: Option<String>,
     /// Format of stdin
     #[arg(long, value_enum, default_value = "raw")]
-    format: Format,
+    format: InputFormat,
     /// Key: messages of a topic that have the same key keep their order
     #[arg(long, conflicts_with = "json_key")]
     key: Option<String>,
@@ -85,7 +85,7 @@ pub(crate) struct Args {
     /// How long to hold the message back, such as 5m
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     delay: Option<Duration>,
-    /// How long the message is of use, such as 1h
+    /// Time to live, such as 1h: queues do not deliver the message after it
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     ttl: Option<Duration>,
     /// Send all messages to this partition of the topic, whatever their keys
@@ -101,7 +101,7 @@ pub(crate) struct Args {
 
 /// Format of the messages on stdin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Format {
+enum InputFormat {
     /// The payload only
     Raw,
     /// Messages as `consume --format json` writes them, one per line: payload, key, subject,
@@ -148,8 +148,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         Some(partition) => client.partition_publisher(address.to_string(), partition, options),
         None => client.publisher(address.to_string(), options),
     };
-    let mut tally = Tally::new(&address);
-    let read = if args.lines || (args.format == Format::Json && args.message.is_none()) {
+    let mut tally = PublishTally::new(&address);
+    let read = if args.lines || (args.format == InputFormat::Json && args.message.is_none()) {
         lines(&args, &publisher, &mut tally).await
     } else {
         let payload = match &args.message {
@@ -169,12 +169,12 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 async fn lines(
     args: &Args,
     publisher: &millrace_client::Publisher,
-    tally: &mut Tally,
+    tally: &mut PublishTally,
 ) -> Result<(), Failure> {
     let mut interrupts = Interrupts::listen()?;
     let mut lines = input::lines(match args.format {
-        Format::Raw => input::MESSAGE_BYTES_MAX,
-        Format::Json => JSON_BYTES_MAX,
+        InputFormat::Raw => input::MESSAGE_BYTES_MAX,
+        InputFormat::Json => JSON_BYTES_MAX,
     });
     let mut pending = FuturesUnordered::new();
     let mut number = 0_u64;
@@ -276,11 +276,11 @@ impl Args {
 /// Creates a message from one input. Key, subject and dedup id can come from fields of the payload.
 fn message(args: &Args, input: Vec<u8>) -> Result<Message, Error> {
     let mut message = match args.format {
-        Format::Raw => Message {
+        InputFormat::Raw => Message {
             payload: input.into(),
             ..Message::default()
         },
-        Format::Json => json::message::message(&input).map_err(|why| {
+        InputFormat::Json => json::message::message(&input).map_err(|why| {
             let why = format!("not a message as `consume --format json` writes it: {why}");
             unfit("NOT_A_MESSAGE", why)
         })?,
@@ -336,7 +336,7 @@ fn concerns_all(error: &Error) -> bool {
 }
 
 /// Counts messages by their outcome, prints errors, and shows the progress.
-struct Tally {
+struct PublishTally {
     address: String,
     acknowledged: u64,
     /// Part of the acknowledged messages: an earlier attempt had already stored them.
@@ -352,7 +352,7 @@ struct Tally {
     progress: ProgressBar,
 }
 
-impl Tally {
+impl PublishTally {
     fn new(address: &Address) -> Self {
         let progress = ProgressBar::new_spinner();
         // If the template is invalid, the default style is used.

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::connection::Connection;
 use crate::exit::Failure;
-use crate::list::Output;
+use crate::list::ListFormat;
 use crate::table::{bytes, table};
 use crate::{output, tell};
 
@@ -19,7 +19,7 @@ pub(crate) struct Args {
     pub(crate) connection: Connection,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
-    output: Output,
+    output: ListFormat,
 }
 
 /// Runs `millrace quotas`.
@@ -31,7 +31,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         .await;
     let quotas =
         quotas.map_err(|error| Failure::call("cannot show quotas", client.url(), &error))?;
-    if args.output == Output::Json {
+    if args.output == ListFormat::Json {
         let quotas: Vec<Value> = quotas.iter().map(as_json).collect();
         return output::text(&format!("{:#}", Value::Array(quotas)));
     }

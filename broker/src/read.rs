@@ -17,7 +17,7 @@ use crate::cli::duration;
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::interrupt::Interrupts;
-use crate::output::{self, Format, Reader};
+use crate::output::{self, MessageFormat, Reader};
 use crate::target::Target;
 use crate::{call, json, stdout, tell};
 
@@ -40,7 +40,7 @@ pub(crate) struct Args {
     count: Option<u64>,
     /// How each message is written
     #[arg(long, value_enum, default_value = "json")]
-    format: Format,
+    format: MessageFormat,
     /// Read only this partition. Without it, all partitions are read, one after the other or, with
     /// --follow, at the same time
     #[arg(long, value_name = "N")]

@@ -7,7 +7,7 @@ use millrace_client::{Error, Header, Message};
 use crate::cli::duration;
 use crate::connection::Connection;
 use crate::exit::Failure;
-use crate::output::{self, Format};
+use crate::output::{self, MessageFormat};
 use crate::target::Target;
 use crate::{call, input, json, publish};
 
@@ -32,7 +32,7 @@ pub(crate) struct Args {
     header: Vec<Header>,
     /// How the answer is written
     #[arg(long, value_enum, default_value = "raw")]
-    format: Format,
+    format: MessageFormat,
     /// How long to wait for the answer
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     timeout: Duration,

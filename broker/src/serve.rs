@@ -118,8 +118,8 @@ pub(crate) struct Args {
     /// refused
     #[arg(long, value_name = "ID", env = "MILLRACE_CLUSTER_ID")]
     cluster_id: Option<String>,
-    /// Id of the volume that the data directory is on, another one for each volume. A node whose
-    /// volume was restored from a snapshot is recognised by it
+    /// Unique id of the volume that the data directory is on. A changed id tells the node that its
+    /// volume was restored from a snapshot
     #[arg(long, value_name = "ID", env = "MILLRACE_VOLUME_ID")]
     volume_id: Option<String>,
     /// Number of data shards; used only when the data directory is created
@@ -150,18 +150,20 @@ pub(crate) struct Args {
     /// checkpoint. With a small size, tests see checkpoints within seconds instead of hours
     #[arg(long, value_name = "SIZE", hide = true, value_parser = size)]
     journal_file_size: Option<u64>,
-    /// Format of the log on stderr
+    /// Format of the log on stderr. The environment variable `MILLRACE_LOG` sets the level, such as
+    /// `warn` or `info,millrace_node=debug`
     #[arg(
         long,
         value_name = "FORMAT",
         env = "MILLRACE_LOG_FORMAT",
         default_value = "auto"
     )]
-    log_format: log::Format,
+    log_format: log::LogFormat,
     /// Directory with settings that can change while the node runs, one file each: `log` has the
     /// log filter, `feature_level_max` the highest feature level that the node offers its cluster,
-    /// `client_objects` replaces --client-objects, `node_tls` --node-tls, and `access` --auth. A
-    /// file `volume_id` replaces --volume-id. The node waits up to 15s for its content
+    /// `client_objects` replaces --client-objects, `node_tls` --node-tls, and `access` --auth.
+    /// `volume_id` is read at the start, unless --volume-id is given; if that file is empty, the
+    /// node waits up to 15s for its content
     #[arg(long, value_name = "DIR", env = "MILLRACE_SETTINGS_DIR")]
     settings_dir: Option<PathBuf>,
     /// How long clients have to finish their work when the node stops [default: 15s]

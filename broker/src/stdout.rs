@@ -21,7 +21,7 @@ const WRITE_BYTES_MAX: usize = 64 << 10;
 /// The stdout of this process, written line by line.
 pub(crate) struct Stdout {
     lines: mpsc::Sender<Vec<u8>>,
-    state: watch::Receiver<State>,
+    state: watch::Receiver<WriterProgress>,
     kind: Kind,
     /// Bytes that were passed to the writing thread.
     handed: u64,
@@ -30,7 +30,7 @@ pub(crate) struct Stdout {
 }
 
 #[derive(Clone, Debug, Default)]
-struct State {
+struct WriterProgress {
     /// Bytes that were written to stdout.
     written: u64,
     closed: bool,
@@ -50,7 +50,7 @@ impl Stdout {
     /// Starts the threads that write, and that wait for the end of the reader.
     pub(crate) fn open() -> Result<Self, Failure> {
         let cannot = |error: io::Error| Failure::local("cannot write to stdout", &error);
-        let (state, watched) = watch::channel(State::default());
+        let (state, watched) = watch::channel(WriterProgress::default());
         let state = Arc::new(state);
         let (lines, waiting) = mpsc::channel();
         let writer = Arc::clone(&state);
@@ -137,7 +137,7 @@ pub(crate) async fn closed() {
     }
 }
 
-fn write_all(lines: &mpsc::Receiver<Vec<u8>>, state: &watch::Sender<State>) {
+fn write_all(lines: &mpsc::Receiver<Vec<u8>>, state: &watch::Sender<WriterProgress>) {
     while let Ok(mut bytes) = lines.recv() {
         while bytes.len() < WRITE_BYTES_MAX
             && let Ok(more) = lines.try_recv()

@@ -12,7 +12,7 @@ use crate::{output, tell};
 
 /// Commands for topology files.
 #[derive(Debug, clap::Subcommand)]
-pub(crate) enum Verb {
+pub(crate) enum TopologyVerb {
     /// Check files as a cluster would, without a cluster
     #[command(after_help = EXIT_CODES)]
     Check(Args),
@@ -26,7 +26,7 @@ Exit codes:
 
 /// How to print the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Output {
+enum ReportFormat {
     /// One error or warning per line
     Text,
     /// JSON: errors, warnings, and the resources with their defaults filled in
@@ -44,12 +44,12 @@ pub(crate) struct Args {
     namespace: String,
     /// Output format
     #[arg(short, long, value_enum, default_value = "text")]
-    output: Output,
+    output: ReportFormat,
 }
 
 /// Runs a command for topology files.
-pub(crate) fn run(verb: Verb) -> Result<(), Failure> {
-    let Verb::Check(args) = verb;
+pub(crate) fn run(verb: TopologyVerb) -> Result<(), Failure> {
+    let TopologyVerb::Check(args) = verb;
     let mut is_accepted = true;
     let mut verdicts = Vec::new();
     for file in &args.files {
@@ -58,11 +58,11 @@ pub(crate) fn run(verb: Verb) -> Result<(), Failure> {
         let report = millrace_crds::check(&text, &args.namespace);
         is_accepted &= report.is_accepted();
         match args.output {
-            Output::Text => print(&name, &report)?,
-            Output::Json => verdicts.push(value(&name, &report)),
+            ReportFormat::Text => print(&name, &report)?,
+            ReportFormat::Json => verdicts.push(value(&name, &report)),
         }
     }
-    if args.output == Output::Json {
+    if args.output == ReportFormat::Json {
         output::text(&format!("{:#}", Value::Array(verdicts)))?;
     }
     if is_accepted {

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{Session, Stop, sleep_until_some};
 use crate::exit::Failure;
-use crate::output::Format;
+use crate::output::MessageFormat;
 use crate::{input, tell};
 
 /// Exit status for a message that can never be handled: `EX_DATAERR` of `sysexits.h`.
@@ -156,7 +156,7 @@ fn work(
 ) -> impl FnOnce() -> io::Result<Outcome> + Send + use<> {
     let has_answer = session.args.reply && !delivery.message.reply_to.is_empty();
     let mut input = session.args.text(delivery);
-    if session.args.format == Format::Json {
+    if session.args.format == MessageFormat::Json {
         input.push(b'\n');
     }
     let mut shell = Command::new("sh");

@@ -40,8 +40,8 @@ impl<'a> Raw<'a> {
     }
 
     /// The fields of an object in their order, including duplicates; `None` for any other value.
-    pub(crate) fn fields(self) -> Option<Fields<'a>> {
-        self.0.strip_prefix('{').map(Fields)
+    pub(crate) fn fields(self) -> Option<ObjectFields<'a>> {
+        self.0.strip_prefix('{').map(ObjectFields)
     }
 
     /// The items of an array; `None` for any other value.
@@ -51,9 +51,9 @@ impl<'a> Raw<'a> {
 }
 
 /// Iterates over the fields of an object; contains the text that is left.
-pub(crate) struct Fields<'a>(&'a str);
+pub(crate) struct ObjectFields<'a>(&'a str);
 
-impl<'a> Iterator for Fields<'a> {
+impl<'a> Iterator for ObjectFields<'a> {
     type Item = Result<(Cow<'a, str>, Raw<'a>), Error>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -27,7 +27,7 @@ const AUDIT: &str = "audit";
 
 /// Format of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Format {
+pub(super) enum LogFormat {
     /// Text on a terminal, JSON otherwise
     Auto,
     /// Plain text
@@ -79,7 +79,7 @@ fn of_variable(name: &str) -> Result<Option<EnvFilter>, String> {
 ///
 /// # Errors
 /// When the environment has an invalid filter.
-pub(super) fn start(format: Format) -> Result<Filter, String> {
+pub(super) fn start(format: LogFormat) -> Result<Filter, String> {
     let (filter, ignored) = match of_variable(MILLRACE_LOG)? {
         Some(filter) => (Some(filter), None),
         None => match of_variable(RUST_LOG) {
@@ -90,9 +90,9 @@ pub(super) fn start(format: Format) -> Result<Filter, String> {
     let filter = filter.map_or_else(|| parse(""), Ok)?;
     let terminal = io::stderr().is_terminal();
     let json = match format {
-        Format::Auto => !terminal,
-        Format::Text => false,
-        Format::Json => true,
+        LogFormat::Auto => !terminal,
+        LogFormat::Text => false,
+        LogFormat::Json => true,
     };
     let log = fmt::layer().with_writer(io::stderr);
     let log = match json {

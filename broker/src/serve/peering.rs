@@ -34,7 +34,7 @@ pub(super) struct Options {
     )]
     advertise: Option<String>,
     /// Address at which clients in another network reach this node, for clients that look for the
-    /// leaders by themselves. The name of the network is yours
+    /// leaders by themselves. You choose the name of the network
     #[arg(
         long,
         value_name = "NETWORK=HOST:PORT,…",
