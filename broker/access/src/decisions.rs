@@ -91,7 +91,7 @@ impl Question {
     }
 }
 
-/// What is known about a question.
+/// The remembered decision of the API server on whether a user has a right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Opinion {
     Allowed,
@@ -191,7 +191,7 @@ impl DecisionMemory {
         self.listening > 0 || self.heard.is_some_and(lately)
     }
 
-    /// What is known about a question. Opens the question if its decision is missing or old.
+    /// The remembered decision on a question. Opens the question if that is missing or old.
     /// `fail_static_for` limits the age of allowed rights.
     pub(crate) fn opinion(
         &mut self,

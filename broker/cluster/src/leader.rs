@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// The node that executes a call.
 #[derive(Debug)]
-pub(crate) enum Place {
+pub(crate) enum Executor {
     /// This node.
     Here,
     /// Another node.
@@ -65,8 +65,8 @@ impl Cluster {
         let mut attempts = Attempts::new(self, caller, shard);
         loop {
             let answer = match attempts.place().await? {
-                Place::Here => call.here(self.broker()).await,
-                Place::There(remote) => call.there(remote, caller).await,
+                Executor::Here => call.here(self.broker()).await,
+                Executor::There(remote) => call.there(remote, caller).await,
             };
             match answer {
                 Err(refusal) if attempts.again(&refusal).await => {}
@@ -118,7 +118,7 @@ impl<'a> Attempts<'a> {
     ///
     /// # Errors
     /// `NOT_LEADER` if the call was forwarded too often; `OVERLOADED`.
-    pub(crate) async fn place(&mut self) -> Result<Place, Refusal> {
+    pub(crate) async fn place(&mut self) -> Result<Executor, Refusal> {
         let broker = self.cluster.broker();
         self.route = broker.route_of_shard(self.shard);
         if self.route == Route::Nobody {
@@ -127,11 +127,11 @@ impl<'a> Attempts<'a> {
             self.route = broker.route_of_shard(self.shard);
         }
         match &self.route {
-            Route::Here | Route::Nobody => Ok(Place::Here),
+            Route::Here | Route::Nobody => Ok(Executor::Here),
             Route::There(_) if !self.caller.may_go_on() => Err(broker.not_leader(self.shard)),
             Route::There(peer) => {
                 let remote = self.cluster.remote(peer.clone(), self.shard)?;
-                Ok(Place::There(remote))
+                Ok(Executor::There(remote))
             }
         }
     }

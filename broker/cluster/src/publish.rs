@@ -22,7 +22,7 @@ use millrace_types::{Address, ErrorCode, Refusal, ShardId};
 
 use crate::caller::Caller;
 use crate::cluster::Cluster;
-use crate::leader::{Attempts, Place, is_elsewhere};
+use crate::leader::{Attempts, Executor, is_elsewhere};
 use crate::remote::Remote;
 use crate::wire;
 
@@ -205,8 +205,8 @@ impl Cluster {
         let mut todo: Vec<usize> = (0..group.batches.len()).collect();
         loop {
             let found = match attempts.place().await {
-                Ok(Place::Here) => group.publish_here(self.broker(), &todo).await,
-                Ok(Place::There(remote)) => group.publish_there(&remote, caller, &todo).await,
+                Ok(Executor::Here) => group.publish_here(self.broker(), &todo).await,
+                Ok(Executor::There(remote)) => group.publish_there(&remote, caller, &todo).await,
                 Err(refusal) => vec![Err(refusal); todo.len()],
             };
             set(&mut answers, &todo, found);

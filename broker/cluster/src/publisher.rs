@@ -26,7 +26,7 @@ use tokio::time::{Duration, Instant};
 use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::door::Lapse;
-use crate::leader::{Attempts, Place};
+use crate::leader::{Attempts, Executor};
 use crate::publish::{
     Answers, OutgoingBatch, Pace, Publish, Published, Target, aim, set, unanswered, wire_batch,
 };
@@ -331,8 +331,8 @@ impl Publisher {
                 }
             };
             let node = match &place {
-                Place::Here => None,
-                Place::There(remote) => Some(remote.node()),
+                Executor::Here => None,
+                Executor::There(remote) => Some(remote.node()),
             };
             let pipeline = match self.take(shard, node) {
                 Some(Ok(pipeline)) => pipeline,
@@ -348,8 +348,8 @@ impl Publisher {
                 broken: Some(unanswered()),
             };
             let way = match place {
-                Place::Here => FrameRoute::Here(pipeline),
-                Place::There(remote) => match self.link(shard, remote) {
+                Executor::Here => FrameRoute::Here(pipeline),
+                Executor::There(remote) => match self.link(shard, remote) {
                     Some(link) => FrameRoute::There(link),
                     None => {
                         let refusal = Pipeline::overtaking(shard);

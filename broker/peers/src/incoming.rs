@@ -24,11 +24,11 @@ type Key = (NodeId, Lane);
 /// All incoming streams, and the counters of those that ended.
 #[derive(Debug, Default)]
 pub(crate) struct Incoming {
-    places: Mutex<BTreeMap<Key, Place>>,
+    places: Mutex<BTreeMap<Key, IncomingLane>>,
 }
 
 #[derive(Debug, Default)]
-struct Place {
+struct IncomingLane {
     live: Option<Live>,
     arrived: Arc<Arrived>,
     refusal: Option<Refusal>,
@@ -160,7 +160,7 @@ impl Incoming {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Place>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, IncomingLane>> {
         // The map is valid after each statement.
         self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -168,7 +168,7 @@ impl Incoming {
 
 /// Forgets entries without an open stream when there are more than streams can be open. Callers
 /// choose their node ids themselves, so the map would otherwise grow without limit.
-fn prune(places: &mut BTreeMap<Key, Place>) {
+fn prune(places: &mut BTreeMap<Key, IncomingLane>) {
     if places.len() > 2 * SESSIONS_MAX {
         places.retain(|_, place| place.live.is_some());
     }

@@ -87,7 +87,7 @@ pub(crate) struct Numbers {
 }
 
 impl Numbers {
-    /// Reads the numbers of a frame.
+    /// Takes the fields `remember` and `repeat` from a frame.
     pub(crate) const fn of(frame: &Frame) -> Self {
         Self {
             remember: frame.remember,

@@ -28,7 +28,7 @@ pub(crate) struct Log {
     last: u64,
     /// First index of each term, with the term, ascending. Covers the entries after `before`.
     terms: VecDeque<(u64, u64)>,
-    window: VecDeque<Held>,
+    window: VecDeque<CachedEntry>,
     /// Bytes of all entries that were ever added to the window, except truncated ones. Eviction
     /// does not reduce it.
     total: u64,
@@ -37,7 +37,7 @@ pub(crate) struct Log {
     asked: RefCell<Asked>,
 }
 
-struct Held {
+struct CachedEntry {
     entry: Entry,
     /// The value of `Log::total` before this entry was added.
     bytes_before: u64,
@@ -113,7 +113,7 @@ impl Log {
             }
             let bytes_before = self.total;
             self.total += size(&entry);
-            self.window.push_back(Held {
+            self.window.push_back(CachedEntry {
                 entry,
                 bytes_before,
             });

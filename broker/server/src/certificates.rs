@@ -33,7 +33,7 @@ const CERTIFICATES_MAX: usize = 16;
 /// Where the node's certificate comes from.
 #[derive(Clone, Debug)]
 pub(crate) enum OwnCertificate {
-    /// A person has made it.
+    /// The certificate and its key are in files that the administrator provides.
     Files(CertificateWatch),
     /// The operator signs it. The key is made by the node.
     Store(Arc<CertificateStore>),

@@ -72,27 +72,27 @@ pub(crate) fn limit_default() -> u64 {
         .ok()
         .and_then(|text| total_of(&text));
     let place = match std::env::var_os(POD_VARIABLE) {
-        Some(_) => Place::Pod,
-        None => Place::Machine,
+        Some(_) => Environment::Pod,
+        None => Environment::Machine,
     };
     planned(cgroup, machine, place)
 }
 
 /// The environment of the broker.
 #[derive(Clone, Copy)]
-enum Place {
+enum Environment {
     /// A machine that the broker does not share.
     Machine,
     /// A Kubernetes pod.
     Pod,
 }
 
-fn planned(cgroup: Option<u64>, machine: Option<u64>, place: Place) -> u64 {
+fn planned(cgroup: Option<u64>, machine: Option<u64>, place: Environment) -> u64 {
     let share = |bytes: u64| bytes / 100 * SHARE_PERCENT;
     match (cgroup, machine, place) {
         (Some(limit), machine, _) => share(machine.map_or(limit, |total| total.min(limit))),
-        (None, Some(total), Place::Machine) => share(total),
-        (None, Some(total), Place::Pod) => share(total).min(UNKNOWN_BYTES),
+        (None, Some(total), Environment::Machine) => share(total),
+        (None, Some(total), Environment::Pod) => share(total).min(UNKNOWN_BYTES),
         (None, None, _) => UNKNOWN_BYTES,
     }
 }
@@ -180,9 +180,9 @@ mod tests {
     fn a_pod_without_a_limit_does_not_plan_with_the_memory_of_its_node() {
         let (gib, node) = (1 << 30, Some(64 << 30));
         let half = |bytes: u64| bytes / 100 * 50;
-        assert_eq!(planned(None, node, Place::Pod), 512 << 20);
-        assert_eq!(planned(Some(gib), node, Place::Pod), half(gib));
-        assert_eq!(planned(None, node, Place::Machine), half(64 << 30));
+        assert_eq!(planned(None, node, Environment::Pod), 512 << 20);
+        assert_eq!(planned(Some(gib), node, Environment::Pod), half(gib));
+        assert_eq!(planned(None, node, Environment::Machine), half(64 << 30));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use millrace_types::{ErrorCode, Refusal};
 use tokio::time::timeout;
 
 use super::meter::{Excess, GROWTH_BYTES_MAX, Meter, REQUEST_BYTES_MAX};
-use super::room::Place;
+use super::room::Reservation;
 use super::unread::Portion;
 use crate::status::status;
 
@@ -36,7 +36,7 @@ const PIECE_BYTES: usize = 64 << 10;
 pub(super) struct Incoming {
     pub(super) data: BodyDataStream,
     pub(super) meter: Meter,
-    pub(super) place: Arc<Place>,
+    pub(super) place: Arc<Reservation>,
     /// True if the client sends a stream. The memory of a message is then released when the next
     /// one is read. The request of a unary call is kept until it is answered.
     pub(super) is_stream: bool,

@@ -29,7 +29,7 @@ pub(crate) struct Room {
 
 /// Memory taken from a room. It is released when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Reservation {
     room: Arc<Room>,
     bytes: AtomicU64,
 }
@@ -59,9 +59,9 @@ impl Room {
     }
 
     /// Takes memory without checking the limit.
-    pub(crate) fn enter(self: &Arc<Self>, bytes: u64) -> Place {
+    pub(crate) fn enter(self: &Arc<Self>, bytes: u64) -> Reservation {
         self.taken.fetch_add(bytes, Ordering::Relaxed);
-        Place {
+        Reservation {
             room: Arc::clone(self),
             bytes: AtomicU64::new(bytes),
         }
@@ -87,7 +87,7 @@ impl Room {
     }
 }
 
-impl Place {
+impl Reservation {
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -124,7 +124,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.room.give_back(self.bytes());
     }
@@ -140,7 +140,7 @@ mod tests {
     #[tokio::test]
     async fn large_ones_leave_room_for_small_ones() {
         let room = Room::new(16 * MIB);
-        let places: Vec<Place> = (0..5).map(|_| room.enter(0)).collect();
+        let places: Vec<Reservation> = (0..5).map(|_| room.enter(0)).collect();
         assert!(places[0].grow(10 * MIB, MOMENT).await, "the only one");
         assert!(!places[1].grow(4 * MIB, MOMENT).await);
         assert!(places[1].grow(3 * MIB, MOMENT).await, "half of the rest");
@@ -168,7 +168,7 @@ mod tests {
     #[tokio::test]
     async fn a_large_one_does_not_wait_for_small_ones_that_stay() {
         let room = Room::new(4 * MIB);
-        let small: Vec<Place> = (0..100).map(|_| room.enter(1_000)).collect();
+        let small: Vec<Reservation> = (0..100).map(|_| room.enter(1_000)).collect();
         let large = room.enter(0);
         assert!(large.grow(10 * MIB, MOMENT).await);
         assert!(!room.enter(0).grow(MIB, MOMENT).await, "a second one");

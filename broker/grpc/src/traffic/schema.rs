@@ -140,7 +140,7 @@ impl Sizes<'_> {
     /// Memory of a message without the content of its lists and strings. Of the fields of a
     /// `oneof`, the largest counts.
     fn bytes(&self, at: usize, depth: u8) -> u32 {
-        /// Upper bound for nested messages. Deeper ones are in a box.
+        /// Upper bound for the depth of nested messages. A deeper one counts as `LIST_BYTES`.
         const DEPTH_MAX: u8 = 8;
         let Some((_, message)) = self.types.get(at).filter(|_| depth < DEPTH_MAX) else {
             return LIST_BYTES;

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Response;
 
-use super::room::{Place, Room};
+use super::room::{Reservation, Room};
 
 /// Minimum size of an answer: reading messages for a smaller one is not worth the work.
 const PORTION_BYTES_MIN: u64 = 64 << 10;
@@ -36,7 +36,7 @@ pub(crate) struct Unread {
 #[derive(Debug)]
 pub(crate) struct Portion {
     client: Arc<Unread>,
-    place: Place,
+    place: Reservation,
 }
 
 impl Unread {

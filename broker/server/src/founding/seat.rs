@@ -28,13 +28,13 @@ struct SeatState {
     node: NodeId,
     settings: Settings,
     cluster: watch::Sender<Option<Cluster>>,
-    stage: Arc<Mutex<Stage>>,
+    stage: Arc<Mutex<DirectoryOwner>>,
     memory: Memory,
     mesh: Mesh,
 }
 
 /// The current owner of the data directory.
-enum Stage {
+enum DirectoryOwner {
     /// This type: the node waits for a cluster.
     Waits(DataDir),
     /// The broker, which is starting.
@@ -59,7 +59,7 @@ impl Seat {
             node: dir.node(),
             settings,
             cluster: watch::Sender::new(dir.cluster()),
-            stage: Arc::new(Mutex::new(Stage::Waits(dir))),
+            stage: Arc::new(Mutex::new(DirectoryOwner::Waits(dir))),
             memory,
             mesh: mesh.clone(),
         }))
@@ -114,16 +114,16 @@ impl Seat {
     /// Free space of the disk; `None` unless the broker is running. Does not wait for the lock.
     pub(crate) fn disk(&self) -> Option<DiskFacts> {
         match &*self.0.stage.try_lock().ok()? {
-            Stage::Runs(broker) => Some(broker.disk()),
-            Stage::Waits(_) | Stage::Starts => None,
+            DirectoryOwner::Runs(broker) => Some(broker.disk()),
+            DirectoryOwner::Waits(_) | DirectoryOwner::Starts => None,
         }
     }
 
     /// The running broker; `None` also for the moment in which it is being set. Does not wait.
     pub(crate) fn broker(&self) -> Option<Broker> {
         match &*self.0.stage.try_lock().ok()? {
-            Stage::Runs(broker) => Some(broker.clone()),
-            Stage::Waits(_) | Stage::Starts => None,
+            DirectoryOwner::Runs(broker) => Some(broker.clone()),
+            DirectoryOwner::Waits(_) | DirectoryOwner::Starts => None,
         }
     }
 
@@ -182,7 +182,7 @@ impl Seat {
         let this = self.clone();
         // The caller may be cancelled, but the lock is held until the disk operation has finished.
         let work = tokio::task::spawn_blocking(move || {
-            let Stage::Waits(dir) = &*stage else {
+            let DirectoryOwner::Waits(dir) = &*stage else {
                 return None;
             };
             let result = change(dir);
@@ -215,12 +215,12 @@ impl Seat {
 
     /// Gives up the data directory, so that the broker can open it.
     pub(crate) async fn leave(&self) {
-        *self.0.stage.lock().await = Stage::Starts;
+        *self.0.stage.lock().await = DirectoryOwner::Starts;
     }
 
-    /// Notes that the broker is running.
+    /// Records that the broker has started and now owns the data directory.
     pub(crate) async fn run(&self, broker: Broker) {
-        *self.0.stage.lock().await = Stage::Runs(broker);
+        *self.0.stage.lock().await = DirectoryOwner::Runs(broker);
     }
 
     /// Registers another node with the cluster.
@@ -234,8 +234,8 @@ impl Seat {
         cluster_id: &str,
     ) -> Result<Registered, Refusal> {
         let broker = match &*self.0.stage.lock().await {
-            Stage::Runs(broker) => broker.clone(),
-            Stage::Waits(_) | Stage::Starts => {
+            DirectoryOwner::Runs(broker) => broker.clone(),
+            DirectoryOwner::Waits(_) | DirectoryOwner::Starts => {
                 let node = self.node();
                 let message = format!("node {node} does not run yet");
                 let refusal = Refusal::new(ErrorCode::ShardUnavailable, message);

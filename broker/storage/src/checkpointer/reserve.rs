@@ -49,9 +49,9 @@ enum ReserveState {
 
 /// What the reserve needs next.
 pub(super) enum Pending {
-    /// A step, at once.
+    /// The next step of making the file is due now.
     Step,
-    /// A check at this time.
+    /// At this time, check whether the disk has room for the file again.
     Look(Instant),
     Nothing,
 }

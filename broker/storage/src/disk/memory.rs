@@ -36,7 +36,7 @@ const SECTOR_BYTES: usize = 512;
 pub enum Crash {
     /// Everything, as when only the process is killed.
     KeepAll,
-    /// Nothing.
+    /// Nothing that was not synced.
     DropAll,
     /// A part, chosen by this seed.
     Random(u64),

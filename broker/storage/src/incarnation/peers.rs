@@ -196,7 +196,7 @@ impl PeerIncarnations {
 
     fn remember(&mut self, node: NodeId, now: KnownStart) {
         if !self.known.contains_key(&node) && self.known.len() >= NODES_MAX {
-            // A cluster never has so many nodes, and removed nodes are forgotten.
+            // Only bounds the file: no cluster has `NODES_MAX` nodes.
             self.known.pop_first();
         }
         self.is_saved &= self.known.insert(node, now) == Some(now);
