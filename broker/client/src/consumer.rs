@@ -26,7 +26,7 @@ use millrace_proto::v1::{ConsumeCredit, Message};
 use tokio::sync::{mpsc, oneshot};
 
 use self::buffer::{ConsumerEnd, buffer};
-use self::driver::{Command, Driver};
+use self::driver::{Command, SessionDriver};
 use crate::client::Client;
 use crate::error::{Applied, Error};
 use crate::queue::{Received, Settle};
@@ -94,7 +94,7 @@ impl Consumer {
             bytes: options.prefetch_bytes,
         };
         let (filling, deliveries) = buffer(prefetch, options.messages_max.unwrap_or(u64::MAX));
-        let driver = Driver::new(client.clone(), address, options, inbox, filling);
+        let driver = SessionDriver::new(client.clone(), address, options, inbox, filling);
         task::spawn(driver.with_lease(lease).run());
         Self {
             deliveries,

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use self::batch::Item;
-use self::driver::Driver;
+use self::driver::PublishDriver;
 use crate::client::Client;
 use crate::error::{Applied, Error};
 use crate::message::record;
@@ -137,7 +137,7 @@ impl Publisher {
         let room = Arc::new(Semaphore::new(room_bytes as usize));
         let is_keyed = address.starts_with("topic/") && partition.is_none();
         let patience = options.give_up_after;
-        let driver = Driver::new(client.clone(), address, options, items, room.clone());
+        let driver = PublishDriver::new(client.clone(), address, options, items, room.clone());
         task::spawn(driver.with_partition(partition).run());
         Self {
             client,

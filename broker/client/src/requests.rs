@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
 use self::awaited::{Awaited, Expected};
-use self::driver::{AnswerDriver, Place};
+use self::driver::{AddressState, AnswerDriver};
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::error::{Applied, Error};
@@ -47,7 +47,7 @@ pub(crate) struct Requests {
 /// Handle of the task that receives the answers. The task ends when all handles are dropped.
 #[derive(Clone, Debug)]
 struct Answering {
-    place: watch::Receiver<Place>,
+    place: watch::Receiver<AddressState>,
     awaited: Arc<Awaited>,
 }
 
@@ -167,7 +167,7 @@ impl Client {
         if let Some(running) = answering.as_ref().filter(|it| it.is_running()) {
             return running.clone();
         }
-        let (sender, place) = watch::channel(Place::Opening(None));
+        let (sender, place) = watch::channel(AddressState::Opening(None));
         let awaited = Arc::new(Awaited::new());
         let driver = AnswerDriver::new(self.routing(), sender, Arc::clone(&awaited));
         task::spawn(driver.run());
@@ -208,7 +208,8 @@ impl Answering {
     /// Whether the task runs. It ends when the server refuses to open an address, and the next
     /// request starts another one.
     fn is_running(&self) -> bool {
-        self.place.has_changed().is_ok() && !matches!(*self.place.borrow(), Place::Refused(_))
+        self.place.has_changed().is_ok()
+            && !matches!(*self.place.borrow(), AddressState::Refused(_))
     }
 
     /// Waits for an address for answers, and registers a request there.
@@ -216,9 +217,9 @@ impl Answering {
         let mut place = self.place.clone();
         loop {
             let open = match &*place.borrow_and_update() {
-                Place::Open { address, number } => Some((address.clone(), *number)),
-                Place::Opening(_) => None,
-                Place::Refused(error) => return Err(error.clone()),
+                AddressState::Open { address, number } => Some((address.clone(), *number)),
+                AddressState::Opening(_) => None,
+                AddressState::Refused(error) => return Err(error.clone()),
             };
             if let Some((address, number)) = open
                 && let Some(expected) = self.awaited.expect(number)
@@ -234,7 +235,7 @@ impl Answering {
     fn late(&self, progress: Progress, limit: Duration) -> Error {
         let (applied, text) = match progress {
             Progress::Opening => {
-                if let Place::Opening(Some(error)) = &*self.place.borrow() {
+                if let AddressState::Opening(Some(error)) = &*self.place.borrow() {
                     return Error {
                         applied: Applied::No,
                         ..error.clone()

@@ -35,7 +35,7 @@ pub(super) struct ConsumerEnd(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    state: Mutex<State>,
+    state: Mutex<BufferState>,
     /// Notified when the consumer has taken enough for new credit to be requested.
     taken: Notify,
     /// Upper bound for the bytes that are in the buffer or on their way to it.
@@ -43,8 +43,8 @@ struct Shared {
 }
 
 #[derive(Debug)]
-struct State {
-    waiting: VecDeque<Waiting>,
+struct BufferState {
+    waiting: VecDeque<BufferedDelivery>,
     /// Tags of what was taken since the server was told last.
     begun: Vec<Bytes>,
     prefetch: Prefetch,
@@ -66,7 +66,7 @@ struct State {
 
 /// A message that was delivered and not taken yet.
 #[derive(Debug)]
-struct Waiting {
+struct BufferedDelivery {
     received: Received,
     /// After this, the message goes back to the queue for other consumers.
     until: Instant,
@@ -76,7 +76,7 @@ struct Waiting {
 /// takes at most `left` messages.
 pub(super) fn buffer(max: ConsumeCredit, left: u64) -> (DriverEnd, ConsumerEnd) {
     let shared = Arc::new(Shared {
-        state: Mutex::new(State {
+        state: Mutex::new(BufferState {
             waiting: VecDeque::new(),
             begun: Vec::new(),
             prefetch: Prefetch::new(max.messages),
@@ -96,19 +96,19 @@ pub(super) fn buffer(max: ConsumeCredit, left: u64) -> (DriverEnd, ConsumerEnd) 
 }
 
 impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, BufferState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether half of the bytes can be granted again; a frame for less is not worth its cost.
-    const fn are_bytes_due(&self, state: &State) -> bool {
+    const fn are_bytes_due(&self, state: &BufferState) -> bool {
         // A limit of 0 means none, and half of it is reached at once: wait until any bytes were
         // returned.
         state.returned > 0 && state.returned >= self.bytes_max.div_ceil(2)
     }
 }
 
-impl State {
+impl BufferState {
     const fn are_messages_due(&self) -> bool {
         let size = self.prefetch.size();
         self.ahead < size && self.ahead <= size / 2
@@ -127,7 +127,7 @@ impl State {
 impl DriverEnd {
     /// Adds messages, which the consumer has to take within half of their lease.
     pub(super) fn extend(&self, received: impl IntoIterator<Item = Received>, now: Instant) {
-        let waiting = received.into_iter().map(|received| Waiting {
+        let waiting = received.into_iter().map(|received| BufferedDelivery {
             until: now + waits_max(&received),
             received,
         });
@@ -254,7 +254,7 @@ impl ConsumerEnd {
         if std::mem::take(&mut state.is_busy) {
             self.0.taken.notify_one();
         }
-        if let Some(Waiting { received, .. }) = state.waiting.pop_front() {
+        if let Some(BufferedDelivery { received, .. }) = state.waiting.pop_front() {
             state.left -= 1;
             state.begun.push(received.tag.clone());
             let were_due = (state.are_messages_due(), self.0.are_bytes_due(&state));

@@ -30,7 +30,7 @@ const SESSION_EXPIRED: &str = "SESSION_EXPIRED";
 /// Messages at work that one frame names.
 const BEGUN_MAX: usize = 10_000;
 
-type Stream = Duplex<ConsumeFrame, ConsumeReply>;
+type ConsumeStream = Duplex<ConsumeFrame, ConsumeReply>;
 
 /// Requests of the consumer's handles to the driver.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ pub(super) enum Command {
 }
 
 /// Owns the session.
-pub(super) struct Driver {
+pub(super) struct SessionDriver {
     client: Client,
     address: String,
     options: ConsumerOptions,
@@ -82,7 +82,7 @@ enum Closing {
     Asked { done: Option<oneshot::Sender<()>> },
 }
 
-enum End {
+enum ConsumeEnd {
     /// The session was closed on request.
     Closed,
     /// The session was closed because its server is shutting down; a new one follows.
@@ -93,7 +93,7 @@ enum End {
     Lost(Error),
 }
 
-impl Driver {
+impl SessionDriver {
     pub(super) fn new(
         client: Client,
         address: String,
@@ -137,7 +137,7 @@ impl Driver {
             let route = self.client.route_to(&self.address, 0).await;
             let end = match self.open(&route).await {
                 Ok(stream) => self.serve(stream, &route).await,
-                Err(error) => End::Lost(error),
+                Err(error) => ConsumeEnd::Lost(error),
             };
             if self.has_opened {
                 backoff.reset();
@@ -145,14 +145,14 @@ impl Driver {
                 self.client.succeeded(&route);
             }
             let error = match end {
-                End::Closed => return,
-                End::Renewed => {
+                ConsumeEnd::Closed => return,
+                ConsumeEnd::Renewed => {
                     self.settlements.resend();
                     continue;
                 }
                 // Treat it like a lost connection: the next attempt may use another server.
-                End::Left => Error::connection_lost(),
-                End::Lost(error) => error,
+                ConsumeEnd::Left => Error::connection_lost(),
+                ConsumeEnd::Lost(error) => error,
             };
             self.client.failed(&route, &error);
             if error.reason == SESSION_EXPIRED && !self.session.is_empty() {
@@ -198,7 +198,7 @@ impl Driver {
         }
     }
 
-    async fn open(&mut self, route: &Route) -> Result<Stream, Error> {
+    async fn open(&mut self, route: &Route) -> Result<ConsumeStream, Error> {
         // Messages that were requested on the last stream and did not arrive are requested again.
         self.left = self.left.saturating_add(std::mem::take(&mut self.expected));
         self.buffer.restart();
@@ -225,7 +225,7 @@ impl Driver {
     }
 
     /// Runs one stream until it ends.
-    async fn serve(&mut self, mut stream: Stream, route: &Route) -> End {
+    async fn serve(&mut self, mut stream: ConsumeStream, route: &Route) -> ConsumeEnd {
         self.pong_due = false;
         let mut leader_watch = self.client.leader_watch(route);
         let mut renewal = pin!(self.client.renewal());
@@ -233,12 +233,12 @@ impl Driver {
             if self.has_opened && self.is_finished() {
                 close(stream).await;
                 self.tell_closed();
-                return End::Closed;
+                return ConsumeEnd::Closed;
             }
             if self.is_draining && self.leases.is_empty() && self.settlements.is_empty() {
                 close(stream).await;
                 self.session = Bytes::new();
-                return End::Left;
+                return ConsumeEnd::Left;
             }
             let due = self.has_opened && self.is_frame_due();
             let again_at = self.settlements.again_at();
@@ -249,17 +249,17 @@ impl Driver {
                     Ok(Some(reply)) => {
                         leader_watch.received();
                         if let Err(error) = self.reply(reply) {
-                            return End::Lost(error);
+                            return ConsumeEnd::Lost(error);
                         }
                     }
-                    Ok(None) => return End::Lost(Error::connection_lost()),
-                    Err(status) => return End::Lost(status.into()),
+                    Ok(None) => return ConsumeEnd::Lost(Error::connection_lost()),
+                    Err(status) => return ConsumeEnd::Lost(status.into()),
                 },
                 command = self.inbox.recv(), if self.inbox_open => self.heard(command),
                 () = alarm(again_at) => self.settlements.again(),
                 () = alarm(check_at), if self.has_opened => self.maintain_leases(Instant::now()),
-                () = &mut renewal, if self.has_opened => return End::Renewed,
-                () = leader_watch.silent() => return End::Lost(Error::connection_lost()),
+                () = &mut renewal, if self.has_opened => return ConsumeEnd::Renewed,
+                () = leader_watch.silent() => return ConsumeEnd::Lost(Error::connection_lost()),
                 slot = stream.frames.reserve(), if due => match slot {
                     Ok(slot) => if let Some(frame) = self.frame() {
                         let begun = self.leases.begin(self.buffer.take_begun());
@@ -269,7 +269,7 @@ impl Driver {
                             ..ConsumeFrame::default()
                         });
                     },
-                    Err(_) => return End::Lost(Error::connection_lost()),
+                    Err(_) => return ConsumeEnd::Lost(Error::connection_lost()),
                 },
                 () = self.buffer.taken() => {}
             }
@@ -431,7 +431,7 @@ impl Driver {
 }
 
 /// Ends the session of a stream. The server releases the leases that the session still has.
-async fn close(mut stream: Stream) {
+async fn close(mut stream: ConsumeStream) {
     let close = ConsumeFrame {
         frame: Some(Frame::Close(ConsumeClose {})),
         ..Default::default()

@@ -83,14 +83,14 @@ pub(super) struct Sent {
 
 /// Batches and messages to be sent.
 #[derive(Debug, Default)]
-pub(super) struct Waiting {
+pub(super) struct Unsent {
     /// Batches that were sent before, ordered by their numbers. They are sent first.
     pub(super) again: VecDeque<Batch>,
     /// New messages, ordered by their numbers.
     pub(super) items: VecDeque<Item>,
 }
 
-impl Waiting {
+impl Unsent {
     pub(super) fn is_empty(&self) -> bool {
         self.again.is_empty() && self.items.is_empty()
     }
@@ -127,7 +127,7 @@ impl Credit {
 /// Takes the messages for the next frame from `waiting`, in order, and deducts them from the
 /// credit. `None` if the credit is not enough, or nothing waits.
 pub(super) fn next_frame(
-    waiting: &mut Waiting,
+    waiting: &mut Unsent,
     credit: &mut Credit,
     producer: &mut Producer,
     sequence: u64,
@@ -270,15 +270,15 @@ mod tests {
         }
     }
 
-    fn items(items: impl IntoIterator<Item = Item>) -> Waiting {
-        Waiting {
+    fn items(items: impl IntoIterator<Item = Item>) -> Unsent {
+        Unsent {
             items: items.into_iter().collect(),
-            ..Waiting::default()
+            ..Unsent::default()
         }
     }
 
     fn make(
-        waiting: &mut Waiting,
+        waiting: &mut Unsent,
         credit: &mut Credit,
         sequence: u64,
         address: &str,
@@ -371,7 +371,7 @@ mod tests {
     fn what_goes_again_is_what_it_was_and_goes_first() {
         let mut producer = Producer::identified();
         let mut waiting = items((0..3).map(|n| item(n, "", 10)));
-        let send = |waiting: &mut Waiting, producer: &mut Producer| {
+        let send = |waiting: &mut Unsent, producer: &mut Producer| {
             next_frame(waiting, &mut plenty(), producer, 1, "queue/a/b").unwrap()
         };
         let (first, sent) = send(&mut waiting, &mut producer);

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use super::batch::{
-    Batch, Credit, FRAME_BYTES_MAX, FRAME_MESSAGES_MAX, Item, Sent, Waiting, next_frame,
+    Batch, Credit, FRAME_BYTES_MAX, FRAME_MESSAGES_MAX, Item, Sent, Unsent, next_frame,
 };
 use super::producer::Producer;
 use super::{Ack, Durability, PublisherOptions};
@@ -38,10 +38,10 @@ const OVERLOADED: &str = "OVERLOADED";
 /// fast.
 const QUOTA_EXCEEDED: &str = "QUOTA_EXCEEDED";
 
-type Stream = Duplex<PublishFrame, PublishReply>;
+type PublishStream = Duplex<PublishFrame, PublishReply>;
 
 /// Owns all messages without an outcome.
-pub(super) struct Driver {
+pub(super) struct PublishDriver {
     client: Client,
     address: String,
     options: PublisherOptions,
@@ -51,7 +51,7 @@ pub(super) struct Driver {
     inbox_open: bool,
     room: Arc<Semaphore>,
     producer: Producer,
-    waiting: Waiting,
+    waiting: Unsent,
     /// Bytes of the messages that were never sent.
     waiting_bytes: usize,
     /// Frames without an answer, ordered by their sequence numbers.
@@ -74,7 +74,7 @@ struct Connection {
 }
 
 /// Why a stream has ended.
-enum End {
+enum PublishEnd {
     /// All messages have an outcome, and all handles were dropped.
     Done,
     /// No more frames may be sent, and every frame that was sent has an answer.
@@ -83,7 +83,7 @@ enum End {
     Lost(Error),
 }
 
-impl Driver {
+impl PublishDriver {
     pub(super) fn new(
         client: Client,
         address: String,
@@ -105,7 +105,7 @@ impl Driver {
             inbox_open: true,
             room,
             producer,
-            waiting: Waiting::default(),
+            waiting: Unsent::default(),
             waiting_bytes: 0,
             sent: VecDeque::new(),
             next_number: 0,
@@ -144,15 +144,15 @@ impl Driver {
                     }
                     end
                 }
-                Err(error) => End::Lost(error),
+                Err(error) => PublishEnd::Lost(error),
             };
-            if let End::Lost(error) = &end {
+            if let PublishEnd::Lost(error) = &end {
                 self.client.failed(&route, error);
             }
             match end {
-                End::Done => return,
-                End::Drained => self.drained(),
-                End::Lost(error) => self.lost(&error),
+                PublishEnd::Done => return,
+                PublishEnd::Drained => self.drained(),
+                PublishEnd::Lost(error) => self.lost(&error),
             }
             self.wait(&mut backoff, &route).await;
             self.refused = None;
@@ -160,7 +160,7 @@ impl Driver {
     }
 
     /// Runs one stream until it ends.
-    async fn serve(&mut self, mut stream: Stream, route: &Route) -> End {
+    async fn serve(&mut self, mut stream: PublishStream, route: &Route) -> PublishEnd {
         let mut connection = Connection {
             credit: Credit::default(),
             sequence: 0,
@@ -171,10 +171,10 @@ impl Driver {
         let mut renewal = pin!(self.client.renewal());
         loop {
             if self.waiting.is_empty() && self.sent.is_empty() && !self.inbox_open {
-                return End::Done;
+                return PublishEnd::Done;
             }
             if connection.draining && self.sent.is_empty() {
-                return End::Drained;
+                return PublishEnd::Drained;
             }
             let wants_items = self.inbox_open
                 && self.waiting.items.len() < FRAME_MESSAGES_MAX
@@ -189,14 +189,14 @@ impl Driver {
                     Ok(Some(reply)) => {
                         leader_watch.received();
                         if let Err(error) = self.reply(reply, &mut connection) {
-                            return End::Lost(error);
+                            return PublishEnd::Lost(error);
                         }
                     }
-                    Ok(None) => return End::Lost(Error::connection_lost()),
-                    Err(status) => return End::Lost(status.into()),
+                    Ok(None) => return PublishEnd::Lost(Error::connection_lost()),
+                    Err(status) => return PublishEnd::Lost(status.into()),
                 },
                 () = &mut renewal, if !connection.draining => connection.draining = true,
-                () = leader_watch.silent() => return End::Lost(Error::connection_lost()),
+                () = leader_watch.silent() => return PublishEnd::Lost(Error::connection_lost()),
                 count = self.inbox.recv_many(&mut taken, TAKE_MAX), if wants_items => {
                     self.inbox_open = count > 0;
                     taken.drain(..).for_each(|item| self.take(item));
@@ -441,7 +441,7 @@ impl Driver {
     }
 }
 
-async fn open(route: &Route) -> Result<Stream, Error> {
+async fn open(route: &Route) -> Result<PublishStream, Error> {
     let mut rpc = route.publisher();
     Duplex::open(None, async |frames| rpc.publish_stream(frames).await).await
 }
@@ -465,7 +465,7 @@ enum Verdict {
     Refused(Error),
 }
 
-impl Driver {
+impl PublishDriver {
     fn judge(&self, batch: &Batch, result: PublishResult) -> Verdict {
         let error = match result.outcome {
             Some(Outcome::Acknowledged(ack)) => return acknowledged(batch, &ack),

@@ -68,7 +68,7 @@ pub enum Event {
     },
 }
 
-type Stream = Duplex<SubscribeFrame, SubscribeReply>;
+type SubscribeStream = Duplex<SubscribeFrame, SubscribeReply>;
 
 /// A reader that follows a topic.
 pub struct Subscription {
@@ -77,7 +77,7 @@ pub struct Subscription {
     options: SubscribeOptions,
     /// Offset at which each partition continues, as far as it is known.
     next: BTreeMap<u32, u64>,
-    stream: Option<Stream>,
+    stream: Option<SubscribeStream>,
     /// Route of the stream, or of the last attempt to open one.
     route: Option<Route>,
     leader_watch: Option<LeaderWatch>,

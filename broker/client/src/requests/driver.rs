@@ -26,7 +26,7 @@ const SESSION_EXPIRED: &str = "SESSION_EXPIRED";
 
 /// The address for answers, as requests see it.
 #[derive(Debug)]
-pub(super) enum Place {
+pub(super) enum AddressState {
     /// There is none at the moment. Has the error of the last attempt to open one.
     Opening(Option<Error>),
     /// The address, and the number that the client gave it.
@@ -38,7 +38,7 @@ pub(super) enum Place {
 /// Owns the address for answers.
 pub(super) struct AnswerDriver {
     routing: Arc<Routing>,
-    place: Arc<watch::Sender<Place>>,
+    place: Arc<watch::Sender<AddressState>>,
     awaited: Arc<Awaited>,
     session: Option<AnswerSession>,
     /// Number of the last address.
@@ -57,7 +57,7 @@ struct AnswerSession {
 impl AnswerDriver {
     pub(super) fn new(
         routing: Arc<Routing>,
-        place: watch::Sender<Place>,
+        place: watch::Sender<AddressState>,
         awaited: Arc<Awaited>,
     ) -> Self {
         Self {
@@ -76,7 +76,7 @@ impl AnswerDriver {
             biased;
             () = place.closed() => {}
             error = self.receive() => {
-                place.send_replace(Place::Refused(error));
+                place.send_replace(AddressState::Refused(error));
             }
         }
     }
@@ -100,7 +100,7 @@ impl AnswerDriver {
             if self.session.is_none() && !is_gone && is_final(&error) {
                 return error;
             }
-            self.place.send_replace(Place::Opening(Some(error)));
+            self.place.send_replace(AddressState::Opening(Some(error)));
             if !is_gone {
                 sleep(backoff.delay()).await;
             }
@@ -152,7 +152,7 @@ impl AnswerDriver {
                     self.awaited.answered(answer.message.unwrap_or_default());
                 }
                 Some(Reply::Drain(_)) => {
-                    self.place.send_replace(Place::Opening(None));
+                    self.place.send_replace(AddressState::Opening(None));
                     if let Some(session) = self.session.take() {
                         self.awaited.leaving(session.number);
                         let awaited = Arc::clone(&self.awaited);
@@ -185,7 +185,8 @@ impl AnswerDriver {
         });
         self.awaited.opened(number);
         let address = opened.address;
-        self.place.send_replace(Place::Open { address, number });
+        self.place
+            .send_replace(AddressState::Open { address, number });
     }
 }
 
