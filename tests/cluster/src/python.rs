@@ -12,10 +12,11 @@ use crate::suite::skip;
 
 /// Packages that the project's own client needs, and tools that check it. Tests use the latest
 /// versions, like users.
-const CLIENT: [&str; 8] = [
+const CLIENT: [&str; 9] = [
     "google-crc32c",
     "grpcio",
     "mypy",
+    "opentelemetry-sdk",
     "protobuf",
     "pytest",
     "ruff",
@@ -43,7 +44,8 @@ pub fn cache() -> Result<PathBuf> {
 /// # Errors
 /// When the packages cannot be installed. The case is skipped without Python and its `venv`.
 pub async fn for_client() -> Result<PathBuf> {
-    let probe = "import google_crc32c, grpc, google.protobuf, mypy, pytest, ruff";
+    let probe =
+        "import google_crc32c, grpc, google.protobuf, mypy, opentelemetry.sdk, pytest, ruff";
     environment("venv-client", &CLIENT, probe).await
 }
 

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
 
+import pytest
 from fake import FakeQueue
 
-from millrace_client import Client, Delivery
+from millrace_client import Client, Delivery, sync
 from millrace_client._consumer import ACCEPT, RELEASE, RETRY
 
 
@@ -48,3 +50,23 @@ def test_a_worker_ends_soon_after_a_failure() -> None:
 
 def test_a_handler_that_hangs_ends_with_its_time_limit() -> None:
     work(RETRY, is_async=True, timeout=0.2)
+
+
+def test_a_blocking_worker_whose_handlers_all_hang_ends_after_its_grace() -> None:
+    queue, stop, over = FakeQueue(), threading.Event(), threading.Event()
+
+    def hang(_: Delivery) -> None:
+        time.sleep(0.2)  # meanwhile, the worker begins to wait for a free handler
+        stop.set()
+        over.wait(30)
+
+    with sync.Client(queue.url) as client:
+        client.work("queue/billing", hang, until=stop, grace=0.1)
+    over.set()
+    assert (RELEASE, b"held") in queue.settled
+    queue.stop()
+
+
+def test_an_unknown_order_is_named() -> None:
+    with sync.Client() as client, pytest.raises(ValueError, match="order_by 'subject'"):
+        client.work("queue/billing", print, order_by="subject")  # type: ignore[arg-type]

@@ -5,6 +5,7 @@
 
 from ._consumer import Delivery
 from ._core import Outcome
+from ._health import Health
 from .client import Client, Publisher
 from .errors import MillraceError, PublishError, Reject, Retry
 from .message import Answer, Death, Event, Origin, Receipt
@@ -15,6 +16,7 @@ __all__ = [
     "Death",
     "Delivery",
     "Event",
+    "Health",
     "MillraceError",
     "Origin",
     "Outcome",

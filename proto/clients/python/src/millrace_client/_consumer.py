@@ -49,14 +49,14 @@ class Delivery(Content):
     an exception, the message is delivered again.
     """
 
-    __slots__ = ("_is_begun", "_is_settled", "_session", "_slow_at", "_tag", "_wire", "is_lost")
+    __slots__ = ("_begun_at", "_is_settled", "_session", "_slow_at", "_tag", "_wire", "is_lost")
 
     def __init__(self, session: Session, delivery: Any, tag: bytes, slow_at: float) -> None:
         super().__init__(delivery.message)
         self._session = session
         self._wire = delivery
         self._tag = tag
-        self._is_begun = False
+        self._begun_at = 0.0
         self._is_settled = False
         self._slow_at = slow_at
         self.is_lost = False
@@ -253,7 +253,7 @@ class Session:
         return future
 
     def _begin(self, delivery: Delivery) -> None:
-        delivery._is_begun = True
+        delivery._begun_at = time.monotonic()
         self._begun.append(delivery)
 
     def _wake(self) -> None:
@@ -370,7 +370,7 @@ class Session:
         frame.open.consumer = self._name
         frame.open.session = self._id
         frame.open.held.extend(self._held)
-        self._begun = [delivery for delivery in self._held.values() if delivery._is_begun]
+        self._begun = [delivery for delivery in self._held.values() if delivery._begun_at]
         self._write_begun(frame)
         frame.open.credit.messages = self._ask()
         frame.open.credit.bytes = max(_WINDOW_BYTES - waiting, 1 << 20)

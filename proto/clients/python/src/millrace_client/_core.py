@@ -12,13 +12,16 @@ import inspect
 import os
 import threading
 from collections.abc import Callable, Coroutine, Generator
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from . import errors
 from ._backoff import Backoff
 from ._routing import Options, Routing
 from ._stream import ask
 from .errors import MillraceError
+
+if TYPE_CHECKING:
+    from ._tracing import Tracing
 
 T = TypeVar("T")
 
@@ -31,8 +34,9 @@ _used_by: int | None = None
 class Core:
     """The thread with the event loop. It starts when it is first used."""
 
-    def __init__(self, options: Options) -> None:
+    def __init__(self, options: Options, tracing: Tracing | None) -> None:
         self.options = options
+        self.tracing = tracing
         self.routing = Routing(options)
         """Used only by the thread."""
         self._lock = threading.Lock()
@@ -60,6 +64,11 @@ class Core:
                 )
                 self._thread.start()
             return self._loop
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether `close` was called."""
+        return self._closed
 
     def is_idle(self) -> bool:
         """Whether the thread was never used in this process."""
@@ -185,6 +194,21 @@ class Outcome(Generic[T]):
         waiting, self._waiting = self._waiting, None
         for future in waiting or ():
             self._tell(future)
+
+
+class TracedOutcome(Outcome[T]):
+    """An outcome that ends a span before it tells its result."""
+
+    __slots__ = ("_end_span",)
+
+    def __init__(self, core: Core, end_span: Callable[[MillraceError | None], None]) -> None:
+        super().__init__(core)
+        self._end_span = end_span
+
+    def decide(self, value: T | None, error: MillraceError | None = None) -> None:
+        if not self._is_done:
+            self._end_span(error)
+        super().decide(value, error)
 
 
 def _run(loop: asyncio.AbstractEventLoop) -> None:

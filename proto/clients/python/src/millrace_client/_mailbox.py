@@ -41,6 +41,11 @@ class Mailbox(Generic[T]):
         """Whether the program waits for a message."""
         return any(not taker.cancelled() for taker in self._takers)
 
+    @property
+    def has_ended(self) -> bool:
+        """Whether no more messages will be added."""
+        return self._end is not None
+
     def put(self, items: Iterable[T]) -> None:
         """Adds messages, and wakes callers that wait for them."""
         now = time.monotonic()

@@ -14,7 +14,7 @@ import google_crc32c
 
 from . import _level, _wire, errors
 from ._backoff import Backoff, wait_until
-from ._core import Core, Outcome
+from ._core import Core, Outcome, TracedOutcome
 from ._stream import Stream
 from .errors import MillraceError, PublishError
 from .message import Receipt, key_of
@@ -110,7 +110,11 @@ class Publisher:
 
     def add(self, message: Any) -> Outcome[Receipt]:
         """Adds a message to the buffer, even if that has no room left."""
-        outcome: Outcome[Receipt] = Outcome(self._core)
+        outcome: Outcome[Receipt]
+        if self._core.tracing is None:
+            outcome = Outcome(self._core)
+        else:
+            outcome = TracedOutcome(self._core, self._core.tracing.send(self.address, message))
         item = _Item(message, outcome, has_place=self._partition is not None)
         with self._lock:
             self._room -= len(item.record) + _ITEM_COST_BYTES

@@ -96,6 +96,23 @@ class Routing:
         self._is_lost = False
         """Whether the loss of a connection was logged, and no server has answered since."""
         self._is_detour_told = False
+        self._heard_at: float | None = None
+        """Time of the last reply on streams that have ended."""
+
+    def is_connected(self) -> bool:
+        """Whether a connection is open. If none is, starts to connect to the configured servers."""
+        ready = grpc.ChannelConnectivity.READY
+        channels = [*self._channels.values(), *(one.route.channel for one in self._streams)]
+        if any(channel.get_state() == ready for channel in channels):
+            return True
+        for url in self._options.servers:
+            self._channel(url).get_state(try_to_connect=True)
+        return False
+
+    def heard_at(self) -> float | None:
+        """Time of the last reply on any stream, on the clock of `time.monotonic`."""
+        times = [stream.heard_at for stream in self._streams if stream.has_answered]
+        return max([*times, self._heard_at or 0.0]) or None
 
     def configured(self) -> Route:
         """The route to the configured server in use."""
@@ -143,6 +160,7 @@ class Routing:
 
     def release(self, stream: Stream) -> None:
         """Stops to watch over a stream, which may still be open."""
+        self._heard_at = self.heard_at()
         self._streams.discard(stream)
 
     def succeeded(self, route: Route) -> None:

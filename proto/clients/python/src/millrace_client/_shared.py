@@ -4,26 +4,37 @@ from __future__ import annotations
 
 import atexit
 import concurrent.futures
+import contextlib
 import logging
 import os
 import socket
 import weakref
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from . import _address, _routing
-from ._consumer import Session
+from ._consumer import Delivery, Session
 from ._core import Core
+from ._health import Health, observe
 from ._publisher import Publisher as Publishing
 from ._reader import Position, Reading
 from ._requests import Requests
 from .errors import MillraceError, PublishError
 from .message import Answer, Fields, Payload, encode
 
+if TYPE_CHECKING:
+    from opentelemetry.trace import Tracer
+
 log = logging.getLogger("millrace_client")
 
 _EXIT_SECONDS = 5.0
 """Time that a program without `close` has at its end to send what it has published or settled."""
+
+BEHIND_MAX = 10
+"""Upper bound for messages that wait for an earlier one with the same key, per concurrent handler.
+Other consumers can handle the rest."""
+
+_NO_SPAN = contextlib.nullcontext()
 
 
 class Base:
@@ -37,6 +48,7 @@ class Base:
         tls_authorities: str | os.PathLike[str] | bytes | None = None,
         timeout: float = 60.0,
         direct: bool = True,
+        tracer: Tracer | None = None,
     ) -> None:
         """Creates a client, which connects when it is first used.
 
@@ -49,6 +61,9 @@ class Base:
 
         The client connects to the broker that leads a queue or partition. If that cannot be
         reached, or without `direct`, the given server forwards the calls.
+
+        With a `tracer` of OpenTelemetry, each publish and each call of a handler is a span, and
+        messages carry the trace from the one to the other.
         """
         url = server or os.environ.get("MILLRACE_SERVER") or "http://127.0.0.1:7070"
         self._namespace = namespace or os.environ.get("MILLRACE_NAMESPACE") or "default"
@@ -56,13 +71,27 @@ class Base:
             tls_authorities = Path(tls_authorities).read_bytes()
         self._timeout = timeout
         servers = _routing.servers(url)
-        self._core = Core(_routing.Options(servers, tls_authorities, timeout, direct))
+        tracing = None
+        if tracer is not None:
+            from ._tracing import Tracing  # noqa: PLC0415 (OpenTelemetry is optional)
+
+            tracing = Tracing(tracer)
+        self._core = Core(_routing.Options(servers, tls_authorities, timeout, direct), tracing)
         self._publishing: dict[str, Publishing] = {}
-        self._sessions: list[Session] = []
+        self._sessions: set[Session] = set()
         self._requests = Requests(self._core)
         self._publishers: weakref.WeakSet[Publishing] = weakref.WeakSet()
         """Those of `publisher`. One with unanswered messages exists until they are answered."""
         _open_clients.add(self)
+
+    def health(self) -> Health:
+        """Returns the state of the client, for readiness probes and metrics. Any thread may ask.
+
+        Does not wait for a broker. A client without a connection starts to open one.
+        """
+        if self._core.is_closed:
+            return Health(connected=False, silence=None, in_hand=0, oldest=0.0)
+        return self._core.submit(observe(self._core.routing, self._sessions.copy())).result()
 
     def _publisher_of(self, address: str) -> Publishing:
         """Returns the publisher that all single messages to an address share."""
@@ -92,7 +121,10 @@ class Base:
             limit=limit,
             prefetch=prefetch,
         )
-        self._sessions.append(session)
+        self._sessions.difference_update(
+            [known for known in self._sessions.copy() if known.mailbox.has_ended]
+        )
+        self._sessions.add(session)
         session.start()
         return session
 
@@ -124,7 +156,22 @@ class Base:
             flushing = publishing.flush()
             flushing.add_done_callback(_report)
             closing.append(flushing)
-        return [*closing, *(session.close() for session in self._sessions)]
+        return [*closing, *(session.close() for session in self._sessions.copy())]
+
+
+def check_work(concurrency: int, order_by: str | None) -> None:
+    """Raises `ValueError` for settings with which no worker can run."""
+    if concurrency < 1:
+        raise ValueError(f"concurrency {concurrency}: at least 1")
+    if order_by not in (None, "key"):
+        raise ValueError(f'order_by {order_by!r}: "key" or None')
+
+
+def handler_span(delivery: Delivery) -> contextlib.AbstractContextManager[None]:
+    """Returns the span for the handler of a message, if the client has a tracer."""
+    session = delivery._session
+    tracing = session._core.tracing
+    return _NO_SPAN if tracing is None else tracing.process(session.address, delivery.traceparent)
 
 
 def _report(flushing: concurrent.futures.Future[None]) -> None:

@@ -17,7 +17,7 @@ from ._core import Outcome
 from ._mailbox import Mailbox
 from ._publisher import Publisher as Publishing
 from ._reader import Position
-from ._shared import Base
+from ._shared import BEHIND_MAX, Base, check_work, handler_span
 from .message import Answer, Event, Fields, Payload, Receipt
 
 if TYPE_CHECKING:
@@ -137,8 +137,7 @@ class Client(Base):
         takes no more messages, running handlers have `grace` seconds to finish, and all other
         messages return to the queue.
         """
-        if concurrency < 1:
-            raise ValueError(f"concurrency {concurrency}: at least 1")
+        check_work(concurrency, order_by)
         session = self._session(address, name, None, None)
         worker = _Worker(session, handler, concurrency, order_by == "key", timeout)
         with _stopping(until) as stop:
@@ -235,7 +234,7 @@ class _Worker:
 
     def _has_room(self) -> bool:
         behind = sum(len(waiting) for waiting in self._behind.values())
-        return len(self._tasks) < self._concurrency and behind < 10 * self._concurrency
+        return len(self._tasks) < self._concurrency and behind < BEHIND_MAX * self._concurrency
 
     def _hand_over(self, delivery: Delivery) -> None:
         key = delivery.key_bytes if self._by_key else None
@@ -250,7 +249,8 @@ class _Worker:
         try:
             while True:
                 async with delivery:
-                    await self._handle(delivery)
+                    with handler_span(delivery):
+                        await self._handle(delivery)
                 if key is None or not self._behind[key]:
                     return
                 delivery = self._behind[key].popleft()

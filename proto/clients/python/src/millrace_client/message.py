@@ -37,7 +37,7 @@ class Death:
 
     queue: str
     offset: int
-    reason: Literal["max_deliveries", "rejected", "other"]
+    reason: Literal["max_deliveries", "rejected", "expired", "displaced", "other"]
     note: str
     attempts: int
     died_at: datetime
@@ -289,9 +289,11 @@ class Content:
         if not self._message.HasField("death"):
             return None
         death = self._message.death
-        reasons: dict[int, Literal["max_deliveries", "rejected"]] = {
+        reasons: dict[int, Literal["max_deliveries", "rejected", "expired", "displaced"]] = {
             1: "max_deliveries",
             2: "rejected",
+            3: "expired",
+            4: "displaced",
         }
         return Death(
             queue=death.queue,

@@ -17,7 +17,7 @@ from ._core import Outcome
 from ._mailbox import Mailbox
 from ._publisher import Publisher as Publishing
 from ._reader import Position
-from ._shared import Base
+from ._shared import BEHIND_MAX, Base, check_work, handler_span
 from .message import Answer, Event, Fields, Payload, Receipt
 
 if TYPE_CHECKING:
@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 Handler = Callable[[Delivery], object]
+
+_FIRST = concurrent.futures.FIRST_COMPLETED
 
 
 class Client(Base):
@@ -118,8 +120,7 @@ class Client(Base):
         Works like `work` of the asyncio client. `until` can only have signals in the main thread.
         If a handler still runs after `grace` seconds, its message returns to the queue.
         """
-        if concurrency < 1:
-            raise ValueError(f"concurrency {concurrency}: at least 1")
+        check_work(concurrency, order_by)
         session = self._session(address, name, None, None)
         with _stopping(until) as stop:
             _Worker(session, handler, concurrency, order_by == "key").run(stop, grace)
@@ -174,15 +175,19 @@ class _Worker:
         self._session = session
         self._handler = handler
         self._by_key = by_key
-        self._places = threading.Semaphore(concurrency)
+        self._concurrency = concurrency
         self._lock = threading.Lock()
         self._behind: dict[bytes | None, deque[Delivery]] = {}
         self._in_work: dict[threading.Thread, Delivery] = {}
+        self._room: concurrent.futures.Future[None] | None = None
+        """Completed when a handler ends, while the worker waits for room."""
 
     def run(self, stop: concurrent.futures.Future[None], grace: float) -> None:
         try:
             while not stop.done():
-                self._places.acquire()
+                if (room := self._lack_of_room()) is not None:
+                    concurrent.futures.wait([room, stop], return_when=_FIRST)
+                    continue
                 delivery = _take_until(self._session.mailbox, stop)
                 if delivery is None:
                     break
@@ -192,12 +197,20 @@ class _Worker:
             self._finish(time.monotonic() + grace)
             closing.result()
 
+    def _lack_of_room(self) -> concurrent.futures.Future[None] | None:
+        """Returns a future to wait for; None if the worker may take a message now."""
+        with self._lock:
+            behind = sum(len(waiting) for waiting in self._behind.values())
+            if len(self._in_work) < self._concurrency and behind < BEHIND_MAX * self._concurrency:
+                return None
+            self._room = concurrent.futures.Future()
+            return self._room
+
     def _hand_over(self, delivery: Delivery) -> None:
         key = delivery.key_bytes if self._by_key else None
         with self._lock:
             if key in self._behind:
                 self._behind[key].append(delivery)
-                self._places.release()
                 return
             if key is not None:
                 self._behind[key] = deque()
@@ -209,7 +222,7 @@ class _Worker:
         thread = threading.current_thread()
         next_one: Delivery | None = delivery
         while next_one is not None:
-            with next_one:
+            with next_one, handler_span(next_one):
                 self._handler(next_one)
             with self._lock:
                 waiting = self._behind.get(key)
@@ -219,7 +232,9 @@ class _Worker:
                     self._in_work.pop(thread, None)
                 else:
                     self._in_work[thread] = next_one
-        self._places.release()
+                room, self._room = self._room, None
+            if room is not None:
+                room.set_result(None)
 
     def _finish(self, end: float) -> None:
         with self._lock:
@@ -260,7 +275,7 @@ def _take_until(mailbox: Mailbox[T], stop: concurrent.futures.Future[None]) -> T
         taken = mailbox.take()
         if not isinstance(taken, concurrent.futures.Future):
             return taken
-        concurrent.futures.wait([taken, stop], return_when=concurrent.futures.FIRST_COMPLETED)
+        concurrent.futures.wait([taken, stop], return_when=_FIRST)
         taken.cancel()
     return None
 
