@@ -54,10 +54,13 @@ type Client struct {
 	roots     *x509.CertPool
 	timeout   time.Duration
 	log       *slog.Logger
+	tracer    Tracer // nil without tracing
 	ctx       context.Context
 	cancel    context.CancelFunc
 	// Whether the cluster is known to support all fields of a message.
 	knowsNewFields atomic.Bool
+	// Time of the last reply on a stream, in nanoseconds of Unix time.
+	heardAt atomic.Int64
 
 	mu         sync.Mutex
 	server     int

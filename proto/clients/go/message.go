@@ -64,7 +64,7 @@ type Receipt struct {
 type Death struct {
 	Queue    string
 	Offset   uint64
-	Reason   string // MAX_DELIVERIES or REJECTED
+	Reason   string // MAX_DELIVERIES, REJECTED, EXPIRED or DISPLACED
 	Note     string // reason that the consumer gave
 	Attempts uint32
 	At       time.Time

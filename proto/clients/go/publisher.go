@@ -181,6 +181,16 @@ func (publisher *Publisher) send(ctx context.Context, message *Message, decided 
 	if err != nil {
 		return err
 	}
+	if publisher.client.tracer != nil {
+		return publisher.sendTraced(ctx, address, message, decided)
+	}
+	return publisher.enqueue(ctx, address, message, decided)
+}
+
+// enqueue adds a message for a complete address to the buffer. Unless it returns an error, `decided` is called later.
+func (publisher *Publisher) enqueue(
+	ctx context.Context, address string, message *Message, decided func(Receipt, error),
+) error {
 	wire, err := toWire(message)
 	if err != nil {
 		return err

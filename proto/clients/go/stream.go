@@ -117,6 +117,7 @@ func (stream *stream[R]) listen(heard func(*R) error, changed signal) {
 				stream.ended <- endOfCall(err)
 				return
 			}
+			stream.client.heardAt.Store(time.Now().UnixNano())
 			if stream.count.Add(1) == 1 {
 				stream.opened.Stop()
 				stream.client.succeeded(stream.route)

@@ -215,6 +215,11 @@ func (worker *worker) work(ctx context.Context, delivery *Delivery) {
 
 // call calls the handler. A panic becomes an error, so that it does not stop other handlers.
 func (worker *worker) call(ctx context.Context, delivery *Delivery) (err error) {
+	if tracer := worker.client.tracer; tracer != nil {
+		var end func(error)
+		ctx, end = tracer.Process(ctx, delivery.session.address, delivery.TraceParent)
+		defer func() { end(err) }()
+	}
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("panic: %v", cause)
