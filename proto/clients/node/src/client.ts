@@ -11,6 +11,7 @@ import { Publisher } from "./publisher";
 import { type Position, Reader } from "./reader";
 import { Requester } from "./requester";
 import { Session } from "./session";
+import type { Tracing } from "./tracing";
 import { type Handler, type WorkOptions, Worker } from "./worker";
 
 export interface ClientOptions {
@@ -29,6 +30,11 @@ export interface ClientOptions {
    * default, it connects to the broker that leads a queue or partition, if that can be reached.
    */
   direct?: boolean;
+  /**
+   * Makes each publish and each call of a handler a span; see `millrace-client/opentelemetry`. A
+   * message without a `traceparent` gets that of its publish.
+   */
+  tracing?: Tracing;
 }
 
 export interface PublisherOptions {
@@ -90,6 +96,7 @@ export class Client {
   readonly #connection: Connection;
   readonly #namespace: string;
   readonly #timeout: number;
+  readonly #tracing: Tracing | undefined;
   readonly #publishers = new Map<string, Publisher>();
   /** Publishers with unanswered messages. */
   readonly #busy = new Set<Publisher>();
@@ -109,6 +116,7 @@ export class Client {
     const authorities = tlsAuthorities === undefined ? null : Buffer.from(tlsAuthorities);
     this.#namespace = options.namespace || MILLRACE_NAMESPACE || "default";
     this.#timeout = timeout;
+    this.#tracing = options.tracing;
     const isDirect = options.direct ?? true;
     this.#connection = new Connection({ servers: urls, authorities, isDirect, log: logger });
     this.#requester = new Requester(this.#connection);
@@ -130,7 +138,8 @@ export class Client {
     this.#checkOpen();
     const kinds: Kind[] = partition === undefined ? ["queue", "topic"] : ["topic"];
     const whole = this.#address(address, ...kinds);
-    return new Publisher(this.#connection, whole, this.#timeout, this.#busy, partition);
+    const settings = { timeout: this.#timeout, partition, tracing: this.#tracing };
+    return new Publisher(this.#connection, whole, this.#busy, settings);
   }
 
   /**
@@ -150,7 +159,15 @@ export class Client {
   async work(address: string, handler: Handler, options: WorkOptions = {}): Promise<void> {
     positive({ concurrency: options.concurrency });
     const session = this.#session(this.#address(address, "queue"), options);
-    await called(new Worker(session, handler, this.#connection.log, options).run());
+    const tracing = this.#tracing;
+    const traced: Handler =
+      tracing === undefined
+        ? handler
+        : (delivery, context) =>
+            tracing.process(session.address, delivery.traceparent, async () => {
+              await handler(delivery, context);
+            });
+    await called(new Worker(session, traced, this.#connection.log, options).run());
   }
 
   /**

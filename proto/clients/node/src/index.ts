@@ -19,4 +19,5 @@ export type { HeaderValue, Headers } from "./headers";
 export type { Death, Fields, Origin, Payload, Receipt } from "./message";
 export { Publisher } from "./publisher";
 export type { Position } from "./reader";
+export type { SendSpan, Tracing } from "./tracing";
 export type { Handler, WorkOptions } from "./worker";

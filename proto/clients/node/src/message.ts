@@ -75,7 +75,7 @@ export interface Death {
   /** The queue in which the message became a dead letter, and its offset there. */
   readonly queue: string;
   readonly offset: bigint;
-  readonly reason: "max_deliveries" | "rejected" | "other";
+  readonly reason: "max_deliveries" | "rejected" | "expired" | "displaced" | "other";
   /** Reason that the consumer gave. */
   readonly note: string;
   readonly attempts: number;
@@ -216,10 +216,12 @@ export function deathFromWire(wire: protocol.Death | undefined): Death | undefin
     return undefined;
   }
   const { queue, offset, note, attempts, count } = wire;
-  const { MAX_DELIVERIES, REJECTED } = protocol.DeathReason;
+  const { MAX_DELIVERIES, REJECTED, EXPIRED, DISPLACED } = protocol.DeathReason;
   const known = new Map<number, Death["reason"]>([
     [MAX_DELIVERIES, "max_deliveries"],
     [REJECTED, "rejected"],
+    [EXPIRED, "expired"],
+    [DISPLACED, "displaced"],
   ]);
   const reason = known.get(wire.reason) ?? "other";
   return { queue, offset, reason, note, attempts, diedAt: date(wire.diedAt), count };

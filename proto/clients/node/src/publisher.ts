@@ -19,6 +19,7 @@ import { knowsNewFields, newerField, tooOld } from "./level";
 import { type Fields, type Payload, type Receipt, toWire } from "./message";
 import type { Method } from "./route";
 import type { Listener, Stream } from "./stream";
+import type { SendSpan, Tracing } from "./tracing";
 import { Writer } from "./wire";
 
 /** Size of the buffer for messages without an answer. Publishing waits while it is full. */
@@ -50,6 +51,13 @@ const DURABILITY = new Map<number, Receipt["durability"]>([
   [protocol.Durability.REPLICATED, "replicated"],
 ]);
 
+interface PublisherSettings {
+  /** Time in milliseconds for which a message is sent again. */
+  timeout: number;
+  partition: number | undefined;
+  tracing: Tracing | undefined;
+}
+
 /** Publishes messages to one address in batches, and keeps their order. */
 export class Publisher {
   readonly #connection: Connection;
@@ -61,6 +69,7 @@ export class Publisher {
    */
   readonly #busy: Set<Publisher>;
   readonly #partition: number | undefined;
+  readonly #tracing: Tracing | undefined;
   readonly #records = new Writer(RECORDS_CHUNK_BYTES);
   readonly #backlog = new Backlog();
   readonly #producer = randomBytes(16);
@@ -95,15 +104,15 @@ export class Publisher {
   constructor(
     connection: Connection,
     address: string,
-    timeout: number,
     busy: Set<Publisher>,
-    partition: number | undefined,
+    { timeout, partition, tracing }: PublisherSettings,
   ) {
     this.#connection = connection;
     this.#address = address;
     this.#timeout = timeout;
     this.#busy = busy;
     this.#partition = partition;
+    this.#tracing = tracing;
   }
 
   /**
@@ -203,6 +212,10 @@ export class Publisher {
   }
 
   #add(message: ReturnType<typeof toWire>, decided: Item["decided"]): void {
+    const span = this.#tracing?.send(this.#address);
+    if (span !== undefined) {
+      message.traceparent ||= span.traceparent;
+    }
     protocol.writeMessage(this.#records, message);
     const size = this.#records.length;
     this.#records.varint(size);
@@ -214,7 +227,7 @@ export class Publisher {
       isNamed,
       isAlone: isNamed || size >= ALONE_BYTES,
       since: performance.now(),
-      decided,
+      decided: span === undefined ? decided : ending(span, decided),
     });
     this.#busy.add(this);
     this.#room -= record.length + ITEM_COST_BYTES;
@@ -474,4 +487,12 @@ export class Publisher {
  */
 function keyName({ key = "", binaryKey }: ReturnType<typeof toWire>): string {
   return binaryKey === undefined ? key : `\ud800${Buffer.from(binaryKey).toString("latin1")}`;
+}
+
+/** Ends a span before the outcome of its message is reported. */
+function ending(span: SendSpan, decided: Item["decided"]): Item["decided"] {
+  return (outcome) => {
+    span.end(outcome instanceof MillraceError ? outcome : undefined);
+    decided(outcome);
+  };
 }

@@ -41,12 +41,15 @@ final class Backlog {
     /** Completed with the answer; null if the program does not wait for it. */
     final CompletableFuture<Receipt> receipt;
 
+    /** Null without tracing. */
+    private final Tracing.SendSpan span;
+
     final long since = System.nanoTime();
 
     /** Whether the message gets a batch of its own. */
     boolean isAlone;
 
-    Item(Message message, CompletableFuture<Receipt> receipt) {
+    Item(Message message, CompletableFuture<Receipt> receipt, Tracing.SendSpan span) {
       Protocol.Message wire = message.withoutDeath().wire;
       WireWriter to = new WireWriter(wire.payload.length + 128);
       wire.write(to);
@@ -56,6 +59,14 @@ final class Backlog {
       isNamed = !wire.dedupId.isEmpty();
       isAlone = isNamed || record.length >= ALONE_BYTES;
       this.receipt = receipt;
+      this.span = span;
+    }
+
+    /** Ends the span of the publish, if there is one. The error is null for a stored message. */
+    void endSpan(MillraceException error) {
+      if (span != null) {
+        span.end(error);
+      }
     }
   }
 

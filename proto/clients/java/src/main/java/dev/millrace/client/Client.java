@@ -56,7 +56,12 @@ public final class Client implements AutoCloseable {
    * http://127.0.0.1:7070}.
    */
   public static Client connect() {
-    return connect(environment("MILLRACE_SERVER", "http://127.0.0.1:7070"));
+    return connect(ClientOptions.defaults());
+  }
+
+  /** Creates a client as {@link #connect()} does, with other settings. */
+  public static Client connect(ClientOptions options) {
+    return connect(environment("MILLRACE_SERVER", "http://127.0.0.1:7070"), options);
   }
 
   /**
@@ -138,7 +143,11 @@ public final class Client implements AutoCloseable {
    * closed. {@link Handler#handle} describes how messages are settled.
    */
   public Worker work(String address, Handler handler, Work how) {
-    return new Worker(session(address, Session.NO_LIMIT), handler, how);
+    Session session = session(address, Session.NO_LIMIT);
+    Tracing tracing = options.tracing;
+    Handler traced =
+        tracing == null ? handler : delivery -> tracing.process(session.address, delivery, handler);
+    return new Worker(session, traced, how);
   }
 
   /** Reads a topic, and waits for new messages at its end. Reading does not remove messages. */
@@ -224,7 +233,7 @@ public final class Client implements AutoCloseable {
   }
 
   private Outbox outbox(String address, Integer partition) {
-    return new Outbox(connection, level, address, partition, options.timeout, busy);
+    return new Outbox(connection, level, address, partition, options, busy);
   }
 
   private Session session(String address, int limit) {

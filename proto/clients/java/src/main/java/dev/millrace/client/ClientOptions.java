@@ -16,13 +16,22 @@ public final class ClientOptions {
 
   final boolean isDirect;
 
+  /** Null without tracing. */
+  final Tracing tracing;
+
   private ClientOptions(
-      String namespace, Duration timeout, Path tlsAuthorities, Path tokenFile, boolean isDirect) {
+      String namespace,
+      Duration timeout,
+      Path tlsAuthorities,
+      Path tokenFile,
+      boolean isDirect,
+      Tracing tracing) {
     this.namespace = namespace;
     this.timeout = timeout;
     this.tlsAuthorities = tlsAuthorities;
     this.tokenFile = tokenFile;
     this.isDirect = isDirect;
+    this.tracing = tracing;
   }
 
   /** The default settings. */
@@ -30,7 +39,7 @@ public final class ClientOptions {
     String namespace = Client.environment("MILLRACE_NAMESPACE", "default");
     String token = Client.environment("MILLRACE_TOKEN_FILE", "");
     Path file = token.isEmpty() ? null : Path.of(token);
-    return new ClientOptions(namespace, TIMEOUT, null, file, true);
+    return new ClientOptions(namespace, TIMEOUT, null, file, true, null);
   }
 
   /**
@@ -38,7 +47,7 @@ public final class ClientOptions {
    * queue/NAMESPACE/billing}. The default is {@code MILLRACE_NAMESPACE}, or {@code default}.
    */
   public ClientOptions withNamespace(String name) {
-    return new ClientOptions(name, timeout, tlsAuthorities, tokenFile, isDirect);
+    return new ClientOptions(name, timeout, tlsAuthorities, tokenFile, isDirect, tracing);
   }
 
   /**
@@ -46,7 +55,7 @@ public final class ClientOptions {
    * seconds.
    */
   public ClientOptions withTimeout(Duration time) {
-    return new ClientOptions(namespace, time, tlsAuthorities, tokenFile, isDirect);
+    return new ClientOptions(namespace, time, tlsAuthorities, tokenFile, isDirect, tracing);
   }
 
   /**
@@ -54,7 +63,7 @@ public final class ClientOptions {
    * each connection. The default are the authorities of Java.
    */
   public ClientOptions withTlsAuthorities(Path file) {
-    return new ClientOptions(namespace, timeout, file, tokenFile, isDirect);
+    return new ClientOptions(namespace, timeout, file, tokenFile, isDirect, tracing);
   }
 
   /**
@@ -62,7 +71,7 @@ public final class ClientOptions {
    * default is {@code MILLRACE_TOKEN_FILE}, or the file that the pod mounts.
    */
   public ClientOptions withTokenFile(Path file) {
-    return new ClientOptions(namespace, timeout, tlsAuthorities, file, isDirect);
+    return new ClientOptions(namespace, timeout, tlsAuthorities, file, isDirect, tracing);
   }
 
   /**
@@ -70,6 +79,15 @@ public final class ClientOptions {
    * leader of each queue and topic, and uses the given server only if it cannot reach the leader.
    */
   public ClientOptions withoutDirect() {
-    return new ClientOptions(namespace, timeout, tlsAuthorities, tokenFile, false);
+    return new ClientOptions(namespace, timeout, tlsAuthorities, tokenFile, false, tracing);
+  }
+
+  /**
+   * Makes each publish and each call of a handler a span: {@code withTracing(new
+   * OpenTelemetryTracing(tracer))}. A message without a {@code traceparent} gets that of its
+   * publish.
+   */
+  public ClientOptions withTracing(Tracing spans) {
+    return new ClientOptions(namespace, timeout, tlsAuthorities, tokenFile, isDirect, spans);
   }
 }

@@ -59,6 +59,9 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
    */
   private final Collection<Outbox> busy;
 
+  /** Null without tracing. */
+  private final Tracing tracing;
+
   private final byte[] producer;
   private final Runnable changed;
 
@@ -108,13 +111,14 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
       FeatureLevel level,
       String address,
       Integer partition,
-      Duration timeout,
+      ClientOptions options,
       Collection<Outbox> busy) {
     this.level = level;
     this.partition = partition;
     this.connection = connection;
     this.address = address;
-    this.timeout = timeout;
+    timeout = options.timeout;
+    tracing = options.tracing;
     this.busy = busy;
     UUID id = UUID.randomUUID();
     producer =
@@ -133,7 +137,22 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
   void add(Message message, CompletableFuture<Receipt> receipt) throws InterruptedException {
     level.check(
         partition == null ? FeatureLevel.newerField(message.wire) : "the choice of a partition");
-    Backlog.Item item = new Backlog.Item(message, receipt);
+    if (tracing == null) {
+      add(new Backlog.Item(message, receipt, null));
+      return;
+    }
+    Tracing.SendSpan span = tracing.send(address);
+    Message traced =
+        message.traceparent().isEmpty() ? message.withTraceparent(span.traceparent()) : message;
+    try {
+      add(new Backlog.Item(traced, receipt, span));
+    } catch (InterruptedException interrupt) {
+      span.end(interrupt);
+      throw interrupt;
+    }
+  }
+
+  private void add(Backlog.Item item) throws InterruptedException {
     lock.lockInterruptibly();
     try {
       while (room <= 0 && !Loop.isCurrent()) {
@@ -306,6 +325,7 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
     backlog.decided(batch);
     boolean isSynced = stored.durability == Protocol.Durability.MAJORITY_SYNCED;
     for (int place = 0; place < batch.items.size(); place++) {
+      batch.items.get(place).endSpan(null);
       CompletableFuture<Receipt> receipt = batch.items.get(place).receipt;
       if (receipt != null) {
         OptionalLong offset =
@@ -352,6 +372,7 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
 
   private void fail(Collection<Backlog.Item> items, MillraceException error) {
     for (Backlog.Item item : items) {
+      item.endSpan(error);
       if (item.receipt != null) {
         item.receipt.completeExceptionally(error);
       }

@@ -6,6 +6,14 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import io.opentelemetry.api.trace.Span;
+import io.opentelemetry.api.trace.StatusCode;
+import io.opentelemetry.api.trace.Tracer;
+import io.opentelemetry.context.Scope;
+import io.opentelemetry.sdk.testing.exporter.InMemorySpanExporter;
+import io.opentelemetry.sdk.trace.SdkTracerProvider;
+import io.opentelemetry.sdk.trace.data.SpanData;
+import io.opentelemetry.sdk.trace.export.SimpleSpanProcessor;
 import java.io.BufferedReader;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -13,6 +21,7 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.IntStream;
 import javax.tools.ToolProvider;
@@ -175,6 +184,46 @@ class BrokerTest {
       assertEquals("NO_SUCH_QUEUE", failure.reason());
       assertEquals("queue/default/missing", failure.metadata().get("address"));
     }
+  }
+
+  @Test
+  void aTraceGoesFromThePublisherToTheHandler() {
+    InMemorySpanExporter exporter = InMemorySpanExporter.create();
+    Tracer tracer =
+        SdkTracerProvider.builder()
+            .addSpanProcessor(SimpleSpanProcessor.create(exporter))
+            .build()
+            .get("test");
+    Span checkout = tracer.spanBuilder("checkout").startSpan();
+    CompletableFuture<Span> inHandler = new CompletableFuture<>();
+    ClientOptions options = ClientOptions.defaults().withTracing(new OpenTelemetryTracing(tracer));
+    try (Client traced = Client.connect(broker.url(), options)) {
+      try (Scope current = checkout.makeCurrent()) {
+        traced.publish("queue/billing", Message.of(""));
+      }
+      assertThrows(MillraceException.class, () -> traced.publish("queue/missing", Message.of("")));
+      Handler handler =
+          order -> {
+            inHandler.complete(Span.current());
+            throw new Reject("empty");
+          };
+      try (Worker worker = traced.work("queue/billing", handler)) {
+        inHandler.join();
+      }
+    }
+
+    List<SpanData> spans = exporter.getFinishedSpanItems();
+    assertEquals(
+        List.of(StatusCode.UNSET, StatusCode.ERROR, StatusCode.ERROR),
+        spans.stream().map(span -> span.getStatus().getStatusCode()).toList());
+    SpanData sent = spans.get(0);
+    SpanData handled = spans.get(2);
+    assertEquals("send queue/default/billing", sent.getName());
+    assertEquals("process queue/default/billing", handled.getName());
+    assertEquals(checkout.getSpanContext().getSpanId(), sent.getParentSpanId());
+    assertEquals(sent.getSpanId(), handled.getParentSpanId());
+    assertEquals(sent.getSpanId(), handled.getLinks().get(0).getSpanContext().getSpanId());
+    assertEquals(handled.getSpanContext(), inHandler.join().getSpanContext());
   }
 
   @ParameterizedTest
