@@ -12,6 +12,7 @@ use tonic::{Code, Status};
 use crate::admin::Admin;
 use crate::consumer::{Consumer, ConsumerOptions};
 use crate::error::{Applied, Error};
+use crate::health::Cohorts;
 use crate::identity::ClientIdentity;
 use crate::publisher::{Publisher, PublisherOptions};
 use crate::reader::Reader;
@@ -106,6 +107,7 @@ pub struct Client {
     options: ClientOptions,
     routing: Arc<Routing>,
     requests: Arc<Requests>,
+    cohorts: Arc<Cohorts>,
 }
 
 impl Client {
@@ -121,6 +123,7 @@ impl Client {
             options,
             routing,
             requests: Arc::default(),
+            cohorts: Arc::default(),
         })
     }
 
@@ -181,6 +184,11 @@ impl Client {
     /// State of the requests that wait for answers.
     pub(crate) fn requests(&self) -> &Requests {
         &self.requests
+    }
+
+    /// The deliveries that the program has taken from the consumers of this client.
+    pub(crate) fn cohorts(&self) -> &Cohorts {
+        &self.cohorts
     }
 
     /// The same client with a state of its own for requests.

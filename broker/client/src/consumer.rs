@@ -12,6 +12,7 @@ mod driver;
 mod leases;
 mod prefetch;
 mod settlements;
+mod worker;
 
 use std::future::poll_fn;
 use std::ops::Deref;
@@ -25,10 +26,13 @@ use bytes::Bytes;
 use millrace_proto::v1::{ConsumeCredit, Message};
 use tokio::sync::{mpsc, oneshot};
 
+pub use self::worker::{Failure, WorkOptions};
+
 use self::buffer::{ConsumerEnd, buffer};
 use self::driver::{Command, SessionDriver};
 use crate::client::Client;
 use crate::error::{Applied, Error};
+use crate::health::Cohort;
 use crate::queue::{Received, Settle};
 use crate::task;
 
@@ -76,6 +80,8 @@ pub struct Consumer {
     commands: mpsc::UnboundedSender<Command>,
     /// Publishes the answers to requests.
     client: Arc<Client>,
+    /// The cohort of the last delivery that was taken.
+    cohort: Option<Arc<Cohort>>,
 }
 
 impl Consumer {
@@ -100,6 +106,7 @@ impl Consumer {
             deliveries,
             commands,
             client: Arc::new(client),
+            cohort: None,
         }
     }
 
@@ -111,13 +118,14 @@ impl Consumer {
         poll_fn(|context| self.poll(context)).await
     }
 
-    fn poll(&self, context: &Context<'_>) -> Poll<Option<Result<Delivery, Error>>> {
+    fn poll(&mut self, context: &Context<'_>) -> Poll<Option<Result<Delivery, Error>>> {
         let taken = self.deliveries.poll(context);
         taken.map_ok(|received| Delivery {
             handle: Handle {
                 tag: received.tag.clone(),
                 is_settled: AtomicBool::new(false),
                 commands: self.commands.clone(),
+                cohort: self.client.cohorts().join(&mut self.cohort),
             },
             received,
             client: Arc::clone(&self.client),
@@ -128,6 +136,11 @@ impl Consumer {
     /// leased messages to the queue, without counting a failure. Deliveries that are still in use
     /// can no longer be settled.
     pub async fn close(self) {
+        self.close_after(async {}).await;
+    }
+
+    /// As `close`, but deliveries that are in use can be settled until `finishing` resolves.
+    async fn close_after(self, finishing: impl Future<Output = ()>) {
         let Self {
             deliveries,
             commands,
@@ -135,6 +148,7 @@ impl Consumer {
         } = self;
         // Drop the buffer first: its messages can then go back to the queue at once.
         drop(deliveries);
+        finishing.await;
         let (done, closed) = oneshot::channel();
         if commands.send(Command::Close { done }).is_ok() {
             // An error means that the driver has ended already.
@@ -147,7 +161,7 @@ impl futures::Stream for Consumer {
     type Item = Result<Delivery, Error>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.poll(context)
+        self.get_mut().poll(context)
     }
 }
 
@@ -169,11 +183,14 @@ struct Handle {
     /// Whether a settlement that ends the lease has been sent.
     is_settled: AtomicBool,
     commands: mpsc::UnboundedSender<Command>,
+    /// Counts the delivery until it is settled or dropped.
+    cohort: Arc<Cohort>,
 }
 
 impl Drop for Handle {
     fn drop(&mut self) {
         if !*self.is_settled.get_mut() {
+            self.cohort.leave();
             // Sending fails only if the driver has ended, and then no lease is extended.
             let tag = std::mem::take(&mut self.tag);
             drop(self.commands.send(Command::Abandon(tag)));
@@ -236,8 +253,8 @@ impl Delivery {
     /// awaited.
     pub fn settle(&self, settle: Settle) -> Settling {
         let (answer, settled) = oneshot::channel();
-        if settle != Settle::Extend {
-            self.handle.is_settled.store(true, Ordering::Relaxed);
+        if settle != Settle::Extend && !self.handle.is_settled.swap(true, Ordering::Relaxed) {
+            self.handle.cohort.leave();
         }
         // If the driver has ended, the request is dropped, and `answer` with it. The caller sees
         // that as an error.

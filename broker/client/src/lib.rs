@@ -29,6 +29,7 @@ mod consumer;
 mod control;
 mod error;
 mod feature_level;
+mod health;
 mod identity;
 mod manage;
 mod message;
@@ -43,9 +44,10 @@ mod token;
 
 pub use admin::Admin;
 pub use client::{Client, ClientOptions};
-pub use consumer::{Consumer, ConsumerOptions, Delivery, Settling};
+pub use consumer::{Consumer, ConsumerOptions, Delivery, Failure, Settling, WorkOptions};
 pub use control::Control;
 pub use error::{Applied, Error};
+pub use health::Health;
 pub use identity::ClientIdentity;
 pub use message::{header, text_header, timestamp};
 /// The gRPC status code of an [`Error`].

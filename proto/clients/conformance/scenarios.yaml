@@ -231,8 +231,6 @@
 
 - name: order-by-key
   about: Of each key, one message at a time is in work, in the order in which they were sent.
-  except:
-    rust: it has no handlers, so the order of work is up to the program
   steps:
   - send: {address: queue/default/work, messages: 210, actions: [Accept, Accept, Accept, Accept, Accept, Accept, Linger]}
   - total: {word: flushed, count: 1, within: 10s}

@@ -15,15 +15,15 @@ use tonic::{Code, Status};
 
 use crate::fake::{Call, Server};
 
-const QUEUE: &str = "queue/a/b";
+pub(crate) const QUEUE: &str = "queue/a/b";
 
-type Stream = Call<ConsumeFrame, ConsumeReply>;
+pub(crate) type Stream = Call<ConsumeFrame, ConsumeReply>;
 
 async fn say(stream: &Stream, reply: Reply) {
     stream.say(ConsumeReply { reply: Some(reply) }).await;
 }
 
-async fn opened(stream: &mut Stream, session: &'static [u8]) -> ConsumeOpen {
+pub(crate) async fn opened(stream: &mut Stream, session: &'static [u8]) -> ConsumeOpen {
     let Some(Frame::Open(open)) = stream.frame().await.frame else {
         panic!("the first frame opens");
     };
@@ -35,7 +35,7 @@ async fn opened(stream: &mut Stream, session: &'static [u8]) -> ConsumeOpen {
     open
 }
 
-async fn deliver(stream: &Stream, tags: &[&'static str]) {
+pub(crate) async fn deliver(stream: &Stream, tags: &[&'static str]) {
     deliver_for(stream, tags, Duration::from_secs(30)).await;
 }
 
@@ -58,7 +58,7 @@ async fn deliver_for(stream: &Stream, tags: &[&'static str], lease: Duration) {
 }
 
 /// The next frame of the client that is not a request for credit.
-async fn said(stream: &mut Stream) -> Frame {
+pub(crate) async fn said(stream: &mut Stream) -> Frame {
     loop {
         match stream.frame().await.frame {
             Some(Frame::Credit(_)) => {}
@@ -67,14 +67,14 @@ async fn said(stream: &mut Stream) -> Frame {
     }
 }
 
-async fn settlement(stream: &mut Stream) -> SettleBatch {
+pub(crate) async fn settlement(stream: &mut Stream) -> SettleBatch {
     let Frame::Settle(batch) = said(stream).await else {
         panic!("a settlement is due");
     };
     batch
 }
 
-async fn answer(stream: &Stream, batch: &SettleBatch, refused: &[(&'static str, &str)]) {
+pub(crate) async fn answer(stream: &Stream, batch: &SettleBatch, refused: &[(&'static str, &str)]) {
     let refused = refused.iter().map(|(tag, reason)| SettleRefusal {
         tag: Bytes::from_static(tag.as_bytes()),
         error: Some(v1::Error {
@@ -91,7 +91,7 @@ async fn answer(stream: &Stream, batch: &SettleBatch, refused: &[(&'static str, 
     say(stream, Reply::Results(results)).await;
 }
 
-async fn next(consumer: &mut millrace_client::Consumer) -> Delivery {
+pub(crate) async fn next(consumer: &mut millrace_client::Consumer) -> Delivery {
     consumer
         .next()
         .await

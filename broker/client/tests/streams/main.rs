@@ -5,3 +5,4 @@ mod fake;
 mod publishing;
 mod requesting;
 mod subscribing;
+mod working;

@@ -10,13 +10,13 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use millrace_client::{
     Applied, Client, ConsumerOptions, Delivery, Error, Event, Message, Position, Publisher,
-    PublisherOptions, Settle, SubscribeOptions,
+    PublisherOptions, Settle, SubscribeOptions, WorkOptions,
 };
 use millrace_cluster_tests::conformance::action::{Action, key, number, payload};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 /// Duration of the action `Slow`.
@@ -33,9 +33,18 @@ enum Command {
     Publish(Messages),
     Send(Messages),
     Request(Messages),
-    Work { address: String, concurrency: usize },
-    Consume { address: String },
-    Read { address: String },
+    Work {
+        address: String,
+        concurrency: usize,
+        #[serde(rename = "orderBy")]
+        order_by: Option<String>,
+    },
+    Consume {
+        address: String,
+    },
+    Read {
+        address: String,
+    },
 }
 
 #[derive(Deserialize)]
@@ -137,15 +146,21 @@ impl CommandRunner {
             Command::Work {
                 address,
                 concurrency,
+                order_by,
             } => {
+                let options = WorkOptions {
+                    concurrency,
+                    order_by_key: order_by.is_some(),
+                    ..WorkOptions::default()
+                };
                 let released = self.released.clone();
                 self.tasks
-                    .spawn(work(client, address, concurrency, released, stopped));
+                    .spawn(work(client, address, options, released, stopped));
             }
             Command::Consume { address } => {
                 let released = self.released.clone();
                 self.tasks
-                    .spawn(work(client, address, 1, released, stopped));
+                    .spawn(consume(client, address, released, stopped));
             }
             Command::Read { address } => drop(self.tasks.spawn(read(client, address, stopped))),
         }
@@ -226,36 +241,42 @@ async fn send(client: Client, messages: Messages) {
 async fn work(
     client: Client,
     address: String,
-    concurrency: usize,
+    options: WorkOptions,
+    released: Released,
+    mut stopped: watch::Receiver<bool>,
+) {
+    let handler = |delivery: Arc<Delivery>| {
+        let (address, released) = (address.clone(), released.clone());
+        async move {
+            handle(&address, &delivery, &released).await;
+            Ok(())
+        }
+    };
+    let stop = async { stopped.wait_for(|stop| *stop).await.is_ok() };
+    if let Err(error) = client.work(&address, handler, options, stop).await {
+        failed(&address, &error);
+    }
+}
+
+async fn consume(
+    client: Client,
+    address: String,
     released: Released,
     mut stopped: watch::Receiver<bool>,
 ) {
     let mut consumer = client.consumer(address.clone(), ConsumerOptions::default());
-    let places = Arc::new(Semaphore::new(concurrency));
-    let mut handlers = JoinSet::new();
     loop {
-        let next = async {
-            let place = places.clone().acquire_owned().await;
-            (place, consumer.next().await)
-        };
-        let (place, delivery) = tokio::select! {
+        let delivery = tokio::select! {
             biased;
             _ = stopped.wait_for(|stop| *stop) => break,
-            taken = next => taken,
+            delivery = consumer.next() => delivery,
         };
         match delivery {
-            Some(Ok(delivery)) => {
-                let (address, released) = (address.clone(), released.clone());
-                handlers.spawn(async move {
-                    handle(&address, &delivery, &released).await;
-                    drop(place);
-                });
-            }
+            Some(Ok(delivery)) => handle(&address, &delivery, &released).await,
             Some(Err(error)) => return failed(&address, &error),
             None => return,
         }
     }
-    while handlers.join_next().await.is_some() {}
     consumer.close().await;
 }
 

@@ -1,0 +1,224 @@
+//! Passes the messages of a queue to a handler, and settles them by its result.
+//!
+//! Promises: a message is accepted only after its handler has succeeded. A worker that is asked to
+//! end returns all messages that it does not finish to the queue, without a failure. Does not stop
+//! a handler whose lease is lost: `Delivery::extend` tells the handler whether it still has it.
+
+use std::collections::{HashMap, VecDeque};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::task::{Id, JoinError, JoinSet};
+use tokio::time::timeout;
+use tonic::Code;
+
+use super::{Consumer, ConsumerOptions, Delivery};
+use crate::client::Client;
+use crate::error::{Applied, Error};
+use crate::queue::Settle;
+
+/// Upper bound for the messages that wait for an earlier one with the same key, per concurrent
+/// handler. Other consumers can handle the rest.
+const BEHIND_MAX: usize = 10;
+/// Longest reason that brokers accept with a settlement.
+const NOTE_BYTES_MAX: usize = 1024;
+
+/// Settings of [`Client::work`].
+#[derive(Clone, Debug)]
+pub struct WorkOptions {
+    /// Number of handlers that run at the same time, 1 by default.
+    pub concurrency: usize,
+    /// Whether messages with the same key are handled one after the other, in order. Later messages
+    /// may overtake one that is retried. Workers in other processes are not taken into account.
+    pub order_by_key: bool,
+    /// Time that running handlers have when the worker ends, 25 s by default.
+    pub grace: Duration,
+    /// Settings of the worker's consumer.
+    pub consumer: ConsumerOptions,
+}
+
+impl Default for WorkOptions {
+    fn default() -> Self {
+        Self {
+            concurrency: 1,
+            order_by_key: false,
+            grace: Duration::from_secs(25),
+            consumer: ConsumerOptions::default(),
+        }
+    }
+}
+
+/// Why a handler has not handled its message. `?` turns any error into a retry after the queue's
+/// backoff.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure(Settle);
+
+impl Failure {
+    /// The message can never be handled, and becomes a dead letter at once.
+    #[must_use]
+    pub fn reject(reason: impl Into<String>) -> Self {
+        let note = note(reason.into());
+        Self(Settle::Reject { note })
+    }
+
+    /// The message is delivered again after this delay, or becomes a dead letter if it failed too
+    /// often.
+    #[must_use]
+    pub fn retry_after(delay: Duration, reason: impl Into<String>) -> Self {
+        let (delay, note) = (Some(delay), note(reason.into()));
+        Self(Settle::Retry { delay, note })
+    }
+}
+
+impl<E: Into<Box<dyn std::error::Error>>> From<E> for Failure {
+    fn from(error: E) -> Self {
+        let (delay, note) = (None, note(error.into().to_string()));
+        Self(Settle::Retry { delay, note })
+    }
+}
+
+fn note(mut reason: String) -> String {
+    reason.truncate(reason.floor_char_boundary(NOTE_BYTES_MAX));
+    reason
+}
+
+impl Client {
+    /// Calls `handler` for each message of a queue, in tasks of their own, until `stop` resolves.
+    /// `Ok` accepts the message; after a [`Failure`] or a panic, it is retried or rejected. A
+    /// handler may also settle the message itself.
+    ///
+    /// After `stop`, running handlers have the grace period to finish. Then they are cancelled, and
+    /// their messages return to the queue.
+    ///
+    /// # Errors
+    /// When `concurrency` is 0, or the consumer ends with an error: see [`Consumer::next`].
+    pub async fn work<F>(
+        &self,
+        address: impl Into<String>,
+        handler: impl Fn(Arc<Delivery>) -> F,
+        options: WorkOptions,
+        stop: impl Future,
+    ) -> Result<(), Error>
+    where
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        if options.concurrency == 0 {
+            let (code, text) = (
+                Code::InvalidArgument,
+                "concurrency 0: at least 1".to_owned(),
+            );
+            return Err(Error::local(Error::INVALID_OPTION, code, Applied::No, text));
+        }
+        let mut consumer = self.consumer(address, options.consumer.clone());
+        let mut worker = Worker {
+            handler,
+            options,
+            tasks: JoinSet::new(),
+            running: HashMap::new(),
+            behind: HashMap::new(),
+            behind_count: 0,
+        };
+        let result = worker.run(&mut consumer, stop).await;
+        consumer.close_after(worker.finish()).await;
+        result
+    }
+}
+
+/// The task of a handler and its result, or why it has none.
+type Joined = Result<(Id, Result<(), Failure>), JoinError>;
+
+struct Worker<H> {
+    handler: H,
+    options: WorkOptions,
+    tasks: JoinSet<Result<(), Failure>>,
+    /// The message of each task.
+    running: HashMap<Id, Arc<Delivery>>,
+    /// For each key that is being handled, the messages that wait for it.
+    behind: HashMap<Vec<u8>, VecDeque<Delivery>>,
+    behind_count: usize,
+}
+
+impl<H, F> Worker<H>
+where
+    H: Fn(Arc<Delivery>) -> F,
+    F: Future<Output = Result<(), Failure>> + Send + 'static,
+{
+    /// Runs until `stop` resolves, the consumer fails, or its last message is handled.
+    async fn run(&mut self, consumer: &mut Consumer, stop: impl Future) -> Result<(), Error> {
+        let mut stop = pin!(stop);
+        let mut has_more = true;
+        while has_more || !self.tasks.is_empty() {
+            let places = self.options.concurrency;
+            let has_room =
+                self.tasks.len() < places && self.behind_count < places.saturating_mul(BEHIND_MAX);
+            tokio::select! {
+                biased;
+                _ = &mut stop => break,
+                Some(joined) = self.tasks.join_next_with_id() => self.settle(joined),
+                delivery = consumer.next(), if has_more && has_room => match delivery {
+                    Some(delivery) => self.hand_over(delivery?),
+                    None => has_more = false,
+                },
+            }
+        }
+        Ok(())
+    }
+
+    fn hand_over(&mut self, delivery: Delivery) {
+        let key = delivery.message.key_bytes();
+        if let Some(key) = key.filter(|_| self.options.order_by_key) {
+            if let Some(waiting) = self.behind.get_mut(key) {
+                waiting.push_back(delivery);
+                self.behind_count += 1;
+                return;
+            }
+            self.behind.insert(key.to_vec(), VecDeque::new());
+        }
+        self.start(delivery);
+    }
+
+    fn start(&mut self, delivery: Delivery) {
+        let delivery = Arc::new(delivery);
+        let task = self.tasks.spawn((self.handler)(Arc::clone(&delivery)));
+        self.running.insert(task.id(), delivery);
+    }
+
+    /// Settles the message of a task that has ended, and starts the next one with its key.
+    fn settle(&mut self, joined: Joined) {
+        let (id, result) = joined.unwrap_or_else(|panic| (panic.id(), Err(panic.into())));
+        let Some(delivery) = self.running.remove(&id) else {
+            return;
+        };
+        if !delivery.handle.is_settled.load(Ordering::Relaxed) {
+            // The driver repeats the settlement until it is confirmed.
+            drop(delivery.settle(result.map_or_else(|failure| failure.0, |()| Settle::Accept)));
+        }
+        let Some(key) = delivery.message.key_bytes() else {
+            return;
+        };
+        match self.behind.get_mut(key).and_then(VecDeque::pop_front) {
+            Some(next) => {
+                self.behind_count -= 1;
+                self.start(next);
+            }
+            None => drop(self.behind.remove(key)),
+        }
+    }
+
+    /// Releases the messages that wait, and gives running handlers the grace period.
+    async fn finish(mut self) {
+        for delivery in self.behind.drain().flat_map(|(_, waiting)| waiting) {
+            drop(delivery.release());
+        }
+        let grace = self.options.grace;
+        let finishing = async {
+            while let Some(joined) = self.tasks.join_next_with_id().await {
+                self.settle(joined);
+            }
+        };
+        // Dropping `tasks` cancels late handlers, and closing the session releases their messages.
+        timeout(grace, finishing).await.ok();
+    }
+}

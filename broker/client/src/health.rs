@@ -1,0 +1,102 @@
+//! The state of a client, for readiness probes and metrics.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use millrace_proto::v1::RoutingRequest;
+use tokio::time::{Instant, timeout};
+
+use crate::client::Client;
+use crate::routing::Route;
+
+/// Time that a broker has to answer the question of [`Client::health`].
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// Messages that a consumer takes within this time share a cohort, so that taking one needs no lock
+/// and no allocation.
+const COHORT_SPAN: Duration = Duration::from_millis(100);
+
+/// State of a client, for readiness probes and metrics. A liveness probe that uses it would restart
+/// all services while the broker is unavailable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Health {
+    /// Whether a broker has answered just now.
+    pub connected: bool,
+    /// Number of deliveries that the program has taken from consumers, and neither settled nor
+    /// dropped.
+    pub in_hand: usize,
+    /// Time since the program took the oldest of these, up to 100 ms too long; zero without any.
+    pub oldest: Duration,
+}
+
+impl Client {
+    /// Returns the state of the client. Calls a broker, and waits at most 2 s for its answer.
+    pub async fn health(&self) -> Health {
+        let ask = |route: Route| async move { route.routing().metadata(RoutingRequest {}).await };
+        let connected = match timeout(ANSWER_WITHIN, self.call(None, Duration::ZERO, ask)).await {
+            Ok(Ok(_)) => true,
+            // A refusal is an answer, too.
+            Ok(Err(error)) => !error.is_unreachable(),
+            Err(_) => false,
+        };
+        let mut health = Health {
+            connected,
+            in_hand: 0,
+            oldest: Duration::ZERO,
+        };
+        for cohort in self.cohorts().all().iter().filter_map(Weak::upgrade) {
+            let in_hand = cohort.in_hand.load(Ordering::Relaxed);
+            if in_hand > 0 {
+                health.in_hand += in_hand;
+                health.oldest = health.oldest.max(cohort.since.elapsed());
+            }
+        }
+        health
+    }
+}
+
+/// Deliveries that one consumer took at about the same time.
+#[derive(Debug)]
+pub(crate) struct Cohort {
+    since: Instant,
+    in_hand: AtomicUsize,
+}
+
+impl Cohort {
+    /// Notes that a delivery was settled or dropped.
+    pub(crate) fn leave(&self) {
+        self.in_hand.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The cohorts of all consumers of a client. Each exists as long as one of its deliveries, or as
+/// the newest of its consumer.
+#[derive(Debug, Default)]
+pub(crate) struct Cohorts(Mutex<Vec<Weak<Cohort>>>);
+
+impl Cohorts {
+    /// Counts a delivery in the `newest` cohort of its consumer, which is replaced if it is too
+    /// old.
+    pub(crate) fn join(&self, newest: &mut Option<Arc<Cohort>>) -> Arc<Cohort> {
+        let now = Instant::now();
+        newest.take_if(|cohort| now - cohort.since >= COHORT_SPAN);
+        let cohort = newest.get_or_insert_with(|| {
+            let cohort = Arc::new(Cohort {
+                since: now,
+                in_hand: AtomicUsize::new(0),
+            });
+            let mut all = self.all();
+            all.retain(|known| known.strong_count() > 0);
+            all.push(Arc::downgrade(&cohort));
+            cohort
+        });
+        cohort.in_hand.fetch_add(1, Ordering::Relaxed);
+        Arc::clone(cohort)
+    }
+
+    fn all(&self) -> MutexGuard<'_, Vec<Weak<Cohort>>> {
+        // No code panics while it holds this lock.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

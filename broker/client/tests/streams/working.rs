@@ -1,0 +1,153 @@
+//! Tests how a worker settles the messages of its handlers, and what `health` counts.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use millrace_client::{Client, ConsumerOptions, Delivery, Error, Failure, WorkOptions};
+use millrace_proto::v1::consume_frame::Frame;
+use millrace_proto::v1::settlement::Outcome;
+use tokio::sync::Notify;
+
+use crate::consuming::{QUEUE, Stream, answer, deliver, next, opened, said, settlement};
+use crate::fake::Server;
+
+/// Confirms settlements until the client closes its session. Returns outcome and note by tag.
+async fn settled_until_close(mut stream: Stream) -> BTreeMap<String, (Outcome, String)> {
+    let mut settled = BTreeMap::new();
+    while let Frame::Settle(batch) = said(&mut stream).await {
+        for settlement in &batch.settlements {
+            for tag in &settlement.tags {
+                let tag = String::from_utf8_lossy(tag).into_owned();
+                settled.insert(tag, (settlement.outcome(), settlement.note.clone()));
+            }
+        }
+        answer(&stream, &batch, &[]).await;
+    }
+    settled
+}
+
+async fn do_as_told(order: Arc<Delivery>) -> Result<(), Failure> {
+    match &order.message.payload[..] {
+        b"reject" => Err(Failure::reject("empty")),
+        b"fail" => Err("€".repeat(400).into()),
+        b"panic" => panic!("a defect"),
+        b"release" => Ok(order.release().await?),
+        _ => Ok(()),
+    }
+}
+
+#[tokio::test]
+async fn the_result_of_a_handler_settles_its_message() {
+    let mut server = Server::start().await;
+    let client = server.client();
+    let mut options = WorkOptions::default();
+    options.consumer.messages_max = Some(5);
+    let serving = async {
+        let mut stream = server.consume().await;
+        opened(&mut stream, b"s").await;
+        deliver(&stream, &["reject", "fail", "panic", "release", "accept"]).await;
+        settled_until_close(stream).await
+    };
+
+    let working = client.work(QUEUE, do_as_told, options, pending::<()>());
+    let (worked, settled) = tokio::join!(working, serving);
+
+    worked.unwrap();
+    assert_eq!(settled["accept"].0, Outcome::Accept);
+    assert_eq!(settled["release"].0, Outcome::Release);
+    assert_eq!(settled["reject"], (Outcome::Reject, "empty".to_owned()));
+    assert_eq!(settled["fail"], (Outcome::Retry, "€".repeat(341)));
+    assert_eq!(settled["panic"].0, Outcome::Retry);
+    assert!(settled["panic"].1.contains("a defect"));
+}
+
+#[tokio::test]
+async fn a_stopped_worker_releases_its_buffer_at_once_and_lets_its_handler_finish() {
+    let mut server = Server::start().await;
+    let (client, begun, go_on) = (server.client(), Notify::new(), Arc::new(Notify::new()));
+    let handler = |_| {
+        begun.notify_one();
+        let go_on = Arc::clone(&go_on);
+        async move {
+            go_on.notified().await;
+            Ok(())
+        }
+    };
+    let serving = async {
+        let mut stream = server.consume().await;
+        opened(&mut stream, b"s").await;
+        deliver(&stream, &["slow", "buffered"]).await;
+        let batch = settlement(&mut stream).await;
+        assert_eq!(batch.settlements[0].outcome(), Outcome::Release);
+        assert_eq!(batch.settlements[0].tags, ["buffered"]);
+        answer(&stream, &batch, &[]).await;
+        go_on.notify_one();
+        settled_until_close(stream).await
+    };
+
+    let working = client.work(QUEUE, handler, WorkOptions::default(), begun.notified());
+    let (worked, settled) = tokio::join!(working, serving);
+
+    worked.unwrap();
+    assert_eq!(settled["slow"].0, Outcome::Accept);
+}
+
+#[tokio::test]
+async fn a_handler_that_outlasts_the_grace_period_leaves_its_message_to_the_end_of_the_session() {
+    let mut server = Server::start().await;
+    let (client, begun) = (server.client(), Notify::new());
+    let hang = |_| {
+        begun.notify_one();
+        pending()
+    };
+    let options = WorkOptions {
+        grace: Duration::from_millis(10),
+        ..WorkOptions::default()
+    };
+    let serving = async {
+        let mut stream = server.consume().await;
+        opened(&mut stream, b"s").await;
+        deliver(&stream, &["hangs"]).await;
+        settled_until_close(stream).await
+    };
+
+    let working = client.work(QUEUE, hang, options, begun.notified());
+    let (worked, settled) = tokio::join!(working, serving);
+
+    worked.unwrap();
+    assert_eq!(settled, BTreeMap::new());
+}
+
+#[tokio::test]
+async fn a_worker_without_handlers_is_refused() {
+    let client = Client::connect("http://127.0.0.1:1").unwrap();
+    let options = WorkOptions {
+        concurrency: 0,
+        ..WorkOptions::default()
+    };
+    let working = client.work(QUEUE, do_as_told, options, pending::<()>());
+    assert_eq!(working.await.unwrap_err().reason, Error::INVALID_OPTION);
+}
+
+#[tokio::test]
+async fn health_counts_deliveries_until_they_are_settled_or_dropped() {
+    let mut server = Server::start().await;
+    let client = server.client();
+    let mut consumer = client.consumer(QUEUE, ConsumerOptions::default());
+    let mut stream = server.consume().await;
+    opened(&mut stream, b"s").await;
+    deliver(&stream, &["settled", "dropped", "buffered"]).await;
+    let (settled, dropped) = (next(&mut consumer).await, next(&mut consumer).await);
+
+    let health = client.health().await;
+    assert_eq!(health.in_hand, 2);
+    assert!(health.oldest > Duration::ZERO);
+
+    drop((settled.accept(), settled.accept()));
+    assert_eq!(client.health().await.in_hand, 1);
+    drop((settled, dropped));
+    let health = client.health().await;
+    assert_eq!((health.in_hand, health.oldest), (0, Duration::ZERO));
+}
