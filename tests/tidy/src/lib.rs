@@ -21,4 +21,4 @@ pub use source::{
     banned_words, functions_too_long, lines_too_long, missing_headers, sources_too_long,
 };
 pub use tree::{File, Tree};
-pub use words::{lowered_ceilings, unclear_words};
+pub use words::unclear_words;

@@ -1,151 +1,75 @@
-//! Rules about the words of comments and the names of types. Code that is older than a rule may
-//! still violate it: `ceilings.txt` has the number of violations that each crate may have, and the
-//! type names that it may use twice. These can only go down.
+//! Rules about the words of comments and the names of types.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::source::code_lines;
 use crate::tree::{File, Tree};
-
-/// A rule, by its name in `ceilings.txt`.
-type Rule = &'static str;
-
-/// A doc comment of one or two words that only repeats the name of its item.
-const REPEATS: Rule = "repeated-names";
-/// A comment whose first words are pronouns without a noun.
-const PRONOUNS: Rule = "pronouns";
-/// A type name that a crate uses for several types.
-const TYPES: Rule = "duplicate-types";
 
 /// First words that leave open what a comment is about.
 const PRONOUNS_FIRST: [&str; 5] = ["Who", "Whoever", "Whom", "Whose", "Those"];
 /// Words that do not count when a comment is compared with a name.
 const ARTICLES: [&str; 4] = ["a", "an", "the", "its"];
 
-/// Violations of one rule in one crate: what is violated, and where. For [`TYPES`], the key is the
-/// name; for the other rules, it is the place itself.
-type Violations = BTreeMap<String, Vec<String>>;
-
-/// Violations beyond the ceilings. `ceilings` is the content of `ceilings.txt`.
+/// Comments that only repeat the name of their item or begin with a pronoun, and type names that
+/// one crate uses for several types.
 #[must_use]
-pub fn unclear_words(tree: &Tree, ceilings: &str) -> Vec<String> {
-    let ceilings = parse(ceilings);
-    let mut broken = Vec::new();
-    for (key, violations) in violations(tree) {
-        let allowed = ceilings.get(&key).cloned().unwrap_or_default();
-        let (package, rule) = key;
-        if rule == TYPES {
-            let new = violations
-                .iter()
-                .filter(|(name, _)| !allowed.contains(*name));
-            broken.extend(new.map(|(name, places)| {
-                format!(
-                    "{package}: several types are called {name}: {}",
-                    places.join(", ")
-                )
-            }));
-            continue;
-        }
-        let ceiling = number(&allowed);
-        if violations.len() > ceiling {
-            let places: Vec<&str> = violations.keys().map(String::as_str).collect();
-            broken.push(format!(
-                "{package}: {} violations of {rule}, at most {ceiling}; mend new ones, or move the \
-                 ceiling with code from another crate:\n  {}",
-                places.len(),
-                places.join("\n  ")
-            ));
-        }
-    }
+pub fn unclear_words(tree: &Tree) -> Vec<String> {
+    let mut broken: Vec<String> = tree.sources().flat_map(unclear_comments).collect();
+    broken.extend(duplicate_types(tree));
     broken
 }
 
-/// The content of `ceilings.txt` after violations were mended. No ceiling is higher than before.
-#[must_use]
-pub fn lowered_ceilings(tree: &Tree, ceilings: &str) -> String {
-    let now = violations(tree);
-    let comments = ceilings.lines().filter(|line| line.starts_with('#'));
-    let mut text: String = comments.map(|line| format!("{line}\n")).collect();
-    for (key, allowed) in parse(ceilings) {
-        let Some(violations) = now.get(&key) else {
-            continue;
-        };
-        let left = if key.1 == TYPES {
-            let names = allowed
-                .into_iter()
-                .filter(|name| violations.contains_key(name));
-            names.collect::<Vec<_>>().join(" ")
+fn unclear_comments(file: &File) -> impl Iterator<Item = String> {
+    comments(file).into_iter().filter_map(|comment| {
+        let fault = if comment.is_doc && repeats(&comment.text, comment.item) {
+            "only repeats the name of its item"
+        } else if opens_with_pronoun(&comment.text) {
+            "begins with a pronoun instead of its subject"
         } else {
-            violations.len().min(number(&allowed)).to_string()
+            return None;
         };
-        if !left.is_empty() {
-            text.push_str(&format!("{} {} {left}\n", key.0, key.1));
-        }
-    }
-    text
+        let (path, line, text) = (&file.path, comment.line + 1, comment.text);
+        Some(format!("{path}:{line}: the comment {fault}: {text}"))
+    })
 }
 
-/// The lines of `ceilings.txt`: by crate and rule, a number or names.
-fn parse(ceilings: &str) -> BTreeMap<(String, Rule), BTreeSet<String>> {
-    let mut parsed = BTreeMap::new();
-    for line in ceilings.lines().filter(|line| !line.starts_with('#')) {
-        let mut words = line.split_whitespace().map(str::to_owned);
-        let (Some(package), Some(rule)) = (words.next(), words.next()) else {
-            continue;
-        };
-        if let Some(rule) = [REPEATS, PRONOUNS, TYPES]
-            .into_iter()
-            .find(|it| *it == rule)
-        {
-            parsed.insert((package, rule), words.collect());
-        }
-    }
-    parsed
-}
-
-fn number(allowed: &BTreeSet<String>) -> usize {
-    let number = allowed.first().and_then(|number| number.parse().ok());
-    number.unwrap_or(0)
-}
-
-/// All violations by crate and rule.
-fn violations(tree: &Tree) -> BTreeMap<(String, Rule), Violations> {
-    let manifests = tree
-        .files
-        .iter()
-        .filter_map(|f| f.path.strip_suffix("/Cargo.toml"));
+fn duplicate_types(tree: &Tree) -> impl Iterator<Item = String> {
+    let manifests = tree.files.iter();
+    let manifests = manifests.filter_map(|file| file.path.strip_suffix("/Cargo.toml"));
     let packages: Vec<&str> = manifests.collect();
-    let mut all: BTreeMap<(String, Rule), Violations> = BTreeMap::new();
+    let mut declared: BTreeMap<(&str, &str), Vec<String>> = BTreeMap::new();
     for file in tree.sources() {
         let is_inside = |package: &&&str| file.path.starts_with(&format!("{package}/"));
         let package = packages.iter().filter(is_inside).max_by_key(|it| it.len());
         let package = package.copied().unwrap_or_default();
-        let mut add = |rule, what: String, line: usize| {
-            let place = format!("{}:{}", file.path, line + 1);
-            let what = if rule == TYPES {
-                what
-            } else {
-                format!("{place}: {what}")
-            };
-            let violations = all.entry((package.to_owned(), rule)).or_default();
-            violations.entry(what).or_default().push(place);
-        };
-        for comment in comments(file) {
-            if comment.is_doc && repeats(&comment.text, comment.item) {
-                add(REPEATS, comment.text, comment.line);
-            } else if opens_with_pronoun(&comment.text) {
-                add(PRONOUNS, comment.text, comment.line);
-            }
+        if is_test(package, &file.path) {
+            continue;
         }
-        if !is_test(package, &file.path) {
-            types(file).for_each(|(line, name)| add(TYPES, name.to_owned(), line));
+        // Each example is a crate of its own.
+        let is_example = file.path.starts_with(&format!("{package}/examples/"));
+        let owner = if is_example { &file.path } else { package };
+        for (line, name) in types(file).filter(|(line, name)| !is_of_command(file, *line, name)) {
+            let places = declared.entry((owner, name)).or_default();
+            places.push(format!("{}:{}", file.path, line + 1));
         }
     }
-    for ((_, rule), violations) in &mut all {
-        violations.retain(|_, places| *rule != TYPES || places.len() > 1);
-    }
-    all.retain(|_, violations| !violations.is_empty());
-    all
+    let duplicates = declared.into_iter().filter(|(_, places)| places.len() > 1);
+    duplicates.map(|((owner, name), places)| {
+        let places = places.join(", ");
+        format!("{owner}: several types are called {name}: {places}")
+    })
+}
+
+/// Whether the type at a line has the command-line options of its module's command. These types may
+/// share a name: they all mean the same, and other modules write them as `publish::Args`.
+fn is_of_command(file: &File, line: usize, name: &str) -> bool {
+    let before: Vec<&str> = file.text.lines().take(line).collect();
+    let mut attributes = before
+        .iter()
+        .rev()
+        .take_while(|it| it.starts_with(['#', '/']));
+    ["Args", "Options"].contains(&name)
+        && attributes.any(|it| it.starts_with("#[derive(") && it.contains("clap::"))
 }
 
 /// Whether a file has the tests of a crate, which may name their types as they like.
@@ -286,7 +210,7 @@ mod tests {
     }
 
     fn found(text: &str) -> usize {
-        unclear_words(&tree(text), "").len()
+        unclear_words(&tree(text)).len()
     }
 
     #[test]
@@ -344,17 +268,22 @@ mod tests {
     }
 
     #[test]
-    fn ceilings_allow_old_violations_and_only_go_down() {
-        let text = "/// The x.\nx: u8,\n/// The y.\ny: u8,\nstruct C;\nstruct C;\n";
-        let ceilings = "# Comment.\na duplicate-types C D\na repeated-names 3\nb pronouns 1\n";
-        assert_eq!(unclear_words(&tree(text), ceilings), Vec::<String>::new());
-        let lowered = lowered_ceilings(&tree(text), ceilings);
-        assert_eq!(
-            lowered,
-            "# Comment.\na duplicate-types C\na repeated-names 2\n"
-        );
-        let one_more = format!("{text}/// The z.\nz: u8,\n");
-        assert_eq!(unclear_words(&tree(&one_more), &lowered).len(), 1);
-        assert_eq!(lowered_ceilings(&tree(&one_more), &lowered), lowered);
+    fn only_the_options_of_commands_may_share_a_name() {
+        let twice = |text: &str| found(&text.repeat(2));
+        assert_eq!(twice("#[derive(Debug, clap::Args)]\nstruct Args {}\n"), 0);
+        assert_eq!(twice("#[derive(Debug)]\nstruct Args {}\n"), 1);
+        assert_eq!(twice("#[derive(clap::Args)]\nstruct Target {}\n"), 1);
+    }
+
+    #[test]
+    fn each_example_has_type_names_of_its_own() {
+        let mut tree = tree("struct Load;\n");
+        tree.files.push(File {
+            path: "a/examples/b.rs".to_owned(),
+            text: "struct Load;\nstruct Link;\nstruct Link;\n".to_owned(),
+        });
+        let broken = unclear_words(&tree);
+        assert_eq!(broken.len(), 1, "{broken:?}");
+        assert!(broken[0].contains("called Link"), "{broken:?}");
     }
 }

@@ -1,6 +1,5 @@
 //! Checks the rules of the project for this clone.
 
-use std::fs;
 use std::path::Path;
 use std::process::Command;
 
@@ -86,12 +85,7 @@ fn every_known_bug_has_its_code() {
 
 #[test]
 fn comments_and_type_names_are_clear() {
-    let path = root().join("tests/tidy/ceilings.txt");
-    let ceilings = fs::read_to_string(&path).unwrap();
-    if std::env::var_os("MILLRACE_WRITE_GOLDEN").is_some() {
-        fs::write(&path, tidy::lowered_ceilings(&tree(), &ceilings)).unwrap();
-    }
-    none(tidy::unclear_words(&tree(), &ceilings));
+    none(tidy::unclear_words(&tree()));
 }
 
 #[test]

@@ -5,8 +5,7 @@ use anyhow::Result;
 use crate::house::{House, succeed};
 use crate::{generate, needs};
 
-/// Writes generated files, applies lint suggestions and formats the code. Also lowers the ceilings
-/// for old violations of the rules about words.
+/// Writes generated files, applies lint suggestions and formats the code.
 ///
 /// # Errors
 /// When a tool is missing or fails.
@@ -15,9 +14,5 @@ pub(crate) fn run(house: &House) -> Result<()> {
     generate::run(house)?;
     let clippy = ["clippy", "--fix", "--allow-dirty", "--allow-staged"];
     succeed(house.cargo(clippy).args(["--workspace", "--all-targets"]))?;
-    succeed(&mut house.cargo(["fmt", "--all"]))?;
-    let words = "comments_and_type_names_are_clear";
-    let rules = ["test", "--quiet", "--workspace", "--test", "rules", words];
-    let mut ceilings = house.cargo_with_lints(rules);
-    succeed(ceilings.env("MILLRACE_WRITE_GOLDEN", "1"))
+    succeed(&mut house.cargo(["fmt", "--all"]))
 }
