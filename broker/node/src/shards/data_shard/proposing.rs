@@ -74,17 +74,7 @@ impl DataShard {
             }
             Err(NotTaken { refusal, entry }) => {
                 let (entry, caller) = entry;
-                self.work.ahead.remove(&entry.command);
-                match entry.command {
-                    Command::Tick => self.work.tick = false,
-                    Command::Trim { .. } => self.work.trims = self.work.trims.saturating_sub(1),
-                    command @ (Command::NoteSent { .. } | Command::DetachSession { .. })
-                        if refusal.retry_after_ms.is_some() =>
-                    {
-                        self.work.unrecorded.push(command);
-                    }
-                    _ => {}
-                }
+                self.undo_proposal(entry.command, &refusal);
                 caller.refuse(refusal.clone());
                 Err(refusal)
             }
@@ -94,6 +84,22 @@ impl DataShard {
                 taken: Taken::Received,
                 replicas: self.log.voters(),
             }));
+        }
+    }
+
+    /// Forgets a command that the log has refused, so that the leader proposes its own commands
+    /// again.
+    fn undo_proposal(&mut self, command: Command, refusal: &Refusal) {
+        self.work.ahead.remove(&command);
+        match command {
+            Command::Tick => self.work.tick = false,
+            Command::Trim { .. } => self.work.trims = self.work.trims.saturating_sub(1),
+            Command::NoteSent { .. } | Command::DetachSession { .. }
+                if refusal.retry_after_ms.is_some() =>
+            {
+                self.work.unrecorded.push(command);
+            }
+            _ => {}
         }
     }
 
