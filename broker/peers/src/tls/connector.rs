@@ -143,6 +143,9 @@ impl Connector {
         };
         let config = Arc::new(certificate.to_node(self.to)?);
         let name = ServerName::try_from(NAME)?;
+        // A node can get its certificate, and use it, while its answer to this attempt is on the
+        // way. So the answer only corrects what was known before the attempt.
+        let known = self.to.filter(|to| self.tls.encrypting().contains(to));
         let socket = dial(tcp, uri.clone()).await?;
         match TlsConnector::from(config).connect(name, socket).await {
             Ok(stream) => {
@@ -152,33 +155,17 @@ impl Connector {
                 }
                 return Ok(Either::Right(Box::new(stream)));
             }
-            Err(error) if !self.is_declined(&error) => {
+            Err(error) if !is_declined(&error, known) => {
                 return Err(NotEncrypted::Refused(handshake_error(&error)).into());
             }
             Err(_) if is_required => return Err(NotEncrypted::Other.into()),
             Err(_) => {}
         }
-        if let Some(node) = self.to {
+        if let Some(node) = known {
             self.tls.encrypting().remove(&node);
         }
         self.set(Outcome::Declined);
         Ok(Either::Left(dial(tcp, uri).await?))
-    }
-
-    /// Whether a handshake failed because the other side does not use TLS.
-    fn is_declined(&self, error: &io::Error) -> bool {
-        let source = error.get_ref();
-        let source = source.and_then(|source| source.downcast_ref::<rustls::Error>());
-        match source {
-            Some(rustls::Error::InvalidMessage(_)) => true,
-            Some(_) => false,
-            // The other side can close the connection before its answer has arrived. From a node
-            // with a certificate, this only means that the connection is lost.
-            None => {
-                let to = self.to;
-                !to.is_some_and(|to| self.tls.encrypting().contains(&to))
-            }
-        }
     }
 
     fn outcome(&self) -> Outcome {
@@ -200,6 +187,20 @@ pub(crate) fn is_unproven(error: &Error) -> bool {
         source = error.source();
     }
     false
+}
+
+/// Whether a handshake failed because the other side does not use TLS. `known` is the other node,
+/// if it is known to have a certificate.
+fn is_declined(error: &io::Error, known: Option<NodeId>) -> bool {
+    let source = error.get_ref();
+    let source = source.and_then(|source| source.downcast_ref::<rustls::Error>());
+    match source {
+        Some(rustls::Error::InvalidMessage(_)) => true,
+        Some(_) => false,
+        // The other side can close the connection before its answer has arrived. From a node with
+        // a certificate, this only means that the connection is lost.
+        None => known.is_none(),
+    }
 }
 
 async fn dial(tcp: &HttpConnector, uri: Uri) -> Result<TcpStream, BoxError> {

@@ -7,8 +7,10 @@ use rcgen::{
     SanType,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+use tokio::net::TcpListener;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tonic::transport::Endpoint;
 
 use super::*;
 
@@ -86,6 +88,31 @@ async fn two_nodes_of_a_cluster_accept_each_other() {
     assert_eq!(shake_hands(&one, &two, None).await, (None, None));
     let name = two.name().unwrap();
     assert_eq!((&*name.cluster_id, name.node), ("c1", NodeId::new(2)));
+}
+
+#[tokio::test]
+async fn a_connection_is_outdated_if_its_node_got_a_certificate_while_it_declined_tls() {
+    let (ours, two) = (authority(), NodeId::new(2));
+    let tls = NodeTls::default();
+    tls.install(signed(&node(ONE), &ours, &[&ours]).unwrap());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = format!("http://{}", listener.local_addr().unwrap());
+    let endpoint = Endpoint::from_shared(address).unwrap();
+    let connector = tls.connector(Some(two));
+    let declining = async {
+        let (mut socket, _) = listener.accept().await.unwrap();
+        socket.read_u8().await.unwrap();
+        tls.met(two);
+        let settings_frame = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+        socket.write_all(&settings_frame).await.unwrap();
+        (socket, listener.accept().await.unwrap())
+    };
+
+    let (connected, _sockets) = tokio::join!(connector.connect(&endpoint), declining);
+
+    connected.unwrap();
+    assert!(!connector.is_encrypted());
+    assert!(connector.is_outdated());
 }
 
 #[tokio::test]
