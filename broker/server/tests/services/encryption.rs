@@ -7,6 +7,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use millrace_proto::v1;
 use millrace_proto::v1::certificates_client::CertificatesClient;
+use millrace_proto::v1::settlement::Outcome;
 use millrace_server::config::{NodeTlsFiles, TlsFiles};
 use millrace_server::{Config, Server, exit};
 use rcgen::{
@@ -24,9 +25,6 @@ use crate::elsewhere::{QUEUE, declared, founders, routing, three};
 use crate::support::*;
 
 pub(crate) type Authority = CertifiedIssuer<'static, KeyPair>;
-
-/// A consumer can have as many in flight.
-const MESSAGES_MAX: usize = 1_000;
 
 pub(crate) fn authority() -> Authority {
     let mut params = CertificateParams::new(Vec::new()).unwrap();
@@ -118,7 +116,7 @@ async fn encrypted(nodes: &[Node]) {
 /// Publishes through all nodes in turn until it is told to stop. Returns the number of messages.
 async fn load(nodes: &[Node], stop: watch::Receiver<bool>) -> usize {
     let mut count = 0;
-    while !*stop.borrow() && count < MESSAGES_MAX {
+    while !*stop.borrow() {
         let node = &nodes[count % nodes.len()];
         node.publish(QUEUE, vec![message(&count.to_string())]).await;
         count += 1;
@@ -126,12 +124,31 @@ async fn load(nodes: &[Node], stop: watch::Receiver<bool>) -> usize {
     count
 }
 
+/// Takes and accepts at least this many messages, and returns their payloads.
+async fn consume(node: &Node, count: usize) -> Vec<String> {
+    let mut consumed = Vec::new();
+    while consumed.len() < count {
+        let deliveries = node.receive(QUEUE, 500).await;
+        assert!(!deliveries.is_empty(), "{} of {count}", consumed.len());
+        consumed.extend(payloads(&deliveries));
+        let request = v1::SettleRequest {
+            address: QUEUE.to_owned(),
+            settlements: vec![settlement(Outcome::Accept, &deliveries)],
+        };
+        node.consumer().await.settle(request).await.unwrap();
+    }
+    consumed
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_encrypt_one_by_one_under_load_and_change_their_authority() {
     let mut nodes = three().await;
     let (old, new) = (authority(), authority());
-    let state = described(&nodes[0]).await;
-    assert_eq!((state.encrypted_peers, state.plain_peers), (0, 2));
+    eventually("the nodes are connected without TLS", || async {
+        let state = described(&nodes[0]).await;
+        (state.encrypted_peers, state.plain_peers) == (0, 2)
+    })
+    .await;
     let (stop, stopped) = watch::channel(false);
     let steps = async {
         for node in &nodes {
@@ -152,11 +169,8 @@ async fn nodes_encrypt_one_by_one_under_load_and_change_their_authority() {
     };
     let (count, ()) = tokio::join!(load(&nodes, stopped), steps);
     assert!(count > 0);
-    let mut received = 0;
-    while received < count {
-        received += nodes[0].receive(QUEUE, 1_000).await.len();
-    }
-    assert_eq!(received, count);
+    let published: Vec<String> = (0..count).map(|number| number.to_string()).collect();
+    assert_eq!(consume(&nodes[0], count).await, published);
 
     // The certificate survives a restart, and only its owner can read the key.
     let before = described(&nodes[1]).await;
