@@ -5,6 +5,7 @@ mod builds;
 mod clients;
 mod crates;
 mod demo;
+mod failures;
 mod figures;
 mod fix;
 mod fuzz;

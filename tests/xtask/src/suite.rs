@@ -13,7 +13,7 @@ use crate::house::House;
 use crate::inputs::Inputs;
 use crate::passed::Passed;
 use crate::tally::Tally;
-use crate::{crates, kube, processes, released, sim, verify};
+use crate::{crates, failures, kube, processes, released, sim, verify};
 
 /// Packages of the programs that the Kubernetes tests run.
 const IN_KUBERNETES: [&str; 4] = [
@@ -193,6 +193,9 @@ impl<'a> Parts<'a> {
                 "{} checks passed earlier with the same files; --all runs them again",
                 unchanged.passed
             );
+        }
+        if ran.failed > 0 {
+            failures::print();
         }
         println!("{ran}");
         ran.exit_code()

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 
+use crate::failures;
 use crate::house::show;
 use crate::limited::{self, Transcript};
 
@@ -84,12 +85,12 @@ impl Tally {
             .spawn()
             .with_context(|| format!("cannot start {shown}"))?;
         let stdout = child.stdout.take().context("stdout is piped")?;
-        let mut totals = None;
+        let mut text = String::new();
         for line in BufReader::new(stdout).split(b'\n') {
             let line = line.with_context(|| format!("cannot read the output of {shown}"))?;
             let line = String::from_utf8_lossy(&line);
             println!("{line}");
-            totals = Self::add_totals(totals, &line);
+            text.extend([&line, "\n"]);
         }
         let status = child
             .wait()
@@ -97,7 +98,7 @@ impl Tally {
         if !status.success() {
             eprintln!("{shown}: {status}");
         }
-        Ok(Self::of_ended(totals, status))
+        Ok(Self::of_ended(&text, status))
     }
 
     /// Like `count`, for commands that run in parallel: the output is printed as a block with a
@@ -116,7 +117,7 @@ impl Tally {
         };
         let seconds = start.elapsed().as_secs();
         println!("-- {title}: {shown} took {seconds} s\n{text}");
-        Self::of_ended(text.lines().fold(None, Self::add_totals), status)
+        Self::of_ended(&text, status)
     }
 
     /// Adds the totals of a line, if it has any.
@@ -129,9 +130,13 @@ impl Tally {
         Some(sum)
     }
 
-    /// Adds a check for the command itself, if it has reported no totals, or has failed without a
-    /// failed check.
-    fn of_ended(totals: Option<Self>, status: ExitStatus) -> Self {
+    /// Adds up the totals in the output of a command. Adds a check for the command itself, if it
+    /// has reported no totals, or has failed without a failed check.
+    fn of_ended(output: &str, status: ExitStatus) -> Self {
+        if !status.success() {
+            failures::note(output);
+        }
+        let totals = output.lines().fold(None, Self::add_totals);
         let mut sum = totals.unwrap_or_default();
         if totals.is_none() || (!status.success() && sum.failed == 0) {
             sum += Self::of(status.success());
