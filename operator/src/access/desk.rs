@@ -69,8 +69,18 @@ struct Line {
     token: Option<(Token, Instant)>,
     /// Decisions that the broker does not know yet.
     unsent: Vec<Ruling>,
-    /// Whether a call with decisions for the broker is running.
-    is_telling: bool,
+    /// Questions whose decisions a running call brings to the broker; empty if there is no call.
+    being_sent: Vec<RightQuestion>,
+}
+
+impl Line {
+    /// Removes questions whose decisions are on their way to the broker already.
+    fn without_decided(&self, mut needs: BrokerNeeds) -> BrokerNeeds {
+        let unsent = self.unsent.iter().map(|ruling| &ruling.question);
+        let decided: HashSet<&RightQuestion> = unsent.chain(&self.being_sent).collect();
+        needs.questions.retain(|asked| !decided.contains(asked));
+        needs
+    }
 }
 
 /// Identifies a line. The number distinguishes it from an earlier line to the same address.
@@ -154,7 +164,7 @@ impl Desk {
                 number: self.lines_opened,
                 token: None,
                 unsent: Vec::new(),
-                is_telling: false,
+                being_sent: Vec::new(),
             };
             self.lines.insert(*at, line);
             self.ask(*at, Duration::ZERO);
@@ -180,7 +190,7 @@ impl Desk {
             // no old decisions.
             line.unsent.clear();
         }
-        let pause = match poll.needs {
+        let pause = match poll.needs.map(|needs| line.without_decided(needs)) {
             Ok(needs) => match self.put(needs) {
                 0 if was_known && poll.took < BREATH => BREATH,
                 _ => Duration::ZERO,
@@ -198,8 +208,8 @@ impl Desk {
     /// Handles the result of sending decisions to a broker, and sends it the next ones.
     fn told(&mut self, id: LineId, needs: Result<BrokerNeeds, Unanswered>) {
         let Some(line) = self.line(id) else { return };
-        line.is_telling = false;
-        match needs {
+        line.being_sent.clear();
+        match needs.map(|needs| line.without_decided(needs)) {
             Ok(needs) => {
                 self.put(needs);
             }
@@ -336,14 +346,14 @@ impl Desk {
         let Some((token, _)) = line.token.clone() else {
             return;
         };
-        if line.is_telling || line.unsent.is_empty() {
+        if !line.being_sent.is_empty() || line.unsent.is_empty() {
             return;
         }
-        line.is_telling = true;
         let number = line.number;
         let id = LineId { at, number };
         let rest = line.unsent.split_off(line.unsent.len().min(RULINGS_MAX));
         let rulings = std::mem::replace(&mut line.unsent, rest);
+        line.being_sent = rulings.iter().map(|it| it.question.clone()).collect();
         let brokers = Arc::clone(&self.brokers);
         let told = async move {
             let needs = brokers.decide(at, &token, &rulings, Duration::ZERO).await;

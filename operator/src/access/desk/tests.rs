@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use super::*;
 use crate::cluster::desired::ClusterId;
 use crate::cluster::facts::{Act, Answer, Question, Reply, Said, View};
-use crate::fakes::{Api, Nobody, failure};
+use crate::fakes::{Api, Asked, Nobody, failure};
 use crate::scope::Scope;
 
 const REVIEWS: &str = "/apis/authorization.k8s.io/v1/namespaces/shop/localsubjectaccessreviews";
@@ -21,6 +21,8 @@ struct Curious {
     /// Questions with the address of the broker that has them.
     questions: Mutex<Vec<(IpAddr, RightQuestion)>>,
     decisions: Mutex<Vec<(IpAddr, RightQuestion, bool)>>,
+    /// A broker that answers only after another one has got a decision.
+    slow: Option<IpAddr>,
     changed: Notify,
 }
 
@@ -60,6 +62,9 @@ impl Brokers for Curious {
         rulings: &[Ruling],
         wait: Duration,
     ) -> Result<BrokerNeeds, Unanswered> {
+        if self.slow == Some(at) {
+            self.decided(1).await;
+        }
         for ruling in rulings {
             let decision = (at, ruling.question.clone(), ruling.is_allowed);
             self.decisions.lock().unwrap().push(decision);
@@ -183,6 +188,28 @@ async fn equal_questions_are_asked_once_and_every_broker_learns_the_decision() {
 
     brokers.asks(broker(2), &may("consume", "shop"));
     assert_eq!(brokers.decided(4).await.len(), 4);
+}
+
+#[tokio::test]
+async fn a_question_is_not_asked_again_while_its_decision_is_on_the_way() {
+    let brokers = Curious {
+        slow: Some(broker(2)),
+        ..Curious::default()
+    };
+    let (api, brokers) = (api(true), Arc::new(brokers));
+    brokers.asks(broker(1), &may("publish", "shop"));
+    brokers.asks(broker(2), &may("publish", "shop"));
+    let _desk = desk(&api, &brokers, Scope::All);
+    brokers.decided(2).await;
+
+    // The API server gets this question after any repetition of the first one.
+    brokers.asks(broker(1), &may("consume", "shop"));
+    brokers.decided(4).await;
+
+    let asked = api.asked(&Method::POST);
+    let verb = |asked: &Asked| asked.body["spec"]["resourceAttributes"]["verb"].clone();
+    let verbs: Vec<_> = asked.iter().map(verb).collect();
+    assert_eq!(verbs, ["publish", "consume"]);
 }
 
 #[tokio::test]
