@@ -358,3 +358,10 @@ func TestAPublisherNamesWhatWasRefused(test *testing.T) {
 		test.Errorf("%v", err)
 	}
 }
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}

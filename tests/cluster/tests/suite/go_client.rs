@@ -1,5 +1,7 @@
-//! The project's own Go client: its formatting, its vet, and its tests, which start brokers.
+//! The project's own Go client: its formatting, its vet, and its tests, which start brokers; and
+//! its installation.
 
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
@@ -7,11 +9,13 @@ use anyhow::{Result, ensure};
 use millrace_cluster_tests::program;
 use millrace_cluster_tests::suite::skip;
 
+use crate::tasks::{self, REPOSITORY_URL, Repository, Stage};
+
 pub(crate) async fn the_go_client_passes_its_linters_and_tests() -> Result<()> {
     let client = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto/clients/go");
     for (name, arguments) in [
         ("go", "version"),
-        ("gofmt", "-l ."),
+        ("gofmt", "-l . ../../../docs/examples/tasks"),
         ("go", "vet ./..."),
         ("go", "test -count=1 ./..."),
     ] {
@@ -28,4 +32,31 @@ pub(crate) async fn the_go_client_passes_its_linters_and_tests() -> Result<()> {
         ensure!(is_fine, "{name} {arguments}\n{told}\n{}", said.stderr);
     }
     Ok(())
+}
+
+pub(crate) async fn the_go_client_is_installed_from_git_and_does_the_tasks() -> Result<()> {
+    let repository = Repository::with("go").await?;
+    let stage = Stage::new().await?;
+    let tasks = fs::read_to_string(tasks::source("tasks.go"))?;
+    for (name, source) in [("tasks", tasks), ("worker", stage.readme_program("go")?)] {
+        fs::create_dir_all(repository.file(&format!("shop/{name}")))?;
+        fs::write(repository.file(&format!("shop/{name}/main.go")), source)?;
+    }
+    let module = REPOSITORY_URL.trim_start_matches("https://");
+    for arguments in [
+        "mod init shop",
+        &format!("mod edit -replace millrace.dev/client={module}.git/proto/clients/go@main"),
+        "mod tidy",
+        "build -o ../bin/ ./...",
+    ] {
+        let mut go = repository.command("go", arguments);
+        go.current_dir(repository.file("shop"));
+        go.env("GOPRIVATE", module.to_owned() + ".git");
+        program::install(go).await?;
+    }
+
+    let [tasks, readme] = ["bin/tasks", "bin/worker"].map(|name| repository.file(name));
+    stage
+        .run(Command::new(tasks), Some(Command::new(readme)))
+        .await
 }

@@ -1,12 +1,51 @@
 //! The project's own client for Java: its compiler's warnings, its formatting and its tests, which
-//! start brokers.
+//! start brokers; and programs that use its jar.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::Command;
+use std::{env, fs};
 
 use anyhow::Result;
 use millrace_cluster_tests::{java, program};
+
+use crate::tasks::{self, Stage};
 
 pub(crate) async fn the_java_client_passes_its_linters_and_tests() -> Result<()> {
     let folder = java::client("java-client", &["--activate-profiles", "check"]).await?;
     let mut maven = java::maven(&folder, "verify --activate-profiles check");
     maven.env("MILLRACE_BIN", program::path()?);
-    program::succeed(maven).await
+    program::succeed(maven).await?;
+
+    let (stage, place) = (Stage::new().await?, tempfile::tempdir()?);
+    let class_path = class_path(&folder, place.path())?;
+    let readme = place.path().join("Billing.java");
+    fs::write(&readme, stage.readme_program("java")?)?;
+    let mut javac = Command::new("javac");
+    javac
+        .args(["-Xlint:all,-path", "-Werror", "-d"])
+        .arg(place.path());
+    javac.arg(tasks::source("Tasks.java")).arg(readme);
+    javac.env("CLASSPATH", &class_path);
+    program::succeed(javac).await?;
+    let [tasks, readme] = ["Tasks", "Billing"].map(|class| {
+        let mut java = Command::new("java");
+        java.arg(class).env("CLASSPATH", &class_path);
+        java
+    });
+    stage.run(tasks, Some(readme)).await
+}
+
+/// The folder `classes`, the client's jar, and its dependencies without the optional one.
+fn class_path(build: &Path, classes: &Path) -> Result<OsString> {
+    let mut paths = vec![classes.to_path_buf()];
+    for entry in fs::read_dir(build)?.chain(fs::read_dir(build.join("dependency"))?) {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let is_left_out = name.starts_with("opentelemetry-") || name.ends_with("-sources.jar");
+        if name.ends_with(".jar") && !is_left_out {
+            paths.push(entry.path());
+        }
+    }
+    Ok(env::join_paths(paths)?)
 }

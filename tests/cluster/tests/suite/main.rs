@@ -27,6 +27,7 @@ mod sqs;
 mod sqs_clients;
 mod sqs_ledger;
 mod tags;
+mod tasks;
 mod tls;
 
 use std::process::ExitCode;
@@ -108,6 +109,11 @@ const CASES: &[Case] = &cases![
     java_client::the_java_client_passes_its_linters_and_tests,
     node_client::the_node_client_passes_its_linters_and_tests,
     python_client::the_python_client_passes_its_linters_and_tests,
+    go_client::the_go_client_is_installed_from_git_and_does_the_tasks,
+    python_client::the_python_client_is_installed_from_git_and_does_the_tasks,
+    tasks::the_tasks_work_in_rust,
+    tasks::the_page_shows_the_ten_tasks_of_each_program,
+    tasks::the_deployment_of_a_worker_fits_the_clients,
     conformance::the_rust_client_conforms,
     conformance::the_python_client_conforms,
     conformance::the_go_client_conforms,
