@@ -21,6 +21,9 @@ const CHUNK_MIN: usize = CHUNK_MAX / 4;
 /// Upper bound of entries in a merged chunk. It leaves room, or the next insertion would split the
 /// chunk again.
 const MERGED_MAX: usize = CHUNK_MAX / 4 * 3;
+/// Number of entries by which a chunk grows, unless it is the last one. Doubling would leave a
+/// third of the memory unused in a map whose keys arrive in no order.
+const GROWTH: usize = CHUNK_MAX / 16;
 
 /// An ordered map. An empty one takes a single pointer: each queue has nine maps, and most queues
 /// are idle.
@@ -159,13 +162,21 @@ impl<K: Copy + Ord, V: Clone> Chunks<K, V> {
             return None;
         };
         if entries.len() < CHUNK_MAX {
-            Arc::make_mut(entries).insert(at, (key, value));
+            let entries = Arc::make_mut(entries);
+            let growth = match chunk == last {
+                true => entries.len().max(3),
+                false => GROWTH,
+            };
+            make_room(entries, growth);
+            entries.insert(at, (key, value));
         } else if chunk == last && at == entries.len() {
             // Keys mostly grow, so a full chunk at the end stays full.
             chunks.push(Arc::new(Chunk::from([(key, value)])));
         } else {
             let entries = Arc::make_mut(entries);
             let mut second = entries.split_off(CHUNK_MAX / 2);
+            entries.shrink_to(CHUNK_MAX / 2 + GROWTH);
+            second.reserve_exact(GROWTH);
             match at.checked_sub(CHUNK_MAX / 2) {
                 Some(at) => second.insert(at, (key, value)),
                 None => entries.insert(at, (key, value)),
@@ -173,6 +184,17 @@ impl<K: Copy + Ord, V: Clone> Chunks<K, V> {
             chunks.insert(chunk + 1, Arc::new(second));
         }
         None
+    }
+
+    /// Adds an entry without a search. Its key must be greater than all others.
+    pub(crate) fn push(&mut self, key: K, value: V) {
+        debug_assert!(self.last().is_none_or(|(last, _)| *last < key));
+        let Filled { chunks, len } = self.fill();
+        *len += 1;
+        match chunks.last_mut().filter(|last| last.len() < CHUNK_MAX) {
+            Some(last) => Arc::make_mut(last).push_back((key, value)),
+            None => chunks.push(Arc::new(Chunk::from([(key, value)]))),
+        }
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
@@ -257,8 +279,17 @@ impl<K: Copy + Ord, V: Clone> Filled<K, V> {
         };
         let second = self.chunks.remove(first + 1);
         if let Some(first) = self.chunks.get_mut(first) {
-            Arc::make_mut(first).extend(second.iter().cloned());
+            let first = Arc::make_mut(first);
+            first.reserve_exact(second.len());
+            first.extend(second.iter().cloned());
         }
+    }
+}
+
+/// Grows a chunk by up to `growth` entries if it has no room for another one.
+fn make_room<K, V>(entries: &mut Chunk<K, V>, growth: usize) {
+    if entries.len() == entries.capacity() {
+        entries.reserve_exact(growth.min(CHUNK_MAX - entries.len()));
     }
 }
 
@@ -345,7 +376,7 @@ where
             if chunks.last().is_some_and(|(last, _)| *last >= key) {
                 return Err(A::Error::custom("keys are not in order"));
             }
-            chunks.insert(key, value);
+            chunks.push(key, value);
         }
         Ok(chunks)
     }
@@ -408,6 +439,25 @@ mod tests {
             let bytes = postcard::to_allocvec(&chunks).unwrap();
             prop_assert_eq!(&bytes, &postcard::to_allocvec(&plain).unwrap());
             prop_assert_eq!(postcard::from_bytes::<Chunks<u16, u32>>(&bytes), Ok(chunks));
+        }
+    }
+
+    #[test]
+    fn little_memory_is_unused_in_whatever_order_keys_arrive() {
+        let scattered: fn(u32) -> u32 = |n| n.wrapping_mul(0x9e37_79b9);
+        let in_lanes: fn(u32) -> u32 = |n| ((n % 10) << 20) | n;
+        for key in [scattered, in_lanes] {
+            let (mut chunks, mut copy) = (ChunkSet::new(), ChunkSet::new());
+            for n in 0..30_000 {
+                chunks.add(key(n));
+                // A checkpoint shares the chunks, so that the next change copies them.
+                if n % 7_000 == 0 {
+                    copy = chunks.clone();
+                }
+            }
+            let room: usize = chunks.chunks().iter().map(|chunk| chunk.capacity()).sum();
+            assert!(room < 35_000, "room for {room} entries");
+            assert_eq!((chunks.len(), copy.len()), (30_000, 28_001));
         }
     }
 

@@ -68,9 +68,7 @@ fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
 
 /// Encodes a state. Its numbered fields are the sections behind what version 2 encodes.
 pub(crate) fn encode_state<T: Serialize + Numbered>(version: u8, state: &T) -> Vec<u8> {
-    let mut bytes = encode(version, state);
-    bytes.append(&mut Parts::of(state).into_bytes());
-    bytes
+    Parts::after(encode(version, state), state).into_bytes()
 }
 
 /// Decodes a value of the present version and returns the bytes after it, or decodes one of version

@@ -45,7 +45,12 @@ pub(crate) struct Parts {
 impl Parts {
     /// The numbered fields of a value.
     pub(crate) fn of(value: &impl Numbered) -> Self {
-        let mut parts = Self::default();
+        Self::after(Vec::new(), value)
+    }
+
+    /// Appends the numbered fields of a value to `bytes`, without a second copy of them.
+    pub(crate) fn after(bytes: Vec<u8>, value: &impl Numbered) -> Self {
+        let mut parts = Self { bytes, needs: None };
         value.write(&mut parts);
         parts
     }

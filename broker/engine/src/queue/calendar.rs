@@ -41,6 +41,8 @@ const COUNT_MAX: u64 = (1 << COUNT_BITS) - 1;
 const PRIORITY_MASK: u64 = (1 << PRIORITY_BITS) - 1;
 /// The last time that a calendar knows, in the year 2527. Later times count as this one.
 const AT_MAX: u64 = (1 << (u64::BITS - COUNT_BITS - PRIORITY_BITS)) - 1;
+/// Number of entries after which `restore` frees the part of its list that it has indexed: 1 MiB.
+const SHRINK_EVERY: usize = 1 << 16;
 
 impl From<Appointment> for Packed {
     fn from(from: Appointment) -> Self {
@@ -170,6 +172,7 @@ impl Calendar {
     pub(crate) fn restore(&mut self, end: Offset) -> Result<(), DecodeError> {
         (self.len, self.by_time) = (0, ChunkSet::new());
         let mut reached = Offset::default();
+        let mut times = Vec::with_capacity(self.by_first.len());
         for (first, run) in self.by_first.iter() {
             let run = Appointment::from(*run);
             if run.count == 0 || *first < reached || first.until(end) < run.count {
@@ -177,7 +180,16 @@ impl Calendar {
             }
             reached = first.plus(run.count);
             self.len = self.len.saturating_add(run.count);
-            self.by_time.add((run.at, *first));
+            times.push((run.at, *first));
+        }
+        // For millions of entries, sorting is many times faster than inserting one by one, and it
+        // leaves the chunks full.
+        times.sort_unstable_by(|a, b| b.cmp(a));
+        while let Some(time) = times.pop() {
+            self.by_time.push(time, ());
+            if times.len() % SHRINK_EVERY == 0 {
+                times.shrink_to_fit();
+            }
         }
         Ok(())
     }
