@@ -236,6 +236,10 @@ impl Queue {
 
     /// Delivers the messages that are ready, and reports what happened since the last call.
     pub(crate) fn flush(&mut self, stamp: Stamp, changes: &mut Changes) {
+        if self.unfinished && self.ledger.spans().has_keys() {
+            // Messages of other keys come to the front while those of busy keys are passed.
+            self.notes().woken = true;
+        }
         let deliveries = self.deliver(stamp);
         self.ledger.tidy();
         let mut notes = self.notes.take().unwrap_or_default();

@@ -92,6 +92,13 @@ impl Spans {
             span.wall_last = wall;
             return;
         }
+        if self.keyed > 0
+            && let Some((_, last)) = self.by_first.last_mut()
+            && let Some(keys) = last.keys.as_mut().and_then(Arc::get_mut)
+        {
+            // The list has grown by doubling, and gets no more keys.
+            keys.shrink_to_fit();
+        }
         let span = Span {
             width: count,
             live: count,
@@ -124,6 +131,18 @@ impl Spans {
         let keys = self.by_first.get(&first)?.keys.as_ref()?;
         let key = keys.get(usize::try_from(first.until(offset)).ok()?)?;
         OrderKey::from_stored(*key)
+    }
+
+    /// The order key of the first of these messages, and how many neighbours in its span have that
+    /// key, counted from the first message.
+    pub(crate) fn key_run(&self, messages: &Range<Offset>) -> Option<(OrderKey, u64)> {
+        let (first, span) = self.span_of(messages.start)?;
+        let at = usize::try_from(first.until(messages.start)).ok()?;
+        let max = usize::try_from(messages.start.until(messages.end)).unwrap_or(usize::MAX);
+        let keys = span.keys.as_ref()?.get(at..)?;
+        let key = keys.first()?;
+        let same = keys.iter().take(max).take_while(|other| *other == key);
+        Some((OrderKey::from_stored(*key)?, same.count() as u64))
     }
 
     /// Whether any message may have an order key.
@@ -174,6 +193,30 @@ impl Spans {
             }
             at = end;
         }
+    }
+
+    /// Removes all messages but these, which are in ascending order and were not removed before.
+    pub(crate) fn keep_only(&mut self, mut kept: &[Offset]) {
+        let mut left = Self::default();
+        while let Some((first, span)) = kept.first().and_then(|offset| self.span_of(*offset)) {
+            let end = first.plus(span.width);
+            let (within, behind) = kept.split_at(kept.partition_point(|offset| *offset < end));
+            let live = within.len() as u64;
+            let share = span
+                .average()
+                .saturating_mul(span.live.saturating_sub(live));
+            let bytes = span.bytes.saturating_sub(share);
+            let thinned = Span {
+                live,
+                bytes,
+                ..span.clone()
+            };
+            left.by_first.push(first, thinned);
+            left.bytes = left.bytes.saturating_add(bytes);
+            kept = behind;
+        }
+        left.restore();
+        *self = left;
     }
 
     /// Removes a span without messages, and subtracts the bytes that rounding has left in it.

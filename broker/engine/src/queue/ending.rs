@@ -53,10 +53,12 @@ impl Queue {
     }
 
     /// Removes all messages that no consumer holds, and returns how many. The next entries continue
-    /// if there are many that were delivered before or set aside.
+    /// if there are many that were delivered before.
     fn purge(&mut self) -> u64 {
         let stays = self.ledger.leased().saturating_add(self.ledger.dying());
         let gone = self.ledger.unsettled().saturating_sub(stays);
+        let mut untouched = self.ledger.discard_untouched();
+        self.notes().removed.append(&mut untouched);
         self.purging = Some(self.ledger.end());
         self.go_on_purging();
         gone

@@ -11,6 +11,7 @@
 mod exception;
 mod index;
 mod keys;
+mod purge;
 mod times;
 
 use alloc::boxed::Box;
@@ -216,10 +217,8 @@ impl Ledger {
 
     /// Removes the plain messages at the front, up to `end` or the next message that is not plain.
     pub(crate) fn discard_plain(&mut self, end: Offset) -> Range<Offset> {
-        let first = self.next;
-        let skipped = self.aside.as_ref().and_then(|aside| aside.skipped.first());
-        let stop = skipped.map_or(self.end, |(_, skipped)| skipped);
-        let range = first..stop.min(end).max(first);
+        let run = self.first_plain_run();
+        let range = run.start..run.end.min(end).max(run.start);
         self.next = range.end;
         self.skip();
         self.spans.settle_all(&range);
@@ -227,6 +226,12 @@ impl Ledger {
             aside.expiries.clear(&range);
         }
         range
+    }
+
+    /// The plain messages at the front, up to the next message that is not plain.
+    fn first_plain_run(&self) -> Range<Offset> {
+        let skipped = self.aside.as_ref().and_then(|aside| aside.skipped.first());
+        self.next..skipped.map_or(self.end, |(_, skipped)| skipped)
     }
 
     /// The entry of a message that was delivered and is not settled.

@@ -104,6 +104,43 @@ fn a_purge_of_many_returned_messages_goes_on_with_the_next_entries() {
 }
 
 #[test]
+fn a_purge_removes_any_number_of_delayed_messages_at_once_and_leaves_what_is_held() {
+    let mut bench = with(QueueRules {
+        ttl_ms: Some(20_000),
+        ..QueueRules::default()
+    });
+    for batch_number in 0..3 {
+        let marks = (0..10_000).map(|n| Mark {
+            due: (batch_number != 1 || n != 5).then(|| Wall::from_millis(EPOCH + 90_000 + n)),
+            ..Mark::default()
+        });
+        bench.apply(Command::Publish {
+            log: QUEUE,
+            batch: BatchHeader {
+                marks: Marks::new(marks),
+                ..batch(10_000)
+            },
+            dedup: None,
+        });
+    }
+    assert_eq!(bench.acquire(7, 9).len(), 1);
+
+    let purged = manage(&mut bench, Change::Purge);
+
+    assert_eq!(purged.outcome, Outcome::Numbered(29_999));
+    let stats = bench.queue().stats();
+    assert_eq!((stats.delayed, stats.in_flight, stats.bytes), (0, 1, 100));
+    assert_eq!(discarded(&purged), [(0, 10_005), (10_006, 30_000)]);
+    bench.settled(7, held(10_005, 1), Settle::Release { delay_ms: 0 });
+    let expired = bench.pass(21_000);
+    assert_eq!(
+        discarded(&expired),
+        [(10_005, 10_006)],
+        "it keeps its expiry"
+    );
+}
+
+#[test]
 fn a_paused_queue_keeps_its_leases_and_goes_on_when_it_is_resumed() {
     let mut bench = Bench::new(queue_spec());
     bench.open(1, window(5));
@@ -229,17 +266,31 @@ fn one_busy_key_with_many_messages_in_front_holds_up_nobody_else() {
         publish_keys(&mut bench, &[1; 10_000]);
     }
     publish_keys(&mut bench, &[2, 3]);
-    assert_eq!(bench.acquire(7, 5).len(), 1);
-    let mut others = Vec::new();
-    for _ in 0..6 {
-        others.extend(bench.acquire(7, 5).iter().map(|got| got.offset));
-    }
-    assert_eq!(others, [at(40_000), at(40_001)]);
+    let got: Vec<_> = bench.acquire(7, 5).iter().map(|got| got.offset).collect();
+    assert_eq!(got, [at(0), at(40_000), at(40_001)]);
     assert_eq!(bench.queue().blocked(), 39_999);
     // All waiting messages share one run.
     assert!(bench.shard.snapshot().len() < 300_000);
     bench.settled(7, held(0, 1), Settle::Accept);
     assert_eq!(bench.acquire(7, 5)[0].offset, at(1));
+}
+
+#[test]
+fn waiting_calls_are_woken_when_many_messages_of_busy_keys_have_been_passed() {
+    let mut bench = with(by_key());
+    for _ in 0..5 {
+        publish_keys(&mut bench, &[1, 2].repeat(5_000));
+    }
+    publish_keys(&mut bench, &[3]);
+    assert_eq!(bench.acquire(7, 5).len(), 2);
+    let mut last = bench.pass(0);
+    while bench.shard.next_deadline() == Some(Elapsed::default()) {
+        last = bench.pass(0);
+    }
+    let (queue, ready) = (QUEUE, 1);
+    let woken = Effect::Available { queue, ready };
+    assert!(last.effects.contains(&woken), "{last:?}");
+    assert_eq!(bench.acquire(7, 5)[0].offset, at(50_000));
 }
 
 #[test]

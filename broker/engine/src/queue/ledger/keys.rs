@@ -11,6 +11,9 @@ use super::Ledger;
 use crate::limits::BLOCKED_RUNS_MAX;
 use crate::marks::OrderKey;
 
+/// Number of neighbours whose keys are compared in the time that it takes to block one run.
+const NEIGHBOURS_PER_UNIT: u64 = 256;
+
 impl Ledger {
     /// Whether no earlier message with the same key is leased or waits for delivery.
     pub(super) fn is_free(&self, offset: Offset) -> bool {
@@ -23,16 +26,17 @@ impl Ledger {
         !self.index.busy.contains_key(&key) && self.first_blocked(key).is_none()
     }
 
-    /// Blocks plain messages at the front that have to wait for others with their key, at most
-    /// `budget` of them.
+    /// Blocks plain messages at the front that have to wait for others with their key. Each run of
+    /// neighbours with one key costs one unit of `budget`, and a long run more.
     pub(crate) fn pass(&mut self, budget: &mut u32) {
         while *budget > 0 && self.is_behind() {
-            let Some(key) = self.spans.key(self.next) else {
+            let Some((key, count)) = self.spans.key_run(&self.first_plain_run()) else {
                 return;
             };
-            *budget -= 1;
-            self.block(key, self.next);
-            self.next = self.next.plus(1);
+            let cost = u32::try_from(1 + count / NEIGHBOURS_PER_UNIT).unwrap_or(u32::MAX);
+            *budget = budget.saturating_sub(cost);
+            self.block(key, self.next, count);
+            self.next = self.next.plus(count);
             self.skip();
         }
     }
@@ -44,11 +48,11 @@ impl Ledger {
         self.next < self.end && !self.is_free(self.next) && runs < BLOCKED_RUNS_MAX
     }
 
-    /// Blocks a message until all earlier ones with its key are settled or dead.
-    pub(super) fn block(&mut self, key: OrderKey, offset: Offset) {
+    /// Blocks `count` neighbours until all earlier messages with their key are settled or dead.
+    pub(super) fn block(&mut self, key: OrderKey, first: Offset, count: u64) {
         self.change_key(key, |ledger| {
             let aside = ledger.aside.get_or_insert_default();
-            aside.blocked.add(key, offset, 1);
+            aside.blocked.add(key, first, count);
         });
     }
 
@@ -72,7 +76,7 @@ impl Ledger {
             return false;
         };
         self.remove(offset);
-        self.block(key, offset);
+        self.block(key, offset, 1);
         true
     }
 

@@ -38,7 +38,7 @@ impl Ledger {
             *budget = budget.saturating_sub(u32::try_from(run.count).unwrap_or(u32::MAX));
             for offset in (0..run.count).map(|n| first.plus(n)) {
                 match self.spans.key(offset) {
-                    Some(key) => self.block(key, offset),
+                    Some(key) => self.block(key, offset, 1),
                     None => {
                         let aside = self.aside.get_or_insert_default();
                         aside.waiting.add(rank(run.priority), offset, 1);
