@@ -154,6 +154,13 @@ impl Store {
         })
     }
 
+    /// As `is_resident`, for single messages, which may be far apart.
+    #[must_use]
+    pub fn are_resident(&self, log: LogId, offsets: &[Offset]) -> bool {
+        self.log(log)
+            .is_none_or(|log| log.lock().are_resident(offsets))
+    }
+
     /// Memory that the next checkpoint can free, with an estimate of the overhead of each batch.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {

@@ -53,10 +53,10 @@ impl Bodies {
         offsets: Vec<Offset>,
         bytes_max: u64,
     ) -> Vec<Result<StoredRecord, ReadError>> {
-        let (Some(first), Some(last)) = (offsets.iter().min(), offsets.iter().max()) else {
+        if offsets.is_empty() {
             return Vec::new();
-        };
-        let mut found = if self.store.is_resident(log, *first..last.plus(1)) {
+        }
+        let mut found = if self.store.are_resident(log, &offsets) {
             self.store.read_each(log, &offsets, bytes_max)
         } else {
             self.on_disk(move |store| store.read_each(log, &offsets, bytes_max))

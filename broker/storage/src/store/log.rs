@@ -319,6 +319,18 @@ impl LogState {
         })
     }
 
+    /// Whether each of these messages is in memory or discarded. The work does not depend on what
+    /// lies between them.
+    pub(crate) fn are_resident(&self, offsets: &[Offset]) -> bool {
+        let mut batch = 0..0;
+        offsets.iter().map(|offset| offset.get()).all(|at| {
+            if !batch.contains(&at) {
+                batch = self.batch_at(at).map_or(0..0, |batch| batch.range());
+            }
+            batch.contains(&at) || at >= self.end || self.discarded.covers(at..at + 1)
+        })
+    }
+
     /// The runs of the log once `added` has replaced `removed`.
     pub(crate) fn runs_after(&self, removed: &[Run], added: &[Run]) -> Vec<Run> {
         let gone = |run: &Run| removed.iter().any(|gone| gone.place() == run.place());

@@ -14,12 +14,20 @@ use super::{Limits, Store, StoredRecord};
 use crate::error::{Corruption, ReadError};
 use crate::records;
 
+/// Number of blocks that the records of one fetch may keep in memory. Small records of further
+/// blocks are copied: a few hundred scattered messages would keep 64 KiB each.
+const BLOCKS_HELD_MAX: usize = 16;
+/// Upper bound of a record that is copied. Larger ones are a good part of their block.
+const COPIED_BYTES_MAX: usize = index::BLOCK_BYTES as usize / 8;
+
 /// Fetches bodies of one log. Remembers the last block and its place in a frame, because
 /// neighbouring messages are asked for together.
 struct Fetch<'a> {
     store: &'a Store,
     log: &'a Log,
     block: Option<((u64, u32), LoadedBlock)>,
+    /// Number of blocks read so far.
+    blocks: usize,
     walk: Option<Walk>,
 }
 
@@ -141,6 +149,7 @@ impl<'a> Fetch<'a> {
             store,
             log,
             block: None,
+            blocks: 0,
             walk: None,
         }
     }
@@ -173,7 +182,8 @@ impl<'a> Fetch<'a> {
                 BodyLocation::Memory(_) => records::split(records).next().and_then(Result::ok),
                 BodyLocation::Disk(run) => {
                     let frame = (run.place(), offsets.range().start);
-                    self.walk_to(number, frame, records)
+                    let record = self.walk_to(number, frame, records);
+                    record.map(|record| self.detached(record))
                 }
             };
             let message = record.ok_or_else(|| self.malformed(&place))?;
@@ -182,6 +192,14 @@ impl<'a> Fetch<'a> {
                 stored_at,
                 message,
             });
+        }
+    }
+
+    /// The record, or a copy that does not keep its block in memory.
+    fn detached(&self, record: Bytes) -> Bytes {
+        match self.blocks > BLOCKS_HELD_MAX && record.len() <= COPIED_BYTES_MAX {
+            true => self.store.pinned.hold(record.to_vec(), 0),
+            false => record,
         }
     }
 
@@ -260,6 +278,7 @@ impl<'a> Fetch<'a> {
         }
         let block = self.store.block(self.log.id, run, which)?;
         self.block = Some((run.place(), block.clone()));
+        self.blocks += 1;
         Ok(block)
     }
 

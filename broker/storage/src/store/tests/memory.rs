@@ -154,3 +154,41 @@ fn one_message_of_a_long_backlog_holds_a_block_of_it() {
     assert!((1..=64 << 10).contains(&pinned), "{pinned}");
     drop(sent);
 }
+
+#[test]
+fn scattered_messages_of_a_long_backlog_do_not_hold_a_block_each() {
+    let disk = MemoryDisk::new();
+    let dir = open_dir(&disk);
+    let (store, checkpointer) = (Store::open(&dir, SHARD, None).unwrap(), checkpointer());
+    for first in (0..40_000).step_by(10_000) {
+        append(&store, LOG, first..first + 10_000);
+    }
+    checkpoint(&checkpointer, &store, 1).unwrap();
+    let offsets: Vec<Offset> = (0..40_000).step_by(400).map(Offset::new).collect();
+
+    let sent = read_many(&store, LOG, &offsets).unwrap();
+
+    let bodies = offsets.iter().map(|offset| message(offset.get()));
+    assert!(sent.iter().map(|one| one.message.clone()).eq(bodies));
+    let pinned = store.pinned_bytes();
+    assert!(pinned < 2 << 20, "{pinned}");
+}
+
+#[test]
+fn only_the_messages_asked_for_have_to_be_in_memory() {
+    let disk = MemoryDisk::new();
+    let dir = open_dir(&disk);
+    let (store, checkpointer) = (Store::open(&dir, SHARD, None).unwrap(), checkpointer());
+    append(&store, LOG, 0..10);
+    checkpoint(&checkpointer, &store, 1).unwrap();
+    append(&store, LOG, 10..20);
+    append(&store, LOG, 20..30);
+    discard(&store, LOG, 3..4);
+    let resident = |offsets: &[u64]| {
+        let offsets: Vec<Offset> = offsets.iter().copied().map(Offset::new).collect();
+        store.are_resident(LOG, &offsets)
+    };
+    assert!(resident(&[29, 10, 11, 3, 20]));
+    assert!(!resident(&[29, 10, 9]));
+    assert!(!resident(&[3, 4]));
+}
