@@ -59,6 +59,8 @@ pub struct Store {
     memory_bytes: AtomicU64,
     pinned: Pinned,
     disk_bytes: AtomicU64,
+    /// Size of the latest checkpoint's own file.
+    state_bytes: AtomicU64,
     files: Files,
     stats: Counters,
     retired: AtomicBool,
@@ -180,6 +182,18 @@ impl Store {
         self.disk_bytes.load(Ordering::Relaxed)
     }
 
+    /// Size of the latest checkpoint without its bodies. The next checkpoint needs about as much
+    /// free space, because it is written beside this one.
+    #[must_use]
+    pub fn state_bytes(&self) -> u64 {
+        self.state_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Sets `state_bytes`. Call it with the size of the snapshot that the store was opened with.
+    pub fn set_state_bytes(&self, bytes: u64) {
+        self.state_bytes.store(bytes, Ordering::Relaxed);
+    }
+
     /// The shard that the bodies belong to.
     #[must_use]
     pub fn shard(&self) -> ShardId {
@@ -233,6 +247,7 @@ impl Store {
     /// Counts the bytes of a checkpoint file that was written.
     pub(crate) fn checkpointed(&self, bytes: u64) {
         self.stats.checkpoint_bytes.add(bytes);
+        self.set_state_bytes(bytes);
     }
 
     fn log(&self, log: LogId) -> Option<Arc<Log>> {

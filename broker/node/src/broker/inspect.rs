@@ -318,7 +318,7 @@ impl Broker {
     pub fn disk(&self) -> DiskFacts {
         DiskFacts {
             free_bytes: self.node.disk_free_bytes(),
-            reserve_bytes: self.node.options.disk_reserve_bytes,
+            reserve_bytes: self.node.disk_reserve_bytes(),
         }
     }
 
@@ -329,7 +329,7 @@ impl Broker {
         let mut stats = Stats {
             journal: self.journal_facts(),
             disk_free_bytes: self.node.disk_free_bytes(),
-            disk_reserve_bytes: self.node.options.disk_reserve_bytes,
+            disk_reserve_bytes: self.node.disk_reserve_bytes(),
             published_messages: figures.published_messages.get(),
             published_bytes: figures.published_bytes.get(),
             delivered_messages: figures.delivered_messages.get(),

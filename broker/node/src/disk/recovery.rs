@@ -301,7 +301,10 @@ pub(crate) fn data(
             shard.pass(point.mark.index);
             shard
         }
-        Some(checkpoint) => Shard::restore(&checkpoint.snapshot).map_err(bad_snapshot)?,
+        Some(checkpoint) => {
+            store.set_state_bytes(checkpoint.snapshot.len() as u64);
+            Shard::restore(&checkpoint.snapshot).map_err(bad_snapshot)?
+        }
     };
     Ok(Recovered::new(DataState { shard, store }, point, dir, id))
 }

@@ -6,11 +6,15 @@ use super::Node;
 use super::options::CROWDED_QUARTERS;
 use crate::broker::gate::{self, Permit};
 use crate::shards::shard_log::Keeps;
+use crate::shards::slot::Slot;
 
 /// Upper bound of the journal's files while entries are kept for followers, as a multiple of the
 /// size at which a shard makes a checkpoint. The journal itself asks for checkpoints only at a
 /// larger size, so keeping entries causes none.
 const KEPT_FACTOR: u64 = 2;
+/// The reserve grows with a checkpoint in steps of this size, so that it is the configured one
+/// unless a state is large.
+const STATE_STEP_BYTES: u64 = 1 << 20;
 
 impl Node {
     /// Admits a publish with this many bytes.
@@ -31,7 +35,7 @@ impl Node {
     /// `OVERLOADED`, `DISK_FULL`.
     pub(crate) fn check_room_of(&self, shard: ShardId) -> Result<(), Refusal> {
         let now = self.host.now();
-        gate::check_disk(self.disk.free_bytes(now), self.options.disk_reserve_bytes)?;
+        gate::check_disk(self.disk.free_bytes(now), self.disk_reserve_bytes())?;
         gate::check_memory(self.slots.resident_bytes(), self.options.memory_bytes_max)?;
         self.peers.shortages.check(shard, now)
     }
@@ -47,9 +51,18 @@ impl Node {
         self.disk.free_bytes(self.host.now())
     }
 
+    /// Free disk space below which publishes are refused: the configured reserve, and room for the
+    /// largest checkpoint. Millions of delayed messages make a checkpoint larger than the reserve,
+    /// and only a checkpoint frees the room of settled messages.
+    pub(crate) fn disk_reserve_bytes(&self) -> u64 {
+        let largest = self.slots.used().map(Slot::state_bytes).max().unwrap_or(0);
+        let state_bytes = largest - largest % STATE_STEP_BYTES;
+        self.options.disk_reserve_bytes.saturating_add(state_bytes)
+    }
+
     /// Whether the disk has less free space than the reserve, so that publishes are refused.
     pub(crate) fn is_disk_short(&self) -> bool {
-        self.disk_free_bytes() < self.options.disk_reserve_bytes
+        self.disk_free_bytes() < self.disk_reserve_bytes()
     }
 
     /// Whether to keep entries that checkpoints cover, for followers that are behind.

@@ -109,6 +109,14 @@ impl Slot {
         stored + self.gate.bytes()
     }
 
+    /// Size of the replica's latest checkpoint without its bodies; 0 if there is no replica.
+    pub(crate) fn state_bytes(&self) -> u64 {
+        match &*self.read() {
+            Content::Replica(hosted) => hosted.store.state_bytes(),
+            Content::Absent | Content::Unusable(_) => 0,
+        }
+    }
+
     /// Why the replica does not serve; `None` if it does or there is none.
     pub(crate) fn damage(&self) -> Option<String> {
         match &*self.read() {

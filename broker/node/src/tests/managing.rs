@@ -108,3 +108,26 @@ async fn a_pause_lasts_over_a_restart_and_a_purge_leaves_nothing() {
     running.publish(ORDERS, &["4"]).await;
     assert_eq!(take(&running, ORDERS, 1).await, ["4"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_disk_reserve_has_room_for_the_checkpoint_of_many_delayed_messages() {
+    let running = running_with_queues(vec![queue(ORDERS)]).await;
+    assert_eq!(running.broker.disk().reserve_bytes, 0);
+    // Each message has a time of its own in the year 2096, and takes 11 bytes in a checkpoint.
+    for first in (0..110_000).step_by(10_000) {
+        let delayed = (first..first + 10_000).map(|n| Message {
+            deliver_at: Some(prost_types::Timestamp {
+                seconds: 4_000_000_000 + n,
+                nanos: 0,
+            }),
+            ..Message::default()
+        });
+        let delayed: Vec<Message> = delayed.collect();
+        running.try_send(ORDERS, &delayed).await.unwrap();
+    }
+
+    running.broker.drain().await;
+    assert_eq!(running.broker.disk().reserve_bytes, 1 << 20);
+    let running = running.restarted().await;
+    assert_eq!(running.broker.disk().reserve_bytes, 1 << 20);
+}

@@ -82,6 +82,7 @@ pub(super) fn open_listed(
         memory_bytes: AtomicU64::new(0),
         pinned: Pinned::default(),
         disk_bytes: AtomicU64::new(disk_bytes),
+        state_bytes: AtomicU64::new(0),
         files,
         stats: Counters::default(),
         retired: AtomicBool::new(false),

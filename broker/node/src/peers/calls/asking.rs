@@ -163,7 +163,7 @@ impl Node {
     /// Tells all nodes that lead shards that this node's disk has less free space than the reserve.
     /// The report is repeated regularly, so it does no harm if one is lost.
     pub(crate) fn tell_short(&self) {
-        let (free_bytes, reserve_bytes) = (self.disk_free_bytes(), self.options.disk_reserve_bytes);
+        let (free_bytes, reserve_bytes) = (self.disk_free_bytes(), self.disk_reserve_bytes());
         let question = Question::Short {
             free_bytes,
             reserve_bytes,

@@ -119,6 +119,8 @@ fn read(shard: ShardId, staged: &Staged) -> Result<(Point, SnapshotState), Strin
         if state.id() != shard {
             return Err(format!("it is of shard {}", state.id()));
         }
+        let state_bytes = staged.snapshot().len() as u64;
+        staged.store().set_state_bytes(state_bytes);
         let applied = state.applied();
         (SnapshotState::Data(Box::new(state)), applied)
     };

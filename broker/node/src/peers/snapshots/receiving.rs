@@ -336,7 +336,7 @@ impl Receiver {
         stop: &CancellationToken,
     ) -> Result<Box<Prepared>, InstallFailure> {
         let store = self.store().ok_or(InstallFailure::CalledOff)?;
-        let (total, reserve) = (self.total, self.node.options.disk_reserve_bytes);
+        let (total, reserve) = (self.total, self.node.disk_reserve_bytes());
         if self.node.has_level(FRAMES_LEVEL) {
             store.allow_gaps();
         }
