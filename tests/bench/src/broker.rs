@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use millrace_client::{Client, Control, ReceiveOptions};
+use millrace_cluster_tests::wait::until;
 use rustix::fs::Advice;
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use tempfile::TempDir;
 
@@ -138,7 +139,9 @@ impl Node {
         let mut command = Command::new(&self.binary);
         command.arg("serve").arg("--data-dir").arg(self.data_dir());
         for listen in ["--listen", "--control-listen", "--metrics-listen"] {
-            command.args([listen, "127.0.0.1:0"]);
+            if !self.arguments.iter().any(|given| given == listen) {
+                command.args([listen, "127.0.0.1:0"]);
+            }
         }
         command
             .arg("--ready-file")
@@ -190,6 +193,21 @@ impl Node {
         let mut bytes = 0;
         each_file(&self.data_dir(), &mut |path| {
             bytes += fs::metadata(path).map_or(0, |file| file.len());
+        })?;
+        Ok(bytes)
+    }
+
+    /// Size of the checkpoints of all shards, without the message bodies that they list.
+    ///
+    /// # Errors
+    /// When the directory cannot be read.
+    pub fn checkpoint_bytes(&self) -> Result<u64> {
+        let mut bytes = 0;
+        each_file(&self.data_dir(), &mut |path| {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            if name.starts_with("checkpoint-") {
+                bytes += fs::metadata(path).map_or(0, |file| file.len());
+            }
         })?;
         Ok(bytes)
     }
@@ -297,6 +315,31 @@ impl Broker {
         self.child.id()
     }
 
+    /// Waits until the cluster has the feature level of this broker.
+    ///
+    /// # Errors
+    /// When that takes too long, or the broker does not answer.
+    pub async fn reach_own_feature_level(&self) -> Result<()> {
+        until("the feature level", START_LIMIT, async || {
+            let scrape = self.scrape().await?;
+            let own = scrape.total("millrace_node_feature_level");
+            Ok((scrape.total("millrace_cluster_feature_level") >= own).then_some(()))
+        })
+        .await
+    }
+
+    /// Stops the broker with SIGTERM, so that it writes its checkpoints.
+    ///
+    /// # Errors
+    /// When it fails, or does not end in time.
+    pub async fn stop(mut self) -> Result<()> {
+        kill_process(Pid::from_child(&self.child), Signal::TERM)?;
+        let ended = async || Ok(self.child.try_wait()?);
+        let status = until("the broker to stop", START_LIMIT, ended).await?;
+        ensure!(status.success(), "the broker stopped with {status}");
+        Ok(())
+    }
+
     /// Kills the process.
     pub fn kill(mut self) {
         kill(&mut self.child);
@@ -305,8 +348,9 @@ impl Broker {
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        // Clients only see a lost connection. Scenarios end brokers with SIGKILL.
+        // Clients only see a lost connection. Scenarios kill brokers, or stop them.
         if let Ok(Some(status)) = self.child.try_wait()
+            && !status.success()
             && status.signal() != Some(Signal::KILL.as_raw())
         {
             let log = std::io::read_to_string(&self.log).unwrap_or_default();

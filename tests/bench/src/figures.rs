@@ -1,12 +1,14 @@
 //! The scenarios of the published figures. Before each one, the free disk space is checked, and the
 //! disk itself is measured before and after.
 
+mod access;
 mod acknowledgements;
 mod amplification;
 mod backlog;
 mod catch_up;
 mod fsyncs;
 mod idle;
+mod patterns;
 mod queues;
 mod replicas;
 mod restart;
@@ -27,6 +29,8 @@ pub enum FigureScenario {
     Restart(restart::Args),
     /// Memory, disk space and publish rate with very many small messages in one queue
     Backlog(backlog::Args),
+    /// Rates, memory and checkpoints of a queue with order by key, delays or priorities
+    Patterns(patterns::Args),
     /// Memory and start time with very many idle queues
     Queues(queues::Args),
     /// Bytes written to the disk per published byte
@@ -45,6 +49,9 @@ pub enum FigureScenario {
     Idle(idle::Args),
     /// How fast a node that lost its disk receives all data again
     CatchUp(catch_up::Args),
+    /// Cost of checking rights for a message and for a login, and the time until thousands of
+    /// clients are back after all brokers were killed
+    Access(access::AccessArgs),
     /// All scenarios with their default sizes, one after the other
     All,
 }
@@ -65,18 +72,20 @@ pub async fn run(options: &Options, scenario: &FigureScenario) -> Result<()> {
 }
 
 /// All scenarios, the small ones first, so that problems of the machine show early.
-fn all() -> [FigureScenario; 10] {
+fn all() -> [FigureScenario; 12] {
     [
         FigureScenario::Fsyncs(fsyncs::Args::default()),
         FigureScenario::Amplification(amplification::Args::default()),
         FigureScenario::Queues(queues::Args::default()),
         FigureScenario::Sustained(sustained::Args::default()),
+        FigureScenario::Patterns(patterns::Args::default()),
         FigureScenario::Restart(restart::Args::default()),
         FigureScenario::Backlog(backlog::Args::default()),
         FigureScenario::Replicas(replicas::Args::default()),
         FigureScenario::Acknowledgements(acknowledgements::Args::default()),
         FigureScenario::Idle(idle::Args::default()),
         FigureScenario::CatchUp(catch_up::Args::default()),
+        FigureScenario::Access(access::AccessArgs::default()),
     ]
 }
 
@@ -87,6 +96,7 @@ async fn one(options: &Options, scenario: &FigureScenario) -> Result<()> {
     let mut report = Report::new(match scenario {
         FigureScenario::Restart(_) => "restart",
         FigureScenario::Backlog(_) => "backlog",
+        FigureScenario::Patterns(_) => "patterns",
         FigureScenario::Queues(_) => "queues",
         FigureScenario::Amplification(_) => "amplification",
         FigureScenario::Sustained(_) => "sustained",
@@ -94,6 +104,7 @@ async fn one(options: &Options, scenario: &FigureScenario) -> Result<()> {
         FigureScenario::Acknowledgements(_) => "acknowledgements",
         FigureScenario::Idle(_) => "idle",
         FigureScenario::CatchUp(_) => "catch_up",
+        FigureScenario::Access(_) => "access",
         FigureScenario::Fsyncs(_) | FigureScenario::All => "fsyncs",
     });
     let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
@@ -102,6 +113,7 @@ async fn one(options: &Options, scenario: &FigureScenario) -> Result<()> {
     match scenario {
         FigureScenario::Restart(args) => restart::run(options, args, &mut report).await?,
         FigureScenario::Backlog(args) => backlog::run(options, args, &mut report).await?,
+        FigureScenario::Patterns(args) => patterns::run(options, args, &mut report).await?,
         FigureScenario::Queues(args) => queues::run(options, args, &mut report).await?,
         FigureScenario::Amplification(args) => {
             amplification::run(options, args, &mut report).await?
@@ -114,6 +126,7 @@ async fn one(options: &Options, scenario: &FigureScenario) -> Result<()> {
         }
         FigureScenario::Idle(args) => idle::run(options, args, &mut report).await?,
         FigureScenario::CatchUp(args) => catch_up::run(options, args, &mut report).await?,
+        FigureScenario::Access(args) => access::run(options, args, &mut report).await?,
         FigureScenario::All => {}
     }
     let after = baseline::measure(&options.dir, duration)?;
@@ -162,6 +175,6 @@ mod tests {
 
     #[test]
     fn every_scenario_has_defaults() {
-        assert_eq!(all().len(), 10);
+        assert_eq!(all().len(), 12);
     }
 }

@@ -4,6 +4,7 @@
 pub mod closed;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
@@ -133,9 +134,43 @@ pub async fn publish_ahead_of(
                 consumers: consumers.clone(),
                 streams,
             });
-            tasks.spawn(publish_all(publisher, share, payload_bytes, stream, lead));
+            let mark = move |n: u64, message: &mut Message| {
+                // A thousand consecutive messages have the same key, because a batch for a topic
+                // can only have one.
+                if n.is_multiple_of(1_000) {
+                    message.key = format!("{stream}-{}", n / 1_000 % 16);
+                }
+            };
+            tasks.spawn(publish_all(publisher, share, payload_bytes, mark, lead));
         }
     }
+    sum_up(tasks, started).await
+}
+
+/// Publishes one message for each number, over several streams, and waits for all acknowledgements.
+/// `mark` sets the properties of each message by its number.
+///
+/// # Errors
+/// As for [`publish`].
+pub async fn publish_marked(
+    broker: &impl Served,
+    address: &str,
+    numbers: Range<u64>,
+    payload_bytes: u64,
+    mark: impl Fn(u64, &mut Message) + Copy + Send + 'static,
+) -> Result<Published> {
+    let (mut tasks, started) = (JoinSet::new(), Instant::now());
+    let bound = |stream| numbers.start + (numbers.end - numbers.start) * stream / STREAMS;
+    for stream in 0..STREAMS {
+        let (first, share) = (bound(stream), bound(stream + 1) - bound(stream));
+        let publisher = broker.client()?.publisher(address, patient());
+        let mark = move |n: u64, message: &mut Message| mark(first + n, message);
+        tasks.spawn(publish_all(publisher, share, payload_bytes, mark, None));
+    }
+    sum_up(tasks, started).await
+}
+
+async fn sum_up(mut tasks: JoinSet<Result<Published>>, started: Instant) -> Result<Published> {
     let mut published = Published::default();
     while let Some(done) = tasks.join_next().await {
         published.add(done??);
@@ -155,7 +190,7 @@ async fn publish_all(
     publisher: Publisher,
     messages: u64,
     payload_bytes: u64,
-    stream: u64,
+    mark: impl Fn(u64, &mut Message),
     lead: Option<Lead>,
 ) -> Result<Published> {
     let mut message = message(payload_bytes);
@@ -163,11 +198,7 @@ async fn publish_all(
     for _ in 0..ROUNDS_MAX {
         let due = Due::start();
         for n in 0..messages - all.messages {
-            // A thousand consecutive messages have the same key, because a batch for a topic can
-            // only have one.
-            if n % 1_000 == 0 {
-                message.key = format!("{stream}-{}", n / 1_000 % 16);
-            }
+            mark(n, &mut message);
             if let Some(lead) = &lead
                 && n % LEAD_STEP == 0
             {

@@ -12,11 +12,12 @@ use serde_json::Value;
 const RUN_LIMIT: &str = "5m";
 
 /// Characteristic figures of each scenario.
-const FIGURES: [(&str, &str); 10] = [
+const FIGURES: [(&str, &str); 12] = [
     ("fsyncs", "publishers_16_fsyncs_per_thousand"),
     ("amplification", "topic_charged_bytes_per_byte"),
     ("queues", "rss_per_queue_bytes"),
     ("sustained", "worker_turn_longest_seconds"),
+    ("patterns", "huge_key_first_other_seconds"),
     ("restart", "start_1_received_seconds"),
     ("backlog", "rss_restarted_bytes"),
     ("replicas", "fsyncs_of_3_over_1_shards_64_queues"),
@@ -26,6 +27,7 @@ const FIGURES: [(&str, &str); 10] = [
     ),
     ("idle", "cpu_of_64_over_4_shards"),
     ("catch_up", "caught_up_payload_bytes_per_second"),
+    ("access", "all_back_seconds"),
 ];
 
 #[test]
