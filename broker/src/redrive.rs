@@ -6,14 +6,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use indicatif::ProgressBar;
 use millrace_client::{Client, Death, Peeked, death::Reason};
 use millrace_proto::v1::peeked_message::State;
 use millrace_proto::v1::summary::Stats;
 use millrace_types::Address;
-use tokio::time::{Instant, sleep_until};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 
 use crate::connection::Connection;
 use crate::exit::Failure;
+use crate::interrupt::Interrupts;
 use crate::table::table;
 use crate::target::Target;
 use crate::{call, output, tell};
@@ -22,6 +25,8 @@ use crate::{call, output, tell};
 const PAGE_MESSAGES: u32 = 1000;
 /// At a limited rate, one call sends the letters of a second divided by this number.
 const STEPS_IN_SECOND: u64 = 10;
+/// Time between two lines about the progress, if stderr is no terminal.
+const LINE_EVERY: Duration = Duration::from_secs(10);
 
 /// Options of `millrace redrive`.
 #[derive(Debug, clap::Args)]
@@ -71,18 +76,26 @@ enum Why {
 }
 
 /// What has been sent so far.
-#[derive(Default)]
 struct Progress {
+    /// Number of letters in the queue at the start.
+    total: u64,
+    /// Number of letters that were sent, or that stay.
+    done: u64,
     /// Number of letters, by target.
     sent: BTreeMap<String, u64>,
     /// Targets that took nothing, and why.
     failed: BTreeMap<String, String>,
+    /// Shown only if stderr is a terminal.
+    spinner: ProgressBar,
+    next_line: Instant,
+    /// Becomes true with the first Ctrl-C or SIGTERM.
+    interrupted: watch::Receiver<bool>,
 }
 
 impl Args {
     /// Where a letter goes; `None` if it stays.
     fn route(&self, letter: &Peeked) -> Option<String> {
-        let is_free = matches!(letter.state, State::Ready | State::Delayed);
+        let is_free = matches!(letter.state, State::Ready | State::Delayed | State::Blocked);
         let default = Death::default();
         let death = letter.message.death.as_ref();
         let known = death.unwrap_or(&default);
@@ -119,6 +132,9 @@ impl Args {
             (rate / STEPS_IN_SECOND).clamp(1, PAGE_MESSAGES.into())
         });
         for some in offsets.chunks(usize::try_from(step).unwrap_or(1)) {
+            if progress.is_interrupted() {
+                return;
+            }
             let start = Instant::now();
             let sent = match self.dry_run {
                 true => Ok(some.len() as u64),
@@ -131,11 +147,55 @@ impl Args {
                     return;
                 }
             }
+            progress.advance(some.len());
             if let Some(rate) = self.rate.filter(|_| !self.dry_run) {
-                let pause = Duration::from_millis(some.len() as u64 * 1000 / rate);
-                sleep_until(start + pause).await;
+                let pause = Duration::from_micros(some.len() as u64 * 1_000_000 / rate);
+                // An interruption ends the pause.
+                timeout_at(start + pause, progress.interrupted.changed())
+                    .await
+                    .ok();
             }
         }
+    }
+
+    /// Looks at the letters that the queue has at the start, and sends those that are wanted.
+    async fn send_all(
+        &self,
+        client: &Client,
+        from: &Address,
+        progress: &mut Progress,
+    ) -> Result<(), millrace_client::Error> {
+        let (mut unseen, mut left) = (progress.total, self.count.unwrap_or(u64::MAX));
+        let mut page = Some(0);
+        while let Some(first) = page.filter(|_| unseen > 0 && left > 0)
+            && !progress.is_interrupted()
+        {
+            let (letters, next) = client.peek(&from.to_string(), first, PAGE_MESSAGES).await?;
+            let mut routes: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+            let mut staying = 0;
+            for letter in &letters {
+                if unseen == 0 || left == 0 {
+                    break;
+                }
+                unseen -= 1;
+                match self
+                    .route(letter)
+                    .filter(|to| !progress.failed.contains_key(to))
+                {
+                    Some(to) => {
+                        routes.entry(to).or_default().push(letter.offset);
+                        left -= 1;
+                    }
+                    None => staying += 1,
+                }
+            }
+            progress.advance(staying);
+            for (to, offsets) in &routes {
+                self.send(client, from, (to, offsets), progress).await;
+            }
+            page = next.filter(|&next| next > first);
+        }
+        Ok(())
     }
 }
 
@@ -147,40 +207,71 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let failed = |error| Failure::call(&address, client.url(), &error);
     // Letters that arrive from now on stay, also those that die again meanwhile.
     let described = client.admin().describe(&address.to_string()).await;
-    let mut unseen = match described.map_err(failed)?.summary.and_then(|it| it.stats) {
+    let described = described.map_err(failed)?;
+    let blocked = described.condition.unwrap_or_default().blocked;
+    let total = match described.summary.and_then(|it| it.stats) {
         Some(Stats::Queue(stats)) => stats.ready + stats.in_flight + stats.delayed + stats.dying,
         Some(Stats::Topic(_)) | None => 0,
     };
-    let mut left = args.count.unwrap_or(u64::MAX);
-    let (mut from, mut progress) = (Some(0), Progress::default());
-    while let Some(first) = from.filter(|_| unseen > 0 && left > 0) {
-        let page = client
-            .peek(&address.to_string(), first, PAGE_MESSAGES)
-            .await;
-        let (letters, next) = page.map_err(failed)?;
-        let mut routes: BTreeMap<String, Vec<u64>> = BTreeMap::new();
-        for letter in &letters {
-            if unseen == 0 || left == 0 {
-                break;
-            }
-            unseen -= 1;
-            let to = args.route(letter);
-            if let Some(to) = to.filter(|to| !progress.failed.contains_key(to)) {
-                routes.entry(to).or_default().push(letter.offset);
-                left -= 1;
-            }
-        }
-        for (to, offsets) in &routes {
-            args.send(&client, &address, (to, offsets), &mut progress)
-                .await;
-        }
-        from = next.filter(|&next| next > first);
+    let (mut interrupts, (interrupt, interrupted)) = (Interrupts::listen()?, watch::channel(false));
+    let mut progress = Progress::new(total + blocked, interrupted);
+    // The first signal lets the present call finish, so that the table is exact.
+    let second_signal = async {
+        interrupts.next().await;
+        interrupt.send_replace(true);
+        interrupts.next().await;
+    };
+    let ended = tokio::select! {
+        biased;
+        () = second_signal => Ok(()),
+        ended = args.send_all(&client, &address, &mut progress) => ended,
+    };
+    let reported = progress.report();
+    ended.map_err(failed)?;
+    if progress.is_interrupted() {
+        let summary = progress.summary();
+        let text = format!("{address}: interrupted; {summary}; run the command again to go on");
+        return Err(Failure::interrupted(text));
     }
-    progress.report()
+    reported
 }
 
 impl Progress {
+    fn new(total: u64, interrupted: watch::Receiver<bool>) -> Self {
+        Self {
+            total,
+            done: 0,
+            sent: BTreeMap::new(),
+            failed: BTreeMap::new(),
+            spinner: ProgressBar::new_spinner(),
+            next_line: Instant::now() + LINE_EVERY,
+            interrupted,
+        }
+    }
+
+    fn is_interrupted(&self) -> bool {
+        *self.interrupted.borrow()
+    }
+
+    /// Counts letters that were sent or that stay, and shows the progress on stderr.
+    fn advance(&mut self, letters: usize) {
+        self.done += letters as u64;
+        if !self.spinner.is_hidden() {
+            self.spinner.set_message(self.summary());
+            self.spinner.tick();
+        } else if self.next_line <= Instant::now() {
+            self.next_line = Instant::now() + LINE_EVERY;
+            tell::line(self.summary());
+        }
+    }
+
+    fn summary(&self) -> String {
+        let (done, total, chosen) = (self.done, self.total, self.sent.values().sum::<u64>());
+        format!("looked at {done} of {total} letters, chose {chosen}")
+    }
+
     fn report(&self) -> Result<(), Failure> {
+        self.spinner.finish_and_clear();
         let row = |(to, sent): (&String, &u64)| vec![to.clone(), sent.to_string()];
         let rows: Vec<_> = self.sent.iter().map(row).collect();
         output::text(&table(&["QUEUE", "LETTERS"], &rows))?;

@@ -1,8 +1,10 @@
 //! Failed messages that a person decides about, and bindings that start now.
 
+use std::process::Stdio;
+
 use serde_json::Value;
 
-use crate::node::{Node, eventually};
+use crate::node::{Node, eventually, millrace};
 
 const PARKING: &str = "\
 apiVersion: millrace.dev/v1alpha1
@@ -77,6 +79,35 @@ fn a_letter_that_dies_again_tells_of_all_its_deaths() {
     assert_eq!(letter["death"]["note"], "second");
     assert_eq!(letter["death"]["count"], 2);
     assert_eq!(letter["earlier_deaths"][0]["note"], "first");
+}
+
+#[test]
+fn an_interrupted_redrive_says_how_far_it_came_and_the_next_one_sends_the_rest() {
+    let node = Node::serving(PARKING);
+    let lines = "letter\n".repeat(500);
+    let publish = ["publish", "queue/q", "--key", "a", "--lines"];
+    node.text(&publish, lines.as_bytes());
+    // The first message is parked and stays. The others wait behind it, and can be sent.
+    node.text(&["consume", "queue/q", "--count", "1", "--reject"], b"");
+    let redrive = ["redrive", "queue/q", "--to", "queue/default/plain"];
+    let mut slow = millrace(&redrive);
+    slow.args(["--rate", "1", "--server", &node.server()]);
+    let slow = slow.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let slow = slow.spawn().unwrap();
+    let arrived = || node.stat("queue/plain", "ready");
+    eventually("a letter has arrived", || arrived() > 0);
+
+    let signalled = node.shell(&format!("kill -TERM {}", slow.id()));
+    assert!(signalled.status.success(), "{signalled:?}");
+    let stopped = slow.wait_with_output().unwrap();
+
+    assert_eq!(stopped.status.code(), Some(130), "{stopped:?}");
+    let stderr = String::from_utf8(stopped.stderr).unwrap();
+    assert!(stderr.contains("of 500 letters"), "{stderr}");
+    let sent = |table: &str| -> u64 { table.split_whitespace().last().unwrap().parse().unwrap() };
+    let first = sent(&String::from_utf8(stopped.stdout).unwrap());
+    assert_eq!(first + sent(&node.text(&redrive, b"")), 499);
+    eventually("all letters have arrived", || arrived() == 499);
 }
 
 #[test]
