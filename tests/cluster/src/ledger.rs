@@ -1,14 +1,16 @@
 //! Records which messages were sent, acknowledged, delivered and settled, and checks the result:
 //! every acknowledged message is in all the places where it must be, settled messages are not
-//! delivered again, dead letters arrive once, and no unknown message appears.
+//! delivered again, dead letters arrive once, keys keep their order, delayed messages are not
+//! early, and no unknown message appears.
 //!
 //! A message counts once for each queue or topic that it must reach. Within a queue or topic,
 //! partition and offset identify it.
 
 mod audit;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 use millrace_client::{Ack, Applied, Error};
 use serde::Deserialize;
@@ -55,8 +57,8 @@ pub struct Plan {
     pub places: Vec<Place>,
     /// Whether each of them may have several copies.
     pub copies: Copies,
-    /// Name of a sequence. In a topic, the messages of a sequence must be in the order of their
-    /// numbers.
+    /// Name of a sequence. In a topic, and in a queue with order by key, the messages of a sequence
+    /// must be in the order of their numbers.
     pub lane: String,
 }
 
@@ -105,6 +107,11 @@ struct Story {
     id: Option<Id>,
     /// The values of `acquired` and `attempts` of each delivery, in their order.
     handed_out: Vec<(u32, u32)>,
+    /// The ledger's count of deliveries at the first delivery, and at the one with the highest
+    /// `acquired`.
+    turns: (u64, u64),
+    /// If the message has a due time: the longest time by which a delivery came before it.
+    early: Option<Duration>,
     settled: Vec<Settled>,
     death: Option<(Place, u64)>,
     /// Whether different messages were seen at this offset.
@@ -126,6 +133,10 @@ pub struct Ledger {
     sent: BTreeMap<Id, Sent>,
     places: BTreeMap<Place, BTreeMap<At, Story>>,
     dead_letters: BTreeMap<Place, DeadLetters>,
+    /// Queues with order by key.
+    ordered: BTreeSet<Place>,
+    /// Number of deliveries and reads so far.
+    turn: u64,
 }
 
 impl Ledger {
@@ -136,6 +147,17 @@ impl Ledger {
             dead_letters,
             ..Self::default()
         }
+    }
+
+    /// Adds the dead-letter settings of a queue.
+    pub fn expect_dead_letters(&mut self, queue: &str, rule: DeadLetters) {
+        self.dead_letters.insert(queue.to_owned(), rule);
+    }
+
+    /// Lets the verdict check that a queue delivers the messages of each sequence one after the
+    /// other. Its consumers must settle each message as soon as they have recorded it.
+    pub fn expect_order(&mut self, queue: &str) {
+        self.ordered.insert(queue.to_owned());
     }
 
     /// Records that a message is about to be sent.
@@ -188,9 +210,24 @@ impl Ledger {
             .entry(seen.at)
             .or_default();
         story.is_mixed_up |= !story.handed_out.is_empty() && story.id != seen.id;
+        self.turn += 1;
+        match story.handed_out.iter().map(|(acquired, _)| *acquired).max() {
+            None => story.turns = (self.turn, self.turn),
+            Some(highest) if seen.acquired > highest => story.turns.1 = self.turn,
+            Some(_) => {}
+        }
         story.handed_out.push((seen.acquired, seen.attempts));
         story.id = seen.id;
         story.death = seen.death;
+    }
+
+    /// Adds to a recorded delivery that the message has a due time, and how long before that time
+    /// it came.
+    pub fn seen_delayed(&mut self, place: &str, seen: &Seen, early: Duration) {
+        let stories = self.places.get_mut(place);
+        if let Some(story) = stories.and_then(|stories| stories.get_mut(&seen.at)) {
+            story.early = story.early.max(Some(early));
+        }
     }
 
     /// Records a settlement and its result.
@@ -258,6 +295,12 @@ pub struct Verdict {
     pub repeated: u64,
     /// Publishes whose outcome is unknown.
     pub unknown: u64,
+    /// Messages that were checked for their order by key.
+    pub ordered: u64,
+    /// Messages that were checked for their due time.
+    pub delayed: u64,
+    /// Dead letters that have arrived in the queue in which they died.
+    pub redriven: u64,
     /// Descriptions of the violations: the first of each kind.
     pub problems: Vec<String>,
 }
@@ -284,6 +327,12 @@ impl Verdict {
         let mut text = self.problems.join("\n");
         if !text.is_empty() {
             text.push('\n');
+        }
+        if self.ordered + self.delayed + self.redriven > 0 {
+            text += &format!(
+                "checked: in order by key {}, delayed {}, sent back {}\n",
+                self.ordered, self.delayed, self.redriven
+            );
         }
         format!(
             "{text}allowed: redelivered {}, published again {}, outcome unknown {}",

@@ -17,6 +17,7 @@ pub mod node;
 pub mod node_rounds;
 pub mod nodes;
 pub mod numbered;
+pub mod patterns;
 pub mod ports;
 pub mod process;
 pub mod program;

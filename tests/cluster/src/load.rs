@@ -5,16 +5,19 @@
 //! rejected, fail until they die, fail once, or are released once.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
 
 use anyhow::Result;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use millrace_client::{
     Client, ConsumerOptions, Delivery, Message, PublisherOptions, Settle, Settling, text_header,
+    timestamp,
 };
 use tokio::sync::{Semaphore, watch};
 
 use crate::ledger::{Copies, Ending, Id, Ledger, Place, Plan, Seen};
+use crate::patterns;
 
 /// A message number has the publisher's number above this many bits, and its own number below.
 const PUBLISHER_BITS: u32 = 40;
@@ -65,6 +68,7 @@ impl Source {
             key: format!("{}-{}", self.number, n % KEYS),
             ..Message::default()
         };
+        patterns::mark(&self.address, n, &mut message);
         let mut places = vec![self.address.clone()];
         if self.address.starts_with("topic/") {
             let region = if n.is_multiple_of(3) { "eu" } else { "us" };
@@ -188,6 +192,10 @@ pub async fn consume(
                     let delivery = delivery?;
                     let seen = seen(&delivery);
                     books.open().seen(&queue, seen.clone());
+                    if let Some(due) = delivery.message.deliver_at {
+                        let early = timestamp(Some(due)).duration_since(SystemTime::now());
+                        books.open().seen_delayed(&queue, &seen, early.unwrap_or_default());
+                    }
                     let (ending, settled) = settle(&queue, &delivery, &seen);
                     settling.push(async move { (seen, ending, settled.await) });
                 }
@@ -204,7 +212,9 @@ pub async fn consume(
 }
 
 fn seen(delivery: &Delivery) -> Seen {
-    let death = delivery.message.death.as_ref();
+    let message = &delivery.message;
+    // A dead letter that was sent back has its death among the earlier ones.
+    let death = message.death.as_ref().or(message.earlier_deaths.first());
     Seen {
         at: (0, delivery.offset),
         id: id_of(&delivery.message.payload),

@@ -18,6 +18,7 @@ use crate::history::{self, History};
 use crate::ledger::Verdict;
 use crate::load::Books;
 use crate::nodes::Nodes;
+use crate::patterns::{self, Patterns};
 use crate::rounds::{self, ROUND_MESSAGES};
 use crate::versions::{self, Versions};
 use crate::wait::until;
@@ -55,6 +56,13 @@ pub struct ClusterOptions {
     pub seed: u64,
     /// Binary with which all nodes begin. They are replaced by the binary under test one by one.
     pub other: Option<PathBuf>,
+}
+
+impl ClusterOptions {
+    /// Whether the run has order by key, delays and redrive, which an older broker may not know.
+    const fn has_patterns(&self) -> bool {
+        self.other.is_none()
+    }
 }
 
 /// Which nodes are hit.
@@ -109,17 +117,17 @@ pub async fn run(options: ClusterOptions) -> Result<Outcome> {
     let (hush, hushed) = watch::channel(false);
     let mut publishers = rounds::publishers(&clients, &books, &budget);
     let mut consumers = rounds::consumers(&clients, &books, &stopped);
+    let patterns = options
+        .has_patterns()
+        .then(|| Patterns::start(&clients, "default", &books));
     let history = History::default();
     let (published, consumed) = (Beats::default(), Beats::default());
     let mut others = pulse(&clients, (&published, &hushed), (&consumed, &stopped));
-    others.spawn({
-        let (history, hushed) = (history.clone(), hushed.clone());
-        let clients = clients.clone();
-        async move { history::record(&clients, LOG, &history, &hushed).await }
-    });
+    others.spawn(record(clients.clone(), history.clone(), hushed));
 
     let mut waits: BTreeMap<Fault, Waits> = BTreeMap::new();
     for round in 1..=options.rounds {
+        patterns.iter().for_each(Patterns::begin_round);
         let load = ROUND_MESSAGES * publishers.len();
         budget.add_permits(load);
         // An upgrade takes time. Allow more messages, so that there is still load afterwards.
@@ -149,14 +157,15 @@ pub async fn run(options: ClusterOptions) -> Result<Outcome> {
     budget.close();
     hush.send(true)?;
     rounds::finished(&mut publishers).await?;
+    if let Some(patterns) = patterns {
+        patterns.finish(&clients[0]).await?;
+    }
     rounds::drained(&clients[0]).await?;
     stop.send(true)?;
     rounds::finished(&mut consumers).await?;
     rounds::finished(&mut others).await?;
     rounds::replay(&clients[0], &books).await?;
-    let level = versions::arrived(&nodes).await?;
-    println!("the cluster and all nodes have come to feature level {level}");
-    nodes.stop_all().await?;
+    end(&mut nodes).await?;
     let verdict = books.open().verdict();
     Ok(Outcome {
         verdict,
@@ -167,7 +176,10 @@ pub async fn run(options: ClusterOptions) -> Result<Outcome> {
 
 /// Starts a cluster and waits until every node knows the declared queues and topics.
 async fn form(options: &ClusterOptions, versions: &Versions) -> Result<Nodes> {
-    let topology = format!("{}---\n{TOPOLOGY}", rounds::TOPOLOGY);
+    let mut topology = format!("{}---\n{TOPOLOGY}", rounds::TOPOLOGY);
+    if options.has_patterns() {
+        topology = format!("{topology}---\n{}", patterns::TOPOLOGY);
+    }
     let mut nodes = Nodes::new(options.nodes, &topology, &OPTIONS).await?;
     let needs_volume = |fault: &Fault| matches!(fault, Fault::Slow | Fault::Full);
     if options.faults.iter().any(needs_volume) {
@@ -179,6 +191,23 @@ async fn form(options: &ClusterOptions, versions: &Versions) -> Result<Nodes> {
         nodes.knows(node, PULSE).await?;
     }
     Ok(nodes)
+}
+
+/// Publishes to the log and reads it until `hushed` changes, and records the history of that.
+async fn record(
+    clients: Vec<Client>,
+    history: History,
+    hushed: watch::Receiver<bool>,
+) -> Result<()> {
+    history::record(&clients, LOG, &history, &hushed).await
+}
+
+/// Stops the nodes, once all of them have the same feature level.
+async fn end(nodes: &mut Nodes) -> Result<()> {
+    let level = versions::arrived(nodes).await?;
+    println!("the cluster and all nodes have come to feature level {level}");
+    nodes.stop_all().await?;
+    Ok(())
 }
 
 /// Chooses the fault of a round.

@@ -16,6 +16,7 @@ use crate::broker::{Broker, Node};
 use crate::chance::Chance;
 use crate::ledger::{Copies, DeadLetters, Ledger, Place, Seen, Verdict};
 use crate::load::{self, Books, Source, id_of};
+use crate::patterns::{self, Patterns};
 use crate::wait::until;
 use crate::work::Work;
 
@@ -45,7 +46,7 @@ const JOURNAL_FILE: &str = "1Mi";
 /// Memory limit. A checkpoint begins when an eighth of it is in use.
 const MEMORY: &str = "16Mi";
 /// Time limit for emptying the queues at the end, on a busy machine.
-const DRAIN_LIMIT: Duration = Duration::from_secs(240);
+pub(crate) const DRAIN_LIMIT: Duration = Duration::from_secs(240);
 
 /// Options of a run.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +63,7 @@ pub struct Options {
 /// When the broker does not start, or the queues are not empty in time.
 pub async fn run(options: Options) -> Result<Verdict> {
     let mut chance = Chance::new(options.seed);
-    let mut node = Node::new(TOPOLOGY)?
+    let mut node = Node::new(&format!("{TOPOLOGY}---\n{}", patterns::TOPOLOGY))?
         .with(["--journal-file-size", JOURNAL_FILE])
         .with(["--memory-limit", MEMORY]);
     let mut broker = node.start().await?;
@@ -73,8 +74,10 @@ pub async fn run(options: Options) -> Result<Verdict> {
     let (stop, stopped) = watch::channel(false);
     let mut publishers = publishers(std::slice::from_ref(&client), &books, &budget);
     let mut consumers = consumers(std::slice::from_ref(&client), &books, &stopped);
+    let patterns = Patterns::start(std::slice::from_ref(&client), "default", &books);
 
     for round in 1..=options.rounds {
+        patterns.begin_round();
         budget.add_permits(ROUND_MESSAGES * publishers.len());
         let life = Duration::from_millis(chance.below(LIFE_MS_MAX));
         let acknowledged = books.open().acknowledged();
@@ -102,6 +105,7 @@ pub async fn run(options: Options) -> Result<Verdict> {
     }
     budget.close();
     finished(&mut publishers).await?;
+    patterns.finish(&client).await?;
     drained(&client).await?;
     stop.send(true)?;
     finished(&mut consumers).await?;

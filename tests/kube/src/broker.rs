@@ -7,12 +7,16 @@ use millrace_client::{
     Client, ConsumerOptions, Delivery, Error, Message, Position, PublisherOptions, ReadOptions,
     Settle,
 };
+use millrace_cluster_tests::ledger::{Ledger, Verdict};
+use millrace_cluster_tests::load::Books;
+use millrace_cluster_tests::patterns::Patterns;
 use millrace_proto::v1::summary::Stats;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use crate::forward::Forward;
 use crate::shell::Shell;
+use crate::wait;
 use crate::world::CLUSTER;
 
 /// Port of a broker for clients.
@@ -127,6 +131,36 @@ impl Broker {
             consumer.close().await;
             Ok(count)
         })
+    }
+
+    /// Runs load with order by key, delays and redrive through the queues of `patterns::TOPOLOGY`,
+    /// and returns the verdict of its ledger. `disturb` is called for each round as soon as
+    /// messages of that round are acknowledged.
+    ///
+    /// # Errors
+    /// When `disturb` fails, or the load does not go on or end in time.
+    pub(crate) fn under_patterns(
+        &self,
+        namespace: &str,
+        rounds: u32,
+        mut disturb: impl FnMut(u32) -> Result<()>,
+    ) -> Result<Verdict> {
+        let books = Books::new(Ledger::default());
+        let patterns = {
+            let _inside = self.runtime.enter();
+            Patterns::start(std::slice::from_ref(&self.client), namespace, &books)
+        };
+        for round in 0..rounds {
+            let before = books.open().acknowledged();
+            patterns.begin_round();
+            wait::until_true("messages are acknowledged", GIVE_UP, || {
+                Ok(books.open().acknowledged() > before)
+            })?;
+            disturb(round)?;
+        }
+        self.runtime.block_on(patterns.finish(&self.client))?;
+        let verdict = books.open().verdict();
+        Ok(verdict)
     }
 
     /// Number of messages in a queue that are not settled.

@@ -77,6 +77,7 @@ const ALLOWED: [(&str, &[&str]); 24] = [
     (
         "millrace-bench",
         &[
+            "millrace-access",
             "millrace-client",
             "millrace-cluster-tests",
             "millrace-crds",
@@ -103,7 +104,12 @@ const ALLOWED: [(&str, &[&str]); 24] = [
     ),
     (
         "millrace-kube-tests",
-        &["millrace-client", "millrace-crds", "millrace-proto"],
+        &[
+            "millrace-client",
+            "millrace-cluster-tests",
+            "millrace-crds",
+            "millrace-proto",
+        ],
     ),
     (
         "millrace-sim",

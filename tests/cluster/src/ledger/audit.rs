@@ -1,11 +1,14 @@
 //! Checks the ledger at the end of a run.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::{At, Copies, Ending, Id, Ledger, Place, Publish, Story, Verdict};
 
 /// Upper bound for the described problems. The counts include all of them.
 const PROBLEMS_MAX: usize = 50;
+/// A delivery may seem this early: brokers count on from a time of day that they have read before.
+const EARLY_MAX: Duration = Duration::from_millis(100);
 
 /// Compares what was acknowledged with what was delivered and read.
 pub(super) fn audit(ledger: &Ledger) -> Verdict {
@@ -19,9 +22,11 @@ pub(super) fn audit(ledger: &Ledger) -> Verdict {
         for (&at, story) in stories {
             audit.origin(place, at, story);
             audit.history(place, at, story);
+            audit.due_time(place, at, story);
         }
     }
     audit.lanes();
+    audit.keys();
     audit.deaths();
     audit.verdict
 }
@@ -168,20 +173,46 @@ impl Audit<'_> {
         }
     }
 
+    /// Checks that a delayed message was not delivered before its time.
+    fn due_time(&mut self, place: &Place, at: At, story: &Story) {
+        self.verdict.delayed += u64::from(story.early.is_some() && story.death.is_none());
+        if let Some(early) = story.early.filter(|early| *early > EARLY_MAX) {
+            self.problem(format!("{place} {at:?}: delivered {early:?} too early"));
+        }
+    }
+
+    /// Checks that a queue with order by key delivers each message only after the last delivery of
+    /// the one before it in its sequence.
+    fn keys(&mut self) {
+        let ledger = self.ledger;
+        for place in &ledger.ordered {
+            let mut latest: BTreeMap<&str, (At, u64)> = BTreeMap::new();
+            for (&at, story) in ledger.places.get(place).into_iter().flatten() {
+                let Some(sent) = story.id.and_then(|id| ledger.sent.get(&id)) else {
+                    continue;
+                };
+                self.verdict.ordered += 1;
+                let (first, last) = story.turns;
+                let before = latest.insert(&sent.plan.lane, (at, last));
+                if let Some((earlier, _)) = before.filter(|(_, last)| *last > first) {
+                    self.problem(format!("{place} {at:?}: overtook {earlier:?} of its key"));
+                }
+            }
+        }
+    }
+
     fn kills(&self, place: &str, attempts: u32) -> bool {
         let rule = self.ledger.dead_letters.get(place);
         rule.is_some_and(|rule| attempts + 1 >= rule.deliveries_max)
     }
 
-    /// Checks that a topic has the messages of each sequence in the order in which they were sent,
-    /// except for repeated ones.
+    /// Checks that topics, and queues with order by key, have the messages of each sequence in the
+    /// order in which they were sent, except for repeated ones.
     fn lanes(&mut self) {
         let ledger = self.ledger;
-        let topics = ledger
-            .places
-            .iter()
-            .filter(|(place, _)| place.starts_with("topic/"));
-        for (place, stories) in topics {
+        let has_order =
+            |place: &Place| place.starts_with("topic/") || ledger.ordered.contains(place);
+        for (place, stories) in ledger.places.iter().filter(|(place, _)| has_order(place)) {
             let mut newest: BTreeMap<&str, Id> = BTreeMap::new();
             for (at, id) in stories
                 .iter()
@@ -212,6 +243,7 @@ impl Audit<'_> {
             for (&at, story) in stories {
                 if let Some((queue, offset)) = &story.death {
                     dead.entry((queue, *offset)).or_default().push((place, at));
+                    self.verdict.redriven += u64::from(queue == place);
                 }
             }
         }
@@ -398,6 +430,45 @@ mod tests {
         foreign.id = None;
         ledger.seen(QUEUE, foreign);
         assert_eq!(ledger.verdict().misrouted, 2);
+    }
+
+    #[test]
+    fn a_message_that_comes_before_the_last_delivery_of_its_key_is_a_problem() {
+        let (first, again) = (seen(0, 1, 0), seen(0, 2, 1));
+        let second = Seen {
+            id: Some(2),
+            ..seen(1, 1, 0)
+        };
+        for (deliveries, is_good) in [
+            ([&first, &again, &second], true),
+            ([&first, &second, &again], false),
+            ([&second, &first, &again], false),
+            // A consumer may still have a lease in its buffer that has ended long ago.
+            ([&again, &second, &first], true),
+        ] {
+            let mut ledger = books();
+            ledger.expect_order(QUEUE);
+            ledger.sending(2, plan(QUEUE));
+            for seen in deliveries {
+                ledger.seen(QUEUE, seen.clone());
+            }
+            let verdict = ledger.verdict();
+            assert_eq!(
+                (verdict.is_good(), verdict.ordered),
+                (is_good, 2),
+                "{verdict:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_delivery_before_the_due_time_is_a_problem() {
+        for (early, is_good) in [(Duration::ZERO, true), (Duration::from_secs(1), false)] {
+            let mut ledger = books();
+            ledger.seen(QUEUE, seen(0, 1, 0));
+            ledger.seen_delayed(QUEUE, &seen(0, 1, 0), early);
+            assert_eq!(ledger.verdict().is_good(), is_good);
+        }
     }
 
     #[test]

@@ -17,6 +17,8 @@ pub(crate) async fn acknowledged_messages_survive_kills_at_random_points() -> Re
         verdict.acknowledged > 0,
         "nothing was acknowledged: no load"
     );
+    let checked = [verdict.ordered, verdict.delayed, verdict.redriven];
+    assert!(!checked.contains(&0), "{verdict:?}");
     Ok(())
 }
 

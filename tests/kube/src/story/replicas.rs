@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use millrace_client::Settle;
+use millrace_cluster_tests::patterns;
 use serde_json::Value;
 
 use super::change::numbered;
@@ -60,6 +61,11 @@ pub(super) const CASES: &[Case] = &[
         name: "one forwarded port is enough, whoever leads",
         need: Need::None,
         run: one_port,
+    },
+    Case {
+        name: "order by key, delays and redrive hold while brokers' pods are deleted",
+        need: Need::None,
+        run: patterns_hold,
     },
     Case {
         name: "changed resources restart one broker after the other under load",
@@ -236,6 +242,26 @@ fn without_a_node(
     noticed?;
     still.context("while the node is missing")?;
     whole?;
+    Ok(Verdict::Holds)
+}
+
+fn patterns_hold(world: &mut World) -> Result<Verdict> {
+    world.shell.apply(SHOP, patterns::TOPOLOGY)?;
+    for queue in ["ordered", "later"] {
+        let queue = format!("queue.millrace.dev/{queue}");
+        world.wait_for(SHOP, &queue, "Ready", Duration::from_secs(30))?;
+    }
+    // Connect through a pod that stays, while each of the others is deleted.
+    let broker = Broker::through(&world.shell, SHOP, &format!("pod/{CLUSTER}-2"))?;
+    let verdict = broker.under_patterns(SHOP, 2, |ordinal| {
+        let pod = format!("pod/{CLUSTER}-{ordinal}");
+        let delete = ["delete", "-n", SHOP, &pod, "--grace-period=0", "--force"];
+        world.shell.kubectl(&delete)?;
+        wait_stable(world, SHOP)
+    })?;
+    println!("{}\n{}", verdict.details(), verdict.line());
+    let checked = [verdict.ordered, verdict.delayed, verdict.redriven];
+    ensure!(verdict.is_good() && !checked.contains(&0), "{verdict:?}");
     Ok(Verdict::Holds)
 }
 
