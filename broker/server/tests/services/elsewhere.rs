@@ -1,7 +1,8 @@
 //! Tests three nodes of one cluster: each accepts every call, whichever node leads, and continues
 //! when the leader is gone.
 
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use futures::future::join_all;
 use millrace_proto::v1;
@@ -18,13 +19,24 @@ use crate::support::*;
 pub(crate) const QUEUE: &str = "queue/test/orders";
 pub(crate) const TOPIC: &str = "topic/test/events";
 
+/// A port for a node that starts later. It is below the range from which the system assigns ports,
+/// or another test could get it meanwhile.
+fn free_port() -> SocketAddr {
+    const FIRST: u16 = 30_000;
+    const COUNT: u32 = 2_700;
+    static ASKED: AtomicU32 = AtomicU32::new(0);
+    // Test processes that run at the same time begin at different ports.
+    let begin = std::process::id() % COUNT * 193;
+    let mut ports = (0..COUNT).map(|_| {
+        let place = (begin + ASKED.fetch_add(1, Ordering::Relaxed)) % COUNT;
+        SocketAddr::from(([127, 0, 0, 1], FIRST + u16::try_from(place).unwrap()))
+    });
+    ports.find(|port| TcpListener::bind(port).is_ok()).unwrap()
+}
+
 /// Starts nodes that have founded a cluster, each with this change of its configuration.
 pub(crate) async fn founders(change: impl Fn(&mut Config) + Copy) -> Vec<Node> {
-    let free: Vec<_> = (0..3)
-        .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
-        .collect();
-    let peers: Vec<_> = free.iter().map(|it| it.local_addr().unwrap()).collect();
-    drop(free);
+    let peers: Vec<_> = (0..3).map(|_| free_port()).collect();
     let names: Vec<String> = peers.iter().map(ToString::to_string).collect();
     let starting = peers.iter().map(|listen| {
         let meeting = Meeting::Found(names.clone());
