@@ -61,7 +61,8 @@ pub(crate) struct Options {
     /// Keep all objects at the end
     #[arg(long)]
     pub(crate) keep: bool,
-    /// Run only cases whose names contain this text, and those that they depend on
+    /// Run only cases whose names contain this text, and those that they depend on; `|` separates
+    /// several texts
     #[arg(long)]
     pub(crate) only: Option<String>,
 }

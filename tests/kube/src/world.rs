@@ -124,7 +124,8 @@ impl World {
     /// Whether a case was selected, or a selected one depends on it.
     pub(crate) fn wants(&self, case: &Case) -> bool {
         let only = self.options.only.as_deref();
-        case.need == Need::All || only.is_none_or(|text| case.name.contains(text))
+        let is_named = |texts: &str| texts.split('|').any(|text| case.name.contains(text));
+        case.need == Need::All || only.is_none_or(is_named)
     }
 
     /// All requests to the API server during this run, one JSON object per line; `None` if the

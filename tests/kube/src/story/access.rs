@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
@@ -26,7 +26,7 @@ const GRANTED_LIMIT: Duration = Duration::from_secs(10);
 /// Time limit from the deletion of a RoleBinding to its effect.
 const WITHDRAWN_LIMIT: Duration = Duration::from_secs(70);
 /// Name of the queue and of the RoleBinding.
-const GUARDED: &str = "guarded";
+pub(super) const GUARDED: &str = "guarded";
 
 pub(super) const CASES: &[Case] = &[
     Case {
@@ -252,7 +252,9 @@ fn other_namespace(world: &mut World) -> Result<Verdict> {
     )?;
     unbind()?;
 
+    // The brokers have just refused this right, which is the slowest case.
     bind("millrace-publisher")?;
+    let bound = Instant::now();
     wait::until_true(
         "a new right counts",
         GRANTED_LIMIT,
@@ -261,10 +263,13 @@ fn other_namespace(world: &mut World) -> Result<Verdict> {
             Some(told) => bail!("{told}"),
         },
     )?;
+    println!("   the right began after {:.1?}", bound.elapsed());
     unbind()?;
+    let unbound = Instant::now();
     wait::until_true("a withdrawn right ends", WITHDRAWN_LIMIT, || {
         Ok(publish_from_outside(world)?.is_some())
     })?;
+    println!("   the right ended after {:.1?}", unbound.elapsed());
     Ok(Verdict::Holds)
 }
 
