@@ -29,6 +29,7 @@ pub(crate) struct Bells {
     clusters: Ring<BrokerCluster>,
     topologies: Ring<BrokerCluster>,
     figures: Ring<BrokerCluster>,
+    access_keys: Ring<BrokerCluster>,
     queues: Ring<Queue>,
     topics: Ring<Topic>,
     /// Notified when a BrokerCluster was deleted.
@@ -40,6 +41,7 @@ pub(crate) struct Listeners {
     pub(crate) clusters: Rung<BrokerCluster>,
     pub(crate) topologies: Rung<BrokerCluster>,
     pub(crate) figures: Rung<BrokerCluster>,
+    pub(crate) access_keys: Rung<BrokerCluster>,
     pub(crate) queues: Rung<Queue>,
     pub(crate) topics: Rung<Topic>,
 }
@@ -49,12 +51,14 @@ pub(crate) fn bells() -> (Bells, Listeners) {
     let (clusters, clusters_rung) = unbounded_channel();
     let (topologies, topologies_rung) = unbounded_channel();
     let (figures, figures_rung) = unbounded_channel();
+    let (access_keys, access_keys_rung) = unbounded_channel();
     let (queues, queues_rung) = unbounded_channel();
     let (topics, topics_rung) = unbounded_channel();
     let bells = Bells {
         clusters,
         topologies,
         figures,
+        access_keys,
         queues,
         topics,
         cluster_gone: Arc::default(),
@@ -63,6 +67,7 @@ pub(crate) fn bells() -> (Bells, Listeners) {
         clusters: clusters_rung,
         topologies: topologies_rung,
         figures: figures_rung,
+        access_keys: access_keys_rung,
         queues: queues_rung,
         topics: topics_rung,
     };
@@ -75,6 +80,7 @@ impl Bells {
     pub(crate) fn cluster_changed(&self, key: &ClusterKey, stores: &Stores) {
         ring(&self.clusters, key.object_ref());
         ring(&self.figures, key.object_ref());
+        ring(&self.access_keys, key.object_ref());
         self.topologies_of(&key.namespace, stores);
         self.resources_of(&key.namespace, stores);
     }
@@ -105,6 +111,7 @@ impl Bells {
     /// its queues and topics, or stop accepting them.
     pub(crate) fn namespace_changed(&self, namespace: &str, stores: &Stores) {
         self.topologies_of(namespace, stores);
+        ring_all(&self.access_keys, &stores.clusters, is_open);
         let here = |it: Option<&str>| it == Some(namespace);
         ring_all(&self.queues, &stores.queues, |it| {
             here(it.meta().namespace.as_deref())
@@ -130,6 +137,13 @@ impl Bells {
     pub(crate) fn broker_changed(&self, key: &ClusterKey) {
         ring(&self.clusters, key.object_ref());
         ring(&self.topologies, key.object_ref());
+        ring(&self.access_keys, key.object_ref());
+    }
+
+    /// Wakes the controller for access keys after a change of a Secret with one. Any cluster may
+    /// have had the key before.
+    pub(crate) fn access_keys_changed(&self, stores: &Stores) {
+        ring_all(&self.access_keys, &stores.clusters, |_| true);
     }
 
     /// Wakes the topology controller once a broker knows its cluster: from then on it accepts a

@@ -12,6 +12,7 @@ use millrace_crds::FoundingStatus;
 use millrace_crds::access::Issuer;
 
 use crate::access::{BrokerNeeds, Ruling};
+use crate::access_keys::SigningKeys;
 use crate::cluster::build::Token;
 use crate::cluster::certificates::{BrokerCertificate, Certificate};
 use crate::cluster::desired::ClusterId;
@@ -75,6 +76,16 @@ pub(crate) trait Brokers: Send + Sync {
     /// Gives a broker the newest keys for tokens. Most fakes need none.
     async fn renew_keys(&self, _: IpAddr, _: &Token, _: &[Issuer]) -> Result<(), Unanswered> {
         Ok(())
+    }
+
+    /// Replaces all access keys of a broker.
+    async fn set_access_keys(
+        &self,
+        _: IpAddr,
+        _: &Token,
+        _: &[SigningKeys],
+    ) -> Result<(), Unanswered> {
+        Err(Unanswered("the broker can have no access keys".to_owned()))
     }
 
     /// Whether calls to the control port of a broker are encrypted: the broker has a certificate of

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use k8s_openapi::api::core::v1::Secret;
 use kube::core::DeserializeGuard;
 use kube::runtime::reflector::Store;
 use kube::{Client, Resource as _};
 use millrace_crds::{BrokerCluster, Queue, Topic};
 
 use crate::access::Access;
+use crate::access_keys::Notices;
 use crate::backoff::Backoffs;
 use crate::bells::Bells;
 use crate::brokers::Brokers;
@@ -35,6 +37,8 @@ pub(crate) struct Stores {
     pub(crate) clusters: Store<Guarded<BrokerCluster>>,
     pub(crate) queues: Store<Guarded<Queue>>,
     pub(crate) topics: Store<Guarded<Topic>>,
+    /// The Secrets that are labelled as access keys.
+    pub(crate) access_keys: Store<Secret>,
     pub(crate) namespaces: Arc<Namespaces>,
 }
 
@@ -125,6 +129,8 @@ pub(crate) struct Context {
     pub(crate) bells: Bells,
     /// Keys for tokens, and decisions about rights.
     pub(crate) access: Access,
+    /// The events that Secrets with access keys have got.
+    pub(crate) notices: Notices,
     pub(crate) reports: Arc<Reports>,
     /// Claims that the API server refused to expand.
     pub(crate) refusals: Refusals,

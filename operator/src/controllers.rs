@@ -28,7 +28,7 @@ use crate::metrics::Metrics;
 use crate::names::ClusterKey;
 use crate::scope::Scope;
 use crate::watches::{Watches, stores};
-use crate::{cluster, figures, resource, topology};
+use crate::{access_keys, cluster, figures, resource, topology};
 
 /// Upper bound of parallel reconciliations in one controller, because other clients share the API
 /// server.
@@ -84,6 +84,7 @@ pub(crate) async fn run(
         control_port: crate::names::CONTROL_PORT,
         stores,
         bells,
+        notices: Default::default(),
         reports,
         refusals: Default::default(),
         samples,
@@ -93,10 +94,11 @@ pub(crate) async fn run(
     });
     let controllers = async {
         let stores = &ctx.stores;
-        let ready = futures::future::join3(
+        let ready = futures::future::join4(
             stores.clusters.wait_until_ready(),
             stores.queues.wait_until_ready(),
             stores.topics.wait_until_ready(),
+            stores.access_keys.wait_until_ready(),
         );
         // A decision based on an incomplete cache could remove something that exists.
         tokio::select! {
@@ -141,6 +143,12 @@ fn start(
             rung: listeners.figures,
         }
         .run(ctx, stop, figures::reconcile),
+        Controller {
+            name: "access_keys",
+            store: stores.clusters.clone(),
+            rung: listeners.access_keys,
+        }
+        .run(ctx, stop, access_keys::reconcile),
         Controller {
             name: "queue",
             store: stores.queues.clone(),

@@ -186,6 +186,7 @@ pub(crate) fn context(api: &Api, control_port: u16, queues: &[Value]) -> (Contex
         control_port,
         stores,
         bells,
+        notices: Default::default(),
         reports: Default::default(),
         refusals: Default::default(),
         samples: Default::default(),

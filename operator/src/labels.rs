@@ -32,6 +32,12 @@ pub const OPERATOR: &str = "millrace.dev/operator";
 /// Annotation that users set on a BrokerCluster to confirm that many queues and topics were deleted
 /// on purpose. The condition's message contains the value.
 pub const CONFIRM_REMOVAL: &str = "millrace.dev/confirm-removal";
+/// Label that users set on a Secret with an access key: the cluster that accepts the key, as `NAME`
+/// in the same namespace or as `NAMESPACE.NAME`.
+pub const CREDENTIALS: &str = "millrace.dev/credentials";
+/// Annotation that users set on such a Secret: the ServiceAccount of the Secret's namespace that
+/// the key stands for.
+pub const SERVICE_ACCOUNT: &str = "millrace.dev/service-account";
 /// Annotation that kubectl sets on pod templates: when `kubectl rollout restart` was called.
 pub const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 /// Label that Kubernetes sets on namespaces: their name.

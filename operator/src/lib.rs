@@ -2,6 +2,7 @@
 //! them.
 
 mod access;
+mod access_keys;
 mod api_server;
 mod backoff;
 mod bells;

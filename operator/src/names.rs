@@ -53,6 +53,10 @@ pub const BROKER_CONTAINER: &str = "broker";
 pub const ACCESS_FILE: &str = "access";
 /// Key of the token in the control Secret.
 pub const TOKEN_KEY: &str = "token";
+/// Key of the password in a Secret with an access key.
+pub const PASSWORD_KEY: &str = "password";
+/// Key of a second password in such a Secret, which counts while clients change to the first.
+pub const PREVIOUS_PASSWORD_KEY: &str = "previous-password";
 /// Key of the certificate in a Secret of type `kubernetes.io/tls`.
 pub const TLS_CERTIFICATE_KEY: &str = "tls.crt";
 /// Key of the private key in a Secret of type `kubernetes.io/tls`.

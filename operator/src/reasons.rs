@@ -329,6 +329,12 @@ reasons! {
     GROWTH_TAKEN_BACK = "GrowthTakenBack", [],
         "The operator no longer requests a larger disk, because the size was lowered again.",
         "";
+    ACCESS_KEY_ACCEPTED = "AccessKeyAccepted", [],
+        "On a Secret: the brokers accept its access key. The message has the id of the key.",
+        "";
+    ACCESS_KEY_UNUSABLE = "AccessKeyUnusable", [],
+        "On a Secret: the brokers refuse its access key.",
+        "The message says what to change.";
     OWNED_BY_ANOTHER = "OwnedByAnother", [],
         "Another operator manages the cluster, so this one does nothing.",
         "To hand the cluster over, set its annotation `millrace.dev/operator`.";

@@ -74,8 +74,8 @@ pub const OPERATOR: &[Rule] = &[
         resources: &["secrets"],
         names: NONE,
         verbs: &["get", "list", "watch", "create", "delete"],
-        reason: "control token and authority of a cluster: made once, never changed, watched by \
-                 metadata and label only; deletes an authority that is replaced, or whose disks go",
+        reason: "control token and authority of a cluster: made once, never changed; deletes an \
+                 authority that is replaced, or whose disks go; watches labelled access keys",
     },
     Rule {
         group: "networking.k8s.io",

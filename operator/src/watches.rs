@@ -33,6 +33,7 @@ use crate::metrics::Metrics;
 use crate::names::ClusterKey;
 use crate::scope::Scope;
 
+mod access_keys;
 mod funnel;
 mod namespaces;
 
@@ -43,22 +44,26 @@ pub(crate) struct Writers {
     pub(crate) clusters: Writer<Guarded<BrokerCluster>>,
     pub(crate) queues: Writer<Guarded<Queue>>,
     pub(crate) topics: Writer<Guarded<Topic>>,
+    pub(crate) access_keys: Writer<Secret>,
 }
 
 /// Creates empty watch caches with their writing ends.
 pub(crate) fn stores(scope: Scope) -> (Stores, Writers) {
     let (clusters, queues, topics) = (Writer::default(), Writer::default(), Writer::default());
+    let access_keys = Writer::default();
     let stores = Stores {
         scope,
         namespaces: Arc::default(),
         clusters: clusters.as_reader(),
         queues: queues.as_reader(),
         topics: topics.as_reader(),
+        access_keys: access_keys.as_reader(),
     };
     let writers = Writers {
         clusters,
         queues,
         topics,
+        access_keys,
     };
     (stores, writers)
 }
@@ -79,6 +84,7 @@ impl Watches {
         let watches = Arc::new(self);
         let mut all: Vec<BoxFuture<'_, ()>> = vec![
             namespaces::labels(Arc::clone(&watches)).boxed(),
+            access_keys::secrets(&watches, writers.access_keys).boxed(),
             watches.resources(writers.clusters, |w, namespace, name, news| {
                 let key = ClusterKey::new(namespace, name);
                 if news == What::Status {

@@ -1,12 +1,14 @@
 //! The handle that the node's fronts and the cluster API share. Cheap to clone.
 
+mod signers;
+
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use millrace_crds::access::{AccessFile, Issuer, Mode, Sensitive, Verb};
+use millrace_crds::access::{AccessFile, Issuer, Mode, Verb};
 use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::sync::futures::OwnedNotified;
 use tokio::sync::{Notify, watch};
@@ -21,6 +23,8 @@ use crate::policy::{Complaint, Grounds, Policy};
 use crate::principal::{Principal, Proof};
 use crate::tokens::KnownTokens;
 use crate::verifier::{TOLERANCE, Unproven};
+
+pub use signers::{AccountKey, DayKey, Signer, SigningSecret};
 
 /// When this many questions have waiting calls, questions whose callers have given up are removed.
 const WAITING_MAX: usize = 4_096;
@@ -108,15 +112,6 @@ impl Drop for Listener<'_> {
     }
 }
 
-/// A user that signs its requests, and the secret that verifies the signatures.
-#[derive(Clone)]
-pub struct Signer {
-    /// Secret part of the access key.
-    pub secret: Sensitive,
-    /// The user.
-    pub principal: Arc<Principal>,
-}
-
 /// Identifies clients, and decides which of their calls are allowed.
 #[derive(Clone)]
 pub struct Access(Arc<Shared>);
@@ -126,6 +121,8 @@ struct Shared {
     policy: Mutex<Arc<Policy>>,
     fingerprints: Fingerprints,
     tokens: Mutex<KnownTokens>,
+    /// Access keys of ServiceAccounts by id; `None` until the operator has brought them.
+    account_keys: Mutex<Option<HashMap<String, Signer>>>,
     decisions: Mutex<DecisionMemory>,
     /// For each open question, notifies the calls that wait for its answer.
     waiting: Mutex<HashMap<Question, Arc<Notify>>>,
@@ -169,6 +166,7 @@ impl Access {
             policy: Mutex::new(Arc::new(policy)),
             fingerprints,
             tokens: Mutex::default(),
+            account_keys: Mutex::default(),
             decisions: Mutex::new(DecisionMemory::new(now)),
             waiting: Mutex::default(),
             keys: KeySearch::default(),
@@ -293,18 +291,6 @@ impl Access {
             issued.inspect(|issued| lock(&self.0.decisions).reached(*issued));
         }
         Ok(verified.principal)
-    }
-
-    /// The secret and user of an access key, for protocols whose clients sign requests. `None` if
-    /// the access file has no such key.
-    #[must_use]
-    pub fn signer(&self, access_key_id: &str) -> Option<Signer> {
-        let policy = self.policy();
-        let (secret, principal) = policy.access_key(access_key_id)?;
-        Some(Signer {
-            secret: secret.clone(),
-            principal: Arc::clone(principal),
-        })
     }
 
     /// Whether the credential of a principal has expired or is denied.

@@ -111,6 +111,17 @@ impl Trail {
         );
     }
 
+    /// Writes that other access keys of ServiceAccounts are in use.
+    pub(crate) fn keys_changed(&self, keys: usize) {
+        tracing::info!(
+            target: "audit",
+            cluster = self.cluster(),
+            node = self.node(),
+            keys,
+            "the access keys are in use"
+        );
+    }
+
     /// Writes the line of a decision, unless an equal one was written recently.
     pub(crate) fn decided(&mut self, event: Event<'_>, source: Source<'_>, now: Instant) {
         let Event {
@@ -150,7 +161,7 @@ impl Trail {
     }
 
     /// Writes the line of a refused login, unless an equal one was written recently. `credential`
-    /// is the fingerprint of the token or certificate.
+    /// is the fingerprint of the token or certificate, or the id of the access key.
     pub(crate) fn unproven(
         &mut self,
         credential: Option<&str>,

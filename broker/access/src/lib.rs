@@ -24,7 +24,9 @@ mod rights;
 mod tokens;
 mod verifier;
 
-pub use access::{Access, Answered, Look, Moment, Names, Signer};
+pub use access::{
+    Access, AccountKey, Answered, DayKey, Look, Moment, Names, Signer, SigningSecret,
+};
 pub use audit::Source;
 pub use certificate::{ClientCertificate, Credential};
 pub use decisions::{Question, Resource};

@@ -25,7 +25,7 @@ pub enum Proof {
     Certificate,
     /// By the token of a user of the access file.
     UserToken,
-    /// By a signature with the access key of a user.
+    /// By a signature with the access key of a user or ServiceAccount.
     AccessKey,
     /// By the control token, which allows everything.
     ControlToken,
@@ -42,7 +42,7 @@ pub struct Principal {
     pub proof: Proof,
     /// When the credential expires, in seconds since 1970; `None` if it never does.
     pub until: Option<u64>,
-    /// Id of the token (`jti`), if it has one.
+    /// Id of the token (`jti`), or of the access key of a ServiceAccount.
     pub token_id: Option<String>,
     /// Serial number of the certificate, in hexadecimal digits, if it was proven by one.
     pub serial: Option<String>,

@@ -53,7 +53,9 @@ pub use subscription::{PartitionRecords, Subscribe, Subscription};
 pub use tasks::{Kind, Stop, Tasks, draining};
 
 /// Identities of callers, and what they may do.
-pub use millrace_access::{Access, ClientCertificate, Mode, Principal, Proof, Signer};
+pub use millrace_access::{
+    Access, ClientCertificate, DayKey, Mode, Principal, Proof, Signer, SigningSecret,
+};
 
 /// Arguments and results of the calls.
 pub use millrace_engine::command::{Settle, Window};

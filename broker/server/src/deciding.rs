@@ -1,18 +1,23 @@
 //! The `Access` service: the operator calls it on the control port, with the token. Each call
 //! fetches the broker's questions about rights, and brings the decisions of the API server. It also
-//! brings the newest keys for tokens, if the broker misses one.
+//! brings the newest keys for tokens, if the broker misses one. Another call brings the access keys
+//! of ServiceAccounts.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_access::{Access, Issuer, Moment, Question, Resource, Subject, Verb};
+use millrace_access::{
+    Access, AccountKey, DayKey, Issuer, Moment, Question, Resource, Subject, Verb,
+};
 use millrace_cluster::Stop;
 use millrace_cluster::argument::{invalid, millis};
 use millrace_grpc::status;
 use millrace_proto::v1;
-use millrace_types::Refusal;
+use millrace_types::{ErrorCode, Refusal};
 use tonic::{Request, Response, Status};
+
+use crate::access_keys::AccessKeyStore;
 
 /// Upper bound of the time that a call waits for questions.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -21,6 +26,7 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 pub(crate) struct DecidingService {
     pub(crate) access: Access,
+    pub(crate) keys: Arc<AccessKeyStore>,
     pub(crate) stop: Stop,
 }
 
@@ -63,6 +69,48 @@ impl v1::access_server::Access for DecidingService {
             misses_key: self.access.misses_key(),
         }))
     }
+
+    async fn set_access_keys(
+        &self,
+        request: Request<v1::SetAccessKeysRequest>,
+    ) -> Result<Response<v1::SetAccessKeysResponse>, Status> {
+        let keys = request.into_inner().keys.into_iter().enumerate();
+        let keys: Result<Vec<_>, Refusal> = keys.map(account_key).collect();
+        let (keys, store) = (keys.map_err(status)?, Arc::clone(&self.keys));
+        let kept = tokio::task::spawn_blocking(move || store.replace(keys)).await;
+        let kept = kept.map_err(|error| Status::internal(error.to_string()))?;
+        kept.map_err(|error| {
+            let text = format!("the access keys are in use, but cannot be written: {error}");
+            status(Refusal::new(ErrorCode::ShardUnavailable, text))
+        })?;
+        Ok(Response::new(v1::SetAccessKeysResponse {}))
+    }
+}
+
+fn account_key((at, key): (usize, v1::ServiceAccountKey)) -> Result<AccountKey, Refusal> {
+    let v1::ServiceAccountKey {
+        id,
+        namespace,
+        service_account,
+        days,
+    } = key;
+    let is_name = |name: &&String| !name.is_empty() && !name.contains(':');
+    if ![&id, &namespace, &service_account].iter().all(is_name) {
+        let text = "needs id, namespace and service_account, without colons";
+        return Err(invalid(format!("keys[{at}]"), text));
+    }
+    let day = |day: v1::DaySigningKey| {
+        let key = <[u8; 32]>::try_from(&day.key[..]);
+        let key = key.map_err(|_| invalid(format!("keys[{at}].days"), "needs keys of 32 bytes"))?;
+        let date = day.date;
+        Ok(DayKey { date, key })
+    };
+    Ok(AccountKey {
+        id,
+        namespace,
+        service_account,
+        days: days.into_iter().map(day).collect::<Result<_, Refusal>>()?,
+    })
 }
 
 fn issuer((at, issuer): (usize, v1::TokenIssuer)) -> Result<Issuer, Refusal> {

@@ -4,6 +4,7 @@ pub mod config;
 pub mod exit;
 
 mod access_file;
+mod access_keys;
 mod certificates;
 mod connections;
 mod control;
@@ -21,6 +22,7 @@ mod memory;
 mod mesh;
 mod metrics;
 mod peer_calls;
+mod private_file;
 mod report;
 mod restore;
 mod sqs;

@@ -33,6 +33,7 @@ use tonic_health::server::{HealthReporter, health_reporter};
 use tracing::{info, warn};
 
 use crate::access_file::AccessWatch;
+use crate::access_keys::AccessKeyStore;
 use crate::certificates::{CertificatesService, OwnCertificate};
 use crate::config::Config;
 use crate::connections::{Connection, Connections};
@@ -157,12 +158,12 @@ impl Server {
         let front = front(&cluster, &metrics, &config);
         calls.open(&front, addresses.into());
         let place = (&broker, &guard, seat.as_ref());
-        let certificates = CertificatesService::new(certificates, &broker, &mesh);
+        let credentials = credentials(certificates, (&broker, &mesh), &config, &cluster);
         let for_sqs = listeners.sqs.into_iter();
         for_sqs.for_each(|port| port.serve(&cluster));
         let readiness = Readiness {
             state,
-            health: serve_clients(&front, sockets, (place, certificates), addresses.into())?,
+            health: serve_clients(&front, sockets, (place, credentials), addresses.into())?,
             addresses,
             ready_file: config.ready_file,
         };
@@ -310,6 +311,19 @@ fn follow(watch: Option<AccessWatch>, cluster: &Cluster, pages: &Tasks) {
     if let Some(watch) = watch {
         let following = watch.follow(cluster.clone(), pages.stop().clone());
         pages.spawn(Kind::Vital, "access file", following);
+    }
+}
+
+/// Prepares what the operator brings the node, and uses the access keys on its disk.
+fn credentials(
+    certificate: OwnCertificate,
+    (broker, mesh): (&Broker, &Mesh),
+    config: &Config,
+    cluster: &Cluster,
+) -> listeners::Credentials {
+    listeners::Credentials {
+        certificates: CertificatesService::new(certificate, broker, mesh),
+        keys: AccessKeyStore::open(&config.data_dir, cluster.access()),
     }
 }
 
@@ -465,7 +479,7 @@ type Steered<'a> = (&'a Broker, &'a Arc<Guard>, Option<&'a Seat>);
 fn serve_clients(
     front: &Front,
     sockets: Sockets,
-    ((broker, guard, seat), certificates): (Steered<'_>, CertificatesService),
+    ((broker, guard, seat), credentials): (Steered<'_>, listeners::Credentials),
     ports: Ports,
 ) -> Result<HealthReporter, StartError> {
     let (health, answers) = health_reporter();
@@ -479,7 +493,7 @@ fn serve_clients(
         tls.connections((clients, control), tasks.stop(), Some(&front.cluster));
     let router = listeners::clients(front, answers, ports)?;
     serve(tasks, "client listener", router, for_clients);
-    let router = listeners::control(front, (broker, guard), (seat, certificates), ports);
+    let router = listeners::control(front, (broker, guard), (seat, credentials), ports);
     serve(tasks, "control listener", router, for_control);
     Ok(health)
 }

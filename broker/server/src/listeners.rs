@@ -20,6 +20,7 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tower::ServiceExt as _;
 use tower::util::MapRequestLayer;
 
+use crate::access_keys::AccessKeyStore;
 use crate::certificates::CertificatesService;
 use crate::connections::{FromClient, FromNode};
 use crate::control;
@@ -96,12 +97,18 @@ fn arrived(mut request: axum::extract::Request) -> axum::extract::Request {
     request
 }
 
+/// What the operator brings a node over the control port, and the node keeps on its disk.
+pub(crate) struct Credentials {
+    pub(crate) certificates: CertificatesService,
+    pub(crate) keys: AccessKeyStore,
+}
+
 /// The control port: the topology of the cluster, decisions about rights, the node's certificate,
 /// and the `Membership` service. Callers need the token.
 pub(crate) fn control(
     front: &Front,
     (broker, guard): (&Broker, &Arc<Guard>),
-    (seat, certificates): (Option<&Seat>, CertificatesService),
+    (seat, Credentials { certificates, keys }): (Option<&Seat>, Credentials),
     ports: Ports,
 ) -> Router {
     let service = control::ClusterService {
@@ -111,6 +118,7 @@ pub(crate) fn control(
     let service = ClusterServer::new(service).max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX);
     let deciding = AccessServer::new(DecidingService {
         access: front.cluster.access().clone(),
+        keys: Arc::new(keys),
         stop: front.cluster.tasks().stop().clone(),
     });
     let certificates = CertificatesServer::new(certificates);

@@ -1,10 +1,10 @@
-//! Determines the caller of a request: by the token of a ServiceAccount, by the access key of a
-//! user, or by the certificate of the connection.
+//! Determines the caller of a request: by the token of a ServiceAccount, by an access key, or by
+//! the certificate of the connection.
 
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 use hyper::http::request;
-use millrace_cluster::{Caller, Mode, QueueSearch};
+use millrace_cluster::{Caller, Mode, QueueSearch, SigningSecret};
 
 use crate::fault::{Fault, Shape};
 use crate::login;
@@ -25,7 +25,8 @@ impl Client {
     ///
     /// # Errors
     /// `AccessDenied`, `InvalidClientTokenId`, `SignatureDoesNotMatch`,
-    /// `RequestTimeTooSkewed`, `ExpiredTokenException`.
+    /// `RequestTimeTooSkewed`, `ExpiredTokenException`; `ServiceUnavailable` until a new broker has
+    /// the access keys.
     pub(crate) async fn of(
         front: &Front,
         origin: &Origin,
@@ -49,7 +50,7 @@ impl Client {
         if mode != Mode::Open {
             let client = match certificate {
                 Some(_) => Self::of_certificate(front, origin, signature).await,
-                None => Self::of_key(front, origin, request, signature),
+                None => Self::of_key(front, origin, request, signature).await,
             };
             if client.is_ok() || mode == Mode::Enforce {
                 return client;
@@ -103,21 +104,37 @@ impl Client {
         })
     }
 
-    fn of_key(
+    async fn of_key(
         front: &Front,
         origin: &Origin,
         request: (&request::Parts, &[u8]),
         signature: Option<&Signature<'_>>,
     ) -> Result<Self, Fault> {
         let signature = signature.ok_or_else(unsigned)?;
-        let Some(signer) = front.cluster.access().signer(signature.key) else {
-            let text = format!("The access key {} does not exist.", signature.key);
-            return Err(Fault::new(Shape::InvalidClientTokenId, text));
+        let (access, now) = (front.cluster.access(), SystemTime::now());
+        let refused = |fault| {
+            access.note_bad_signature(signature.key, origin.address, Instant::now());
+            fault
         };
-        signature.verify(signer.secret.reveal(), request, SystemTime::now())?;
+        let Some(signer) = access.signer(signature.key) else {
+            if access.awaits_account_keys() {
+                let text = "The operator has not brought this broker the access keys yet.";
+                return Err(Fault::new(Shape::ServiceUnavailable, text));
+            }
+            let text = format!("The access key {} does not exist.", signature.key);
+            return Err(refused(Fault::new(Shape::InvalidClientTokenId, text)));
+        };
+        let verified = match &signer.secret {
+            SigningSecret::Whole(secret) => signature.verify(secret.reveal(), request, now),
+            SigningSecret::Daily(days) => signature.verify_by_day(days, request, now),
+        };
+        verified.map_err(refused)?;
+        let caller = origin.caller().proven(signer.principal);
+        // Refuses a principal that is denied.
+        let principal = front.cluster.identity(&caller).await?;
         Ok(Self {
-            namespace: signer.principal.namespace().map(str::to_owned),
-            caller: origin.caller().proven(signer.principal),
+            namespace: principal.namespace().map(str::to_owned),
+            caller,
         })
     }
 }
@@ -129,6 +146,8 @@ fn unsigned() -> Fault {
 
 /// The namespace that an access key names, if that has queues. Keys are not checked then.
 async fn namespace_of(front: &Front, caller: &Caller, key: &str) -> Option<String> {
+    // The key of a ServiceAccount is `NAMESPACE.SECRET`, and has the same namespace in every mode.
+    let key = key.split_once('.').map_or(key, |(namespace, _)| namespace);
     let search = QueueSearch {
         namespace: key.to_owned(),
         queues_max: 1,

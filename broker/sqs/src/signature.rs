@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use hmac::{Hmac, Mac as _};
 use hyper::header::{AUTHORIZATION, HeaderMap};
 use hyper::http::request;
+use millrace_cluster::DayKey;
 use sha2::{Digest as _, Sha256};
 
 use crate::digest::hex;
@@ -66,6 +67,21 @@ impl<'a> Signature<'a> {
     pub(crate) fn verify(
         &self,
         secret: &str,
+        request: (&request::Parts, &[u8]),
+        now: SystemTime,
+    ) -> Result<(), Fault> {
+        let key = mac(format!("AWS4{secret}").as_bytes(), self.date.as_bytes());
+        let day = DayKey {
+            date: self.date.to_owned(),
+            key: key.finalize().into_bytes().into(),
+        };
+        self.verify_by_day(&[day], request, now)
+    }
+
+    /// Like [`Signature::verify`], with the keys that were derived from the secret for some days.
+    pub(crate) fn verify_by_day(
+        &self,
+        days: &[DayKey],
         (head, body): (&request::Parts, &[u8]),
         now: SystemTime,
     ) -> Result<(), Fault> {
@@ -94,16 +110,23 @@ impl<'a> Signature<'a> {
         let canonical = hex(&Sha256::digest(self.canonical(head, body)));
         let text =
             format!("{ALGORITHM}\n{time}\n{date}/{region}/{service}/{TERMINATOR}\n{canonical}");
-        let mut secret = format!("AWS4{secret}").into_bytes();
-        for part in [date, region, service, TERMINATOR] {
-            secret = mac(&secret, part.as_bytes())
-                .finalize()
-                .into_bytes()
-                .to_vec();
-        }
         let claimed = unhex(self.digits).unwrap_or_default();
-        let is_right = mac(&secret, text.as_bytes()).verify_slice(&claimed).is_ok();
-        if is_right {
+        let is_right = |day: &DayKey| {
+            let derive = |key: [u8; 32], part: &str| -> [u8; 32] {
+                mac(&key, part.as_bytes()).finalize().into_bytes().into()
+            };
+            let parts = [region, service, TERMINATOR];
+            let key = parts.into_iter().fold(day.key, derive);
+            mac(&key, text.as_bytes()).verify_slice(&claimed).is_ok()
+        };
+        let mut of_date = days.iter().filter(|day| day.date == date).peekable();
+        if of_date.peek().is_none() {
+            return wrong(&format!(
+                "The broker cannot verify signatures of the day {date} with this access key: the \
+                 operator has not renewed the key."
+            ));
+        }
+        if of_date.any(is_right) {
             return Ok(());
         }
         wrong(&format!(

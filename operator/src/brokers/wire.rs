@@ -29,6 +29,7 @@ use tonic::{Code, Request, Response, Status};
 use super::encryption::{self, EncryptedPorts};
 use super::{Brokers, CALL_TIMEOUT, CONNECT_TIMEOUT, Unanswered};
 use crate::access::{BrokerNeeds, RightQuestion, Ruling};
+use crate::access_keys::SigningKeys;
 use crate::cluster::build::Token;
 use crate::cluster::certificates::{BrokerCertificate, Certificate, PeerEncryption};
 use crate::cluster::desired::ClusterId;
@@ -280,6 +281,29 @@ impl Brokers for Wire {
         let mut client = AccessClient::new(self.channel(at, token).await?);
         let renewed = client.decide(authorized(request, token)?).await;
         renewed.map(drop).map_err(|status| refused(&status))
+    }
+
+    async fn set_access_keys(
+        &self,
+        at: IpAddr,
+        token: &Token,
+        keys: &[SigningKeys],
+    ) -> Result<(), Unanswered> {
+        let day = |(date, key): &(String, [u8; 32])| v1::DaySigningKey {
+            date: date.clone(),
+            key: key.to_vec().into(),
+        };
+        let key = |key: &SigningKeys| v1::ServiceAccountKey {
+            id: key.id.clone(),
+            namespace: key.namespace.clone(),
+            service_account: key.service_account.clone(),
+            days: key.days.iter().map(day).collect(),
+        };
+        let keys = keys.iter().map(key).collect();
+        let request = authorized(v1::SetAccessKeysRequest { keys }, token)?;
+        let mut client = AccessClient::new(self.channel(at, token).await?);
+        let set = client.set_access_keys(request).await;
+        set.map(drop).map_err(|status| refused(&status))
     }
 
     async fn is_encrypted(&self, at: IpAddr, token: &Token) -> bool {

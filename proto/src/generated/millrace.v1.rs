@@ -59,6 +59,37 @@ pub struct AccessDecision {
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetAccessKeysRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub keys: ::prost::alloc::vec::Vec<ServiceAccountKey>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetAccessKeysResponse {}
+/// An access key that stands for a ServiceAccount. Brokers never get its password.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ServiceAccountKey {
+    /// The id that signed requests name.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub service_account: ::prost::alloc::string::String,
+    /// A day has several while a password is being replaced.
+    #[prost(message, repeated, tag = "4")]
+    pub days: ::prost::alloc::vec::Vec<DaySigningKey>,
+}
+/// Verifies the signatures of one day (AWS Signature Version 4), for all regions and services.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DaySigningKey {
+    /// The day in UTC, as YYYYMMDD.
+    #[prost(string, tag = "1")]
+    pub date: ::prost::alloc::string::String,
+    /// HMAC-SHA256 of the date, with "AWS4" and the password as its key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+}
 /// Generated client implementations.
 pub mod access_client {
     #![allow(
@@ -163,6 +194,31 @@ pub mod access_client {
             req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Access", "Decide"));
             self.inner.unary(req, path, codec).await
         }
+        /// Replaces all access keys of ServiceAccounts. The broker keeps them on its disk.
+        pub async fn set_access_keys(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetAccessKeysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetAccessKeysResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Access/SetAccessKeys",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Access", "SetAccessKeys"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -185,6 +241,14 @@ pub mod access_server {
             &self,
             request: tonic::Request<super::DecideRequest>,
         ) -> std::result::Result<tonic::Response<super::DecideResponse>, tonic::Status>;
+        /// Replaces all access keys of ServiceAccounts. The broker keeps them on its disk.
+        async fn set_access_keys(
+            &self,
+            request: tonic::Request<super::SetAccessKeysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetAccessKeysResponse>,
+            tonic::Status,
+        >;
     }
     /// Served on the control port, for the operator: rights that only Kubernetes' RBAC knows.
     #[derive(Debug)]
@@ -291,6 +355,51 @@ pub mod access_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DecideSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Access/SetAccessKeys" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetAccessKeysSvc<T: Access>(pub Arc<T>);
+                    impl<
+                        T: Access,
+                    > tonic::server::UnaryService<super::SetAccessKeysRequest>
+                    for SetAccessKeysSvc<T> {
+                        type Response = super::SetAccessKeysResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetAccessKeysRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Access>::set_access_keys(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetAccessKeysSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -120,7 +120,7 @@ fn an_access_key_leads_to_its_secret_and_user() {
         "users: [{name: ann, accessKey: {id: AK1, secret: s3cret}}]",
     );
     let signer = access.signer("AK1").unwrap();
-    assert_eq!(signer.secret.reveal(), "s3cret");
+    assert!(matches!(&signer.secret, SigningSecret::Whole(it) if it.reveal() == "s3cret"));
     assert_eq!(signer.principal.user(), "ann");
     assert!(access.signer("AK2").is_none());
 }

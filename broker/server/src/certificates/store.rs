@@ -5,12 +5,9 @@
 //! as a whole. If the file cannot be used, the node reports that, starts without a certificate, and
 //! gets a new one.
 
-use std::fmt;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{fmt, fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -19,6 +16,8 @@ use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA25
 use serde::{Deserialize, Serialize};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use tracing::{info, warn};
+
+use crate::private_file;
 
 /// Name of the file in the data directory.
 const FILE: &str = "certificate.json";
@@ -203,7 +202,7 @@ impl CertificateStore {
     ) -> Result<(), StoreError> {
         next.version = VERSION;
         let written = serde_json::to_vec_pretty(&next).map_err(io::Error::from);
-        let written = written.and_then(|text| replace(&self.path, &text));
+        let written = written.and_then(|text| private_file::replace(&self.path, &text));
         written.map_err(|source| StoreError::Write {
             path: self.path.clone(),
             source,
@@ -263,23 +262,4 @@ fn read(path: &Path) -> Result<KeptCertificate, String> {
         return Err(format!("its format {} is not known", kept.version));
     }
     Ok(kept)
-}
-
-/// Replaces a file by one that only its owner can read. `Disk` knows no permissions.
-fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
-    let draft = path.with_extension("new");
-    match fs::remove_file(&draft) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut options = OpenOptions::new();
-    let mut file = options
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&draft)?;
-    file.write_all(text)?;
-    file.sync_all()?;
-    fs::rename(&draft, path)?;
-    File::open(path.parent().unwrap_or(path))?.sync_all()
 }

@@ -27,6 +27,7 @@ mod readiness;
 mod receive;
 mod requests;
 mod sqs;
+mod sqs_keys;
 mod sqs_login;
 mod sqs_queues;
 mod stream;

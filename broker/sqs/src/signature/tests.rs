@@ -140,3 +140,24 @@ fn times_are_read_as_seconds_since_1970() {
         assert_eq!(seconds(wrong), None, "{wrong}");
     }
 }
+
+#[test]
+fn the_key_of_a_day_verifies_the_signatures_of_that_day_only() {
+    let (path, headers, body) = SIGNED[0];
+    let signed = head(path, headers);
+    let signature = Signature::of(&signed.headers).unwrap();
+    let day = |secret: &str, date: &str| {
+        let key = mac(format!("AWS4{secret}").as_bytes(), date.as_bytes());
+        DayKey {
+            date: date.to_owned(),
+            key: key.finalize().into_bytes().into(),
+        }
+    };
+    let now = instant("20261221T130000Z").unwrap();
+    let verify = |days: &[DayKey]| signature.verify_by_day(days, (&signed, body.as_bytes()), now);
+
+    verify(&[day("newer", "20261221"), day(SECRET, "20261221")]).unwrap();
+    verify(&[day("newer", "20261221")]).unwrap_err();
+    let outdated = verify(&[day(SECRET, "20261220")]).unwrap_err();
+    assert!(format!("{outdated:?}").contains("has not renewed"));
+}

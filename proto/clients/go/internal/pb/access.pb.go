@@ -343,6 +343,212 @@ func (x *AccessDecision) GetReason() string {
 	return ""
 }
 
+type SetAccessKeysRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keys          []*ServiceAccountKey   `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetAccessKeysRequest) Reset() {
+	*x = SetAccessKeysRequest{}
+	mi := &file_millrace_v1_access_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetAccessKeysRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetAccessKeysRequest) ProtoMessage() {}
+
+func (x *SetAccessKeysRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_access_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetAccessKeysRequest.ProtoReflect.Descriptor instead.
+func (*SetAccessKeysRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_access_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *SetAccessKeysRequest) GetKeys() []*ServiceAccountKey {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+type SetAccessKeysResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetAccessKeysResponse) Reset() {
+	*x = SetAccessKeysResponse{}
+	mi := &file_millrace_v1_access_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetAccessKeysResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetAccessKeysResponse) ProtoMessage() {}
+
+func (x *SetAccessKeysResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_access_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetAccessKeysResponse.ProtoReflect.Descriptor instead.
+func (*SetAccessKeysResponse) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_access_proto_rawDescGZIP(), []int{6}
+}
+
+// An access key that stands for a ServiceAccount. Brokers never get its password.
+type ServiceAccountKey struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The id that signed requests name.
+	Id             string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Namespace      string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	ServiceAccount string `protobuf:"bytes,3,opt,name=service_account,json=serviceAccount,proto3" json:"service_account,omitempty"`
+	// A day has several while a password is being replaced.
+	Days          []*DaySigningKey `protobuf:"bytes,4,rep,name=days,proto3" json:"days,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServiceAccountKey) Reset() {
+	*x = ServiceAccountKey{}
+	mi := &file_millrace_v1_access_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServiceAccountKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServiceAccountKey) ProtoMessage() {}
+
+func (x *ServiceAccountKey) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_access_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServiceAccountKey.ProtoReflect.Descriptor instead.
+func (*ServiceAccountKey) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_access_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ServiceAccountKey) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ServiceAccountKey) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ServiceAccountKey) GetServiceAccount() string {
+	if x != nil {
+		return x.ServiceAccount
+	}
+	return ""
+}
+
+func (x *ServiceAccountKey) GetDays() []*DaySigningKey {
+	if x != nil {
+		return x.Days
+	}
+	return nil
+}
+
+// Verifies the signatures of one day (AWS Signature Version 4), for all regions and services.
+type DaySigningKey struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The day in UTC, as YYYYMMDD.
+	Date string `protobuf:"bytes,1,opt,name=date,proto3" json:"date,omitempty"`
+	// HMAC-SHA256 of the date, with "AWS4" and the password as its key.
+	Key           []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DaySigningKey) Reset() {
+	*x = DaySigningKey{}
+	mi := &file_millrace_v1_access_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DaySigningKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DaySigningKey) ProtoMessage() {}
+
+func (x *DaySigningKey) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_access_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DaySigningKey.ProtoReflect.Descriptor instead.
+func (*DaySigningKey) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_access_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *DaySigningKey) GetDate() string {
+	if x != nil {
+		return x.Date
+	}
+	return ""
+}
+
+func (x *DaySigningKey) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
 var File_millrace_v1_access_proto protoreflect.FileDescriptor
 
 const file_millrace_v1_access_proto_rawDesc = "" +
@@ -369,9 +575,21 @@ const file_millrace_v1_access_proto_rawDesc = "" +
 	"\x0eAccessDecision\x127\n" +
 	"\bquestion\x18\x01 \x01(\v2\x1b.millrace.v1.AccessQuestionR\bquestion\x12\x18\n" +
 	"\aallowed\x18\x02 \x01(\bR\aallowed\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason2K\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"J\n" +
+	"\x14SetAccessKeysRequest\x122\n" +
+	"\x04keys\x18\x01 \x03(\v2\x1e.millrace.v1.ServiceAccountKeyR\x04keys\"\x17\n" +
+	"\x15SetAccessKeysResponse\"\x9a\x01\n" +
+	"\x11ServiceAccountKey\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12'\n" +
+	"\x0fservice_account\x18\x03 \x01(\tR\x0eserviceAccount\x12.\n" +
+	"\x04days\x18\x04 \x03(\v2\x1a.millrace.v1.DaySigningKeyR\x04days\"5\n" +
+	"\rDaySigningKey\x12\x12\n" +
+	"\x04date\x18\x01 \x01(\tR\x04date\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key2\xa3\x01\n" +
 	"\x06Access\x12A\n" +
-	"\x06Decide\x12\x1a.millrace.v1.DecideRequest\x1a\x1b.millrace.v1.DecideResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"\x06Decide\x12\x1a.millrace.v1.DecideRequest\x1a\x1b.millrace.v1.DecideResponse\x12V\n" +
+	"\rSetAccessKeys\x12!.millrace.v1.SetAccessKeysRequest\x1a\".millrace.v1.SetAccessKeysResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
 	file_millrace_v1_access_proto_rawDescOnce sync.Once
@@ -385,28 +603,36 @@ func file_millrace_v1_access_proto_rawDescGZIP() []byte {
 	return file_millrace_v1_access_proto_rawDescData
 }
 
-var file_millrace_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_millrace_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_millrace_v1_access_proto_goTypes = []any{
-	(*DecideRequest)(nil),       // 0: millrace.v1.DecideRequest
-	(*DecideResponse)(nil),      // 1: millrace.v1.DecideResponse
-	(*TokenIssuer)(nil),         // 2: millrace.v1.TokenIssuer
-	(*AccessQuestion)(nil),      // 3: millrace.v1.AccessQuestion
-	(*AccessDecision)(nil),      // 4: millrace.v1.AccessDecision
-	(*durationpb.Duration)(nil), // 5: google.protobuf.Duration
+	(*DecideRequest)(nil),         // 0: millrace.v1.DecideRequest
+	(*DecideResponse)(nil),        // 1: millrace.v1.DecideResponse
+	(*TokenIssuer)(nil),           // 2: millrace.v1.TokenIssuer
+	(*AccessQuestion)(nil),        // 3: millrace.v1.AccessQuestion
+	(*AccessDecision)(nil),        // 4: millrace.v1.AccessDecision
+	(*SetAccessKeysRequest)(nil),  // 5: millrace.v1.SetAccessKeysRequest
+	(*SetAccessKeysResponse)(nil), // 6: millrace.v1.SetAccessKeysResponse
+	(*ServiceAccountKey)(nil),     // 7: millrace.v1.ServiceAccountKey
+	(*DaySigningKey)(nil),         // 8: millrace.v1.DaySigningKey
+	(*durationpb.Duration)(nil),   // 9: google.protobuf.Duration
 }
 var file_millrace_v1_access_proto_depIdxs = []int32{
 	4, // 0: millrace.v1.DecideRequest.decisions:type_name -> millrace.v1.AccessDecision
-	5, // 1: millrace.v1.DecideRequest.wait:type_name -> google.protobuf.Duration
+	9, // 1: millrace.v1.DecideRequest.wait:type_name -> google.protobuf.Duration
 	2, // 2: millrace.v1.DecideRequest.issuers:type_name -> millrace.v1.TokenIssuer
 	3, // 3: millrace.v1.DecideResponse.questions:type_name -> millrace.v1.AccessQuestion
 	3, // 4: millrace.v1.AccessDecision.question:type_name -> millrace.v1.AccessQuestion
-	0, // 5: millrace.v1.Access.Decide:input_type -> millrace.v1.DecideRequest
-	1, // 6: millrace.v1.Access.Decide:output_type -> millrace.v1.DecideResponse
-	6, // [6:7] is the sub-list for method output_type
-	5, // [5:6] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	7, // 5: millrace.v1.SetAccessKeysRequest.keys:type_name -> millrace.v1.ServiceAccountKey
+	8, // 6: millrace.v1.ServiceAccountKey.days:type_name -> millrace.v1.DaySigningKey
+	0, // 7: millrace.v1.Access.Decide:input_type -> millrace.v1.DecideRequest
+	5, // 8: millrace.v1.Access.SetAccessKeys:input_type -> millrace.v1.SetAccessKeysRequest
+	1, // 9: millrace.v1.Access.Decide:output_type -> millrace.v1.DecideResponse
+	6, // 10: millrace.v1.Access.SetAccessKeys:output_type -> millrace.v1.SetAccessKeysResponse
+	9, // [9:11] is the sub-list for method output_type
+	7, // [7:9] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_millrace_v1_access_proto_init() }
@@ -420,7 +646,7 @@ func file_millrace_v1_access_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_access_proto_rawDesc), len(file_millrace_v1_access_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

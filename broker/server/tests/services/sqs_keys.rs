@@ -1,0 +1,152 @@
+//! Access keys of ServiceAccounts, which the operator brings over the control port.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::time::SystemTime;
+
+use hmac::{Hmac, Mac as _};
+use millrace_proto::v1;
+use millrace_proto::v1::access_client::AccessClient;
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+use tonic::{Code, Response, Status};
+
+use crate::access::using;
+use crate::sqs::{ask, json_head, listening};
+use crate::support::*;
+
+const ID: &str = "test.partner-key";
+const OPERATED: &str = "decisions: Operator\n";
+
+fn mac(key: &[u8], data: &str) -> Vec<u8> {
+    let mac = Hmac::<Sha256>::new_from_slice(key).unwrap();
+    mac.chain_update(data).finalize().into_bytes().to_vec()
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// A node, and the time at which all requests of a test are signed, as `YYYYMMDDTHHMMSSZ`.
+struct Signing {
+    node: Node,
+    time: String,
+}
+
+impl Signing {
+    async fn start() -> Self {
+        let node = Node::with(|config| {
+            listening(config);
+            config.sqs.as_mut().unwrap().namespace = "elsewhere".into();
+        });
+        let node = node.await;
+        node.declare(vec![queue("orders")]).await;
+        let now = prost_types::Timestamp::from(SystemTime::now());
+        let now = prost_types::Timestamp { nanos: 0, ..now };
+        let time = now.to_string().replace(['-', ':'], "");
+        Self { node, time }
+    }
+
+    fn day(&self, password: &str) -> v1::DaySigningKey {
+        let date = &self.time[..8];
+        v1::DaySigningKey {
+            date: date.to_owned(),
+            key: mac(format!("AWS4{password}").as_bytes(), date).into(),
+        }
+    }
+
+    /// The key of the ServiceAccount `test/partner`.
+    fn key(&self, passwords: &[&str]) -> v1::ServiceAccountKey {
+        v1::ServiceAccountKey {
+            id: ID.to_owned(),
+            namespace: "test".to_owned(),
+            service_account: "partner".to_owned(),
+            days: passwords.iter().map(|it| self.day(it)).collect(),
+        }
+    }
+
+    async fn set(
+        &self,
+        keys: Vec<v1::ServiceAccountKey>,
+    ) -> Result<Response<v1::SetAccessKeysResponse>, Status> {
+        let control = channel(self.node.running().addresses().control.to_string()).await;
+        let request = v1::SetAccessKeysRequest { keys };
+        AccessClient::new(control).set_access_keys(request).await
+    }
+
+    /// Asks for the queue `orders` of the client's namespace. Returns the body of the answer.
+    async fn find(&self, password: &str) -> String {
+        let (time, day) = (&self.time, self.day(password));
+        let body = json!({ "QueueName": "orders" }).to_string();
+        let canonical = format!(
+            "POST\n/\n\nhost:queues.example:9\nx-amz-date:{time}\n\nhost;x-amz-date\n{}",
+            hex(&Sha256::digest(&body))
+        );
+        let scope = format!("{}/any/sqs/aws4_request", day.date);
+        let parts = scope.split('/').skip(1);
+        let key = parts.fold(day.key.to_vec(), |key, part| mac(&key, part));
+        let hash = hex(&Sha256::digest(canonical));
+        let signature = mac(&key, &format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{hash}"));
+        let head = format!(
+            "{}\r\nx-amz-date: {time}\r\nauthorization: AWS4-HMAC-SHA256 Credential={ID}/{scope}, \
+             SignedHeaders=host;x-amz-date, Signature={}",
+            json_head("GetQueueUrl"),
+            hex(&signature)
+        );
+        ask(&self.node, &head, &body).await.body
+    }
+
+    async fn assert_answer(&self, password: &str, expected: &str) {
+        let answer = self.find(password).await;
+        assert!(answer.contains(expected), "{password}: {answer}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_access_key_is_its_service_account_until_it_is_replaced_denied_or_withdrawn() {
+    let it = Signing::start().await;
+    it.assert_answer("unchecked", "/test/orders").await;
+    using(&it.node, OPERATED);
+    it.assert_answer("old", "ServiceUnavailable").await;
+
+    it.set(vec![it.key(&["new", "old"])]).await.unwrap();
+    it.assert_answer("old", "/test/orders").await;
+    it.assert_answer("new", "/test/orders").await;
+    it.set(vec![it.key(&["new"])]).await.unwrap();
+    it.assert_answer("old", "SignatureDoesNotMatch").await;
+    let (_, metrics) = it.node.get("/metrics").await;
+    let refused = r#"millrace_logins_total{method="access_key",result="signature"} 1"#;
+    assert!(metrics.contains(refused), "{metrics}");
+
+    using(&it.node, "sameNamespace: Deny");
+    it.assert_answer("new", "QueueDoesNotExist").await;
+    using(&it.node, &format!("deny: ['jti:{ID}']"));
+    it.assert_answer("new", "AccessDenied").await;
+    using(&it.node, OPERATED);
+    it.assert_answer("new", "/test/orders").await;
+    it.set(Vec::new()).await.unwrap();
+    it.assert_answer("new", "InvalidClientTokenId").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_restarts_knows_the_last_good_keys_unless_their_file_is_damaged() {
+    let mut it = Signing::start().await;
+    it.set(vec![it.key(&["kept"])]).await.unwrap();
+    let (mut short, mut nameless) = (it.key(&["other"]), it.key(&["other"]));
+    short.days[0].key.truncate(31);
+    nameless.service_account.clear();
+    for wrong in [short, nameless] {
+        let refused = it.set(vec![wrong]).await;
+        assert_refused(refused, Code::InvalidArgument, "INVALID_ARGUMENT");
+    }
+    let file = it.node.dir.path().join("data/access-keys.json");
+    assert_eq!(file.metadata().unwrap().permissions().mode() & 0o077, 0);
+
+    it.node.restart().await;
+    using(&it.node, OPERATED);
+    it.assert_answer("kept", "/test/orders").await;
+
+    std::fs::write(&file, "{").unwrap();
+    it.node.restart().await;
+    using(&it.node, OPERATED);
+    it.assert_answer("kept", "ServiceUnavailable").await;
+}

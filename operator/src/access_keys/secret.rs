@@ -1,0 +1,174 @@
+//! Decides which Secrets are access keys of a cluster, and derives what brokers get. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use hmac::{Hmac, Mac as _};
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use kube::ResourceExt as _;
+use sha2::Sha256;
+
+use crate::labels::{CREDENTIALS, SERVICE_ACCOUNT};
+use crate::names::{ClusterKey, PASSWORD_KEY, PREVIOUS_PASSWORD_KEY};
+
+/// Lower bound of a password. A listener on the network can try passwords against a signature
+/// without asking a broker.
+const PASSWORD_BYTES_MIN: usize = 20;
+/// Upper bound of a password: several times what a generator makes.
+const PASSWORD_BYTES_MAX: usize = 256;
+/// Upper bound for the keys of a cluster, which brokers get in one call.
+pub(super) const KEYS_MAX: usize = 1_000;
+/// Upper bound for the keys of one namespace, so that it cannot use up those of the cluster.
+pub(super) const NAMESPACE_KEYS_MAX: usize = 100;
+/// The days for which brokers get keys, counted from today. Yesterday is for slow clocks. The last
+/// one bounds how long keys work without the operator, and how long copies of disks have them.
+const DAYS: RangeInclusive<i64> = -1..=7;
+/// Upper bound of a value in the cache: more than any valid one has.
+const KEPT_BYTES_MAX: usize = 1_024;
+
+/// What brokers get of an access key. Not printable.
+#[derive(Clone)]
+pub(crate) struct SigningKeys {
+    /// `NAMESPACE.SECRET`. Users cannot choose it, so no namespace can take the id of another one.
+    pub(crate) id: String,
+    /// Namespace of Secret and ServiceAccount.
+    pub(crate) namespace: String,
+    pub(crate) service_account: String,
+    /// Days as `YYYYMMDD`, with a key that verifies signatures of that day.
+    pub(crate) days: Vec<(String, [u8; 32])>,
+}
+
+/// Why a Secret is no access key. No text has anything of the Secret's data.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Unusable {
+    #[error("the cluster's spec.tenancy.allowedNamespaces does not allow this namespace")]
+    Namespace,
+    #[error("the cluster has no port for access keys: set its spec.listeners.sqs")]
+    NoPort,
+    #[error("the annotation {SERVICE_ACCOUNT} is missing: it names the ServiceAccount")]
+    Unnamed,
+    #[error("the annotation {SERVICE_ACCOUNT} names no ServiceAccount of this namespace")]
+    NoAccount,
+    #[error(
+        "the key {0} of the Secret needs {PASSWORD_BYTES_MIN} to {PASSWORD_BYTES_MAX} printable \
+         ASCII characters without spaces"
+    )]
+    Password(&'static str),
+    #[error("the namespace has {NAMESPACE_KEYS_MAX} older access keys, which is the limit")]
+    NamespaceFull,
+    #[error("the cluster has {KEYS_MAX} older access keys, which is the limit")]
+    ClusterFull,
+}
+
+/// A Secret with its key, or with the reason why it has none.
+pub(super) type KeyVerdict = (Arc<Secret>, Result<SigningKeys, Unusable>);
+
+/// What decides about the Secrets of one cluster.
+pub(super) struct KeyRules {
+    /// Whether the cluster has a port whose clients sign requests.
+    pub(super) has_port: bool,
+    /// Names of the ServiceAccounts, by the namespaces that may use the cluster.
+    pub(super) accounts: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl KeyRules {
+    /// Decides about each Secret, the oldest first: a new one never displaces a key in use.
+    pub(super) fn judge(&self, mut secrets: Vec<Arc<Secret>>, now: Timestamp) -> Vec<KeyVerdict> {
+        secrets.sort_by_cached_key(|it| (it.creation_timestamp(), it.namespace(), it.name_any()));
+        let (mut all, mut by_namespace) = (0, BTreeMap::<String, usize>::new());
+        let mut within_limits = |key: SigningKeys| {
+            let here = by_namespace.entry(key.namespace.clone()).or_default();
+            if *here >= NAMESPACE_KEYS_MAX {
+                return Err(Unusable::NamespaceFull);
+            }
+            if all >= KEYS_MAX {
+                return Err(Unusable::ClusterFull);
+            }
+            (*here, all) = (*here + 1, all + 1);
+            Ok(key)
+        };
+        let verdict = |secret: Arc<Secret>| {
+            let key = self.key(&secret, now).and_then(&mut within_limits);
+            (secret, key)
+        };
+        secrets.into_iter().map(verdict).collect()
+    }
+
+    fn key(&self, secret: &Secret, now: Timestamp) -> Result<SigningKeys, Unusable> {
+        let namespace = secret.namespace().unwrap_or_default();
+        let accounts = self.accounts.get(&namespace).ok_or(Unusable::Namespace)?;
+        if !self.has_port {
+            return Err(Unusable::NoPort);
+        }
+        let account = secret.annotations().get(SERVICE_ACCOUNT);
+        let account = account.ok_or(Unusable::Unnamed)?;
+        if !accounts.contains(account) {
+            return Err(Unusable::NoAccount);
+        }
+        let current = password(secret, PASSWORD_KEY)?.ok_or(Unusable::Password(PASSWORD_KEY))?;
+        let passwords = [Some(current), password(secret, PREVIOUS_PASSWORD_KEY)?];
+        let passwords = passwords.into_iter().flatten();
+        let days = passwords.flat_map(|password| DAYS.map(move |day| day_key(password, now, day)));
+        Ok(SigningKeys {
+            id: format!("{namespace}.{}", secret.name_any()),
+            namespace,
+            service_account: account.clone(),
+            days: days.collect(),
+        })
+    }
+}
+
+/// The cluster that the label of a Secret names; `None` if the Secret is being deleted.
+pub(super) fn cluster_of(secret: &Secret) -> Option<ClusterKey> {
+    if secret.metadata.deletion_timestamp.is_some() {
+        return None;
+    }
+    let named = secret.labels().get(CREDENTIALS)?;
+    Some(match named.split_once('.') {
+        Some((namespace, name)) => ClusterKey::new(namespace, name),
+        None => ClusterKey::new(secret.namespace()?, named),
+    })
+}
+
+/// Removes what an access key does not need, before a Secret goes into the cache. A Secret may have
+/// a megabyte.
+pub(crate) fn reduce(secret: &mut Secret) {
+    secret.metadata.managed_fields = None;
+    secret.labels_mut().retain(|name, _| name == CREDENTIALS);
+    let annotations = secret.annotations_mut();
+    annotations.retain(|name, value| name == SERVICE_ACCOUNT && value.len() <= KEPT_BYTES_MAX);
+    let data = secret.data.get_or_insert_default();
+    data.retain(|name, _| [PASSWORD_KEY, PREVIOUS_PASSWORD_KEY].contains(&name.as_str()));
+    for value in data.values_mut() {
+        value.0.truncate(KEPT_BYTES_MAX);
+        value.0.shrink_to_fit();
+    }
+}
+
+/// The password under a key of the Secret, without the line feed that files end with; `None` if it
+/// is missing or empty.
+fn password<'a>(secret: &'a Secret, name: &'static str) -> Result<Option<&'a [u8]>, Unusable> {
+    let value = secret.data.as_ref().and_then(|data| data.get(name));
+    let value = value.map(|value| value.0.trim_ascii());
+    let Some(value) = value.filter(|value| !value.is_empty()) else {
+        return Ok(None);
+    };
+    let fits = (PASSWORD_BYTES_MIN..=PASSWORD_BYTES_MAX).contains(&value.len());
+    match fits && value.iter().all(u8::is_ascii_graphic) {
+        true => Ok(Some(value)),
+        false => Err(Unusable::Password(name)),
+    }
+}
+
+/// The first step from a password to a key of Signature Version 4. It depends on the day only, so
+/// brokers can go on from it for any region.
+fn day_key(password: &[u8], now: Timestamp, day: i64) -> (String, [u8; 32]) {
+    let date = now + SignedDuration::from_hours(24 * day);
+    let date = date.strftime("%Y%m%d").to_string();
+    let mac = Hmac::<Sha256>::new_from_slice(&[b"AWS4".as_slice(), password].concat());
+    let mac = mac.expect("HMAC takes keys of any length");
+    let key = mac.chain_update(&date).finalize().into_bytes().into();
+    (date, key)
+}
