@@ -198,6 +198,9 @@ impl Cluster {
         if is_enforced && proven == Err(Unproven::Key) && access.newest_keys().await {
             proven = self.prove(caller, Moment::now());
         }
+        if proven.is_ok() {
+            self.identified(caller);
+        }
         proven.map_err(|why| {
             let failed = (caller.credential(), why);
             access.note_unproven(failed, object, caller.source(), Moment::now());

@@ -1,6 +1,6 @@
 //! Accepts the connections of a listener and limits their number, because each needs a file
-//! descriptor and memory. A connection above the limit is closed at once, and its client tries
-//! again later.
+//! descriptor and memory. A connection above the limit takes the place of a stranger ([`places`]).
+//! If there is none, it is closed at once, and its client tries again later.
 //!
 //! A connection on which the client sends no request within [`GREETING_MAX`] is closed. Otherwise
 //! silent connections could use up the limit and delay the stop of the node.
@@ -9,8 +9,12 @@
 //! first byte from the client tells them apart. So nodes and probes can connect without TLS, and no
 //! second port is needed.
 
+mod places;
+
 use std::fmt;
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -22,8 +26,7 @@ use futures::{FutureExt as _, Stream, StreamExt as _};
 use millrace_access::ClientCertificate;
 use millrace_peers::{NodeName, NodeTls, ProvenNode, handshake_error};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, sleep};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -31,12 +34,18 @@ use tokio_util::either::Either;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 use tracing::{debug, info, warn};
 
+use self::places::{ConnectionPlace, ConnectionPlaces};
 use crate::tls::Tls;
-use millrace_cluster::{Cluster, OpenConnection, Stop};
+use millrace_cluster::{Cluster, Mode, Stop};
+
+pub(crate) use places::Recognition;
 
 /// Upper bound for the connections of one listener: several times the clients of a busy cluster,
 /// and a quarter of the file descriptors that a container usually has.
 const CONNECTIONS_MAX: usize = 4_096;
+/// Upper bound for the connections that wait to be accepted. The default of 128 is too low when all
+/// clients return at once: the system drops the rest, which try again only after seconds.
+const BACKLOG: u32 = 4_096;
 /// Time limit for a TLS handshake and the first bytes of HTTP/2. It covers many round trips of a
 /// slow network.
 const GREETING_MAX: Duration = Duration::from_secs(10);
@@ -60,7 +69,7 @@ const TROUBLE_OVER_AFTER: Duration = Duration::from_secs(10);
 pub(crate) struct Connections {
     listener: TcpListener,
     stop: Stop,
-    places: Arc<Semaphore>,
+    places: ConnectionPlaces,
     /// Certificates for TLS. The first one that exists is used.
     tls: Vec<Encryption>,
     /// Counts the connections for the quotas of namespaces; `None` if they are not of clients.
@@ -110,8 +119,7 @@ pub(crate) struct Connection<I = TcpConnectInfo> {
     info: I,
     /// `None` once the client has sent its first bytes.
     greeting: Option<Greeting>,
-    _place: OwnedSemaphorePermit,
-    _counted: Option<OpenConnection>,
+    place: Arc<ConnectionPlace>,
 }
 
 /// Where the requests of another node come from.
@@ -120,6 +128,14 @@ pub(crate) struct FromNode {
     pub(crate) tcp: TcpConnectInfo,
     /// `None` if the connection is not encrypted.
     pub(crate) proof: Option<ProvenNode>,
+    pub(crate) recognition: Recognition,
+}
+
+/// Where the requests at the control port come from.
+#[derive(Clone, Debug)]
+pub(crate) struct FromOperator {
+    pub(crate) tcp: TcpConnectInfo,
+    pub(crate) recognition: Recognition,
 }
 
 /// Where the requests of a client come from.
@@ -136,13 +152,28 @@ struct Greeting {
     late: BoxFuture<'static, ()>,
 }
 
+/// Opens a port.
+///
+/// # Errors
+/// If the address is in use, or not one of this machine.
+pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4(),
+        SocketAddr::V6(_) => TcpSocket::new_v6(),
+    }?;
+    // Connections of the last process may linger.
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
 impl Connections {
     /// Connections of gRPC clients, which are accepted until the node drains.
     pub(crate) fn new(listener: TcpListener, stop: &Stop) -> Self {
         Self {
             listener,
             stop: stop.clone(),
-            places: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            places: ConnectionPlaces::new(CONNECTIONS_MAX),
             tls: Vec::new(),
             cluster: None,
             greeting_max: Some(GREETING_MAX),
@@ -156,7 +187,7 @@ impl Connections {
 
     /// Sets another upper bound for the number of connections.
     pub(crate) fn with_places(self, places: usize) -> Self {
-        let places = Arc::new(Semaphore::new(places));
+        let places = ConnectionPlaces::new(places);
         Self { places, ..self }
     }
 
@@ -220,16 +251,22 @@ impl Connections {
     }
 
     /// Takes a place for one more connection, if there is one.
-    fn place(&mut self) -> Option<OwnedSemaphorePermit> {
-        let place = Arc::clone(&self.places).try_acquire_owned().ok();
-        match place {
-            Some(_) if self.full.is_over() => info!("there is room for new connections again"),
-            None if self.full.is_new() => {
-                warn!("too many connections; new ones are closed until others end");
+    fn place(&mut self) -> Option<Arc<ConnectionPlace>> {
+        if let Some(place) = self.places.take_free() {
+            if self.full.is_over() {
+                info!("there is room for new connections again");
             }
-            _ => {}
+            return Some(place);
         }
-        place
+        if self.full.is_new() {
+            warn!("too many connections; those of strangers are closed, and then new ones");
+        }
+        // Clients are no strangers where they need not prove an identity.
+        let admits_all = |cluster: &Cluster| cluster.access().mode() != Mode::Enforce;
+        match self.cluster.as_ref().is_some_and(admits_all) {
+            true => None,
+            false => self.places.take_from_stranger(),
+        }
     }
 }
 
@@ -237,11 +274,10 @@ impl Connections {
     /// Lets a new connection count until it ends.
     fn counted(&self, connection: Connection) -> Connection {
         let client = connection.info.remote_addr();
-        let counted = self.cluster.as_ref().zip(client);
-        Connection {
-            _counted: counted.map(|(cluster, client)| cluster.opened(client)),
-            ..connection
+        if let Some((cluster, client)) = self.cluster.as_ref().zip(client) {
+            connection.place.count(|| cluster.opened(client));
         }
+        connection
     }
 
     /// Logs why a connection has ended before its first request.
@@ -312,20 +348,19 @@ impl Connection {
         matches!(self.socket, Either::Right(_))
     }
 
-    fn plain(socket: TcpStream, place: OwnedSemaphorePermit, greeting: Option<Greeting>) -> Self {
+    fn plain(socket: TcpStream, place: Arc<ConnectionPlace>, greeting: Option<Greeting>) -> Self {
         Self {
             info: socket.connect_info(),
             socket: Either::Left(socket),
             greeting,
-            _place: place,
-            _counted: None,
+            place,
         }
     }
 
     /// Finds out whether the client uses TLS, and does the handshake if so.
     async fn shake_hands(
         socket: TcpStream,
-        place: OwnedSemaphorePermit,
+        place: Arc<ConnectionPlace>,
         mut greeting: Greeting,
         tls: TlsAcceptor,
     ) -> io::Result<Self> {
@@ -355,8 +390,7 @@ impl Connection {
             info,
             socket: Either::Right(Box::new(stream)),
             greeting: Some(greeting),
-            _place: place,
-            _counted: None,
+            place,
         })
     }
 }
@@ -374,7 +408,18 @@ impl Connection {
                 })
             }
         };
-        self.with_info(|tcp| FromNode { tcp, proof })
+        let recognition = self.place.recognition();
+        self.with_info(|tcp| FromNode {
+            tcp,
+            proof,
+            recognition,
+        })
+    }
+
+    /// Lets its requests note that they have the control token.
+    pub(crate) fn of_operator(self) -> Connection<FromOperator> {
+        let recognition = self.place.recognition();
+        self.with_info(|tcp| FromOperator { tcp, recognition })
     }
 
     /// Adds to its requests the certificate that the client has shown. `nodes` has the authorities
@@ -401,15 +446,13 @@ impl Connection {
             socket,
             info: tcp,
             greeting,
-            _place,
-            _counted,
+            place,
         } = self;
         Connection {
             socket,
             info: info(tcp),
             greeting,
-            _place,
-            _counted,
+            place,
         }
     }
 }
@@ -451,7 +494,12 @@ impl Stream for Connections {
             });
             match (self.tls.iter().find_map(Encryption::acceptor), greeting) {
                 (Some(tls), Some(greeting)) => {
-                    let handshake = Connection::shake_hands(socket, place, greeting, tls);
+                    let held = Arc::clone(&place);
+                    let mut shaking = Connection::shake_hands(socket, place, greeting, tls).boxed();
+                    let handshake = poll_fn(move |context| {
+                        let polled = shaking.poll_unpin(context);
+                        held.unless_lost(context, polled)
+                    });
                     self.handshakes.push(handshake.boxed());
                 }
                 (_, greeting) => {
@@ -488,7 +536,7 @@ impl<I: Unpin> AsyncRead for Connection<I> {
                 return Poll::Ready(Err(too_late()));
             }
         }
-        read
+        self.place.unless_lost(context, read)
     }
 }
 
@@ -498,7 +546,8 @@ impl<I: Unpin> AsyncWrite for Connection<I> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(context, bytes)
+        let polled = Pin::new(&mut self.socket).poll_write(context, bytes);
+        self.place.unless_lost(context, polled)
     }
 
     fn poll_write_vectored(
@@ -506,7 +555,8 @@ impl<I: Unpin> AsyncWrite for Connection<I> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write_vectored(context, slices)
+        let polled = Pin::new(&mut self.socket).poll_write_vectored(context, slices);
+        self.place.unless_lost(context, polled)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -514,11 +564,13 @@ impl<I: Unpin> AsyncWrite for Connection<I> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(context)
+        let polled = Pin::new(&mut self.socket).poll_flush(context);
+        self.place.unless_lost(context, polled)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_shutdown(context)
+        let polled = Pin::new(&mut self.socket).poll_shutdown(context);
+        self.place.unless_lost(context, polled)
     }
 }
 

@@ -124,7 +124,7 @@ impl Server {
         let (access, watch) = access(&config)?;
         let topology = config.topology.as_deref().map(TopologyFile::read);
         let topology = topology.transpose()?;
-        let listeners = Listeners::bind(&config, (guard.node_tls(), &access)).await?;
+        let listeners = Listeners::bind(&config, (guard.node_tls(), &access))?;
         let addresses = listeners.addresses;
 
         let (mesh, state) = (Mesh::new(Arc::clone(&guard)), StateCell::new());

@@ -22,7 +22,7 @@ use tower::util::MapRequestLayer;
 
 use crate::access_keys::AccessKeyStore;
 use crate::certificates::CertificatesService;
-use crate::connections::{FromClient, FromNode};
+use crate::connections::{FromClient, FromNode, FromOperator, Recognition};
 use crate::control;
 use crate::deciding::DecidingService;
 use crate::founding::alone::AloneService;
@@ -76,25 +76,52 @@ fn of_client(mut request: axum::extract::Request) -> axum::extract::Request {
 pub(crate) fn peers(mesh: &Mesh, seat: &Seat, guard: &Arc<Guard>, calls: &PeerCalls) -> Router {
     let mut routes = Routes::new(millrace_peers::limited(mesh.clone()));
     routes = routes.add_service(membership(seat, guard));
-    let calls = calls.clone();
+    let (calls, guard) = (calls.clone(), Arc::clone(guard));
     let router = routes.axum_router_mut();
     *router = std::mem::take(router)
         .fallback(move |request| calls.answer(request))
-        .layer(MapRequestLayer::new(arrived));
+        .layer(MapRequestLayer::new(move |request| {
+            arrived(&guard, request)
+        }));
     let timing = millrace_peers::Timing::default();
     millrace_peers::server(&timing).add_routes(routes)
 }
 
 /// Adds the address and the proven identity of its sender to a request.
-fn arrived(mut request: axum::extract::Request) -> axum::extract::Request {
-    let extensions = request.extensions_mut();
-    if let Some(FromNode { tcp, proof }) = extensions.remove() {
-        extensions.insert(tcp);
-        if let Some(proof) = proof {
+fn arrived(guard: &Guard, mut request: HttpRequest) -> HttpRequest {
+    if let Some(from) = request.extensions_mut().remove::<FromNode>() {
+        recognise(guard, &request, &from.recognition);
+        let extensions = request.extensions_mut();
+        extensions.insert(from.tcp);
+        if let Some(proof) = from.proof {
             extensions.insert(proof);
         }
     }
     request
+}
+
+/// Notes that a connection is not that of a stranger, if its request has the control token.
+fn recognise(guard: &Guard, request: &HttpRequest, recognition: &Recognition) {
+    let authorization = request.headers().get("authorization");
+    let authorization = authorization.map(|value| value.as_bytes());
+    if !recognition.is_given() && guard.check(authorization).is_ok() {
+        recognition.give();
+    }
+}
+
+/// Serves routes at the control port: adds the address of its sender to each request.
+fn control_server(mut routes: Routes, guard: &Arc<Guard>) -> Router {
+    let guard = Arc::clone(guard);
+    let arrived = move |mut request: HttpRequest| {
+        if let Some(FromOperator { tcp, recognition }) = request.extensions_mut().remove() {
+            recognise(&guard, &request, &recognition);
+            request.extensions_mut().insert(tcp);
+        }
+        request
+    };
+    let router = routes.axum_router_mut();
+    *router = std::mem::take(router).layer(MapRequestLayer::new(arrived));
+    server().add_routes(routes)
 }
 
 /// What the operator brings a node over the control port, and the node keeps on its disk.
@@ -141,7 +168,7 @@ pub(crate) fn control(
     };
     let router = routes.axum_router_mut();
     *router = std::mem::take(router).layer(from_fn_with_state(lists, list));
-    server().add_routes(routes)
+    control_server(routes, guard)
 }
 
 /// Path of the call that lists queues and topics with their figures.
@@ -188,7 +215,7 @@ pub(crate) fn membership(
 /// The control or peer port of a node that belongs to no cluster yet. Callers need the token.
 pub(crate) fn waiting_control(seat: &Seat, guard: &Arc<Guard>) -> Router {
     let routes = Routes::new(membership(seat, guard));
-    server().add_routes(otherwise_waiting(routes))
+    control_server(otherwise_waiting(routes), guard)
 }
 
 /// The client port of a node that belongs to no cluster yet.

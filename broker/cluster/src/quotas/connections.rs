@@ -1,4 +1,5 @@
-//! Counts the connections of clients for the namespaces of their ServiceAccounts.
+//! Counts the connections of clients for the namespaces of their ServiceAccounts, and knows
+//! which of them have proven an identity.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -25,6 +26,14 @@ impl fmt::Debug for OpenConnection {
     }
 }
 
+impl OpenConnection {
+    /// Whether a call on the connection has proven an identity.
+    #[must_use]
+    pub fn is_identified(&self) -> bool {
+        self.quotas.book().is_identified(self.client)
+    }
+}
+
 impl Drop for OpenConnection {
     fn drop(&mut self) {
         self.quotas.book().close(self.client);
@@ -39,6 +48,15 @@ impl Cluster {
         let quotas = self.quotas().clone();
         quotas.book().open(client);
         OpenConnection { quotas, client }
+    }
+
+    /// Notes that the connection of a caller is not that of a stranger.
+    pub(crate) fn identified(&self, caller: &Caller) {
+        if let Some(client) = caller.source().address
+            && !caller.is_of_node()
+        {
+            self.quotas().book().identify(client);
+        }
     }
 
     /// Counts the connection of a caller for the namespace of its ServiceAccount.

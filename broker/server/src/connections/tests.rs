@@ -8,7 +8,7 @@ use super::*;
 const LONG: Duration = Duration::from_secs(60);
 
 /// Creates a listener with a time limit for the first bytes, and returns its address.
-async fn connections(greeting_max: Duration, stop: &Stop) -> (Connections, std::net::SocketAddr) {
+async fn connections(greeting_max: Duration, stop: &Stop) -> (Connections, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let connections = Connections {
@@ -35,6 +35,7 @@ async fn one_connection_too_many_is_closed_and_its_place_comes_back() {
     let mut connections = connections.with_places(1);
     let _client = TcpStream::connect(address).await.unwrap();
     let first = connections.next().await.unwrap().unwrap();
+    first.place.recognition().give();
 
     let mut refused = TcpStream::connect(address).await.unwrap();
     let mut closed = async move { refused.read(&mut [0]).await }.boxed();
@@ -45,6 +46,41 @@ async fn one_connection_too_many_is_closed_and_its_place_comes_back() {
     drop(first);
     let _client = TcpStream::connect(address).await.unwrap();
     connections.next().await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_new_connection_takes_the_place_of_the_oldest_stranger() {
+    let (connections, address) = connections(LONG, &Stop::default()).await;
+    let mut connections = connections.with_places(3);
+    let mut connect = async || {
+        let client = TcpStream::connect(address).await.unwrap();
+        (client, connections.next().await.unwrap().unwrap())
+    };
+    // Connections that have ended are forgotten on the way.
+    let (_client, known) = connect().await;
+    known.place.recognition().give();
+    let (_client, mut oldest) = connect().await;
+    for _ in 0..10 {
+        connect().await;
+    }
+    let (_client, newer) = connect().await;
+    // This stranger reads nothing, so its connection waits for the socket.
+    let stuck = tokio::spawn(async move {
+        loop {
+            if let Err(error) = oldest.write_all(&[0; 1 << 16]).await {
+                return error.kind();
+            }
+        }
+    });
+    tokio::task::yield_now().await;
+
+    let (_client, newest) = connect().await;
+
+    let end = tokio::time::timeout(LONG, stuck).await.unwrap();
+    assert_eq!(end.unwrap(), io::ErrorKind::ConnectionAborted);
+    for mut staying in [known, newer, newest] {
+        staying.write_all(b"a").await.unwrap();
+    }
 }
 
 #[tokio::test]

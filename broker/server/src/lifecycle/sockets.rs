@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 
 use super::{Addresses, shares};
 use crate::config::Config;
-use crate::connections::{Connection, Connections, FromClient};
+use crate::connections::{Connection, Connections, FromClient, FromOperator, listen};
 use crate::sqs::SqsPort;
 use crate::start_error::StartError;
 use crate::tls::{HTTP_1, HTTP_2, Tls};
@@ -52,7 +52,7 @@ impl PortTls {
         cluster: Option<&Cluster>,
     ) -> (
         impl Stream<Item = io::Result<Connection<FromClient>>> + Send + use<>,
-        Connections,
+        impl Stream<Item = io::Result<Connection<FromOperator>>> + Send + use<>,
     ) {
         let nodes = self.nodes.clone();
         let mut clients = Connections::new(clients, stop).with_tls(Arc::clone(&self.for_clients));
@@ -66,14 +66,15 @@ impl PortTls {
         // clients only.
         let control = Connections::new(control, stop)
             .with_tls(Arc::clone(&self.of_node))
-            .with_tls(Arc::clone(&self.for_clients));
+            .with_tls(Arc::clone(&self.for_clients))
+            .map(|connection| connection.map(Connection::of_operator));
         (clients, control)
     }
 }
 
 impl Listeners {
     /// Binds all ports or none, so that a port in use is found before the data directory is opened.
-    pub(super) async fn bind(
+    pub(super) fn bind(
         config: &Config,
         (node, access): (&NodeTls, &Access),
     ) -> Result<Self, StartError> {
@@ -81,17 +82,17 @@ impl Listeners {
             let opened = Tls::open(config.tls.clone(), node, (protocol, access))?;
             Ok::<_, StartError>(Arc::new(opened))
         };
-        let (clients, for_clients) = bind(config.listen, "clients").await?;
-        let (control, for_control) = bind(config.control_listen, "control").await?;
-        let (metrics, for_metrics) = bind(config.metrics_listen, "metrics").await?;
+        let (clients, for_clients) = bind(config.listen, "clients")?;
+        let (control, for_control) = bind(config.control_listen, "control")?;
+        let (metrics, for_metrics) = bind(config.metrics_listen, "metrics")?;
         let peers = match &config.peering {
-            Some(peering) => Some(bind(peering.listen, "peers").await?),
+            Some(peering) => Some(bind(peering.listen, "peers")?),
             None => None,
         };
         let (peers, for_peers) = peers.unzip();
         let sqs = match &config.sqs {
             Some(sqs) => {
-                let (listener, address) = bind(sqs.listen, "sqs").await?;
+                let (listener, address) = bind(sqs.listen, "sqs")?;
                 let port = SqsPort {
                     listener,
                     tls: tls(HTTP_1)?,
@@ -128,7 +129,7 @@ impl Listeners {
     }
 }
 
-async fn bind(
+fn bind(
     address: SocketAddr,
     purpose: &'static str,
 ) -> Result<(TcpListener, SocketAddr), StartError> {
@@ -137,7 +138,7 @@ async fn bind(
         purpose,
         source,
     };
-    let listener = TcpListener::bind(address).await.map_err(fail)?;
+    let listener = listen(address).map_err(fail)?;
     let bound = listener.local_addr().map_err(fail)?;
     Ok((listener, bound))
 }

@@ -30,6 +30,7 @@ mod sqs;
 mod sqs_keys;
 mod sqs_login;
 mod sqs_queues;
+mod strangers;
 mod stream;
 mod support;
 mod traffic;

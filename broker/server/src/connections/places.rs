@@ -1,0 +1,132 @@
+//! Bounds the connections of a listener, in a way that strangers cannot shut others out. A stranger
+//! is a connection on which no call has proven an identity. While all places are taken, a new
+//! connection gets that of the oldest stranger, which is closed.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::task::{Context, Poll};
+
+use futures::task::AtomicWaker;
+use millrace_cluster::OpenConnection;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The places of one listener.
+#[derive(Debug)]
+pub(super) struct ConnectionPlaces {
+    free: Arc<Semaphore>,
+    count: usize,
+    /// The connections that may be strangers, the oldest first.
+    arrivals: VecDeque<Weak<ConnectionPlace>>,
+}
+
+/// The place of one connection. It is free again when this is dropped.
+#[derive(Debug)]
+pub(super) struct ConnectionPlace {
+    permit: Mutex<Option<OwnedSemaphorePermit>>,
+    is_lost: AtomicBool,
+    /// Wakes the task of the connection when it loses the place.
+    waker: AtomicWaker,
+    recognition: Recognition,
+    /// Set at the ports of clients, where the cluster API proves identities.
+    counted: OnceLock<OpenConnection>,
+}
+
+/// Whether a call on a connection has shown the control token. Clones share the value.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Recognition(Arc<AtomicBool>);
+
+impl Recognition {
+    pub(crate) fn is_given(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Lets the connection keep its place until it ends.
+    pub(crate) fn give(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+impl ConnectionPlaces {
+    pub(super) fn new(count: usize) -> Self {
+        Self {
+            free: Arc::new(Semaphore::new(count)),
+            count,
+            arrivals: VecDeque::new(),
+        }
+    }
+
+    /// Takes a free place, if there is one.
+    pub(super) fn take_free(&mut self) -> Option<Arc<ConnectionPlace>> {
+        let permit = Arc::clone(&self.free).try_acquire_owned().ok()?;
+        Some(self.arrive(permit))
+    }
+
+    /// Takes the place of the oldest stranger, if there is one.
+    pub(super) fn take_from_stranger(&mut self) -> Option<Arc<ConnectionPlace>> {
+        loop {
+            let oldest = self.arrivals.pop_front()?.upgrade();
+            let stranger = oldest.filter(|place| place.is_of_stranger());
+            if let Some(permit) = stranger.and_then(|place| place.lose()) {
+                return Some(self.arrive(permit));
+            }
+        }
+    }
+
+    fn arrive(&mut self, permit: OwnedSemaphorePermit) -> Arc<ConnectionPlace> {
+        // At least half of these have ended.
+        if self.arrivals.len() >= 2 * self.count {
+            self.arrivals.retain(|place| place.strong_count() > 0);
+        }
+        let place = Arc::new(ConnectionPlace {
+            permit: Mutex::new(Some(permit)),
+            is_lost: AtomicBool::new(false),
+            waker: AtomicWaker::new(),
+            recognition: Recognition::default(),
+            counted: OnceLock::new(),
+        });
+        self.arrivals.push_back(Arc::downgrade(&place));
+        place
+    }
+}
+
+impl ConnectionPlace {
+    pub(super) fn recognition(&self) -> Recognition {
+        self.recognition.clone()
+    }
+
+    /// Lets the connection count in the cluster API until it ends.
+    pub(super) fn count(&self, open: impl FnOnce() -> OpenConnection) {
+        self.counted.get_or_init(open);
+    }
+
+    /// Passes on the result of an operation on the socket, or fails once the place is lost.
+    pub(super) fn unless_lost<T>(
+        &self,
+        context: &Context<'_>,
+        polled: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if polled.is_pending() {
+            self.waker.register(context.waker());
+        }
+        if self.is_lost.load(Ordering::Acquire) {
+            let text = "the port is full, and the client has proven no identity";
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, text)));
+        }
+        polled
+    }
+
+    fn is_of_stranger(&self) -> bool {
+        let counted = self.counted.get();
+        !self.recognition.is_given() && !counted.is_some_and(OpenConnection::is_identified)
+    }
+
+    fn lose(&self) -> Option<OwnedSemaphorePermit> {
+        self.is_lost.store(true, Ordering::Release);
+        self.waker.wake();
+        // No code panics while it holds this lock.
+        let mut permit = self.permit.lock().unwrap_or_else(PoisonError::into_inner);
+        permit.take()
+    }
+}
