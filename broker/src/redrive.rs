@@ -18,7 +18,7 @@ use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::interrupt::Interrupts;
 use crate::table::table;
-use crate::target::Target;
+use crate::target::{self, Target};
 use crate::{call, output, tell};
 
 /// Number of messages that are looked at together.
@@ -35,10 +35,10 @@ pub(crate) struct Args {
     pub(crate) target: Target,
     #[command(flatten)]
     pub(crate) connection: Connection,
-    /// Full address of the queue that gets the letters, queue/NAMESPACE/NAME [default: each goes
-    /// back to the queue in which it died]
+    /// The queue that gets the letters, queue/NAME or queue/NAMESPACE/NAME [default: each goes back
+    /// to the queue in which it died]
     #[arg(long, value_name = "QUEUE")]
-    to: Option<Address>,
+    to: Option<String>,
     /// Send at most this many
     #[arg(short, long, value_name = "N")]
     count: Option<u64>,
@@ -50,7 +50,7 @@ pub(crate) struct Args {
     dry_run: bool,
     /// Only letters that died in this queue
     #[arg(long, value_name = "QUEUE")]
-    died_in: Option<Address>,
+    died_in: Option<String>,
     /// Only letters that died for this reason
     #[arg(long, value_enum)]
     reason: Option<Why>,
@@ -93,6 +93,14 @@ struct Progress {
 }
 
 impl Args {
+    /// Replaces short addresses in the options by full ones.
+    fn complete(&mut self) -> Result<(), Failure> {
+        for queue in [&mut self.to, &mut self.died_in].into_iter().flatten() {
+            *queue = target::address(queue, self.target.namespace.as_deref())?.to_string();
+        }
+        Ok(())
+    }
+
     /// Where a letter goes; `None` if it stays.
     fn route(&self, letter: &Peeked) -> Option<String> {
         let is_free = matches!(letter.state, State::Ready | State::Delayed | State::Blocked);
@@ -103,7 +111,7 @@ impl Args {
             && self
                 .died_in
                 .as_ref()
-                .is_none_or(|queue| known.queue == queue.to_string())
+                .is_none_or(|queue| known.queue == *queue)
             && self
                 .reason
                 .is_none_or(|why| known.reason() == Reason::from(why))
@@ -116,7 +124,7 @@ impl Args {
                 .as_ref()
                 .is_none_or(|text| known.note.contains(text));
         let origin = death.map(|death| death.queue.clone());
-        let to = self.to.as_ref().map(Address::to_string).or(origin);
+        let to = self.to.clone().or(origin);
         to.filter(|_| wanted)
     }
 
@@ -200,8 +208,9 @@ impl Args {
 }
 
 /// Runs `millrace redrive`, and prints how many letters went where.
-pub(crate) async fn run(args: Args) -> Result<(), Failure> {
+pub(crate) async fn run(mut args: Args) -> Result<(), Failure> {
     args.target.queue()?;
+    args.complete()?;
     let client = args.connection.client()?;
     let address = call::reach(&client, &args.target, Duration::ZERO).await?;
     let failed = |error| Failure::call(&address, client.url(), &error);
@@ -313,7 +322,9 @@ mod tests {
 
     fn args(options: &str) -> Args {
         let line = format!("redrive queue/orders/dead {options}");
-        Line::parse_from(line.split_whitespace()).args
+        let mut args = Line::parse_from(line.split_whitespace()).args;
+        args.complete().unwrap();
+        args
     }
 
     fn letter(state: State, death: Option<Death>) -> Peeked {
@@ -344,6 +355,8 @@ mod tests {
         for wanted in [
             "",
             "--died-in queue/a/orders",
+            "--died-in queue/orders --namespace a",
+            "--to queue/orders --namespace a",
             "--reason rejected",
             "--subject a.b",
             "--note customer",
