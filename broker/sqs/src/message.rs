@@ -142,7 +142,7 @@ impl Letter {
 /// Whether a pattern of `MessageAttributeNames` matches the name of an attribute.
 fn is_match(pattern: &str, name: &str) -> bool {
     match pattern.strip_suffix(".*") {
-        _ if pattern == "All" => true,
+        _ if matches!(pattern, "All" | "*") => true,
         Some(prefix) => name.starts_with(prefix),
         None => pattern == name,
     }

@@ -93,11 +93,26 @@ def groups() -> None:
     assert "Messages" not in SQS.receive_message(QueueUrl=url)
 
 
+def spellings() -> None:
+    """Amazon SQS takes Python's spelling of truth values, and a star for all attributes."""
+    flags = {"FifoQueue": str(True), "ContentBasedDeduplication": str(False)}
+    url = SQS.create_queue(QueueName="own.fifo", Attributes=flags)["QueueUrl"]
+    assert SQS.create_queue(QueueName="own.fifo", Attributes=flags)["QueueUrl"] == url
+    SQS.set_queue_attributes(QueueUrl=url, Attributes={"ContentBasedDeduplication": str(True)})
+    known = SQS.get_queue_attributes(QueueUrl=url, AttributeNames=list(flags))["Attributes"]
+    assert known == dict.fromkeys(flags, "true"), known
+    bank = {"bank": {"DataType": "String", "StringValue": "open"}}
+    SQS.send_message(QueueUrl=url, MessageBody="a", MessageGroupId="a", MessageAttributes=bank)
+    found = SQS.receive_message(QueueUrl=url, MessageAttributeNames=["*"], WaitTimeSeconds=20)
+    assert found["Messages"][0].get("MessageAttributes") == bank, found
+
+
 def main() -> None:
     url = other_clients()
     batches(url)
     errors(url)
     groups()
+    spellings()
     image = {"DataType": "Binary", "BinaryValue": b"\x00\xff"}
     attributes = {"count": {"DataType": "Number", "StringValue": "8"}, "image": image}
     SQS.send_message(QueueUrl=url, MessageBody="from boto3", MessageAttributes=attributes)

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_proto::v1;
 use millrace_proto::v1::queue_spec;
+use serde::{Deserialize as _, Deserializer};
 
 use super::extras;
 use super::properties::{self, EXTRA_BYTES, RedrivePolicy};
@@ -67,6 +68,20 @@ pub(super) fn seconds(seconds: u32) -> Option<prost_types::Duration> {
         seconds: seconds.into(),
         nanos: 0,
     })
+}
+
+/// Decodes the attributes in a request, with truth values in lower case. Python programs send
+/// `True`, and Amazon SQS accepts it.
+pub(super) fn read<'de, D: Deserializer<'de>>(
+    input: D,
+) -> Result<Option<BTreeMap<String, String>>, D::Error> {
+    let mut attributes = Option::<BTreeMap<String, String>>::deserialize(input)?;
+    for value in attributes.iter_mut().flat_map(BTreeMap::values_mut) {
+        if value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false") {
+            value.make_ascii_lowercase();
+        }
+    }
+    Ok(attributes)
 }
 
 /// Checks and translates the attributes of a queue. Those that only confirm what all queues of this

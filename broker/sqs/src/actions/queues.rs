@@ -44,6 +44,7 @@ pub(super) struct GetAttributes {
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub(super) struct SetAttributes {
     pub(super) queue_url: Option<String>,
+    #[serde(default, deserialize_with = "super::attributes::read")]
     pub(super) attributes: Option<BTreeMap<String, String>>,
 }
 
@@ -67,6 +68,7 @@ pub(super) struct Sources {
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub(super) struct Create {
     queue_name: Option<String>,
+    #[serde(default, deserialize_with = "super::attributes::read")]
     pub(super) attributes: Option<BTreeMap<String, String>>,
     #[serde(rename = "tags", alias = "Tags")]
     pub(super) tags: Option<BTreeMap<String, String>>,

@@ -51,6 +51,7 @@ pub(crate) async fn a_service_of_the_year_2022_works_with_the_older_protocol() -
 /// Runs a service with this Python interpreter, beside a client of gRPC.
 async fn serve(python: PathBuf) -> Result<()> {
     let mut node = Node::new(TOPOLOGY)?.with(["--sqs-listen", "127.0.0.1:0"]);
+    node.set(["--client-objects", "1"]);
     let broker = node.start().await?;
     let client = broker.client()?;
     let mut message = given::message("from elsewhere");
