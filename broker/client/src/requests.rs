@@ -141,7 +141,8 @@ impl Client {
                 return Ok(false);
             }
             let is_safe = is_repeatable || error.applied == Applied::No;
-            if !is_safe || !error.is_retryable() || start.elapsed() >= REPLY_WITHIN {
+            let is_transient = error.is_retryable() || error.is_unreachable();
+            if !is_safe || !is_transient || start.elapsed() >= REPLY_WITHIN {
                 return Err(error);
             }
             sleep(backoff.delay()).await;

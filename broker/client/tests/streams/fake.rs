@@ -1,18 +1,22 @@
 //! A fake server: the test receives the client's frames and sends the replies itself.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use millrace_client::Client;
 use millrace_proto::v1::answers_reply::Reply;
 use millrace_proto::v1::answers_server::{Answers, AnswersServer};
 use millrace_proto::v1::consumer_server::{Consumer, ConsumerServer};
+use millrace_proto::v1::publish_result::Outcome;
 use millrace_proto::v1::publisher_server::{Publisher, PublisherServer};
 use millrace_proto::v1::stream_reader_server::{StreamReader, StreamReaderServer};
 use millrace_proto::v1::{
-    AnswersReply, ConsumeFrame, ConsumeReply, OpenAnswersRequest, PeekRequest, PeekResponse,
-    PublishFrame, PublishReply, PublishRequest, PublishResponse, ReadRequest, ReadResponse,
-    ReceiveRequest, ReceiveResponse, SettleRequest, SettleResponse, SubscribeFrame, SubscribeReply,
+    Acknowledgement, AnswersReply, ConsumeFrame, ConsumeReply, OpenAnswersRequest, PeekRequest,
+    PeekResponse, PublishFrame, PublishReply, PublishRequest, PublishResponse, PublishResult,
+    ReadRequest, ReadResponse, ReceiveRequest, ReceiveResponse, SettleRequest, SettleResponse,
+    SubscribeFrame, SubscribeReply,
 };
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -116,6 +120,7 @@ impl Server {
             consume,
             subscribe,
             answer,
+            has_lost_publish: Arc::default(),
         };
         let server = tonic::transport::Server::builder()
             .add_service(PublisherServer::new(services.clone()))
@@ -166,6 +171,8 @@ struct Services {
     consume: Sink<ConsumeFrame, ConsumeReply>,
     subscribe: Sink<SubscribeFrame, SubscribeReply>,
     answer: mpsc::UnboundedSender<AnswersCall>,
+    /// The first call of `Publish` fails as if its connection was lost; later ones succeed.
+    has_lost_publish: Arc<AtomicBool>,
 }
 
 type Replies<R> = ReceiverStream<Result<R, Status>>;
@@ -188,7 +195,12 @@ impl Publisher for Services {
         &self,
         _: Request<PublishRequest>,
     ) -> Result<Response<PublishResponse>, Status> {
-        unused()
+        if !self.has_lost_publish.swap(true, Ordering::Relaxed) {
+            return Err(Status::unknown("transport error"));
+        }
+        let outcome = Some(Outcome::Acknowledged(Acknowledgement::default()));
+        let results = vec![PublishResult { outcome }];
+        Ok(Response::new(PublishResponse { results }))
     }
 
     async fn publish_stream(

@@ -213,3 +213,14 @@ fn refusal(error: &v1::Error) -> Status {
     let details = rich.encode_to_vec().into();
     Status::with_details(Code::FailedPrecondition, "gone", details)
 }
+
+#[tokio::test]
+async fn an_answer_is_published_again_after_a_lost_connection() {
+    let server = Server::start().await;
+    let request = Message {
+        reply_to: "reply/a".to_owned(),
+        ..Message::default()
+    };
+    let replied = server.client().reply(&request, Message::default()).await;
+    assert_eq!(replied, Ok(true));
+}
