@@ -323,13 +323,15 @@ async fn handle(address: &str, delivery: &Delivery, released: &Released) {
         _ => "accept",
     };
     say(&json!({"event": "settled", "address": address, "offset": offset, "ending": ending}));
-    if delivery
-        .settle(settle)
-        .await
-        .is_err_and(|error| error.applied == Applied::No)
-    {
-        say(&json!({"event": "lost", "address": address, "offset": offset}));
-    }
+    // As in `Client::work`, the next message does not wait for the broker's confirmation.
+    let settling = delivery.settle(settle);
+    let lost = json!({"event": "lost", "address": address, "offset": offset});
+    tokio::spawn(async move {
+        let settled = settling.await;
+        if settled.is_err_and(|error| error.applied == Applied::No) {
+            say(&lost);
+        }
+    });
 }
 
 /// The answer to a request: its own payload.
