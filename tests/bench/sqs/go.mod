@@ -1,0 +1,3 @@
+module millrace.dev/bench/sqs
+
+go 1.24
