@@ -21,10 +21,10 @@ use crate::world::{CLIENTS, CLUSTER, SHOP, World};
 /// Time limit until brokers have a change of their settings: the kubelet looks once a minute, and
 /// keeps what it has read for another one.
 const SETTINGS_LIMIT: Duration = Duration::from_secs(150);
-/// Time limit from a new RoleBinding to its effect.
-const GRANTED_LIMIT: Duration = Duration::from_secs(10);
-/// Time limit from the deletion of a RoleBinding to its effect.
-const WITHDRAWN_LIMIT: Duration = Duration::from_secs(70);
+/// Time limit from a new RoleBinding to its effect. Brokers remember a refusal for ten seconds.
+const GRANTED_LIMIT: Duration = Duration::from_secs(30);
+/// Time limit from the deletion of a RoleBinding to its effect, which takes a minute.
+const WITHDRAWN_LIMIT: Duration = Duration::from_secs(90);
 /// Name of the queue and of the RoleBinding.
 pub(super) const GUARDED: &str = "guarded";
 
@@ -241,15 +241,13 @@ fn other_namespace(world: &mut World) -> Result<Verdict> {
     // A client that may look at the queue learns which right is missing.
     bind("millrace-browser")?;
     let missing = format!("publish on queues/messages in namespace {SHOP}");
-    wait::until_true(
-        "the refusal names the missing right",
-        GRANTED_LIMIT * 2,
-        || match publish_from_outside(world)? {
+    wait::until_true("the refusal names the missing right", GRANTED_LIMIT, || {
+        match publish_from_outside(world)? {
             Some(told) if told.contains(&missing) => Ok(true),
             Some(told) => bail!("{told}"),
             None => bail!("it is no refusal"),
-        },
-    )?;
+        }
+    })?;
     unbind()?;
 
     // The brokers have just refused this right, which is the slowest case.
