@@ -24,6 +24,15 @@ impl Cluster {
         self.manage(caller, address, Change::Purge).await
     }
 
+    /// Checks that a caller may manage a queue, for fronts that start or end such work apart from
+    /// the calls that do it.
+    ///
+    /// # Errors
+    /// The refusal that a call to manage the queue would get for the caller's rights.
+    pub async fn may_manage(&self, caller: &Caller, address: &Address) -> Result<(), Refusal> {
+        self.admit(caller, Verb::Manage, address).await.map(drop)
+    }
+
     /// Sets what is paused in a queue, in addition to the pauses in its declaration.
     ///
     /// # Errors

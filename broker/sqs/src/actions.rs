@@ -61,7 +61,7 @@ pub(crate) async fn run(call: &Call, input: Input) -> Result<Answer, Fault> {
         "ListQueueTags" => tags::list(call, input.read()?).await?,
         "StartMessageMoveTask" => redrive::start(call, input.read()?).await?,
         "ListMessageMoveTasks" => redrive::list(call, input.read()?).await?,
-        "CancelMessageMoveTask" => redrive::cancel(call, input.read()?)?,
+        "CancelMessageMoveTask" => redrive::cancel(call, input.read()?).await?,
         "DeleteQueue" => declare::delete(call, input.read()?).await?,
         "SetQueueAttributes" => declare::set(call, input.read()?).await?,
         login::IDENTITY => login::identity(call),

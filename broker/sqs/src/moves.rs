@@ -123,6 +123,11 @@ impl Moves {
         self.tasks().get(source).cloned().unwrap_or_default()
     }
 
+    /// The queue from which a task moves messages; `None` if there is no such task.
+    pub(crate) fn source(&self, id: &str) -> Option<Address> {
+        self.change(id, |task| task.order.source.clone())
+    }
+
     /// Ends a running task, and returns how many messages it has moved; `None` if there is none.
     pub(crate) fn cancel(&self, id: &str) -> Option<u64> {
         self.change(id, |task| {

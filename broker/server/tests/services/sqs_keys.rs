@@ -6,12 +6,12 @@ use std::time::SystemTime;
 use hmac::{Hmac, Mac as _};
 use millrace_proto::v1;
 use millrace_proto::v1::access_client::AccessClient;
-use serde_json::json;
+use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tonic::{Code, Response, Status};
 
 use crate::access::using;
-use crate::sqs::{ask, json_head, listening};
+use crate::sqs::{ask, done, json_head, listening};
 use crate::support::*;
 
 const ID: &str = "test.partner-key";
@@ -73,10 +73,10 @@ impl Signing {
         AccessClient::new(control).set_access_keys(request).await
     }
 
-    /// Asks for the queue `orders` of the client's namespace. Returns the body of the answer.
-    async fn find(&self, password: &str) -> String {
+    /// Makes a signed call. Returns the body of the answer.
+    async fn call(&self, password: &str, action: &str, body: Value) -> String {
         let (time, day) = (&self.time, self.day(password));
-        let body = json!({ "QueueName": "orders" }).to_string();
+        let body = body.to_string();
         let canonical = format!(
             "POST\n/\n\nhost:queues.example:9\nx-amz-date:{time}\n\nhost;x-amz-date\n{}",
             hex(&Sha256::digest(&body))
@@ -89,14 +89,16 @@ impl Signing {
         let head = format!(
             "{}\r\nx-amz-date: {time}\r\nauthorization: AWS4-HMAC-SHA256 Credential={ID}/{scope}, \
              SignedHeaders=host;x-amz-date, Signature={}",
-            json_head("GetQueueUrl"),
+            json_head(action),
             hex(&signature)
         );
         ask(&self.node, &head, &body).await.body
     }
 
+    /// Asks for the queue `orders` of the client's namespace.
     async fn assert_answer(&self, password: &str, expected: &str) {
-        let answer = self.find(password).await;
+        let name = json!({ "QueueName": "orders" });
+        let answer = self.call(password, "GetQueueUrl", name).await;
         assert!(answer.contains(expected), "{password}: {answer}");
     }
 }
@@ -125,6 +127,32 @@ async fn an_access_key_is_its_service_account_until_it_is_replaced_denied_or_wit
     it.assert_answer("new", "/test/orders").await;
     it.set(Vec::new()).await.unwrap();
     it.assert_answer("new", "InvalidClientTokenId").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn to_start_or_cancel_a_move_of_messages_takes_the_right_to_manage() {
+    let it = Signing::start().await;
+    it.node.has_every_feature().await;
+    it.node.declare(vec![queue("other")]).await;
+    let messages = vec![message("a"); 300];
+    it.node.publish("queue/test/orders", messages).await;
+    let order = json!({
+        "SourceArn": "arn:aws:sqs:any:test:orders",
+        "DestinationArn": "arn:aws:sqs:any:test:other",
+        "MaxNumberOfMessagesPerSecond": 1,
+    });
+    let task = done(&it.node, "StartMessageMoveTask", order.clone()).await;
+    it.set(vec![it.key(&["key"])]).await.unwrap();
+
+    using(&it.node, "sameNamespace: Allow");
+    let canceled = it.call("key", "CancelMessageMoveTask", task.clone()).await;
+    assert!(canceled.contains("AccessDenied"), "{canceled}");
+    let started = it.call("key", "StartMessageMoveTask", order).await;
+    assert!(started.contains("AccessDenied"), "{started}");
+
+    using(&it.node, "mode: Open");
+    let canceled = it.call("key", "CancelMessageMoveTask", task).await;
+    assert!(!canceled.contains("AccessDenied"), "{canceled}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

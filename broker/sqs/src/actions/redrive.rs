@@ -61,11 +61,9 @@ pub(super) async fn start(call: &Call, request: Start) -> Result<Value, Fault> {
         let reason = "It is the queue that has the messages.";
         return Err(Fault::value("DestinationArn", call.arn(&source), reason));
     }
-    let described = call
-        .front
-        .cluster
-        .describe(&call.caller, &source.address)
-        .await?;
+    let cluster = &call.front.cluster;
+    cluster.may_manage(&call.caller, &source.address).await?;
+    let described = cluster.describe(&call.caller, &source.address).await?;
     let messages = match described.summary.kind {
         Some(SummaryKind::Queue(facts)) => {
             let stats = facts.stats;
@@ -83,7 +81,7 @@ pub(super) async fn start(call: &Call, request: Start) -> Result<Value, Fault> {
     if call
         .front
         .moves
-        .start((&call.front.cluster, &call.caller), id.clone(), order)
+        .start((cluster, &call.caller), id.clone(), order)
     {
         return Ok(json!({"TaskHandle": id}));
     }
@@ -141,10 +139,13 @@ fn described(task: &MoveTask, source: &str, destination: Option<String>) -> Valu
     content
 }
 
-pub(super) fn cancel(call: &Call, request: Cancel) -> Result<Value, Fault> {
+pub(super) async fn cancel(call: &Call, request: Cancel) -> Result<Value, Fault> {
     let id = request
         .task_handle
         .ok_or_else(|| Fault::missing("TaskHandle"))?;
+    if let Some(source) = call.front.moves.source(&id) {
+        call.front.cluster.may_manage(&call.caller, &source).await?;
+    }
     match call.front.moves.cancel(&id) {
         Some(moved) => Ok(json!({ "ApproximateNumberOfMessagesMoved": moved })),
         None => {
