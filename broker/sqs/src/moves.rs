@@ -189,7 +189,10 @@ impl Run {
                     break;
                 }
                 unseen -= 1;
-                let is_free = matches!(letter.state, PeekedState::Ready | PeekedState::Delayed);
+                let is_free = matches!(
+                    letter.state,
+                    PeekedState::Ready | PeekedState::Delayed | PeekedState::Blocked
+                );
                 let to = self.route(letter.message.clone()).filter(|_| is_free);
                 if let Some(to) = to {
                     routes.entry(to).or_default().push(letter.offset);
