@@ -415,6 +415,31 @@ async fn dead_letters_are_moved_back_to_where_they_died() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn messages_that_wait_for_their_group_are_counted_and_moved() {
+    let mut node = node(vec![fifo("orders"), fifo("other")]).await;
+    let messages = vec![keyed("a", "1"), keyed("a", "2"), keyed("a", "3")];
+    node.publish("queue/test/orders", messages).await;
+    let (orders, other) = ("http://any/test/orders.fifo", "http://any/test/other.fifo");
+    let visible = async |url: &str| {
+        let names = json!({"QueueUrl": url, "AttributeNames": ["All"]});
+        let known = done(&node, "GetQueueAttributes", names).await;
+        known["Attributes"]["ApproximateNumberOfMessages"].clone()
+    };
+    let held = receive(&node, orders, json!({"VisibilityTimeout": 600})).await;
+    assert_eq!(held.len(), 1);
+    assert_eq!(visible(orders).await, "2");
+
+    let order = json!({
+        "SourceArn": "arn:aws:sqs:any:test:orders.fifo",
+        "DestinationArn": "arn:aws:sqs:any:test:other.fifo",
+    });
+    done(&node, "StartMessageMoveTask", order).await;
+
+    eventually("both have moved", || async { visible(other).await == "2" }).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn any_node_serves_any_queue() {
     let mut nodes = elsewhere::declared(elsewhere::founders(listening).await).await;
     for (n, node) in nodes.iter().enumerate() {

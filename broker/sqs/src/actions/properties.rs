@@ -116,11 +116,13 @@ pub(super) async fn dead_letters(
     call.declared(&declared.unwrap_or(own)).await
 }
 
-/// The attributes that change with every message.
-pub(super) fn counted(facts: &QueueFacts) -> Properties {
+/// The attributes that change with every message. `blocked` messages wait for an earlier one of
+/// their group. They count as visible, because autoscalers take that number for the backlog.
+pub(super) fn counted(facts: &QueueFacts, blocked: u64) -> Properties {
     let stats = facts.stats;
+    let visible = stats.ready + blocked;
     Properties::from([
-        ("ApproximateNumberOfMessages", stats.ready.to_string()),
+        ("ApproximateNumberOfMessages", visible.to_string()),
         (
             "ApproximateNumberOfMessagesNotVisible",
             stats.in_flight.to_string(),

@@ -182,7 +182,7 @@ pub(super) async fn attributes(call: &Call, request: GetAttributes) -> Result<Va
             .describe(&call.caller, &queue.address)
             .await?;
         if let Some(SummaryKind::Queue(facts)) = &described.summary.kind {
-            known.extend(properties::counted(facts));
+            known.extend(properties::counted(facts, described.condition.blocked));
         }
     }
     known.retain(|name, _| is_wanted(name));

@@ -67,7 +67,8 @@ pub(super) async fn start(call: &Call, request: Start) -> Result<Value, Fault> {
     let messages = match described.summary.kind {
         Some(SummaryKind::Queue(facts)) => {
             let stats = facts.stats;
-            stats.ready + stats.in_flight + stats.delayed + stats.dying
+            let waiting = stats.ready + described.condition.blocked;
+            waiting + stats.in_flight + stats.delayed + stats.dying
         }
         Some(SummaryKind::Topic(_)) | None => 0,
     };
