@@ -360,7 +360,14 @@ impl Nodes {
         let (shard, node_id) = (self.shard_of(address).await?, self.id_of(to).await?);
         let control = self.broker(leader)?.control("")?;
         let asked = TransferLeaderRequest { shard, node_id };
-        control.transfer_leader(asked).await?;
+        // The order is refused while the metadata shard elects a leader. It can be repeated.
+        let mut refusal = None;
+        let ordered = until("the transfer to be ordered", WHOLE_LIMIT, async || {
+            refusal = control.transfer_leader(asked.clone()).await.err();
+            Ok(refusal.is_none().then_some(()))
+        });
+        let ordered = ordered.await;
+        ordered.with_context(|| format!("the last refusal: {refusal:?}"))?;
         let what = format!("node {to} to lead {address}");
         until(&what, WHOLE_LIMIT, async || {
             let leads = self.ask_leader(self.broker(to)?, address).await?;
