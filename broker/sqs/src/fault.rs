@@ -119,7 +119,7 @@ const MESSAGE_BYTES_MAX: usize = 1024;
 pub(crate) struct Fault {
     pub(crate) shape: Shape,
     pub(crate) message: String,
-    /// Whether the request had no effect because the queue has no leader. It will have one soon.
+    /// Whether the queue has no leader, and the request can be repeated. It will have one soon.
     pub(crate) lacks_leader: bool,
 }
 
@@ -135,6 +135,15 @@ impl Fault {
             message,
             lacks_leader: false,
         }
+    }
+
+    /// The error for a call that does harm if it is applied twice. Other calls are repeated at the
+    /// next leader also if the last one may have applied them.
+    pub(crate) fn not_repeated_if_applied(refusal: Refusal) -> Self {
+        let had_no_effect = refusal.applied == Applied::No;
+        let mut fault = Self::from(refusal);
+        fault.lacks_leader &= had_no_effect;
+        fault
     }
 
     /// The request names no queue that exists.
@@ -200,14 +209,12 @@ impl From<Refusal> for Fault {
             | ErrorCode::NoSuchNode
             | ErrorCode::NodeInUse => Shape::InternalFailure,
         };
-        let is_without_leader = matches!(
-            refusal.code,
-            ErrorCode::NotLeader | ErrorCode::ShardUnavailable
-        );
+        let is_without_leader = refusal.code == ErrorCode::NotLeader
+            || (refusal.code == ErrorCode::ShardUnavailable && refusal.applied == Applied::No);
         match shape {
             Shape::QueueDoesNotExist => Self::no_queue(),
             _ => Self {
-                lacks_leader: is_without_leader && refusal.applied == Applied::No,
+                lacks_leader: is_without_leader,
                 ..Self::new(shape, refusal.to_string())
             },
         }

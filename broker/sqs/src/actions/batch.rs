@@ -47,7 +47,7 @@ pub(super) fn check<'a>(
 /// Encodes the results of a batch. A list without entries is left out, as SQS does.
 ///
 /// # Errors
-/// If no entry had an effect because the queue has no leader: then the whole batch can be repeated.
+/// If no entry succeeded, and the queue has no leader: then the whole batch can be repeated.
 pub(super) fn results(results: Vec<(String, Result<Value, Fault>)>) -> Result<Value, Fault> {
     let mut faults = results
         .iter()

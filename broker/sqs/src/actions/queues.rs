@@ -241,6 +241,7 @@ pub(super) async fn purge(call: &Call, request: Named) -> Result<Value, Fault> {
     call.front
         .cluster
         .purge(&call.caller, &queue.address)
-        .await?;
+        .await
+        .map_err(Fault::not_repeated_if_applied)?;
     Ok(Value::Null)
 }

@@ -141,7 +141,11 @@ async fn answer(
     mut answer: Value,
     published: Published,
 ) -> Result<Value, Fault> {
-    let Acknowledged { taken, .. } = published?;
+    // Only a FIFO queue recognises a message that it has already.
+    let Acknowledged { taken, .. } = published.map_err(|refusal| match is_fifo(queue) {
+        true => Fault::from(refusal),
+        false => Fault::not_repeated_if_applied(refusal),
+    })?;
     if let Taken::Repeated(offsets) = &taken
         && let Some(first) = call.message_at(&queue.address, offsets.start).await
         && !first.id.is_empty()
