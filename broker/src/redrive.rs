@@ -166,7 +166,7 @@ impl Args {
         }
     }
 
-    /// Looks at the letters that the queue has at the start, and sends those that are wanted.
+    /// Sends the dead letters that match the filters, of those in the queue at the start.
     async fn send_all(
         &self,
         client: &Client,

@@ -237,7 +237,7 @@ impl Queue {
     /// Delivers the messages that are ready, and reports what happened since the last call.
     pub(crate) fn flush(&mut self, stamp: Stamp, changes: &mut Changes) {
         if self.unfinished && self.ledger.spans().has_keys() {
-            // Messages of other keys come to the front while those of busy keys are passed.
+            // Passing the messages of busy keys brings messages of free keys to the front.
             self.notes().woken = true;
         }
         let deliveries = self.deliver(stamp);

@@ -20,7 +20,7 @@ const PASSWORD_BYTES_MIN: usize = 20;
 const PASSWORD_BYTES_MAX: usize = 256;
 /// Upper bound for the keys of a cluster, which brokers get in one call.
 pub(super) const KEYS_MAX: usize = 1_000;
-/// Upper bound for the keys of one namespace, so that it cannot use up those of the cluster.
+/// Upper bound for the keys of one namespace, so that no namespace uses up the cluster's limit.
 pub(super) const NAMESPACE_KEYS_MAX: usize = 100;
 /// The days for which brokers get keys, counted from today. Yesterday is for slow clocks. The last
 /// one bounds how long keys work without the operator, and how long copies of disks have them.
