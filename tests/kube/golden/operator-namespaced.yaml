@@ -9,10 +9,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.2.0
+    helm.sh/chart: millrace-0.3.0
 ---
 # Source: millrace/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -24,10 +24,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.2.0
+    helm.sh/chart: millrace-0.3.0
 rules:
   - apiGroups: [millrace.dev]
     resources: [brokerclusters]
@@ -85,10 +85,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.2.0
+    helm.sh/chart: millrace-0.3.0
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -104,10 +104,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.2.0
+    helm.sh/chart: millrace-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -128,10 +128,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.2.0
+    helm.sh/chart: millrace-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -152,10 +152,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.2.0
+    helm.sh/chart: millrace-0.3.0
 spec:
   replicas: 1
   selector:
@@ -171,8 +171,8 @@ spec:
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: millrace
         app.kubernetes.io/part-of: millrace
-        app.kubernetes.io/version: 0.2.0
-        helm.sh/chart: millrace-0.2.0
+        app.kubernetes.io/version: 0.3.0
+        helm.sh/chart: millrace-0.3.0
     spec:
       serviceAccountName: main-millrace
       enableServiceLinks: false
@@ -187,13 +187,13 @@ spec:
           type: RuntimeDefault
       containers:
       - name: operator
-        image: "millrace:0.2.0"
+        image: "millrace:0.3.0"
         imagePullPolicy: IfNotPresent
         command: [/millrace-operator]
         args:
         - run
         - --http-listen=0.0.0.0:8080
-        - --broker-image=millrace:0.2.0
+        - --broker-image=millrace:0.3.0
         - --lease-name=main-millrace
         - --lease-namespace=$(POD_NAMESPACE)
         - --watch-namespaces=system
@@ -261,8 +261,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace
     app.kubernetes.io/part-of: millrace
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: millrace-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: millrace-0.3.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-2"
@@ -280,8 +280,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace
     app.kubernetes.io/part-of: millrace
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: millrace-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: millrace-0.3.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-2"
@@ -306,8 +306,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace
     app.kubernetes.io/part-of: millrace
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: millrace-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: millrace-0.3.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
@@ -333,8 +333,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace
     app.kubernetes.io/part-of: millrace
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: millrace-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: millrace-0.3.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -352,7 +352,7 @@ spec:
       type: RuntimeDefault
   containers:
   - name: self-test
-    image: "millrace:0.2.0"
+    image: "millrace:0.3.0"
     imagePullPolicy: IfNotPresent
     command: [/millrace-operator]
     args:

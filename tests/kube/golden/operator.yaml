@@ -9,10 +9,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.2.0
+    helm.sh/chart: millrace-0.3.0
 ---
 # Source: millrace/templates/aggregated.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -23,10 +23,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.2.0
+    helm.sh/chart: millrace-0.3.0
     rbac.authorization.k8s.io/aggregate-to-view: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -47,10 +47,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.2.0
+    helm.sh/chart: millrace-0.3.0
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
@@ -70,10 +70,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.2.0
+    helm.sh/chart: millrace-0.3.0
 rules:
   - apiGroups: [millrace.dev]
     resources: [brokerclusters]
@@ -134,10 +134,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.2.0
+    helm.sh/chart: millrace-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -158,10 +158,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.2.0
+    helm.sh/chart: millrace-0.3.0
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -177,10 +177,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.2.0
+    helm.sh/chart: millrace-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -201,10 +201,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.2.0
+    helm.sh/chart: millrace-0.3.0
 spec:
   replicas: 1
   selector:
@@ -220,8 +220,8 @@ spec:
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: millrace
         app.kubernetes.io/part-of: millrace
-        app.kubernetes.io/version: 0.2.0
-        helm.sh/chart: millrace-0.2.0
+        app.kubernetes.io/version: 0.3.0
+        helm.sh/chart: millrace-0.3.0
     spec:
       serviceAccountName: main-millrace
       enableServiceLinks: false
@@ -236,13 +236,13 @@ spec:
           type: RuntimeDefault
       containers:
       - name: operator
-        image: "millrace:0.2.0"
+        image: "millrace:0.3.0"
         imagePullPolicy: IfNotPresent
         command: [/millrace-operator]
         args:
         - run
         - --http-listen=0.0.0.0:8080
-        - --broker-image=millrace:0.2.0
+        - --broker-image=millrace:0.3.0
         - --lease-name=main-millrace
         - --lease-namespace=$(POD_NAMESPACE)
         env:
@@ -309,8 +309,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace
     app.kubernetes.io/part-of: millrace
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: millrace-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: millrace-0.3.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-2"
@@ -328,8 +328,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace
     app.kubernetes.io/part-of: millrace
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: millrace-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: millrace-0.3.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-2"
@@ -354,8 +354,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace
     app.kubernetes.io/part-of: millrace
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: millrace-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: millrace-0.3.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
@@ -381,8 +381,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace
     app.kubernetes.io/part-of: millrace
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: millrace-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: millrace-0.3.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -400,7 +400,7 @@ spec:
       type: RuntimeDefault
   containers:
   - name: self-test
-    image: "millrace:0.2.0"
+    image: "millrace:0.3.0"
     imagePullPolicy: IfNotPresent
     command: [/millrace-operator]
     args:
