@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use millrace_client::{Client, Control, ReceiveOptions};
-use millrace_cluster_tests::wait::until;
+use millrace_test_kit::wait::until;
 use rustix::fs::Advice;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;

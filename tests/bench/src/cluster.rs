@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use millrace_client::{Client, ClientOptions, Control};
-use millrace_cluster_tests::ports;
+use millrace_test_kit::ports;
 use tokio::task::JoinSet;
 
 use crate::broker::{Broker, Node, Served};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-use millrace_cluster_tests::program;
+use millrace_test_kit::program;
 use serde_json::Value;
 
 /// Time limit for one run of the program. Only a run that hangs reaches it.

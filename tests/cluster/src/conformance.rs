@@ -65,7 +65,7 @@ pub async fn run(scenario: &Scenario, language: Language, program: &Program) -> 
 /// Runs the scenarios that a client has to pass on each change of the repository.
 ///
 /// # Errors
-/// If a scenario fails; a [`crate::suite::Skip`] if this machine lacks the necessary tools.
+/// If a scenario fails.
 pub async fn on_each_change(language: Language) -> Result<()> {
     let program = language.program().await?;
     for scenario in scenario::read(&folder().join("scenarios.yaml"))? {

@@ -4,8 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::ValueEnum;
-
-use crate::chance::Chance;
+use millrace_test_kit::chance::Chance;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]

@@ -10,11 +10,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use millrace_client::{Applied, Client, Message, Position, PublisherOptions, ReadOptions};
+use millrace_test_kit::chance::Chance;
 use serde::Serialize;
 use tempfile::TempDir;
 use tokio::sync::watch;
-
-use crate::chance::Chance;
 
 /// Pause of each client between two calls. This leads to some thousand calls per minute, which the
 /// checker can handle.

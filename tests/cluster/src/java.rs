@@ -4,12 +4,11 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
+use millrace_test_kit::program;
 use tokio::sync::Mutex;
 
-use crate::program;
 use crate::python::cache;
-use crate::suite::skip;
 
 /// Locked while Maven may fetch packages that several cases need. Maven 3.8 does not lock its local
 /// repository.
@@ -20,14 +19,14 @@ pub static FETCHING: Mutex<()> = Mutex::const_new(());
 /// need different names for it.
 ///
 /// # Errors
-/// When Maven fails. The case is skipped without a JDK and Maven.
+/// When Maven fails.
 pub async fn client(name: &str, options: &[&str]) -> Result<PathBuf> {
     for tool in ["javac", "mvn"] {
         let mut version = Command::new(tool);
         version.arg("-version");
         let said = program::run(version, "").await;
         if !said.is_ok_and(|said| said.code == Some(0)) {
-            return skip(format!("{tool} is not installed"));
+            bail!("{tool} is not installed");
         }
     }
     let folder = cache()?.join(name);

@@ -14,9 +14,9 @@ use millrace_client::{
     Client, ConsumerOptions, Delivery, Message, PublisherOptions, Settle, Settling, text_header,
     timestamp,
 };
+use millrace_test_kit::ledger::{Copies, Ending, Id, Ledger, Place, Plan, Seen};
 use tokio::sync::{Semaphore, watch};
 
-use crate::ledger::{Copies, Ending, Id, Ledger, Place, Plan, Seen};
 use crate::patterns;
 
 /// A message number has the publisher's number above this many bits, and its own number below.

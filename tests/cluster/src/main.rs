@@ -7,8 +7,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
 use millrace_cluster_tests::fault::Fault;
-use millrace_cluster_tests::ledger::Verdict;
 use millrace_cluster_tests::{node_rounds, rounds};
+use millrace_test_kit::ledger::Verdict;
 
 /// Disturbs brokers at random moments under load, and checks a ledger at the end.
 #[derive(Parser)]

@@ -8,20 +8,20 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use millrace_client::{Client, ConsumerOptions, Message, PublisherOptions};
+use millrace_test_kit::chance::Chance;
+use millrace_test_kit::ledger::Verdict;
+use millrace_test_kit::nodes::Nodes;
+use millrace_test_kit::wait::until;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use crate::chance::Chance;
 use crate::fault::{Blow, Fault};
 use crate::gaps::{Beats, Gaps};
 use crate::history::{self, History};
-use crate::ledger::Verdict;
 use crate::load::Books;
-use crate::nodes::Nodes;
 use crate::patterns::{self, Patterns};
 use crate::rounds::{self, ROUND_MESSAGES};
 use crate::versions::{self, Versions};
-use crate::wait::until;
 
 /// Queues and topics, in addition to those of the run with one node.
 const TOPOLOGY: &str = include_str!("nodes.yaml");

@@ -10,13 +10,13 @@ use std::time::{Duration, SystemTime};
 use anyhow::Result;
 use millrace_client::{Client, Message};
 use millrace_proto::v1::summary::Stats;
+use millrace_test_kit::ledger::{Copies, DeadLetters, Place};
+use millrace_test_kit::wait::until;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use crate::ledger::{Copies, DeadLetters, Place};
 use crate::load::{self, Books, Source};
 use crate::rounds::{self, DRAIN_LIMIT, ROUND_MESSAGES};
-use crate::wait::until;
 
 /// The queues `ordered` and `later`, without a namespace.
 pub const TOPOLOGY: &str = include_str!("patterns.yaml");

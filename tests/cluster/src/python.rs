@@ -4,11 +4,9 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
+use millrace_test_kit::program;
 use tokio::sync::Mutex;
-
-use crate::program;
-use crate::suite::skip;
 
 /// Packages that the project's own client needs, and tools that check it. Tests use the latest
 /// versions, like users.
@@ -42,7 +40,7 @@ pub fn cache() -> Result<PathBuf> {
 /// Path of a Python interpreter with the packages of [`CLIENT`].
 ///
 /// # Errors
-/// When the packages cannot be installed. The case is skipped without Python and its `venv`.
+/// When the packages cannot be installed.
 pub async fn for_client() -> Result<PathBuf> {
     let probe =
         "import google_crc32c, grpc, google.protobuf, mypy, opentelemetry.sdk, pytest, ruff";
@@ -53,7 +51,7 @@ pub async fn for_client() -> Result<PathBuf> {
 /// the program `probe` can import them.
 ///
 /// # Errors
-/// When the packages cannot be installed. The case is skipped without Python and its `venv`.
+/// When the packages cannot be installed.
 pub async fn environment(name: &str, packages: &[&str], probe: &str) -> Result<PathBuf> {
     let _installing = INSTALLING.lock().await;
     let venv = cache()?.join(name);
@@ -70,9 +68,7 @@ pub async fn environment(name: &str, packages: &[&str], probe: &str) -> Result<P
     make.args(["-m", "venv"]).arg(&venv);
     let made = program::run(make, "").await;
     if !made.as_ref().is_ok_and(|said| said.code == Some(0)) {
-        return skip(format!(
-            "python3 cannot make a virtual environment: {made:?}"
-        ));
+        bail!("python3 cannot make a virtual environment: {made:?}");
     }
     let mut install = Command::new(&python);
     install

@@ -9,15 +9,15 @@ use anyhow::{Context as _, Result};
 use millrace_client::{Client, Position, ReadOptions};
 use millrace_proto::v1::list_request::Kind;
 use millrace_proto::v1::summary::Stats;
+use millrace_test_kit::broker::{Broker, Node};
+use millrace_test_kit::chance::Chance;
+use millrace_test_kit::ledger::{Copies, DeadLetters, Ledger, Place, Seen, Verdict};
+use millrace_test_kit::wait::until;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use crate::broker::{Broker, Node};
-use crate::chance::Chance;
-use crate::ledger::{Copies, DeadLetters, Ledger, Place, Seen, Verdict};
 use crate::load::{self, Books, Source, id_of};
 use crate::patterns::{self, Patterns};
-use crate::wait::until;
 use crate::work::Work;
 
 /// Queues and topics of the run.

@@ -5,9 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-
-use crate::nodes::Nodes;
-use crate::wait::until;
+use millrace_test_kit::nodes::Nodes;
+use millrace_test_kit::wait::until;
 
 /// Metrics with the feature level of the cluster, and of the node.
 const CLUSTER_LEVEL: &str = "millrace_cluster_feature_level";

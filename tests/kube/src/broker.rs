@@ -7,10 +7,10 @@ use millrace_client::{
     Client, ConsumerOptions, Delivery, Error, Message, Position, PublisherOptions, ReadOptions,
     Settle,
 };
-use millrace_cluster_tests::ledger::{Ledger, Verdict};
 use millrace_cluster_tests::load::Books;
 use millrace_cluster_tests::patterns::Patterns;
 use millrace_proto::v1::summary::Stats;
+use millrace_test_kit::ledger::{Ledger, Verdict};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 

@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 /// Each crate of the workspace with the crates that it may depend on. Dependencies of tests are not
 /// restricted.
-const ALLOWED: [(&str, &[&str]); 24] = [
+const ALLOWED: [(&str, &[&str]); 25] = [
     ("millrace-types", &[]),
     ("millrace-engine", &["millrace-types"]),
     ("millrace-storage", &["millrace-types"]),
@@ -79,15 +79,16 @@ const ALLOWED: [(&str, &[&str]); 24] = [
         &[
             "millrace-access",
             "millrace-client",
-            "millrace-cluster-tests",
             "millrace-crds",
             "millrace-proto",
+            "millrace-test-kit",
         ],
     ),
     (
         "millrace-cluster-tests",
-        &["millrace-client", "millrace-proto"],
+        &["millrace-client", "millrace-proto", "millrace-test-kit"],
     ),
+    ("millrace-test-kit", &["millrace-client", "millrace-proto"]),
     (
         "millrace-fuzz",
         &[
@@ -109,6 +110,7 @@ const ALLOWED: [(&str, &[&str]); 24] = [
             "millrace-cluster-tests",
             "millrace-crds",
             "millrace-proto",
+            "millrace-test-kit",
         ],
     ),
     (

@@ -12,7 +12,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use millrace_access::Moment;
 use millrace_access::issuer::{AUDIENCE, ISSUER, TestKey};
 use millrace_client::{Client, ClientOptions, Publisher, PublisherOptions};
-use millrace_cluster_tests::ports;
+use millrace_test_kit::ports;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use serde_json::json;
 use tempfile::TempDir;

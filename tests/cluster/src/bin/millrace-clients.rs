@@ -2,12 +2,11 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use clap::{Parser, ValueEnum as _};
 use millrace_cluster_tests::conformance::language::Language;
 use millrace_cluster_tests::conformance::scenario::{self, Scenario};
 use millrace_cluster_tests::conformance::{self, ScenarioResult};
-use millrace_cluster_tests::suite::Skip;
 
 /// Drives a client in each language through scenarios against real brokers.
 #[derive(Parser)]
@@ -50,14 +49,8 @@ async fn main() -> Result<ExitCode> {
     };
     let (mut columns, mut notes, mut totals) = (Vec::new(), Vec::new(), Totals::default());
     for &language in languages {
-        match column(language, &scenarios, &mut notes, &mut totals).await {
-            Ok(column) => columns.push(column),
-            Err(error) if error.is::<Skip>() && args.language.is_empty() => {
-                notes.push(format!("{language}: {error}"));
-                totals.skipped += 1;
-            }
-            Err(error) => return Err(error.context(language.to_string())),
-        }
+        let column = column(language, &scenarios, &mut notes, &mut totals).await;
+        columns.push(column.with_context(|| language.to_string())?);
     }
     print(&scenarios, &columns);
     for note in notes {

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use millrace_test_kit::ledger::Ending;
 use serde::Deserialize;
 
 use super::action::key;
-use crate::ledger::Ending;
 
 /// Number of lines of each driver that a failure prints.
 const LAST_LINES: usize = 8;

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use millrace_test_kit::nodes::Nodes;
 use tokio::time::timeout;
 
 use super::scenario::{Servers, Step};
-use crate::nodes::Nodes;
 
 /// The queue whose leader gets the faults.
 pub(super) const WORK: &str = "queue/default/work";
@@ -42,7 +42,9 @@ impl Brokers {
         }
         let order = (0..self.nodes.len()).map(|n| (leader + n) % self.nodes.len());
         let running = order.filter_map(|node| self.nodes.broker(node).ok());
-        let urls: Vec<String> = running.map(crate::broker::Broker::url).collect();
+        let urls: Vec<String> = running
+            .map(millrace_test_kit::broker::Broker::url)
+            .collect();
         Ok(urls.join(","))
     }
 

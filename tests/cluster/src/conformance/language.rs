@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::ValueEnum;
+use millrace_test_kit::program;
 use serde::Deserialize;
 use tempfile::TempDir;
 
-use crate::suite::skip;
-use crate::{java, node, program, python};
+use crate::{java, npm, python};
 
 /// A client, by its language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, ValueEnum)]
@@ -75,7 +75,7 @@ impl Language {
     /// Builds the driver.
     ///
     /// # Errors
-    /// If the build fails; a [`crate::suite::Skip`] if this machine lacks the necessary tools.
+    /// If the build fails.
     pub async fn program(self) -> Result<Program> {
         let clients = super::folder().join("..");
         match self {
@@ -95,7 +95,7 @@ impl Language {
                 let mut go = Command::new("go");
                 go.arg("version");
                 if program::run(go, "").await.is_err() {
-                    return skip("go is not installed");
+                    bail!("go is not installed");
                 }
                 let binary = python::cache()?.join("conformance/conform-go");
                 let mut go = Command::new("go");
@@ -105,8 +105,8 @@ impl Language {
                 Ok(Program::new(binary))
             }
             Self::Node => {
-                let client = node::client().await?;
-                program::succeed(node::npm(client.path(), "run build")).await?;
+                let client = npm::client().await?;
+                program::succeed(npm::command(client.path(), "run build")).await?;
                 Ok(Program {
                     arguments: vec![client.path().join("build/test/conform.js").into()],
                     _folder: Some(Arc::new(client)),

@@ -8,6 +8,7 @@ use anyhow::{Result, bail, ensure};
 use millrace_client::{Client, Position, ReadOptions, ReceiveOptions, Settle, Settlement};
 use millrace_proto::v1::list_request::Kind;
 use millrace_proto::v1::summary::Stats;
+use millrace_test_kit::ledger::Seen;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -20,7 +21,6 @@ use super::driver::Driver;
 use super::language::Program;
 use super::scenario::{PublishStep, Scenario, Step, WorkStep};
 use super::verdict::{self, Left};
-use crate::ledger::Seen;
 
 /// Interval of checks of the drivers' reports.
 const PAUSE: Duration = Duration::from_millis(20);

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::{Ack, Applied, Code, Durability, Error};
+use millrace_test_kit::ledger::{Copies, DeadLetters, Ending, Ledger, Place, Plan, Seen, Verdict};
 
 use super::action::{Action, key};
 use super::books::{self, Hand, PublishOutcome, Published, Record};
-use crate::ledger::{Copies, DeadLetters, Ending, Ledger, Place, Plan, Seen, Verdict};
 
 /// `maxDeliveries` of each queue in `proto/clients/conformance/topology.yaml`.
 const DELIVERIES_MAX: u32 = 2;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use millrace_client::{Client, ClientOptions, Error, Settle};
-use millrace_cluster_tests::broker::Node;
-use millrace_cluster_tests::wait;
+use millrace_test_kit::broker::Node;
+use millrace_test_kit::wait;
 use tokio::time::sleep;
 
 use crate::given::{self, SOON};
@@ -45,8 +45,8 @@ async fn publish(client: Client, is_over: Arc<AtomicBool>) -> Result<usize, Erro
     Ok(count)
 }
 
-pub(crate) async fn from_open_to_enforce_and_back_nothing_is_lost_and_no_secret_logged()
--> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn from_open_to_enforce_and_back_nothing_is_lost_and_no_secret_logged() -> Result<()> {
     let mut node = Node::new(given::TOPOLOGY)?;
     let settings = node.file("settings");
     fs::create_dir(&settings)?;

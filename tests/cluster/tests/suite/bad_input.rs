@@ -6,9 +6,9 @@ use std::net::{TcpListener, TcpStream};
 
 use anyhow::Result;
 use millrace_client::{Applied, Client, Code, ConsumerOptions, Message, PublisherOptions};
-use millrace_cluster_tests::broker::Node;
 use millrace_proto::v1::publisher_client::PublisherClient;
 use millrace_proto::v1::{ApplyTopologyRequest, PublishRequest};
+use millrace_test_kit::broker::Node;
 use tokio::time::timeout;
 
 use crate::given::{self, SOON, assert_has};
@@ -21,7 +21,8 @@ const DATA_DIR_FOREIGN: Option<i32> = Some(13);
 const DATA_DIR_NEWER: Option<i32> = Some(14);
 const TOPOLOGY: Option<i32> = Some(16);
 
-pub(crate) async fn an_invalid_topology_names_the_field() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn an_invalid_topology_names_the_field() -> Result<()> {
     let yaml = given::TOPOLOGY.replace("maxDeliveries: 2", "maxDeliveries: 0");
     let ended = Node::new(&yaml)?.must_not_start().await?;
     assert_eq!(ended.code, TOPOLOGY, "{}", ended.log);
@@ -34,7 +35,8 @@ pub(crate) async fn an_invalid_topology_names_the_field() -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn a_bad_pattern_names_the_field() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bad_pattern_names_the_field() -> Result<()> {
     let yaml = given::TOPOLOGY.replace("orders.#", "orders..created");
     let ended = Node::new(&yaml)?.must_not_start().await?;
     assert_eq!(ended.code, TOPOLOGY, "{}", ended.log);
@@ -42,7 +44,8 @@ pub(crate) async fn a_bad_pattern_names_the_field() -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn an_unknown_queue_is_named() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unknown_queue_is_named() -> Result<()> {
     let (_node, broker) = given::broker().await?;
     let client = broker.client()?;
     let nowhere = "queue/default/nowhere";
@@ -81,7 +84,8 @@ pub(crate) async fn an_unknown_queue_is_named() -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn an_oversized_message_is_refused_and_its_neighbours_are_not() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn an_oversized_message_is_refused_and_its_neighbours_are_not() -> Result<()> {
     let (_node, broker) = given::broker().await?;
     let client = broker.client()?;
     let publisher = client.publisher("queue/default/small", PublisherOptions::default());
@@ -104,7 +108,8 @@ pub(crate) async fn an_oversized_message_is_refused_and_its_neighbours_are_not()
     Ok(())
 }
 
-pub(crate) async fn a_message_larger_than_any_limit_does_not_end_the_connection() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_larger_than_any_limit_does_not_end_the_connection() -> Result<()> {
     let (_node, broker) = given::broker().await?;
     let channel = tonic::transport::Endpoint::from_shared(broker.url())?
         .connect()
@@ -130,7 +135,8 @@ pub(crate) async fn a_message_larger_than_any_limit_does_not_end_the_connection(
     Ok(())
 }
 
-pub(crate) async fn a_publish_beyond_the_backlog_limit_is_refused() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_publish_beyond_the_backlog_limit_is_refused() -> Result<()> {
     let (_node, broker) = given::broker().await?;
     let client = broker.client()?;
     for n in 0..5 {
@@ -150,7 +156,8 @@ pub(crate) async fn a_publish_beyond_the_backlog_limit_is_refused() -> Result<()
     Ok(())
 }
 
-pub(crate) async fn garbage_on_the_port_harms_nobody() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn garbage_on_the_port_harms_nobody() -> Result<()> {
     let (_node, broker) = given::broker().await?;
     let client = broker.client()?;
     given::publish(&client, "queue/default/orders", "before").await?;
@@ -185,7 +192,8 @@ pub(crate) async fn garbage_on_the_port_harms_nobody() -> Result<()> {
     broker.stop().await
 }
 
-pub(crate) async fn a_data_directory_of_another_cluster_is_refused() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_data_directory_of_another_cluster_is_refused() -> Result<()> {
     let mut node = Node::new(given::TOPOLOGY)?.with(["--cluster-id", "first"]);
     node.start().await?.stop().await?;
     let mut other = node.with(["--cluster-id", "second"]);
@@ -196,7 +204,8 @@ pub(crate) async fn a_data_directory_of_another_cluster_is_refused() -> Result<(
     Ok(())
 }
 
-pub(crate) async fn a_data_directory_of_a_newer_version_is_refused() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_data_directory_of_a_newer_version_is_refused() -> Result<()> {
     let (mut node, broker) = given::broker().await?;
     broker.stop().await?;
     let identity = node.data_dir().join("identity");
@@ -215,7 +224,8 @@ pub(crate) async fn a_data_directory_of_a_newer_version_is_refused() -> Result<(
     Ok(())
 }
 
-pub(crate) async fn a_locked_data_directory_is_refused() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_locked_data_directory_is_refused() -> Result<()> {
     let (mut node, broker) = given::broker().await?;
     node.forget_address();
     let ended = node.must_not_start().await?;
@@ -224,7 +234,8 @@ pub(crate) async fn a_locked_data_directory_is_refused() -> Result<()> {
     broker.stop().await
 }
 
-pub(crate) async fn a_port_in_use_is_named() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_port_in_use_is_named() -> Result<()> {
     let taken = TcpListener::bind("127.0.0.1:0")?;
     let address = taken.local_addr()?.to_string();
     let mut node = Node::new(given::TOPOLOGY)?;
@@ -235,7 +246,8 @@ pub(crate) async fn a_port_in_use_is_named() -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn control_on_all_addresses_needs_a_token() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn control_on_all_addresses_needs_a_token() -> Result<()> {
     let node = Node::new(given::TOPOLOGY)?;
     let ended = node
         .with(["--control-listen", "0.0.0.0:0"])
@@ -246,7 +258,8 @@ pub(crate) async fn control_on_all_addresses_needs_a_token() -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn the_control_port_wants_the_right_token() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_control_port_wants_the_right_token() -> Result<()> {
     let node = Node::new(given::TOPOLOGY)?;
     let file = node.file("token");
     fs::write(&file, "right-token-of-32-characters-0123\n")?;
@@ -280,7 +293,7 @@ pub(crate) async fn the_control_port_wants_the_right_token() -> Result<()> {
     // The broker reads the file again when it changes, as a Secret that was rotated.
     fs::write(&file, "another-token-of-32-characters-45\n")?;
     let control = broker.control("another-token-of-32-characters-45")?;
-    millrace_cluster_tests::wait::until("the new token to be taken", SOON, async || {
+    millrace_test_kit::wait::until("the new token to be taken", SOON, async || {
         Ok(control.metadata().await.ok())
     })
     .await?;

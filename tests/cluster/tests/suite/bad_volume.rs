@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use millrace_client::Applied;
-use millrace_cluster_tests::broker::{Broker, Node};
-use millrace_cluster_tests::numbered::Book;
-use millrace_cluster_tests::volume::{Operation, Volume};
-use millrace_cluster_tests::wait::until;
+use millrace_test_kit::broker::{Broker, Node};
+use millrace_test_kit::numbered::Book;
+use millrace_test_kit::volume::{Operation, Volume};
+use millrace_test_kit::wait::until;
 
 use crate::given::{self, SOON, assert_has};
 
@@ -62,16 +62,18 @@ async fn a_failing_journal_ends_the_broker(operation: Operation) -> Result<()> {
     broker.stop().await
 }
 
-pub(crate) async fn a_failed_sync_ends_the_broker_and_is_not_tried_again() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_sync_ends_the_broker_and_is_not_tried_again() -> Result<()> {
     a_failing_journal_ends_the_broker(Operation::Sync).await
 }
 
-pub(crate) async fn a_failed_write_ends_the_broker_and_is_not_tried_again() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_write_ends_the_broker_and_is_not_tried_again() -> Result<()> {
     a_failing_journal_ends_the_broker(Operation::Write).await
 }
 
-pub(crate) async fn a_checkpoint_whose_sync_fails_ends_the_broker_and_loses_nothing() -> Result<()>
-{
+#[tokio::test(flavor = "multi_thread")]
+async fn a_checkpoint_whose_sync_fails_ends_the_broker_and_loses_nothing() -> Result<()> {
     let (mut node, volume) = node()?;
     let mut broker = node.start().await?;
     let mut book = Book::new(&broker.client()?, QUEUE, MESSAGE_BYTES);
@@ -90,8 +92,8 @@ pub(crate) async fn a_checkpoint_whose_sync_fails_ends_the_broker_and_loses_noth
     broker.stop().await
 }
 
-pub(crate) async fn an_unreadable_segment_is_an_error_to_its_reader_and_to_nobody_else()
--> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unreadable_segment_is_an_error_to_its_reader_and_to_nobody_else() -> Result<()> {
     let (mut node, volume) = node()?;
     let broker = node.start().await?;
     let client = broker.client()?;

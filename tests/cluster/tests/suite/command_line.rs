@@ -3,8 +3,8 @@
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result};
-use millrace_cluster_tests::broker::Broker;
-use millrace_cluster_tests::program::{self, Said};
+use millrace_test_kit::broker::Broker;
+use millrace_test_kit::program::{self, Said};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -40,7 +40,8 @@ fn json(line: &str) -> Result<Value> {
     Ok(serde_json::from_str(line)?)
 }
 
-pub(crate) async fn lines_go_through_a_topic_into_a_queue() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn lines_go_through_a_topic_into_a_queue() -> Result<()> {
     let (_node, broker) = given::broker().await?;
     let lines = "{\"kind\":\"orders\",\"who\":{\"name\":\"a\"},\"n\":1}\n\
                  {\"kind\":\"other\",\"who\":{\"name\":\"b\"},\"n\":2}\n\
@@ -72,7 +73,8 @@ pub(crate) async fn lines_go_through_a_topic_into_a_queue() -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn read_starts_where_it_is_told() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn read_starts_where_it_is_told() -> Result<()> {
     let (_node, broker) = given::broker().await?;
     let publish = "publish topic/events --lines --key same";
     said(&broker, publish, "zero\none\ntwo\n").await?;
@@ -124,7 +126,8 @@ pub(crate) async fn read_starts_where_it_is_told() -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn rejected_and_retried_messages_become_dead_letters() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn rejected_and_retried_messages_become_dead_letters() -> Result<()> {
     let (_node, broker) = given::broker().await?;
     said(&broker, "publish queue/orders --message bad", "").await?;
     let reject = "consume queue/orders --count 1 --reject --note hopeless --wait 20s";
@@ -151,7 +154,8 @@ pub(crate) async fn rejected_and_retried_messages_become_dead_letters() -> Resul
     Ok(())
 }
 
-pub(crate) async fn list_describe_and_peek_show_what_is_there() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn list_describe_and_peek_show_what_is_there() -> Result<()> {
     let (_node, broker) = given::broker().await?;
     said(&broker, "publish queue/orders --lines", "one\ntwo\n").await?;
     let list = said(&broker, "list", "").await?;
@@ -197,7 +201,8 @@ pub(crate) async fn list_describe_and_peek_show_what_is_there() -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn exit_codes_tell_failures_apart() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn exit_codes_tell_failures_apart() -> Result<()> {
     let (_node, broker) = given::broker().await?;
     let long_subject = format!(
         "publish queue/orders --message x --subject {}",
@@ -241,7 +246,8 @@ pub(crate) async fn exit_codes_tell_failures_apart() -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn a_closed_pipe_ends_quietly_and_loses_nothing() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_pipe_ends_quietly_and_loses_nothing() -> Result<()> {
     let (_node, broker) = given::broker().await?;
     // More than the 64 KiB that fit into a pipe.
     let lines: String = (0..20_000).map(|n| format!("{n}\n")).collect();
@@ -282,7 +288,8 @@ pub(crate) async fn a_closed_pipe_ends_quietly_and_loses_nothing() -> Result<()>
     Ok(())
 }
 
-pub(crate) async fn a_consumer_that_is_asked_to_end_settles_what_it_took() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_that_is_asked_to_end_settles_what_it_took() -> Result<()> {
     use std::io::{BufRead as _, BufReader, Read as _};
     let (_node, broker) = given::broker().await?;
     said(&broker, "publish queue/orders --lines", "one\n").await?;
@@ -314,7 +321,8 @@ pub(crate) async fn a_consumer_that_is_asked_to_end_settles_what_it_took() -> Re
     Ok(())
 }
 
-pub(crate) async fn publish_outlives_a_restart_of_the_broker() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn publish_outlives_a_restart_of_the_broker() -> Result<()> {
     let (mut node, broker) = given::broker().await?;
     let mut publish = millrace(&broker, "publish queue/orders --lines --timeout 60s")?;
     publish.stdin(Stdio::piped()).stderr(Stdio::piped());

@@ -5,22 +5,27 @@ use anyhow::Result;
 use millrace_cluster_tests::conformance::language::Language;
 use millrace_cluster_tests::conformance::on_each_change;
 
-pub(crate) async fn the_rust_client_conforms() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rust_client_conforms() -> Result<()> {
     on_each_change(Language::Rust).await
 }
 
-pub(crate) async fn the_python_client_conforms() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_python_client_conforms() -> Result<()> {
     on_each_change(Language::Python).await
 }
 
-pub(crate) async fn the_go_client_conforms() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_go_client_conforms() -> Result<()> {
     on_each_change(Language::Go).await
 }
 
-pub(crate) async fn the_node_client_conforms() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_node_client_conforms() -> Result<()> {
     on_each_change(Language::Node).await
 }
 
-pub(crate) async fn the_java_client_conforms() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_java_client_conforms() -> Result<()> {
     on_each_change(Language::Java).await
 }

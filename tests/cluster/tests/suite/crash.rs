@@ -8,7 +8,8 @@ use crate::given;
 
 const QUEUE: &str = "queue/default/orders";
 
-pub(crate) async fn acknowledged_messages_survive_kills_at_random_points() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn acknowledged_messages_survive_kills_at_random_points() -> Result<()> {
     let options = rounds::Options { rounds: 3, seed: 7 };
     let verdict = rounds::run(options).await?;
     println!("{}\n{}", verdict.details(), verdict.line());
@@ -22,7 +23,8 @@ pub(crate) async fn acknowledged_messages_survive_kills_at_random_points() -> Re
     Ok(())
 }
 
-pub(crate) async fn settlements_and_attempts_survive_a_kill() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn settlements_and_attempts_survive_a_kill() -> Result<()> {
     let (mut node, broker) = given::broker().await?;
     let client = broker.client()?;
     for payload in ["accepted", "retried", "untouched"] {

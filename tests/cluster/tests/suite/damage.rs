@@ -6,10 +6,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use millrace_cluster_tests::broker::{Broker, Node};
-use millrace_cluster_tests::wait::until;
 use millrace_proto::v1;
 use millrace_proto::v1::publisher_client::PublisherClient;
+use millrace_test_kit::broker::{Broker, Node};
+use millrace_test_kit::wait::until;
 
 use crate::given::{self, SOON, assert_has};
 
@@ -125,7 +125,8 @@ async fn refusing(broker: &Broker) -> Result<Vec<(usize, v1::Error)>> {
     Ok(refusing)
 }
 
-pub(crate) async fn damage_in_the_journal_is_named_and_the_other_shards_serve() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_in_the_journal_is_named_and_the_other_shards_serve() -> Result<()> {
     let mut node = Node::new(&topology())?.with(["--journal-file-size", "1Mi"]);
     let broker = node.start().await?;
     let client = broker.client()?;
@@ -164,7 +165,8 @@ pub(crate) async fn damage_in_the_journal_is_named_and_the_other_shards_serve() 
     broker.stop().await
 }
 
-pub(crate) async fn damage_in_a_segment_is_named_to_its_reader_and_ends_nothing() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_in_a_segment_is_named_to_its_reader_and_ends_nothing() -> Result<()> {
     let mut node = Node::new(&topology())?
         .with(["--memory-limit", "8Mi"])
         .with(["--journal-file-size", "1Mi"]);

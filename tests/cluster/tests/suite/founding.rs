@@ -8,8 +8,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use millrace_client::{Client, ReceiveOptions};
-use millrace_cluster_tests::broker::{Broker, Launch, Node};
-use millrace_cluster_tests::wait::until;
 use millrace_proto::membership::v1::identify_response::State;
 use millrace_proto::membership::v1::membership_client::MembershipClient;
 use millrace_proto::membership::v1::{
@@ -17,6 +15,8 @@ use millrace_proto::membership::v1::{
 };
 use millrace_proto::v1::cluster_client::ClusterClient;
 use millrace_proto::v1::{NodeRequest, NodesRequest};
+use millrace_test_kit::broker::{Broker, Launch, Node};
+use millrace_test_kit::wait::until;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
@@ -155,7 +155,8 @@ impl Three {
     }
 }
 
-pub(crate) async fn three_nodes_found_one_cluster_in_any_order() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn three_nodes_found_one_cluster_in_any_order() -> Result<()> {
     let mut three = Three::new("--peers")?;
     let last = three.launch(2)?;
     let first = three.launch(0)?;
@@ -189,7 +190,8 @@ pub(crate) async fn three_nodes_found_one_cluster_in_any_order() -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn a_node_whose_disk_is_lost_founds_nothing_again() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_disk_is_lost_founds_nothing_again() -> Result<()> {
     let mut three = Three::new("--peers")?;
     let mut running = three.start([0, 1, 2]).await?;
     let record = three.record().await?;
@@ -207,7 +209,8 @@ pub(crate) async fn a_node_whose_disk_is_lost_founds_nothing_again() -> Result<(
     three.carries("with it").await
 }
 
-pub(crate) async fn a_node_that_was_struck_off_comes_back_with_its_old_disk() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_was_struck_off_comes_back_with_its_old_disk() -> Result<()> {
     let mut three = Three::new("--peers")?;
     let mut running = three.start([0, 1, 2]).await?;
     let last = running.pop().context("three of them")?;
@@ -241,7 +244,8 @@ pub(crate) async fn a_node_that_was_struck_off_comes_back_with_its_old_disk() ->
     three.carries("with it").await
 }
 
-pub(crate) async fn a_record_that_was_sent_to_some_reaches_those_who_come_later() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_that_was_sent_to_some_reaches_those_who_come_later() -> Result<()> {
     let mut three = Three::new("--join")?;
     let mut launched = Vec::new();
     for place in 0..3 {

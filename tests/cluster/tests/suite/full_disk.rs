@@ -2,9 +2,9 @@
 
 use anyhow::{Context as _, Result};
 use millrace_client::{Applied, Client};
-use millrace_cluster_tests::broker::Node;
-use millrace_cluster_tests::numbered::Book;
-use millrace_cluster_tests::small_disk::SmallDisk;
+use millrace_test_kit::broker::Node;
+use millrace_test_kit::numbered::Book;
+use millrace_test_kit::small_disk::SmallDisk;
 
 use crate::given;
 
@@ -37,7 +37,8 @@ async fn fill(client: &Client) -> Result<Book> {
     Ok(book)
 }
 
-pub(crate) async fn a_full_disk_refuses_publishes_and_loses_nothing() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_disk_refuses_publishes_and_loses_nothing() -> Result<()> {
     let (mut node, disk) = node()?;
     let broker = node.start().await?;
     let client = broker.client()?;
@@ -55,7 +56,8 @@ pub(crate) async fn a_full_disk_refuses_publishes_and_loses_nothing() -> Result<
     broker.stop().await
 }
 
-pub(crate) async fn a_broker_killed_at_a_full_disk_starts_again_and_has_everything() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_killed_at_a_full_disk_starts_again_and_has_everything() -> Result<()> {
     let (mut node, _disk) = node()?;
     let broker = node.start().await?;
     let mut book = fill(&broker.client()?).await?;
@@ -76,8 +78,8 @@ pub(crate) async fn a_broker_killed_at_a_full_disk_starts_again_and_has_everythi
     broker.stop().await
 }
 
-pub(crate) async fn a_disk_that_others_fill_to_the_last_block_stops_publishing_only() -> Result<()>
-{
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_that_others_fill_to_the_last_block_stops_publishing_only() -> Result<()> {
     let (mut node, disk) = node()?;
     let broker = node.start().await?;
     let client = broker.client()?;
@@ -93,7 +95,7 @@ pub(crate) async fn a_disk_that_others_fill_to_the_last_block_stops_publishing_o
     // The preallocated files are enough for settlements and for a restart.
     let received = given::take(&client, QUEUE).await?;
     given::settle(&client, QUEUE, &received, millrace_client::Settle::Accept).await??;
-    let number = millrace_cluster_tests::numbered::number(&received.message.payload);
+    let number = millrace_test_kit::numbered::number(&received.message.payload);
     book.acknowledged.remove(&number.context("whole")?);
     broker.kill();
     let broker = node.start().await?;
@@ -107,8 +109,8 @@ pub(crate) async fn a_disk_that_others_fill_to_the_last_block_stops_publishing_o
     broker.stop().await
 }
 
-pub(crate) async fn a_small_disk_with_default_options_has_room_again_once_all_is_taken()
--> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_disk_with_default_options_has_room_again_once_all_is_taken() -> Result<()> {
     let mut node = Node::new(given::TOPOLOGY)?;
     let disk = SmallDisk::mount(&node.data_dir(), &node.file("image"), SMALL_DISK_MEBIBYTES)?;
     let broker = node.start().await?;

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result};
 use millrace_client::{
     Client, Error, Message, PublisherOptions, ReceiveOptions, Received, Settle, Settlement,
 };
-use millrace_cluster_tests::broker::{Broker, Node};
+use millrace_test_kit::broker::{Broker, Node};
 use std::time::Duration;
 
 /// Time limit for a message that must arrive.

@@ -5,13 +5,13 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
-use millrace_cluster_tests::program;
-use millrace_cluster_tests::suite::skip;
+use anyhow::{Result, bail, ensure};
+use millrace_test_kit::program;
 
 use crate::tasks::{self, REPOSITORY_URL, Repository, Stage};
 
-pub(crate) async fn the_go_client_passes_its_linters_and_tests() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_go_client_passes_its_linters_and_tests() -> Result<()> {
     let client = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto/clients/go");
     for (name, arguments) in [
         ("go", "version"),
@@ -24,7 +24,7 @@ pub(crate) async fn the_go_client_passes_its_linters_and_tests() -> Result<()> {
         command.env("MILLRACE_BIN", program::path()?);
         let said = program::run(command, "").await;
         if arguments == "version" && said.is_err() {
-            return skip("go is not installed");
+            bail!("go is not installed");
         }
         let said = said?;
         let told = said.lines.join("\n");
@@ -34,7 +34,8 @@ pub(crate) async fn the_go_client_passes_its_linters_and_tests() -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn the_go_client_is_installed_from_git_and_does_the_tasks() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_go_client_is_installed_from_git_and_does_the_tasks() -> Result<()> {
     let repository = Repository::with("go").await?;
     let stage = Stage::new().await?;
     let tasks = fs::read_to_string(tasks::source("tasks.go"))?;
@@ -52,7 +53,7 @@ pub(crate) async fn the_go_client_is_installed_from_git_and_does_the_tasks() -> 
         let mut go = repository.command("go", arguments);
         go.current_dir(repository.file("shop"));
         go.env("GOPRIVATE", module.to_owned() + ".git");
-        program::install(go).await?;
+        program::succeed(go).await?;
     }
 
     let [tasks, readme] = ["bin/tasks", "bin/worker"].map(|name| repository.file(name));

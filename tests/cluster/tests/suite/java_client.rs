@@ -7,11 +7,13 @@ use std::process::Command;
 use std::{env, fs};
 
 use anyhow::Result;
-use millrace_cluster_tests::{java, program};
+use millrace_cluster_tests::java;
+use millrace_test_kit::program;
 
 use crate::tasks::{self, Stage};
 
-pub(crate) async fn the_java_client_passes_its_linters_and_tests() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_java_client_passes_its_linters_and_tests() -> Result<()> {
     let folder = java::client("java-client", &["--activate-profiles", "check"]).await?;
     let mut maven = java::maven(&folder, "verify --activate-profiles check");
     maven.env("MILLRACE_BIN", program::path()?);

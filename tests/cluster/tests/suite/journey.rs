@@ -9,11 +9,11 @@ use millrace_client::{
     Client, Header, HeaderList, Message, Origin, PublisherOptions, ReceiveOptions, Settle,
     Settlement, Value,
 };
-use millrace_cluster_tests::chance::Chance;
-use millrace_cluster_tests::nodes::Nodes;
 use millrace_proto::v1::PublishRequest;
 use millrace_proto::v1::publish_result::Outcome;
 use millrace_proto::v1::publisher_client::PublisherClient;
+use millrace_test_kit::chance::Chance;
+use millrace_test_kit::nodes::Nodes;
 use prost::Message as _;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use prost_types::{Duration, FileDescriptorSet, Timestamp};
@@ -50,7 +50,8 @@ const REFUSED: [u32; 2] = [20, 23];
 /// Messages by their ids.
 type Messages = BTreeMap<String, Message>;
 
-pub(crate) async fn a_message_keeps_all_that_its_sender_said_wherever_it_goes() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_keeps_all_that_its_sender_said_wherever_it_goes() -> Result<()> {
     let seed = Chance::new(u64::from(std::process::id())).next();
     eprintln!("seed {seed}");
     let mut chance = Chance::new(seed);

@@ -9,7 +9,8 @@ use crate::given::{self, SOON};
 
 const QUEUE: &str = "queue/default/orders";
 
-pub(crate) async fn sigterm_drains_and_nothing_is_lost() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn sigterm_drains_and_nothing_is_lost() -> Result<()> {
     let (mut node, mut broker) = given::broker().await?;
     let options = PublisherOptions {
         retry_unknown: false,
@@ -38,9 +39,10 @@ pub(crate) async fn sigterm_drains_and_nothing_is_lost() -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn a_second_sigterm_ends_the_process_at_once() -> Result<()> {
-    let mut node = millrace_cluster_tests::broker::Node::new(given::TOPOLOGY)?
-        .with(["--drain-timeout", "10m"]);
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_sigterm_ends_the_process_at_once() -> Result<()> {
+    let mut node =
+        millrace_test_kit::broker::Node::new(given::TOPOLOGY)?.with(["--drain-timeout", "10m"]);
     let mut broker = node.start().await?;
     let client = broker.client()?;
     given::publish(&client, QUEUE, "held").await?;
@@ -51,7 +53,7 @@ pub(crate) async fn a_second_sigterm_ends_the_process_at_once() -> Result<()> {
         .context("a delivery")??;
     broker.signal(Signal::TERM)?;
     let metrics = broker.addresses().metrics;
-    millrace_cluster_tests::wait::until("the drain to begin", SOON, async || {
+    millrace_test_kit::wait::until("the drain to begin", SOON, async || {
         Ok(is_unready(metrics).then_some(()))
     })
     .await?;
@@ -75,7 +77,8 @@ fn is_unready(metrics: std::net::SocketAddr) -> bool {
     asked.is_ok() && answer.starts_with("HTTP/1.1 503")
 }
 
-pub(crate) async fn a_session_goes_on_after_the_broker_was_killed() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_goes_on_after_the_broker_was_killed() -> Result<()> {
     let (mut node, broker) = given::broker().await?;
     let client = broker.client()?;
     for payload in ["one", "two"] {

@@ -4,10 +4,10 @@
 //! sectors and reordered writes are tested by the simulator (`tests/sim`).
 
 use anyhow::Result;
-use millrace_cluster_tests::broker::Node;
-use millrace_cluster_tests::numbered::Book;
-use millrace_cluster_tests::small_disk::SmallDisk;
-use millrace_cluster_tests::wait::until;
+use millrace_test_kit::broker::Node;
+use millrace_test_kit::numbered::Book;
+use millrace_test_kit::small_disk::SmallDisk;
+use millrace_test_kit::wait::until;
 
 use crate::given::{self, SOON};
 
@@ -18,7 +18,8 @@ const CUTS: usize = 4;
 const MESSAGES: usize = 150;
 const MESSAGE_BYTES: usize = 20_000;
 
-pub(crate) async fn nothing_acknowledged_is_lost_when_the_power_goes() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_acknowledged_is_lost_when_the_power_goes() -> Result<()> {
     let mut node = Node::new(given::TOPOLOGY)?
         .with(["--memory-limit", "16Mi"])
         .with(["--journal-file-size", "1Mi"]);

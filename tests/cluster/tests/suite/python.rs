@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result};
-use millrace_cluster_tests::process::Process;
-use millrace_cluster_tests::program;
 use millrace_cluster_tests::python::environment;
+use millrace_test_kit::process::Process;
+use millrace_test_kit::program;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::given::{self, assert_has};
@@ -51,7 +51,8 @@ async fn python_program(program: &str, stubs: &Path) -> Result<Command> {
     Ok(command)
 }
 
-pub(crate) async fn a_client_generated_from_the_protocol_files_works() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_generated_from_the_protocol_files_works() -> Result<()> {
     let (node, broker) = given::broker().await?;
     let program = "tests/cluster/python/client.py";
     let mut client = python_program(program, &node.file("stubs")).await?;
@@ -69,7 +70,8 @@ pub(crate) async fn a_client_generated_from_the_protocol_files_works() -> Result
     broker.stop().await
 }
 
-pub(crate) async fn the_programs_in_the_documentation_work() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_programs_in_the_documentation_work() -> Result<()> {
     let (node, broker) = given::broker().await?;
     let server = broker.addresses().clients.to_string();
     let stubs = node.file("stubs");

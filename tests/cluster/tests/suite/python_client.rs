@@ -6,14 +6,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use millrace_cluster_tests::{program, python};
+use millrace_cluster_tests::python;
+use millrace_test_kit::program;
 
 use crate::tasks::{self, REPOSITORY_URL, Repository, Stage};
 
 /// What the linters check, from the client's folder.
 const SOURCES: &str = "src tests conform.py ../../../docs/examples/tasks/tasks.py";
 
-pub(crate) async fn the_python_client_passes_its_linters_and_tests() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_python_client_passes_its_linters_and_tests() -> Result<()> {
     let python = python::for_client().await?;
     let client = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto/clients/python");
     let client = client.canonicalize()?;
@@ -30,7 +32,8 @@ pub(crate) async fn the_python_client_passes_its_linters_and_tests() -> Result<(
     Ok(())
 }
 
-pub(crate) async fn the_python_client_is_installed_from_git_and_does_the_tasks() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_python_client_is_installed_from_git_and_does_the_tasks() -> Result<()> {
     let python = python::for_client().await?;
     let repository = Repository::with("python").await?;
     let pip = |arguments: &str| {

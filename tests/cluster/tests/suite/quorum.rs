@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use millrace_client::{Applied, Client, ClientOptions, Error, ReceiveOptions};
-use millrace_cluster_tests::nodes::Nodes;
-use millrace_cluster_tests::numbered::Book;
-use millrace_cluster_tests::wait::until;
 use millrace_proto::v1::publish_result::Outcome;
 use millrace_proto::v1::publisher_client::PublisherClient;
 use millrace_proto::v1::{self, PublishRequest};
+use millrace_test_kit::nodes::Nodes;
+use millrace_test_kit::numbered::Book;
+use millrace_test_kit::wait::until;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request};
@@ -75,8 +75,8 @@ async fn refuses(book: &mut Book, client: &Client) -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn without_a_majority_calls_are_refused_as_retryable_and_none_hangs() -> Result<()>
-{
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_majority_calls_are_refused_as_retryable_and_none_hangs() -> Result<()> {
     let mut nodes = three(|_| Ok(())).await?;
     let leader = nodes.leader_of(QUEUE).await?;
     let client = client_of(&nodes, leader)?;
@@ -123,8 +123,8 @@ async fn publish_within(channel: Channel, time: Duration) -> Result<Option<v1::E
     }
 }
 
-pub(crate) async fn what_is_under_way_without_a_majority_ends_as_unknown_by_its_deadline()
--> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_under_way_without_a_majority_ends_as_unknown_by_its_deadline() -> Result<()> {
     let mut nodes = three(|_| Ok(())).await?;
     let leader = nodes.leader_of(QUEUE).await?;
     let client = client_of(&nodes, leader)?;
@@ -157,7 +157,8 @@ pub(crate) async fn what_is_under_way_without_a_majority_ends_as_unknown_by_its_
     nodes.stop_all().await
 }
 
-pub(crate) async fn a_leader_that_is_cut_off_refuses_and_the_others_go_on() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_is_cut_off_refuses_and_the_others_go_on() -> Result<()> {
     let mut nodes = three(|_| Ok(())).await?;
     let leader = nodes.leader_of(QUEUE).await?;
     let (inside, outside) = (leader, (leader + 1) % 3);
@@ -181,7 +182,8 @@ pub(crate) async fn a_leader_that_is_cut_off_refuses_and_the_others_go_on() -> R
     nodes.stop_all().await
 }
 
-pub(crate) async fn a_followers_full_disk_stops_publishing_only_and_no_node() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_followers_full_disk_stops_publishing_only_and_no_node() -> Result<()> {
     let mut nodes = three(Nodes::mount).await?;
     let leader = nodes.leader_of(QUEUE).await?;
     let (follower, client) = ((leader + 1) % 3, client_of(&nodes, leader)?);

@@ -5,12 +5,11 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use millrace_client::{Client, ConsumerOptions};
-use millrace_cluster_tests::broker::Node;
-use millrace_cluster_tests::nodes::Nodes;
-use millrace_cluster_tests::numbered::Book;
-use millrace_cluster_tests::suite::skip;
+use millrace_test_kit::broker::Node;
+use millrace_test_kit::nodes::Nodes;
+use millrace_test_kit::numbered::Book;
 use tokio::time::timeout;
 
 use crate::given::{self, SOON};
@@ -28,7 +27,7 @@ const RECEIVED: &str = "millrace_snapshots_received_total";
 fn released() -> Result<PathBuf> {
     match std::env::var_os("MILLRACE_RELEASED_BIN") {
         Some(path) => Ok(path.into()),
-        None => skip("MILLRACE_RELEASED_BIN names no released broker"),
+        None => bail!("MILLRACE_RELEASED_BIN names no released broker"),
     }
 }
 
@@ -42,7 +41,8 @@ async fn lease_is_refused(client: &Client) -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn the_released_broker_starts_again_on_the_disk_of_this_one() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_released_broker_starts_again_on_the_disk_of_this_one() -> Result<()> {
     let released = released()?;
     let mut node = Node::new(given::TOPOLOGY)?;
     let settings = node.file("settings");
@@ -100,7 +100,8 @@ pub(crate) async fn the_released_broker_starts_again_on_the_disk_of_this_one() -
     Ok(())
 }
 
-pub(crate) async fn snapshots_go_from_each_version_to_the_other() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshots_go_from_each_version_to_the_other() -> Result<()> {
     let released = released()?;
     let mut nodes = Nodes::new(3, given::TOPOLOGY, &OPTIONS).await?;
     nodes.disk(0).set_binary(Some(released));

@@ -12,9 +12,9 @@ use futures::stream::FuturesUnordered;
 use millrace_client::{
     Client, Durability, Message, Publisher, PublisherOptions, ReceiveOptions, Settle, Settlement,
 };
-use millrace_cluster_tests::nodes::Nodes;
-use millrace_cluster_tests::numbered::{body, number};
-use millrace_cluster_tests::wait::until;
+use millrace_test_kit::nodes::Nodes;
+use millrace_test_kit::numbered::{body, number};
+use millrace_test_kit::wait::until;
 use tokio::sync::watch;
 
 const QUEUE: &str = "queue/default/early";
@@ -95,7 +95,8 @@ async fn take(client: &Client, missing: &mut Acknowledged) -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn killed_leaders_lose_nothing_that_a_majority_had_in_memory() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn killed_leaders_lose_nothing_that_a_majority_had_in_memory() -> Result<()> {
     let mut nodes = Nodes::new(3, TOPOLOGY, &[]).await?;
     nodes.start_all().await?;
     for node in 0..nodes.len() {

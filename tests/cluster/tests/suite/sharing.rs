@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use millrace_client::ConsumerOptions;
-use millrace_cluster_tests::broker::Node;
-use millrace_cluster_tests::wait;
+use millrace_test_kit::broker::Node;
+use millrace_test_kit::wait;
 use tokio::time::timeout;
 
 use crate::given::{self, SOON};
@@ -15,7 +15,8 @@ const MESSAGES: usize = 50;
 /// The message that a consumer handles, and those that it requests in advance.
 const KEPT_MAX: usize = 1 + 2;
 
-pub(crate) async fn a_busy_consumer_leaves_the_backlog_to_others() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_consumer_leaves_the_backlog_to_others() -> Result<()> {
     let (_node, broker) = given::broker().await?;
     let client = broker.client()?;
     for n in 0..MESSAGES {
@@ -41,8 +42,8 @@ spec:
   delivery: {ackDeadline: 1s, maxDeliveries: 1}
 ";
 
-pub(crate) async fn a_message_that_takes_many_leases_costs_neither_itself_nor_its_neighbours()
--> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_takes_many_leases_costs_neither_itself_nor_its_neighbours() -> Result<()> {
     let mut node = Node::new(SHORT_LEASES)?;
     let broker = node.start().await?;
     let client = broker.client()?;

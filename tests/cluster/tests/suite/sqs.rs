@@ -7,9 +7,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context as _, Result};
 use millrace_access::issuer::{AUDIENCE, ISSUER, TestKey};
 use millrace_client::{Header, PublisherOptions, Value};
-use millrace_cluster_tests::broker::Node;
-use millrace_cluster_tests::program;
 use millrace_cluster_tests::python::environment;
+use millrace_test_kit::broker::Node;
+use millrace_test_kit::program;
 use serde_json::json;
 
 use crate::given;
@@ -40,11 +40,13 @@ pub(crate) async fn python() -> Result<PathBuf> {
     environment("venv-sqs", &PACKAGES, probe).await
 }
 
-pub(crate) async fn a_service_with_boto3_only_changes_its_endpoint() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_with_boto3_only_changes_its_endpoint() -> Result<()> {
     serve(python().await?).await
 }
 
-pub(crate) async fn a_service_of_the_year_2022_works_with_the_older_protocol() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_of_the_year_2022_works_with_the_older_protocol() -> Result<()> {
     serve(environment("venv-sqs-2022", &OLD_PACKAGES, "import boto3").await?).await
 }
 
@@ -91,7 +93,8 @@ rights:
 - {users: [billing], verbs: [publish, consume], queues: [default/orders]}
 ";
 
-pub(crate) async fn an_access_key_opens_what_its_user_may_use() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn an_access_key_opens_what_its_user_may_use() -> Result<()> {
     let python = python().await?;
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("access.yaml");
@@ -113,7 +116,8 @@ pub(crate) async fn an_access_key_opens_what_its_user_may_use() -> Result<()> {
 }
 
 /// Runs a script with the environment that a pod has: a token file, and the cluster's address.
-pub(crate) async fn a_pod_logs_in_with_the_token_of_its_service_account() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pod_logs_in_with_the_token_of_its_service_account() -> Result<()> {
     let python = python().await?;
     let directory = tempfile::tempdir()?;
     let path = |name: &str| directory.path().join(name);

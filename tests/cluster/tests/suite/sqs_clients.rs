@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use millrace_cluster_tests::broker::{Broker, Node};
+use millrace_cluster_tests::java;
 use millrace_cluster_tests::python::{cache, environment};
-use millrace_cluster_tests::{java, program};
+use millrace_test_kit::broker::{Broker, Node};
+use millrace_test_kit::program;
 
 use crate::sqs;
 
@@ -78,12 +79,13 @@ async fn packages(name: &str, list: &str, install: &str) -> Result<PathBuf> {
     let mut words = install.split(' ');
     let mut command = Command::new(words.next().unwrap_or_default());
     command.current_dir(&folder).args(words);
-    program::install(command).await?;
+    program::succeed(command).await?;
     fs::write(installed, wanted)?;
     Ok(folder)
 }
 
-pub(crate) async fn a_service_with_the_sdk_for_javascript_works() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_with_the_sdk_for_javascript_works() -> Result<()> {
     let install = "npm install --ignore-scripts --no-audit --no-fund";
     let folder = packages("sqs-node", "node/package.json", install).await?;
     // Node searches packages beside the program.
@@ -94,7 +96,8 @@ pub(crate) async fn a_service_with_the_sdk_for_javascript_works() -> Result<()> 
     signing(client).await
 }
 
-pub(crate) async fn a_service_with_the_sdk_for_go_works() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_with_the_sdk_for_go_works() -> Result<()> {
     let folder = packages("sqs-go", "go/go.mod", "go mod download").await?;
     let program = folder.join("client");
     let mut build = Command::new("go");
@@ -104,7 +107,8 @@ pub(crate) async fn a_service_with_the_sdk_for_go_works() -> Result<()> {
     signing(Command::new(program)).await
 }
 
-pub(crate) async fn a_service_with_the_sdk_for_java_works() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_with_the_sdk_for_java_works() -> Result<()> {
     let install = "mvn --batch-mode --quiet --no-transfer-progress dependency:copy-dependencies \
                    -DoutputDirectory=dependency";
     let fetching = java::FETCHING.lock().await;
@@ -119,7 +123,8 @@ pub(crate) async fn a_service_with_the_sdk_for_java_works() -> Result<()> {
 }
 
 /// Celery creates its queue by itself.
-pub(crate) async fn a_celery_worker_retries_and_waits() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_celery_worker_retries_and_waits() -> Result<()> {
     let probe = "import boto3, celery, pycurl";
     let python = environment("venv-celery", &["celery[sqs]"], probe).await?;
     let mut node = Node::new(TOPOLOGY)?.with(["--client-objects", "10"]);
@@ -132,7 +137,8 @@ pub(crate) async fn a_celery_worker_retries_and_waits() -> Result<()> {
     broker.stop().await
 }
 
-pub(crate) async fn messages_go_between_boto3_and_a_worker_with_grpc() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_go_between_boto3_and_a_worker_with_grpc() -> Result<()> {
     let mut client = Command::new(sqs::python().await?);
     let mut node = Node::new(TOPOLOGY)?;
     let (broker, url) = start(&mut node).await?;

@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 use millrace_client::{Ack, Durability};
-use millrace_cluster_tests::ledger::{Copies, Ending, Ledger, Plan, Seen};
-use millrace_cluster_tests::nodes::Nodes;
+use millrace_test_kit::ledger::{Copies, Ending, Ledger, Plan, Seen};
+use millrace_test_kit::nodes::Nodes;
 use serde::Deserialize;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -123,7 +123,8 @@ fn record(ledger: &mut Ledger, event: Event) {
     }
 }
 
-pub(crate) async fn a_killed_leader_loses_no_message_of_sqs_clients() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_leader_loses_no_message_of_sqs_clients() -> Result<()> {
     let python = sqs::python().await?;
     let mut nodes = Nodes::new(3, TOPOLOGY, &[["--sqs-listen", "127.0.0.1:0"]]).await?;
     nodes.start_all().await?;

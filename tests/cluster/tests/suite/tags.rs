@@ -8,7 +8,8 @@ use crate::given::{self, SOON};
 
 const QUEUE: &str = "queue/default/orders";
 
-pub(crate) async fn a_stale_tag_is_refused_as_such() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stale_tag_is_refused_as_such() -> Result<()> {
     let (_node, broker) = given::broker().await?;
     let client = broker.client()?;
     given::publish(&client, QUEUE, "once").await?;
@@ -23,7 +24,8 @@ pub(crate) async fn a_stale_tag_is_refused_as_such() -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn a_forged_tag_is_refused_as_such() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forged_tag_is_refused_as_such() -> Result<()> {
     let (_node, broker) = given::broker().await?;
     let client = broker.client()?;
     given::publish(&client, QUEUE, "mine").await?;
@@ -48,7 +50,8 @@ pub(crate) async fn a_forged_tag_is_refused_as_such() -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn a_bad_tag_does_not_end_a_stream() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bad_tag_does_not_end_a_stream() -> Result<()> {
     let (_node, broker) = given::broker().await?;
     let client = broker.client()?;
     given::publish(&client, QUEUE, "one").await?;

@@ -12,9 +12,9 @@ use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::ServiceAccount;
 use millrace_client::{Client, ClientOptions, Settle};
-use millrace_cluster_tests::broker::{Broker, Node};
-use millrace_cluster_tests::process::Process;
-use millrace_cluster_tests::{ports, program, wait};
+use millrace_test_kit::broker::{Broker, Node};
+use millrace_test_kit::process::Process;
+use millrace_test_kit::{ports, program, wait};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -228,7 +228,7 @@ impl Repository {
             }
             git
         };
-        program::install(git("init --quiet --initial-branch main")).await?;
+        program::succeed(git("init --quiet --initial-branch main")).await?;
         program::succeed(git(&format!("add {folder}"))).await?;
         program::succeed(git("commit --quiet --no-gpg-sign --message client")).await?;
         Ok(repository)
@@ -280,7 +280,8 @@ fn marked_parts(program: &str) -> Vec<(&str, String)> {
     parts
 }
 
-pub(crate) async fn the_page_shows_the_ten_tasks_of_each_program() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_shows_the_ten_tasks_of_each_program() -> Result<()> {
     let page = fs::read_to_string(path("docs/client-tasks.md"))?;
     for (language, file) in PROGRAMS {
         let mut shown = Vec::new();
@@ -300,12 +301,14 @@ pub(crate) async fn the_page_shows_the_ten_tasks_of_each_program() -> Result<()>
     Ok(())
 }
 
-pub(crate) async fn the_tasks_work_in_rust() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_tasks_work_in_rust() -> Result<()> {
     let tasks = Command::new(program::workspace_binary("millrace-tasks")?);
     Stage::new().await?.run(tasks, None).await
 }
 
-pub(crate) async fn the_deployment_of_a_worker_fits_the_clients() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_deployment_of_a_worker_fits_the_clients() -> Result<()> {
     let template = fs::read_to_string(path("docs/examples/worker-deployment.yaml"))?;
     let documents: Vec<Value> = serde_saphyr::from_multiple(&template)?;
     let [account, deployment] = &documents[..] else {

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use anyhow::Result;
 use millrace_client::{Client, ClientOptions, Error};
-use millrace_cluster_tests::broker::{Broker, Node};
-use millrace_cluster_tests::wait;
+use millrace_test_kit::broker::{Broker, Node};
+use millrace_test_kit::wait;
 
 use crate::given::{self, SOON, assert_has};
 
@@ -39,7 +39,8 @@ fn client(broker: &Broker, authority: &[u8]) -> Result<Client> {
     Ok(Client::connect(options)?)
 }
 
-pub(crate) async fn clients_may_use_tls_and_a_new_certificate_needs_no_restart() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_may_use_tls_and_a_new_certificate_needs_no_restart() -> Result<()> {
     let node = Node::new(given::TOPOLOGY)?;
     let (certificate, key) = (node.file("tls.crt"), node.file("tls.key"));
     let first = renew(&certificate, &key)?;
@@ -74,7 +75,8 @@ pub(crate) async fn clients_may_use_tls_and_a_new_certificate_needs_no_restart()
     Ok(())
 }
 
-pub(crate) async fn a_certificate_that_cannot_be_used_is_named() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_that_cannot_be_used_is_named() -> Result<()> {
     let node = Node::new(given::TOPOLOGY)?;
     let (certificate, key) = (node.file("tls.crt"), node.file("tls.key"));
     renew(&certificate, &key)?;

@@ -1,7 +1,7 @@
 //! A volume with controllable faults: it can fail, be slow or be full. It is a FUSE file system
 //! that passes all operations on to a directory, except for those that shall fail with EIO.
 //!
-//! Needs `/dev/fuse` and the permission to mount; the reason for a skipped test names what is
+//! Needs `/dev/fuse` and the permission to mount; the error names what is
 //! missing. Reads are never answered from the kernel's cache, so a fault takes effect at once. A
 //! killed broker loses no written data; for failures of a whole machine, see the tests in `power`.
 
@@ -12,10 +12,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use fuser::{BackgroundSession, Config, MountOption};
 
-use crate::suite::skip;
 use passthrough::Passthrough;
 
 /// Operations that can fail.
@@ -91,15 +90,13 @@ impl Volume {
     /// Mounts a volume at `at` that stores its files in `backing`. Both directories are created.
     ///
     /// # Errors
-    /// The test is skipped if nothing can be mounted.
+    /// When nothing can be mounted.
     pub fn mount(at: &Path, backing: &Path) -> Result<Self> {
         if !Path::new("/dev/fuse").exists() {
-            return skip(
-                "there is no /dev/fuse: the kernel has no FUSE, or the container hides it",
-            );
+            bail!("there is no /dev/fuse: the kernel has no FUSE, or the container hides it",);
         }
         if !rustix::process::geteuid().is_root() {
-            return skip("mounting a volume that fails needs root");
+            bail!("mounting a volume that fails needs root");
         }
         for directory in [at, backing] {
             std::fs::create_dir_all(directory)?;
@@ -113,7 +110,7 @@ impl Volume {
                 faults,
                 session: Some(session),
             }),
-            Err(error) => skip(format!("a FUSE volume cannot be mounted here: {error}")),
+            Err(error) => bail!("a FUSE volume cannot be mounted here: {error}"),
         }
     }
 

@@ -1,6 +1,5 @@
 //! A real file system of limited size that a test creates and mounts: ext4 in an image file. If no
-//! loop device is available, tmpfs is used, which can also become full, but cannot lose power. If
-//! nothing can be mounted, the test is skipped with a note.
+//! loop device is available, tmpfs is used, which can also become full, but cannot lose power.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -8,8 +7,6 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, bail};
 use rustix::fs::OFlags;
-
-use crate::suite::skip;
 
 /// The ioctl `EXT4_IOC_SHUTDOWN`. After it, the file system answers every call with EIO and no
 /// longer writes anything.
@@ -39,10 +36,10 @@ impl SmallDisk {
     /// `at`, which is created.
     ///
     /// # Errors
-    /// The test is skipped if nothing can be mounted.
+    /// When nothing can be mounted.
     pub fn mount(at: &Path, image: &Path, mebibytes: u64) -> Result<Self> {
         if !rustix::process::geteuid().is_root() {
-            return skip("mounting a disk of limited size needs root");
+            bail!("mounting a disk of limited size needs root");
         }
         fs::create_dir_all(at)?;
         File::create(image)?.set_len(mebibytes << 20)?;
@@ -62,7 +59,7 @@ impl SmallDisk {
         let size = format!("size={mebibytes}m");
         tmpfs.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(at);
         if !runs(&mut tmpfs) {
-            return skip("neither an ext4 image nor a tmpfs can be mounted here");
+            bail!("neither an ext4 image nor a tmpfs can be mounted here");
         }
         Ok(disk)
     }
@@ -122,7 +119,7 @@ impl SmallDisk {
     /// When the file system is a tmpfs, or the kernel refuses.
     pub fn cut_power(&self) -> Result<()> {
         if self.kind == Kind::Tmpfs {
-            return skip("a tmpfs cannot lose power, and no ext4 image can be mounted here");
+            bail!("a tmpfs cannot lose power, and no ext4 image can be mounted here");
         }
         let flags = OFlags::RDONLY | OFlags::DIRECTORY;
         let top = rustix::fs::open(&self.at, flags, rustix::fs::Mode::empty())?;

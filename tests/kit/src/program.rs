@@ -10,7 +10,6 @@ use anyhow::{Context as _, Result, bail};
 use tokio::task::spawn_blocking;
 
 use crate::process::Process;
-use crate::suite::skip;
 
 /// Environment variable with the path of the binary. Without it, the binary is built and found
 /// beside the tests.
@@ -142,21 +141,6 @@ pub async fn succeed(command: Command) -> Result<()> {
         bail!("{shown}\n{}\n{}", said.lines.join("\n"), said.stderr);
     }
     Ok(())
-}
-
-/// Runs a command that installs packages.
-///
-/// # Errors
-/// When the command fails. The case is skipped if the machine does not have the program.
-pub async fn install(command: Command) -> Result<()> {
-    let tool = command.get_program().to_string_lossy().into_owned();
-    let is_missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
-    match succeed(command).await {
-        Err(error) if error.downcast_ref::<io::Error>().is_some_and(is_missing) => {
-            skip(format!("{tool} is not installed"))
-        }
-        result => result,
-    }
 }
 
 fn read_all(mut pipe: impl Read) -> io::Result<Vec<u8>> {

@@ -6,10 +6,10 @@ use std::process::Command;
 use std::{fs, io};
 
 use anyhow::Result;
+use millrace_test_kit::program;
 use tempfile::TempDir;
 use tokio::sync::Mutex;
 
-use crate::program;
 use crate::python::cache;
 
 /// Directories with downloaded packages and build results, which are not copied.
@@ -21,7 +21,7 @@ static INSTALLING: Mutex<()> = Mutex::const_new(());
 /// Creates a copy of the client. Its packages are installed once and kept between runs.
 ///
 /// # Errors
-/// When the packages cannot be installed. The case is skipped without npm.
+/// When the packages cannot be installed.
 pub async fn client() -> Result<TempDir> {
     let _installing = INSTALLING.lock().await;
     let client = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto/clients/node");
@@ -31,8 +31,8 @@ pub async fn client() -> Result<TempDir> {
     for name in ["package.json", "package-lock.json", ".npmrc"] {
         fs::copy(client.join(name), packages.join(name))?;
     }
-    let install = npm(&packages, "install --ignore-scripts --no-audit --no-fund");
-    program::install(install).await?;
+    let install = command(&packages, "install --ignore-scripts --no-audit --no-fund");
+    program::succeed(install).await?;
     let scratch = tempfile::tempdir_in(&packages)?;
     copy(&client, scratch.path())?;
     Ok(scratch)
@@ -40,7 +40,7 @@ pub async fn client() -> Result<TempDir> {
 
 /// Creates a command that runs npm in a directory. The arguments are separated by spaces.
 #[must_use]
-pub fn npm(place: &Path, arguments: &str) -> Command {
+pub fn command(place: &Path, arguments: &str) -> Command {
     let mut command = Command::new("npm");
     command.current_dir(place).args(arguments.split(' '));
     command

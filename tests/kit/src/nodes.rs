@@ -73,7 +73,7 @@ impl Nodes {
     /// Puts all disks on volumes that can be slowed down. Must be called before the first start.
     ///
     /// # Errors
-    /// The case is skipped if nothing can be mounted.
+    /// When nothing can be mounted.
     pub fn mount(&mut self) -> Result<()> {
         for disk in &self.disks {
             let backing = disk.file("backing");
