@@ -26,12 +26,15 @@ const NEXT_IMAGE: &str = concat!(
 const NODELESS: [&str; 3] = ["deletion", "crash", "scale"];
 
 /// Options of `cargo xtask kube`.
-#[derive(clap::Args)]
+#[derive(Default, clap::Args)]
 pub(crate) struct Options {
-    /// Suite to run: main, replicas, lifecycle, storage, restore, helm, measure, deletion, crash or
-    /// scale
+    /// Suite to run: short, main, replicas, lifecycle, storage, restore, helm, measure, deletion,
+    /// crash or scale
     #[arg(long, default_value = "main")]
     suite: String,
+    /// Version of Kubernetes in the project's own test cluster
+    #[arg(long, default_value = "newest", conflicts_with = "kubeconfig")]
+    kubernetes: Kubernetes,
     /// Kubeconfig of the cluster to use; by default, the project's own test cluster is started
     #[arg(long)]
     kubeconfig: Option<PathBuf>,
@@ -59,6 +62,24 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    /// All cases of a suite, on the project's own test cluster.
+    #[expect(dead_code, reason = "for the areas of `test --long`")]
+    pub(crate) fn of_suite(name: &str) -> Self {
+        Self {
+            suite: name.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    /// The same cases on the oldest Kubernetes that the charts accept.
+    #[expect(dead_code, reason = "for the areas of `test --long`")]
+    pub(crate) fn on_oldest_kubernetes(self) -> Self {
+        Self {
+            kubernetes: Kubernetes::Oldest,
+            ..self
+        }
+    }
+
     /// Identifies the selected cases and the cluster, because a result is only valid for these.
     pub(crate) fn suite(&self) -> String {
         let place = self.kubeconfig.as_ref().map(|path| path.display());
@@ -69,6 +90,36 @@ impl Options {
             place.map(|path| path.to_string())
         )
         .replace(char::is_whitespace, "_")
+    }
+
+    fn driver(&self) -> Driver {
+        match (self.driver, &self.kubeconfig) {
+            (Some(driver), _) => driver,
+            (None, Some(_)) => Driver::Plain,
+            (None, None) => Driver::Testbed,
+        }
+    }
+}
+
+/// The versions of Kubernetes that `tests/kube/testbed/build` pins.
+#[derive(Clone, Copy, Default, clap::ValueEnum)]
+enum Kubernetes {
+    #[default]
+    Newest,
+    /// The oldest that the charts accept; needs micromamba
+    Oldest,
+}
+
+impl Kubernetes {
+    /// Creates a command that selects this version of the test cluster.
+    fn command(self, house: &House, program: &Path) -> Command {
+        let name = match self {
+            Self::Newest => "newest",
+            Self::Oldest => "oldest",
+        };
+        let mut command = house.command(program);
+        command.env("TESTBED_KUBERNETES", name);
+        command
     }
 }
 
@@ -128,36 +179,61 @@ impl Drop for EarlyBuild {
     }
 }
 
-/// Builds everything and runs a suite.
+/// Installs and compiles everything that [`run`] needs. No cluster starts.
+///
+/// # Errors
+/// When something is missing or does not build.
+#[expect(dead_code, reason = "for the areas of `test --long`")]
+pub(crate) fn prepare(house: &House, options: &Options) -> Result<()> {
+    suite_command(house, options).map(drop)
+}
+
+/// Builds what is missing and runs a suite.
 ///
 /// # Errors
 /// When something is missing or does not build. Failed cases are counted and are not an error.
 pub(crate) fn run(house: &House, options: &Options) -> Result<Tally> {
-    let own = options.kubeconfig.is_none();
-    let driver = options
-        .driver
-        .unwrap_or(if own { Driver::Testbed } else { Driver::Plain });
-    let testbed = house.root().join("tests/kube/testbed");
-    if driver == Driver::Testbed {
+    Tally::count(&mut suite_command(house, options)?)
+}
+
+/// Installs the programs of the test cluster that the suite uses.
+fn install(house: &House, options: &Options, testbed: &Path) -> Result<()> {
+    let build = || options.kubernetes.command(house, &testbed.join("build"));
+    if options.driver() == Driver::Testbed {
         needs::test_cluster()?;
-        let mut build = house.command(testbed.join("build"));
-        if options.suite == "scale" {
-            build.arg("kwok");
-        }
-        succeed(&mut build)?;
+        let extra = match options.suite.as_str() {
+            "scale" => Some("kwok"),
+            "storage" | "restore" => Some("volumes"),
+            _ => None,
+        };
+        succeed(build().args(extra))?;
     }
     if options.suite == "helm" {
         // Only this suite also tests Helm 3.
-        succeed(house.command(testbed.join("build")).arg("helm3"))?;
+        succeed(build().arg("helm3"))?;
     }
+    Ok(())
+}
+
+/// Builds everything, and returns the command that runs the suite.
+fn suite_command(house: &House, options: &Options) -> Result<Command> {
+    let testbed = house.root().join("tests/kube/testbed");
+    install(house, options, &testbed)?;
     let has_nodes = !NODELESS.contains(&options.suite.as_str());
     let mut binaries = vec!["millrace-operator", "millrace-kube-tests"];
     if has_nodes {
         binaries.extend(["millrace", "kubectl-millrace"]);
     }
     house.build(&binaries)?;
-    let mut suite = house.command(house.binary("millrace-kube-tests"));
-    suite.args(["--suite", &options.suite, "--driver", driver.name()]);
+    let mut suite = options
+        .kubernetes
+        .command(house, &house.binary("millrace-kube-tests"));
+    suite.args([
+        "--suite",
+        &options.suite,
+        "--driver",
+        options.driver().name(),
+    ]);
     suite
         .arg("--chart")
         .arg(house.root().join("charts/millrace"));
@@ -196,7 +272,7 @@ pub(crate) fn run(house: &House, options: &Options) -> Result<Tally> {
     if let Some(only) = &options.only {
         suite.args(["--only", only]);
     }
-    Tally::count(&mut suite)
+    Ok(suite)
 }
 
 /// Adds options for the images that the suite has to load.
