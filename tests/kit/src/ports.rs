@@ -1,7 +1,11 @@
-//! Chooses ports for processes that are started later, and more than once.
+//! Reserves ports for processes that are started later, and more than once.
+//!
+//! A test reserves a TCP port by binding the UDP port with the same number. The kernel gives that
+//! to one process only, and releases it however the process ends. The tests of the client libraries
+//! follow the same rule.
 
-use std::net::{SocketAddr, TcpListener};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, bail};
 
@@ -10,25 +14,35 @@ use anyhow::{Result, bail};
 const FIRST: u16 = 10_000;
 const COUNT: u16 = 20_000;
 
-/// Number of ports that this process has chosen so far.
-static ASKED: AtomicU16 = AtomicU16::new(0);
+static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
 
-/// Chooses a port on the loopback address that no process uses.
+/// Reserves an unused port on the loopback address. No other test gets it before this process ends.
 ///
 /// # Errors
 /// When all ports are in use.
 pub fn free() -> Result<SocketAddr> {
-    // Test processes that run at the same time begin at different ports.
-    let begin = std::process::id().wrapping_mul(193);
-    for _ in 0..COUNT {
-        let place = begin.wrapping_add(ASKED.fetch_add(1, Ordering::Relaxed).into());
-        let port = FIRST + u16::try_from(place % u32::from(COUNT)).expect("less than the count");
-        let address = SocketAddr::from(([127, 0, 0, 1], port));
-        if TcpListener::bind(address).is_ok() {
+    // Processes begin at different ports, so that the port of a test that has just ended rests.
+    let begin = u16::try_from(std::process::id().wrapping_mul(193) % u32::from(COUNT))?;
+    for step in 0..COUNT {
+        let address = SocketAddr::from(([127, 0, 0, 1], FIRST + (begin + step) % COUNT));
+        if reserve(address) {
             return Ok(address);
         }
     }
     bail!("no port from {FIRST} on is free")
+}
+
+fn reserve(address: SocketAddr) -> bool {
+    // The reservation comes first: a probe of another test's port could make its broker fail.
+    let Ok(reservation) = UdpSocket::bind(address) else {
+        return false;
+    };
+    if TcpListener::bind(address).is_err() {
+        return false;
+    }
+    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+    reserved.push(reservation);
+    true
 }
 
 #[cfg(test)]
@@ -36,11 +50,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_is_given_once_and_not_when_it_is_taken() {
-        let (one, other) = (free().unwrap(), free().unwrap());
-        assert_ne!(one, other);
-        let next = SocketAddr::from(([127, 0, 0, 1], other.port() + 1));
-        let _taken = TcpListener::bind(next);
-        assert_ne!(free().unwrap(), next);
+    fn a_port_stays_reserved_while_nothing_listens_on_it() {
+        let address = free().unwrap();
+        drop(TcpListener::bind(address).unwrap());
+        assert!(!reserve(address));
+        assert_ne!(free().unwrap(), address);
+    }
+
+    #[test]
+    fn a_port_of_another_program_is_not_given() {
+        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+        assert!(!reserve(taken.local_addr().unwrap()));
     }
 }

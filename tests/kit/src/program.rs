@@ -11,14 +11,14 @@ use tokio::task::spawn_blocking;
 
 use crate::process::Process;
 
-/// Environment variable with the path of the binary. Without it, the binary is built and found
-/// beside the tests.
+/// Environment variable with the path of the binary. Without it, the binary beside the tests
+/// is used as it is.
 pub const BINARY_ENV: &str = "MILLRACE_BIN";
 
 /// The binary under test.
 ///
 /// # Errors
-/// When it cannot be built.
+/// When it is not there.
 pub fn path() -> Result<&'static Path> {
     static BINARY: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     let found = BINARY.get_or_init(|| find().map_err(|error| format!("{error:#}")));
@@ -35,25 +35,9 @@ fn find() -> Result<PathBuf> {
             .canonicalize()
             .with_context(|| format!("{BINARY_ENV} is {}", Path::new(&path).display()));
     }
-    let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut build = Command::new(cargo);
-    build.current_dir(env!("CARGO_MANIFEST_DIR"));
-    build.args([
-        "build",
-        "--quiet",
-        "--package",
-        "millrace",
-        "--bin",
-        "millrace",
-    ]);
-    if !cfg!(debug_assertions) {
-        build.arg("--release");
-    }
-    let status = build.status().context("cannot start cargo")?;
-    if !status.success() {
-        bail!("cannot build millrace: {status}");
-    }
-    workspace_binary("millrace")
+    workspace_binary("millrace").with_context(|| {
+        format!("run `cargo build --workspace --bin millrace` first, or set {BINARY_ENV}")
+    })
 }
 
 /// Path of a binary of the workspace that was built together with this one.
@@ -72,7 +56,7 @@ pub fn workspace_binary(name: &str) -> Result<PathBuf> {
 /// Creates a command with the arguments in `line`, which are separated by spaces.
 ///
 /// # Errors
-/// When the binary cannot be built.
+/// When the binary is not there.
 pub fn command(line: &str) -> Result<Command> {
     Ok(command_of(path()?, line))
 }

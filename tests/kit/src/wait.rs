@@ -15,6 +15,16 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub async fn until<T>(
     what: &str,
     limit: Duration,
+    look: impl AsyncFnMut() -> Result<Option<T>>,
+) -> Result<T> {
+    until_every(PAUSE, what, limit, look).await
+}
+
+/// Like [`until`], with this pause between two checks.
+pub(crate) async fn until_every<T>(
+    pause: Duration,
+    what: &str,
+    limit: Duration,
     mut look: impl AsyncFnMut() -> Result<Option<T>>,
 ) -> Result<T> {
     let end = Instant::now() + limit;
@@ -25,6 +35,6 @@ pub async fn until<T>(
         if Instant::now() >= end {
             bail!("waited {limit:?} in vain for {what}");
         }
-        tokio::time::sleep(PAUSE).await; // polls
+        tokio::time::sleep(pause).await; // polls
     }
 }

@@ -18,6 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
+use crate::ports;
 use caller::Callers;
 
 /// Upper bound for the bytes that are forwarded at once.
@@ -82,7 +83,7 @@ impl Wires {
         });
         let (mut addresses, mut relays, mut ends) = (Vec::new(), JoinSet::new(), Vec::new());
         for node in 0..nodes {
-            let listener = TcpListener::bind("127.0.0.1:0").await?;
+            let listener = TcpListener::bind(ports::free()?).await?;
             addresses.push(listener.local_addr()?);
             ends.push(relays.spawn(relay(Arc::clone(&shared), node, listener)));
         }
@@ -99,7 +100,7 @@ impl Wires {
     /// # Errors
     /// When no port is available.
     pub async fn readdress(&mut self, node: usize) -> Result<()> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let listener = TcpListener::bind(ports::free()?).await?;
         self.addresses[node] = listener.local_addr()?;
         let relay = relay(Arc::clone(&self.shared), node, listener);
         let end = self.relays.spawn(relay);

@@ -1,9 +1,6 @@
 //! Tests three nodes of one cluster: each accepts every call, whichever node leads, and continues
 //! when the leader is gone.
 
-use std::net::{SocketAddr, TcpListener};
-use std::sync::atomic::{AtomicU32, Ordering};
-
 use futures::future::join_all;
 use millrace_proto::v1;
 use millrace_proto::v1::admin_client::AdminClient;
@@ -11,6 +8,7 @@ use millrace_proto::v1::routing_client::RoutingClient;
 use millrace_proto::v1::settlement::Outcome;
 use millrace_server::Config;
 use millrace_server::config::{Meeting, Peering};
+use millrace_test_kit::ports;
 use millrace_types::PEER_CALLS_LEVEL;
 use tonic::{Code, Request};
 
@@ -19,24 +17,9 @@ use crate::support::*;
 pub(crate) const QUEUE: &str = "queue/test/orders";
 pub(crate) const TOPIC: &str = "topic/test/events";
 
-/// A port for a node that starts later. It is below the range from which the system assigns ports,
-/// or another test could get it meanwhile.
-fn free_port() -> SocketAddr {
-    const FIRST: u16 = 30_000;
-    const COUNT: u32 = 2_700;
-    static ASKED: AtomicU32 = AtomicU32::new(0);
-    // Test processes that run at the same time begin at different ports.
-    let begin = std::process::id() % COUNT * 193;
-    let mut ports = (0..COUNT).map(|_| {
-        let place = (begin + ASKED.fetch_add(1, Ordering::Relaxed)) % COUNT;
-        SocketAddr::from(([127, 0, 0, 1], FIRST + u16::try_from(place).unwrap()))
-    });
-    ports.find(|port| TcpListener::bind(port).is_ok()).unwrap()
-}
-
 /// Starts nodes that have founded a cluster, each with this change of its configuration.
 pub(crate) async fn founders(change: impl Fn(&mut Config) + Copy) -> Vec<Node> {
-    let peers: Vec<_> = (0..3).map(|_| free_port()).collect();
+    let peers: Vec<_> = (0..3).map(|_| ports::free().unwrap()).collect();
     let names: Vec<String> = peers.iter().map(ToString::to_string).collect();
     let starting = peers.iter().map(|listen| {
         let meeting = Meeting::Found(names.clone());

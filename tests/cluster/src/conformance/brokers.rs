@@ -132,14 +132,8 @@ impl Brokers {
     /// Copies the logs of the brokers to a folder.
     pub(super) fn keep_logs(&mut self, folder: &Path) -> Result<()> {
         for node in 0..self.nodes.len() {
-            let any = self.nodes.disk(node).file("log");
-            let place = any.parent().context("a disk is a directory")?;
-            for entry in std::fs::read_dir(place)? {
-                let name = entry?.file_name().to_string_lossy().into_owned();
-                if let Some(start) = name.strip_prefix("log-") {
-                    let copy = folder.join(format!("broker-{node}.{start}.log"));
-                    std::fs::copy(place.join(&name), copy)?;
-                }
+            for (start, log) in (1..).zip(self.nodes.disk(node).log_files()) {
+                std::fs::copy(log, folder.join(format!("broker-{node}.{start}.log")))?;
             }
         }
         Ok(())
