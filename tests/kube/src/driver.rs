@@ -100,6 +100,11 @@ pub(crate) trait Driver {
         PathBuf::new()
     }
 
+    /// Whether [`Driver::finish`] removes the cluster with everything in it.
+    fn is_temporary(&self) -> bool {
+        false
+    }
+
     /// Stops what [`Driver::start`] has started.
     ///
     /// # Errors

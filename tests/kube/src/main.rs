@@ -42,6 +42,7 @@ fn run(options: Options) -> anyhow::Result<ExitCode> {
     let keep = options.keep;
     let has_nodes = options.suite.has_nodes();
     let cases = match options.suite {
+        Suite::Short => story::SHORT,
         Suite::Main => story::MAIN,
         Suite::Replicas => story::REPLICAS,
         Suite::Lifecycle => story::LIFECYCLE,

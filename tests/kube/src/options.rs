@@ -6,11 +6,12 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, clap::Parser)]
 #[command(name = "millrace-kube-tests")]
 pub(crate) struct Options {
-    /// Suite: `main` follows a user from the Helm installation to the deletion of the namespace;
+    /// Suite: `short` installs, sends messages through three brokers and uninstalls;
+    /// `main` follows a user from the Helm installation to the deletion of the namespace;
     /// `replicas` disturbs one broker of three; `lifecycle` changes three brokers in use; `storage`
     /// tests disks; `restore` restores claims from copies; `helm` tests releases with Helm 3 and 4;
     /// `measure` measures waiting times. `deletion`, `crash` and `scale` need no nodes
-    #[arg(long, default_value = "main")]
+    #[arg(long, default_value = "short")]
     pub(crate) suite: Suite,
     /// Kind of the cluster, which determines how images are loaded and nodes are stopped
     #[arg(long)]
@@ -77,6 +78,8 @@ impl Options {
 /// A suite of cases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Suite {
+    /// The charts, and three brokers from installation to removal, in a few minutes.
+    Short,
     /// Install, declare, publish, kill, change and remove.
     Main,
     /// Disturb one of three brokers under load. They run on three nodes if there are enough.
@@ -112,7 +115,7 @@ impl Suite {
         match self {
             // Enough to move a pod to another node, and few enough for two processors.
             Self::Main | Self::Storage | Self::Restore => 2,
-            Self::Replicas | Self::Lifecycle | Self::Measure => 3,
+            Self::Short | Self::Replicas | Self::Lifecycle | Self::Measure => 3,
             Self::Helm => 1,
             Self::Deletion | Self::Crash | Self::Scale => 0,
         }

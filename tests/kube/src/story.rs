@@ -21,12 +21,16 @@ mod remove;
 mod replicas;
 mod restore;
 mod scale;
+mod short;
 mod sqs;
 mod storage;
 mod stream;
 mod tenancy;
 
 use crate::case::Case;
+
+/// The story of every CI run.
+pub(crate) const SHORT: &[&[Case]] = &[chart::CASES, cluster_chart::CASES, short::CASES];
 
 /// From the Helm installation to the deletion of all namespaces.
 pub(crate) const MAIN: &[&[Case]] = &[

@@ -109,7 +109,7 @@ impl World {
         Ok(())
     }
 
-    /// Deletes all objects of the tests. Stops the cluster if it was started here.
+    /// Stops the cluster if it was started here, and otherwise deletes all objects of the tests.
     ///
     /// # Errors
     /// When something cannot be deleted.
@@ -117,7 +117,9 @@ impl World {
         if keep {
             return Ok(());
         }
-        self.sweep()?;
+        if !self.driver.is_temporary() {
+            self.sweep()?;
+        }
         self.driver.finish()
     }
 
@@ -335,8 +337,8 @@ impl World {
 
     fn uninstall_all(&self) -> Result<()> {
         for namespace in [SYSTEM, SECOND] {
-            let releases = self.shell.helm(["list", "-n", namespace, "--all", "-q"]);
-            for release in releases.unwrap_or_default().lines() {
+            let releases = self.shell.helm(["list", "-n", namespace, "-q"])?;
+            for release in releases.lines() {
                 self.shell
                     .helm(["uninstall", release, "-n", namespace, "--wait"])?;
             }

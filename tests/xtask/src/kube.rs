@@ -30,7 +30,7 @@ const NODELESS: [&str; 3] = ["deletion", "crash", "scale"];
 pub(crate) struct Options {
     /// Suite to run: short, main, replicas, lifecycle, storage, restore, helm, measure, deletion,
     /// crash or scale
-    #[arg(long, default_value = "main")]
+    #[arg(long, default_value = "short")]
     suite: String,
     /// Version of Kubernetes in the project's own test cluster
     #[arg(long, default_value = "newest", conflicts_with = "kubeconfig")]

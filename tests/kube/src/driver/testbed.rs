@@ -122,6 +122,10 @@ impl Driver for Testbed {
         self.bin.clone()
     }
 
+    fn is_temporary(&self) -> bool {
+        self.started_here
+    }
+
     fn finish(&self) -> Result<()> {
         if !self.started_here {
             return Ok(());

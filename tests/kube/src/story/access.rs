@@ -74,7 +74,7 @@ fn address() -> String {
     format!("queue/{SHOP}/{GUARDED}")
 }
 
-fn enforced(world: &mut World) -> Result<Verdict> {
+pub(super) fn enforced(world: &mut World) -> Result<Verdict> {
     let queue = format!(
         "apiVersion: millrace.dev/v1alpha1\nkind: Queue\nmetadata: {{name: {GUARDED}}}\nspec: \
          {{deletionPolicy: Delete}}\n"
@@ -101,7 +101,7 @@ fn enforced(world: &mut World) -> Result<Verdict> {
 }
 
 /// Uses the pod that the notes of the charts show.
-fn own_namespace(world: &mut World) -> Result<Verdict> {
+pub(super) fn own_namespace(world: &mut World) -> Result<Verdict> {
     const POD: &str = "guest";
     let pod = json!({
         "apiVersion": "v1",

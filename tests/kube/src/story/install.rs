@@ -13,7 +13,7 @@ pub(super) const CASES: &[Case] = &[Case {
     run: install,
 }];
 
-fn install(world: &mut World) -> Result<Verdict> {
+pub(super) fn install(world: &mut World) -> Result<Verdict> {
     let notes = helm_install(world, RELEASE, SYSTEM, &[])?;
     ensure!(
         notes.contains("kubectl apply"),

@@ -263,7 +263,7 @@ fn second_uninstalled(world: &mut World) -> Result<Verdict> {
     Ok(Verdict::Holds)
 }
 
-fn wide_never_refused(world: &mut World) -> Result<Verdict> {
+pub(super) fn wide_never_refused(world: &mut World) -> Result<Verdict> {
     never_refused(world, &[&format!("{SYSTEM}:{RELEASE}")], &[])
 }
 
@@ -345,7 +345,7 @@ fn verdict(world: &mut World) -> Result<Verdict> {
     Ok(Verdict::Holds)
 }
 
-fn delete_namespace(world: &World, namespace: &str) -> Result<()> {
+pub(super) fn delete_namespace(world: &World, namespace: &str) -> Result<()> {
     let start = Instant::now();
     let timeout = format!("--timeout={}s", GONE_LIMIT.as_secs());
     let deleted = world

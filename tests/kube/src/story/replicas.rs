@@ -163,7 +163,7 @@ fn grown(world: &mut World) -> Result<Verdict> {
     Ok(Verdict::Holds)
 }
 
-fn pods_deleted(world: &mut World) -> Result<Verdict> {
+pub(super) fn pods_deleted(world: &mut World) -> Result<Verdict> {
     delete(world, 0..3)
 }
 
