@@ -5,15 +5,24 @@
 //!
 //! A message counts once for each queue or topic that it must reach. Within a queue or topic,
 //! partition and offset identify it.
+//!
+//! Two other forms take records that have less in them: [`Lines`] for messages that are known only
+//! by their text, and [`Tally`] for benchmarks.
 
 mod audit;
+mod lines;
+mod tally;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use anyhow::ensure;
 use millrace_client::{Ack, Applied, Error};
 use serde::Deserialize;
+
+pub use self::lines::Lines;
+pub use self::tally::Tally;
 
 /// Number of a message, which is also in its payload.
 pub type Id = u64;
@@ -34,20 +43,40 @@ pub enum Copies {
     OneOrMore,
 }
 
-/// What is known about a publish.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Publish {
-    /// There is no answer yet. If none arrives until the end, the outcome is unknown.
-    Unknown,
+/// What a client knows about a publish or a settlement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Outcome {
+    /// The broker has applied it.
     Acknowledged,
+    /// The broker has not applied it, and will not.
     Refused,
+    /// There was no answer, or the answer leaves both possible.
+    Unknown,
+}
+
+impl Outcome {
+    /// The outcome of a call of the Rust client.
+    #[must_use]
+    pub const fn of<T>(result: &Result<T, Error>) -> Self {
+        match result {
+            Ok(_) => Self::Acknowledged,
+            Err(error) => match error.applied {
+                Applied::Yes => Self::Acknowledged,
+                Applied::No => Self::Refused,
+                Applied::Unknown => Self::Unknown,
+            },
+        }
+    }
 }
 
 /// A message that was sent.
 #[derive(Debug)]
 struct Sent {
     plan: Plan,
-    publish: Publish,
+    publish: Outcome,
+    /// Where the acknowledgement says that the message is, in the first place of its plan.
+    at: Option<At>,
 }
 
 /// What must happen to a message.
@@ -60,6 +89,18 @@ pub struct Plan {
     /// Name of a sequence. In a topic, and in a queue with order by key, the messages of a sequence
     /// must be in the order of their numbers.
     pub lane: String,
+}
+
+impl Plan {
+    /// A message that must be in one queue or topic, once.
+    #[must_use]
+    pub fn once(place: &str) -> Self {
+        Self {
+            places: vec![place.to_owned()],
+            copies: Copies::One,
+            lane: String::new(),
+        }
+    }
 }
 
 /// One delivery or read of a message.
@@ -162,8 +203,8 @@ impl Ledger {
 
     /// Records that a message is about to be sent.
     pub fn sending(&mut self, id: Id, plan: Plan) {
-        let publish = Publish::Unknown;
-        let sent = Sent { plan, publish };
+        let (publish, at) = (Outcome::Unknown, None);
+        let sent = Sent { plan, publish, at };
         let before = self.sent.insert(id, sent);
         assert!(before.is_none(), "message {id} was sent twice");
     }
@@ -186,19 +227,24 @@ impl Ledger {
         u64::try_from(held.sum::<usize>()).unwrap_or(u64::MAX)
     }
 
-    /// Records the outcome of a publish.
+    /// Records the outcome of a publish of the Rust client.
     pub fn published(&mut self, id: Id, outcome: &Result<Ack, Error>) {
-        let Some(sent) = self.sent.get_mut(&id) else {
-            return;
-        };
-        sent.publish = match outcome {
-            Ok(_) => Publish::Acknowledged,
-            Err(error) => match error.applied {
-                Applied::No => Publish::Refused,
-                Applied::Yes => Publish::Acknowledged,
-                Applied::Unknown => Publish::Unknown,
-            },
-        };
+        self.published_as(id, Outcome::of(outcome));
+    }
+
+    /// Like [`Self::published`], for any client.
+    pub fn published_as(&mut self, id: Id, outcome: Outcome) {
+        if let Some(sent) = self.sent.get_mut(&id) {
+            sent.publish = outcome;
+        }
+    }
+
+    /// Lets the verdict check that a message is where its acknowledgement says, in the first place
+    /// of its plan.
+    pub fn expect_at(&mut self, id: Id, at: At) {
+        if let Some(sent) = self.sent.get_mut(&id) {
+            sent.at = Some(at);
+        }
     }
 
     /// Records that a message was delivered from a queue, or read from a topic.
@@ -230,7 +276,7 @@ impl Ledger {
         }
     }
 
-    /// Records a settlement and its result.
+    /// Records a settlement of the Rust client, and its result.
     pub fn settled(
         &mut self,
         place: &str,
@@ -238,11 +284,15 @@ impl Ledger {
         ending: Ending,
         outcome: &Result<(), Error>,
     ) {
+        self.settled_as(place, seen, ending, Outcome::of(outcome));
+    }
+
+    /// Like [`Self::settled`], for any client.
+    pub fn settled_as(&mut self, place: &str, seen: &Seen, ending: Ending, outcome: Outcome) {
         let is_confirmed = match outcome {
-            Ok(()) => true,
-            Err(error) if error.applied == Applied::Unknown => false,
-            // The settlement was certainly not applied, so there is nothing to record.
-            Err(_) => return,
+            Outcome::Acknowledged => true,
+            Outcome::Unknown => false,
+            Outcome::Refused => return,
         };
         let story = self
             .places
@@ -261,8 +311,24 @@ impl Ledger {
     /// Number of messages that were acknowledged so far.
     #[must_use]
     pub fn acknowledged(&self) -> usize {
-        let is_acknowledged = |sent: &&Sent| sent.publish == Publish::Acknowledged;
+        let is_acknowledged = |sent: &&Sent| sent.publish == Outcome::Acknowledged;
         self.sent.values().filter(is_acknowledged).count()
+    }
+
+    /// The acknowledged messages that have not arrived in a queue or topic so far.
+    #[must_use]
+    pub fn missing(&self, place: &str) -> BTreeSet<Id> {
+        let is_due = |sent: &Sent| {
+            let mut places = sent.plan.places.iter();
+            sent.publish == Outcome::Acknowledged && places.any(|planned| planned == place)
+        };
+        let due = self.sent.iter().filter(|(_, sent)| is_due(sent));
+        let mut missing: BTreeSet<Id> = due.map(|(id, _)| *id).collect();
+        let stories = self.places.get(place).into_iter().flatten();
+        for id in stories.filter_map(|(_, story)| story.id) {
+            missing.remove(&id);
+        }
+        missing
     }
 
     /// Checks the ledger at the end of a run. Messages that are still in a queue count as lost.
@@ -310,6 +376,15 @@ impl Verdict {
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.lost + self.duplicated + self.misrouted == 0 && self.problems.is_empty()
+    }
+
+    /// Returns the verdict if it is good.
+    ///
+    /// # Errors
+    /// When there are violations. The error describes them.
+    pub fn good(self) -> anyhow::Result<Self> {
+        ensure!(self.is_good(), "{}\n{}", self.line(), self.details());
+        Ok(self)
     }
 
     /// The summary that is the last line of every run.

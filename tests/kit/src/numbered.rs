@@ -1,14 +1,15 @@
 //! Messages whose payload follows from their number, so that damaged and mixed-up ones are noticed.
 //! Used by tests that publish, cause a fault, and then count.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use millrace_client::{
-    Client, Error, Message, Position, Publisher, PublisherOptions, ReadOptions, ReceiveOptions,
-    Settle, Settlement,
+    Client, Error, Message, Publisher, PublisherOptions, ReceiveOptions, Received, Settle,
+    Settlement,
 };
+
+use crate::ledger::{Ending, Ledger, Outcome, Plan, Seen};
 
 /// Time limit for everything that must happen.
 const SOON: Duration = Duration::from_secs(60);
@@ -32,38 +33,49 @@ pub fn number(found: &[u8]) -> Option<u64> {
     (body(number, found.len()) == found).then_some(number)
 }
 
-/// Publishes numbered messages and records their outcomes.
+/// A delivery of a numbered message, as the ledger takes it.
+#[must_use]
+pub fn seen(received: &Received) -> Seen {
+    Seen {
+        at: (0, received.offset),
+        id: number(&received.message.payload),
+        attempts: received.attempts,
+        acquired: received.acquired,
+        death: None,
+    }
+}
+
+/// Publishes numbered messages to a queue one by one, takes them, and records both in a ledger.
 pub struct Book {
     publisher: Publisher,
     address: String,
     bytes: usize,
     next: u64,
-    /// Offsets of the acknowledged messages, by number.
-    pub acknowledged: BTreeMap<u64, u64>,
-    /// Numbers of the messages with an unknown outcome.
-    pub unknown: Vec<u64>,
-    /// Errors of the refused messages, by number.
-    refused: BTreeMap<u64, Error>,
+    ledger: Ledger,
 }
 
 impl Book {
-    /// Creates a publisher for a queue, or for a topic with one partition. Each payload has `bytes`
-    /// bytes.
+    /// Creates a publisher for a queue. Each payload has `bytes` bytes.
     #[must_use]
     pub fn new(client: &Client, address: &str, bytes: usize) -> Self {
-        let options = PublisherOptions {
-            give_up_after: Some(Duration::ZERO),
-            ..PublisherOptions::default()
-        };
         Self {
-            publisher: client.publisher(address, options),
+            publisher: publisher(client, address),
             address: address.to_owned(),
             bytes,
             next: 0,
-            acknowledged: BTreeMap::new(),
-            unknown: Vec::new(),
-            refused: BTreeMap::new(),
+            ledger: Ledger::default(),
         }
+    }
+
+    /// Publishes further messages through another client.
+    pub fn reconnect(&mut self, client: &Client) {
+        self.publisher = publisher(client, &self.address);
+    }
+
+    /// The record of everything that was published and taken.
+    #[must_use]
+    pub const fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 
     /// Publishes the next message.
@@ -77,22 +89,13 @@ impl Book {
             payload: body(number, self.bytes).into(),
             ..Message::default()
         };
-        match self.publisher.publish(message).await {
-            Ok(ack) => {
-                // The message is synced, so it has an offset.
-                self.acknowledged
-                    .insert(number, ack.offset.unwrap_or_default());
-                Ok(())
-            }
-            Err(error) => {
-                if error.applied == millrace_client::Applied::Unknown {
-                    self.unknown.push(number);
-                } else {
-                    self.refused.insert(number, error.clone());
-                }
-                Err(error)
-            }
-        }
+        self.ledger.sending(number, Plan::once(&self.address));
+        let outcome = self.publisher.publish(message).await;
+        self.ledger.published(number, &outcome);
+        // The message is synced, so it has an offset.
+        let offset = outcome?.offset.unwrap_or_default();
+        self.ledger.expect_at(number, (0, offset));
+        Ok(())
     }
 
     /// Publishes until the broker refuses a message with `reason`. Waits after temporary refusals.
@@ -131,7 +134,7 @@ impl Book {
     /// # Errors
     /// When the check or a call fails.
     pub async fn take_all(&mut self, client: &Client) -> Result<()> {
-        while !self.acknowledged.is_empty() {
+        while !self.ledger.missing(&self.address).is_empty() {
             let taken = crate::wait::until("messages to be taken", SOON, async || {
                 match self.take_some(client, SOON).await? {
                     Ok(taken) => Ok(Some(taken)),
@@ -140,17 +143,20 @@ impl Book {
                     Err(error) => Err(error.into()),
                 }
             });
-            let taken = taken.await?;
-            ensure!(taken > 0, "lost: {:?}", self.acknowledged.keys());
+            if taken.await? == 0 {
+                break;
+            }
         }
+        let verdict = self.ledger.verdict().good()?;
+        ensure!(verdict.redelivered == 0, "{}", verdict.details());
         Ok(())
     }
 
-    /// Receives and accepts some messages of the queue and removes them from the record. Returns
-    /// their number.
+    /// Receives and accepts some messages of the queue. Returns their number. They are judged by
+    /// the next [`Self::take_all`].
     ///
     /// # Errors
-    /// When a message is damaged, repeated or unknown, or the broker refuses the call.
+    /// When the broker refuses a settlement. The inner error is that of the call that receives.
     pub async fn take_some(
         &mut self,
         client: &Client,
@@ -165,22 +171,13 @@ impl Book {
             Ok(received) => received,
             Err(error) => return Ok(Err(error)),
         };
+        let taken: Vec<Seen> = received.iter().map(seen).collect();
         let mut settlements = Vec::new();
-        for one in received {
-            let number = number(&one.message.payload).context("a damaged message")?;
-            match self.acknowledged.remove(&number) {
-                Some(offset) => ensure!(offset == one.offset, "{number} moved"),
-                None if self.unknown.contains(&number) => {}
-                None => bail!(
-                    "{number} came as hand-out {}: accepted before, or refused: {:?}",
-                    one.acquired,
-                    self.refused.get(&number)
-                ),
-            }
+        for (one, seen) in received.into_iter().zip(&taken) {
+            self.ledger.seen(&self.address, seen.clone());
             let (tag, settle) = (one.tag, Settle::Accept);
             settlements.push(Settlement { tag, settle });
         }
-        let taken = settlements.len();
         crate::wait::until("messages to be settled", SOON, async || {
             let answers = match client.settle(&self.address, &settlements).await {
                 Ok(answers) => answers,
@@ -204,41 +201,21 @@ impl Book {
             }
         })
         .await?;
-        Ok(Ok(taken))
+        for seen in &taken {
+            let (ending, outcome) = (Ending::Accept, Outcome::Acknowledged);
+            self.ledger.settled_as(&self.address, seen, ending, outcome);
+        }
+        Ok(Ok(taken.len()))
     }
+}
 
-    /// Reads partition 0 of the topic from the start, and checks that every acknowledged message is
-    /// there.
-    ///
-    /// # Errors
-    /// When the check or a call fails.
-    pub async fn read_all(&self, client: &Client) -> Result<Result<(), Error>> {
-        let (mut from, mut found) = (0, BTreeMap::new());
-        loop {
-            let options = ReadOptions {
-                partition: 0,
-                from: Position::Offset(from),
-                messages_max: PAGE,
-                bytes_max: 0,
-            };
-            let answer = match client.reader(self.address.clone()).read(options).await {
-                Ok(answer) => answer,
-                Err(error) => return Ok(Err(error)),
-            };
-            for one in &answer.messages {
-                let number = number(&one.message.payload).context("a damaged message")?;
-                found.insert(number, one.offset);
-            }
-            if answer.next >= answer.available.end {
-                break;
-            }
-            from = answer.next;
-        }
-        for (number, offset) in &self.acknowledged {
-            ensure!(found.get(number) == Some(offset), "lost: {number}");
-        }
-        Ok(Ok(()))
-    }
+/// A publisher that reports every error at once.
+fn publisher(client: &Client, address: &str) -> Publisher {
+    let options = PublisherOptions {
+        give_up_after: Some(Duration::ZERO),
+        ..PublisherOptions::default()
+    };
+    client.publisher(address, options)
 }
 
 #[cfg(test)]

@@ -3,11 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_client::{Ack, Applied, Code, Durability, Error};
-use millrace_test_kit::ledger::{Copies, DeadLetters, Ending, Ledger, Place, Plan, Seen, Verdict};
+use millrace_test_kit::ledger::{
+    Copies, DeadLetters, Ending, Ledger, Outcome, Place, Plan, Seen, Verdict,
+};
 
 use super::action::{Action, key};
-use super::books::{self, Hand, PublishOutcome, Published, Record};
+use super::books::{Applied, Hand, PublishOutcome, Published, Record};
 
 /// `maxDeliveries` of each queue in `proto/clients/conformance/topology.yaml`.
 const DELIVERIES_MAX: u32 = 2;
@@ -46,15 +47,16 @@ pub(super) fn judge(record: &Record, left: &Left, done_again: usize) -> Verdict 
             lane: key(number),
         };
         ledger.sending(number, plan);
-        match &one.outcome {
-            PublishOutcome::Undecided => {}
-            PublishOutcome::Stored(_) => ledger.published(number, &Ok(ack())),
-            PublishOutcome::Refused(_, applied) => ledger.published(number, &Err(error(*applied))),
+        ledger.published_as(number, outcome(&one.outcome));
+        // Drivers do not report the partition of a topic.
+        if let PublishOutcome::Stored(Some(offset)) = one.outcome
+            && one.address.starts_with("queue/")
+        {
+            ledger.expect_at(number, (0, offset));
         }
     }
     let mut again = 0;
     for ((queue, offset), hands) in &record.hands {
-        problems.extend(wrong_place(record, queue, *offset, hands));
         problems.extend(wrong_attempts(queue, *offset, hands));
         again += hands
             .iter()
@@ -86,25 +88,12 @@ pub(super) fn judge(record: &Record, left: &Left, done_again: usize) -> Verdict 
 fn wrong_outcome(number: u64, one: &Published) -> Option<String> {
     match (&one.outcome, &one.refused) {
         (PublishOutcome::Stored(_), None) => None,
-        (PublishOutcome::Refused(reason, books::Applied::No), Some(due)) if reason == due => None,
+        (PublishOutcome::Refused(reason, Applied::No), Some(due)) if reason == due => None,
         (outcome, None) => Some(format!("message {number} had to be stored: {outcome:?}")),
         (outcome, Some(due)) => Some(format!(
             "message {number} had to be refused with {due}, not applied: {outcome:?}"
         )),
     }
-}
-
-/// Checks that the acknowledgement of a publish has the offset at which the message was delivered.
-fn wrong_place(record: &Record, queue: &str, offset: u64, hands: &[Hand]) -> Option<String> {
-    let hand = hands.first().filter(|hand| hand.death.is_none())?;
-    let number = hand.number?;
-    let outcome = &record.published.get(&number)?.outcome;
-    let PublishOutcome::Stored(Some(told)) = outcome else {
-        return None;
-    };
-    (*told != offset).then(|| {
-        format!("message {number}: the receipt says {told}, it came from {queue} {offset}")
-    })
 }
 
 /// Checks that each counted failure happened: a handler failed, lost its lease, or died.
@@ -148,11 +137,11 @@ fn tell(ledger: &mut Ledger, queue: &str, offset: u64, hands: &[Hand]) {
         let is_last = acquired as usize == count && hand.ending.is_some();
         if let Some(ending) = ending {
             let outcome = if is_last {
-                Ok(())
+                Outcome::Acknowledged
             } else {
-                Err(error(books::Applied::Unknown))
+                Outcome::Unknown
             };
-            ledger.settled(queue, &seen, ending, &outcome);
+            ledger.settled_as(queue, &seen, ending, outcome);
         }
     }
 }
@@ -167,28 +156,15 @@ const fn seen(at: (u32, u64), id: Option<u64>) -> Seen {
     }
 }
 
-const fn ack() -> Ack {
-    Ack {
-        partition: 0,
-        offset: None,
-        durability: Durability::MajoritySynced,
-        replicas: 1,
-        duplicate: false,
-    }
-}
-
-fn error(applied: books::Applied) -> Error {
-    Error {
-        reason: String::new(),
-        message: String::new(),
-        applied: match applied {
-            books::Applied::No => Applied::No,
-            books::Applied::Yes => Applied::Yes,
-            books::Applied::Unknown => Applied::Unknown,
-        },
-        retry_after: None,
-        code: Code::Unknown,
-        metadata: BTreeMap::default(),
+const fn outcome(publish: &PublishOutcome) -> Outcome {
+    match publish {
+        PublishOutcome::Stored(_) | PublishOutcome::Refused(_, Applied::Yes) => {
+            Outcome::Acknowledged
+        }
+        PublishOutcome::Refused(_, Applied::No) => Outcome::Refused,
+        PublishOutcome::Undecided | PublishOutcome::Refused(_, Applied::Unknown) => {
+            Outcome::Unknown
+        }
     }
 }
 

@@ -32,8 +32,9 @@ async fn fill(client: &Client) -> Result<Book> {
     let mut book = Book::new(client, QUEUE, MESSAGE_BYTES);
     let error = book.publish_until("DISK_FULL", MESSAGES_MAX).await?;
     assert_eq!(error.applied, Applied::No, "{error:?}");
-    anyhow::ensure!(!book.acknowledged.is_empty(), "it was full from the start");
-    println!("  full after {} messages", book.acknowledged.len());
+    let acknowledged = book.ledger().acknowledged();
+    anyhow::ensure!(acknowledged > 0, "it was full from the start");
+    println!("  full after {acknowledged} messages");
     Ok(book)
 }
 
@@ -68,11 +69,10 @@ async fn a_broker_killed_at_a_full_disk_starts_again_and_has_everything() -> Res
     let client = broker.client()?;
     // At its start, the broker deletes files that it no longer needs, so there may be space for
     // some messages.
-    let mut after = Book::new(&client, QUEUE, MESSAGE_BYTES);
-    if let Err(error) = after.publish().await {
+    book.reconnect(&client);
+    if let Err(error) = book.publish().await {
         assert_eq!(error.reason, "DISK_FULL", "{error:?}");
     }
-    book.unknown.extend(after.acknowledged.keys());
     book.take_all(&client).await?;
     book.publish_when_possible().await?;
     broker.stop().await
@@ -93,18 +93,14 @@ async fn a_disk_that_others_fill_to_the_last_block_stops_publishing_only() -> Re
     println!("  {} bytes free", disk.free_bytes()?);
 
     // The preallocated files are enough for settlements and for a restart.
-    let received = given::take(&client, QUEUE).await?;
-    given::settle(&client, QUEUE, &received, millrace_client::Settle::Accept).await??;
-    let number = millrace_test_kit::numbered::number(&received.message.payload);
-    book.acknowledged.remove(&number.context("whole")?);
+    assert!(book.take_some(&client, given::SOON).await?? > 0);
     broker.kill();
     let broker = node.start().await?;
     let client = broker.client()?;
 
     disk.free()?;
-    let mut after = Book::new(&client, QUEUE, 1000);
-    after.publish_when_possible().await?;
-    book.unknown.extend(after.acknowledged.keys());
+    book.reconnect(&client);
+    book.publish_when_possible().await?;
     book.take_all(&client).await?;
     broker.stop().await
 }

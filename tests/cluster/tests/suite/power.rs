@@ -44,11 +44,7 @@ async fn nothing_acknowledged_is_lost_when_the_power_goes() -> Result<()> {
         broker.kill();
         disk.remount()?;
         broker = node.start().await?;
-        let acknowledged = book.acknowledged.len();
-        println!(
-            "  cut {cut}: {acknowledged} acknowledged, {} unknown",
-            book.unknown.len()
-        );
+        println!("  cut {cut}: {} acknowledged", book.ledger().acknowledged());
         if cut % 2 == 0 {
             book.take_all(&broker.client()?).await?;
         }

@@ -1,7 +1,6 @@
 //! Tests a queue with `durability: Replicated`, whose publishers do not wait for disks, while
 //! leaders are killed one after the other.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,8 +11,9 @@ use futures::stream::FuturesUnordered;
 use millrace_client::{
     Client, Durability, Message, Publisher, PublisherOptions, ReceiveOptions, Settle, Settlement,
 };
+use millrace_test_kit::ledger::{Ledger, Plan};
 use millrace_test_kit::nodes::Nodes;
-use millrace_test_kit::numbered::{body, number};
+use millrace_test_kit::numbered::{body, seen};
 use millrace_test_kit::wait::until;
 use tokio::sync::watch;
 
@@ -35,56 +35,54 @@ const PENDING_MAX: usize = 200;
 /// Time limit for every step on a busy machine.
 const SOON: Duration = Duration::from_secs(120);
 
-/// The guarantee of each acknowledgement, by the number of the message.
-type Acknowledged = BTreeMap<u64, Durability>;
-
-/// Publishes numbered messages without a pause until `stop` changes.
+/// Publishes numbered messages without a pause until `stop` changes. Returns their ledger, and how
+/// many of them were acknowledged before their sync.
 async fn publish(
     publisher: Publisher,
     heard: Arc<AtomicU64>,
     stop: watch::Receiver<bool>,
-) -> Result<Acknowledged> {
-    let (mut acknowledged, mut pending) = (Acknowledged::new(), FuturesUnordered::new());
-    let mut next = 0;
+) -> Result<(Ledger, usize)> {
+    let (mut ledger, mut pending) = (Ledger::default(), FuturesUnordered::new());
+    let (mut next, mut early) = (0, 0);
     loop {
         while pending.len() < PENDING_MAX && !*stop.borrow() {
             let message = Message {
                 payload: body(next, MESSAGE_BYTES).into(),
                 ..Message::default()
             };
+            ledger.sending(next, Plan::once(QUEUE));
             let sent = publisher.send(&message).await?;
             let number = next;
             pending.push(async move { (number, sent.await) });
             next += 1;
         }
         let Some((number, answer)) = pending.next().await else {
-            return Ok(acknowledged);
+            return Ok((ledger, early));
         };
+        ledger.published(number, &answer);
         let answer = answer.with_context(|| format!("message {number}"))?;
-        acknowledged.insert(number, answer.durability);
+        early += usize::from(answer.durability == Durability::Replicated);
         heard.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// Receives all messages, and checks that each of them was sent.
-async fn take(client: &Client, missing: &mut Acknowledged) -> Result<()> {
-    while !missing.is_empty() {
+/// Receives and accepts as many messages as were acknowledged; fewer if no more arrive.
+async fn take(client: &Client, ledger: &mut Ledger) -> Result<()> {
+    let mut left = ledger.acknowledged();
+    while left > 0 {
         let options = ReceiveOptions {
             messages_max: 1_000,
             wait: Duration::from_secs(20),
             ..ReceiveOptions::default()
         };
         let received = client.receive(QUEUE, options).await?;
-        ensure!(
-            !received.is_empty(),
-            "{} of those acknowledged are lost: {missing:?}",
-            missing.len()
-        );
+        if received.is_empty() {
+            break;
+        }
+        left = left.saturating_sub(received.len());
         let mut settlements = Vec::new();
         for one in received {
-            let number = number(&one.message.payload).context("a damaged message")?;
-            let was = missing.remove(&number);
-            was.with_context(|| format!("{number} came twice, or nobody sent it"))?;
+            ledger.seen(QUEUE, seen(&one));
             let (tag, settle) = (one.tag, Settle::Accept);
             settlements.push(Settlement { tag, settle });
         }
@@ -125,19 +123,17 @@ async fn killed_leaders_lose_nothing_that_a_majority_had_in_memory() -> Result<(
         nodes.start(leader).await?;
     }
     stop.send(true)?;
-    let mut acknowledged = load.await??;
+    let (mut ledger, early) = load.await??;
 
-    let is_early = |durability: &&Durability| **durability == Durability::Replicated;
-    let early = acknowledged.values().filter(is_early).count();
-    println!(
-        "{early} of {} acknowledged before their sync",
-        acknowledged.len()
-    );
+    let acknowledged = ledger.acknowledged();
+    println!("{early} of {acknowledged} acknowledged before their sync");
     ensure!(
-        early > acknowledged.len() / 2,
+        early > acknowledged / 2,
         "the queue's class is not heard of"
     );
-    take(&client, &mut acknowledged).await?;
+    take(&client, &mut ledger).await?;
+    let verdict = ledger.verdict().good()?;
+    ensure!(verdict.redelivered == 0, "{}", verdict.details());
 
     // A publisher that asks for synced messages gets this guarantee, and an offset.
     let synced = patient(Some(Durability::MajoritySynced));

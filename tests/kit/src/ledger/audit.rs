@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{At, Copies, Ending, Id, Ledger, Place, Publish, Story, Verdict};
+use super::{At, Copies, Ending, Id, Ledger, Outcome, Place, Story, Verdict};
 
 /// Upper bound for the described problems. The counts include all of them.
 const PROBLEMS_MAX: usize = 50;
@@ -61,14 +61,14 @@ impl Audit<'_> {
     fn messages(&mut self) {
         let ledger = self.ledger;
         for (&id, sent) in &ledger.sent {
-            self.verdict.unknown += u64::from(sent.publish == Publish::Unknown);
+            self.verdict.unknown += u64::from(sent.publish == Outcome::Unknown);
             for place in &sent.plan.places {
                 let at = self
                     .copies
                     .get(&(place.as_str(), id))
                     .cloned()
                     .unwrap_or_default();
-                if sent.publish == Publish::Acknowledged {
+                if sent.publish == Outcome::Acknowledged {
                     self.verdict.acknowledged += 1;
                     if at.is_empty() {
                         self.verdict.lost += 1;
@@ -76,6 +76,12 @@ impl Audit<'_> {
                     } else {
                         self.verdict.delivered += 1;
                     }
+                }
+                let told = sent.at.filter(|_| sent.plan.places.first() == Some(place));
+                if let Some(told) = told.filter(|told| !at.is_empty() && !at.contains(told)) {
+                    self.problem(format!(
+                        "moved: {id} was acknowledged at {told:?} and is in {place} at {at:?}"
+                    ));
                 }
                 let extra = u64::try_from(at.len().saturating_sub(1)).unwrap_or(u64::MAX);
                 match sent.plan.copies {
@@ -99,7 +105,7 @@ impl Audit<'_> {
             return;
         };
         let id = story.id.unwrap_or_default();
-        if sent.publish == Publish::Refused {
+        if sent.publish == Outcome::Refused {
             self.verdict.misrouted += 1;
             self.problem(format!(
                 "misrouted: {id} was refused and is in {place} {at:?}"
@@ -368,6 +374,26 @@ mod tests {
         let verdict = ledger.verdict();
         assert!(verdict.is_good(), "{verdict:?}");
         assert_eq!((verdict.acknowledged, verdict.delivered), (1, 1));
+    }
+
+    #[test]
+    fn a_message_is_missing_until_it_arrives() {
+        let mut ledger = books();
+        ledger.sending(2, plan(QUEUE));
+        assert_eq!(ledger.missing(QUEUE), [1].into());
+        assert_eq!(ledger.missing(DEAD), [].into());
+        ledger.seen(QUEUE, seen(0, 1, 0));
+        assert_eq!(ledger.missing(QUEUE), [].into());
+    }
+
+    #[test]
+    fn a_message_at_another_offset_than_acknowledged_is_a_problem() {
+        for (offset, is_good) in [(7, true), (8, false)] {
+            let mut ledger = books();
+            ledger.expect_at(1, (0, 7));
+            ledger.seen(QUEUE, seen(offset, 1, 0));
+            assert_eq!(ledger.verdict().is_good(), is_good);
+        }
     }
 
     #[test]
