@@ -6,8 +6,8 @@
 
 pub mod brokers;
 pub mod drive;
-pub mod ledger;
 pub mod limits;
+pub mod meter;
 pub mod outcome;
 pub mod plot;
 pub mod scenario;

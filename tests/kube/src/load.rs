@@ -140,9 +140,7 @@ impl Load {
         let result = self.settle(world);
         self.consumer.end(world)?;
         result?;
-        let balance = world.ledger.balance();
-        let is_whole = balance.lost == 0 && balance.misrouted == 0;
-        ensure!(is_whole, "{}", world.ledger);
+        world.ledger.verdict().good()?;
         Ok(())
     }
 

@@ -10,7 +10,6 @@ mod disk;
 mod driver;
 mod forward;
 mod lab;
-mod ledger;
 mod lines;
 mod load;
 mod options;
@@ -57,7 +56,7 @@ fn run(options: Options) -> anyhow::Result<ExitCode> {
     let mut world = World::start(options)?;
     let totals = case::run_all(cases, &mut world);
     if has_nodes {
-        println!("{}", world.ledger);
+        println!("{}", world.ledger.summary());
     }
     println!("{totals}");
     world.finish(keep)?;

@@ -5,12 +5,12 @@ use std::io::{BufRead as _, BufReader, Seek as _, SeekFrom};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use millrace_test_kit::ledger::Lines;
 use serde_json::Value;
 
 use crate::case::{Case, Need};
 use crate::driver::{self, Driver};
 use crate::lab;
-use crate::ledger::Ledger;
 use crate::options::Options;
 use crate::shell::Shell;
 use crate::wait;
@@ -40,7 +40,7 @@ pub(crate) struct World {
     /// The node for clients, in suites that disturb nodes.
     pub(crate) home: Option<String>,
     /// Filled by the cases that publish, and printed at the end.
-    pub(crate) ledger: Ledger,
+    pub(crate) ledger: Lines,
     /// Length of the audit log at the start of this run.
     audit_from: usize,
 }
@@ -60,7 +60,7 @@ impl World {
             shell,
             driver,
             home: None,
-            ledger: Ledger::default(),
+            ledger: Lines::default(),
             audit_from: 0,
         };
         world.or_stop(Self::set_up)

@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
 use super::brokers::{Brokers, Journal, SystemUsage};
-use super::ledger::{Ledger, Sink, Span, Stationery, now, sleep_until};
+use super::meter::{Meter, Sink, Span, Stationery, now, sleep_until};
 use super::outcome::{Cost, Outcome};
 use super::scenario::{Course, Scenario};
 use super::targets::{Sender, Target};
@@ -52,11 +52,11 @@ struct RunCounters {
 }
 
 impl RunCounters {
-    async fn take(ledger: &Ledger, brokers: &Brokers, dir: &std::path::Path) -> Self {
+    async fn take(meter: &Meter, brokers: &Brokers, dir: &std::path::Path) -> Self {
         Self {
             at: Instant::now(),
-            confirmed: ledger.counts.confirmed.load(Relaxed),
-            consumed: ledger.counts.consumed.load(Relaxed),
+            confirmed: meter.counts.confirmed.load(Relaxed),
+            consumed: meter.counts.consumed.load(Relaxed),
             used: brokers.used(),
             device: process::device(dir),
             journal: brokers.journal().await,
@@ -79,54 +79,54 @@ pub async fn run<T: Target>(
     let senders = senders(&target, scenario.producers).await?;
     let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
     let audiences = scenario.audiences();
-    let ledger = Ledger::new(scenario.producers, audiences);
+    let meter = Meter::new(scenario.producers, audiences);
     let is_backlog = scenario.course == Course::Backlog;
     let begins_empty = !is_backlog && scenario.backlog == 0;
     let mut consumers = JoinSet::new();
     if begins_empty {
-        consumers = consume(scenario, &target, &ledger);
+        consumers = consume(scenario, &target, &meter);
     }
     let stopping = Arc::new(AtomicBool::new(false));
     let producer = |index| LoadProducer {
         scenario: scenario.clone(),
         index,
         knocks: begins_empty,
-        ledger: Arc::clone(&ledger),
+        meter: Arc::clone(&meter),
         stopping: Arc::clone(&stopping),
     };
     let senders = senders.into_iter().enumerate();
     let producing = senders.map(|(index, sender)| producer(index).run(sender));
     let producers: JoinSet<()> = producing.collect();
 
-    begun(&ledger, begins_empty, scenario.backlog).await?;
+    begun(&meter, begins_empty, scenario.backlog).await?;
     if !is_backlog && !begins_empty {
-        consumers = consume(scenario, &target, &ledger);
+        consumers = consume(scenario, &target, &meter);
     }
     let from = now() + nanos(times.warm);
     let to = from + nanos(times.measured);
-    ledger.measure(Span { from, to });
+    meter.measure(Span { from, to });
 
     sleep_until(from).await;
-    let before = RunCounters::take(&ledger, brokers, dir).await;
+    let before = RunCounters::take(&meter, brokers, dir).await;
     if scenario.course == Course::LeaderKilled {
         let leader = target.leader().await?;
         sleep_until(from + nanos(times.measured / 2)).await;
         brokers.kill(leader)?;
     }
     sleep_until(to).await;
-    let mut after = RunCounters::take(&ledger, brokers, dir).await;
+    let mut after = RunCounters::take(&meter, brokers, dir).await;
     stopping.store(true, Relaxed);
-    join_producers(producers, &ledger).await;
+    join_producers(producers, &meter).await;
     if is_backlog {
-        consumers = consume(scenario, &target, &ledger);
-        begun(&ledger, true, 0).await?;
+        consumers = consume(scenario, &target, &meter);
+        begun(&meter, true, 0).await?;
     }
     let draining = Instant::now();
-    drain(&ledger).await;
+    drain(&meter).await;
     let mut consuming = after.at - before.at;
     if is_backlog {
         consuming = draining.elapsed();
-        after.consumed = ledger.counts.consumed.load(Relaxed);
+        after.consumed = meter.counts.consumed.load(Relaxed);
     }
     consumers.shutdown().await;
     if scenario.course != Course::LeaderKilled {
@@ -135,7 +135,7 @@ pub async fn run<T: Target>(
     let consumed = (after.consumed - before.consumed) / audiences as u64;
     let consumed_per_s = consumed as f64 / consuming.as_secs_f64();
     let cost = cost(&before, &after);
-    Ok(Outcome::new(&ledger, &cost, consumed_per_s))
+    Ok(Outcome::new(&meter, &cost, consumed_per_s))
 }
 
 async fn senders<T: Target>(target: &T, count: usize) -> Result<Vec<T::Sender>> {
@@ -148,14 +148,14 @@ async fn senders<T: Target>(target: &T, count: usize) -> Result<Vec<T::Sender>> 
 
 /// Waits until a message has been received, if there are consumers yet, and until the backlog is
 /// large enough.
-async fn begun(ledger: &Ledger, is_consumed: bool, backlog: u64) -> Result<()> {
+async fn begun(meter: &Meter, is_consumed: bool, backlog: u64) -> Result<()> {
     if is_consumed {
-        let open = tokio::time::timeout(OPEN_MAX, ledger.opened(LOOK)).await;
+        let open = tokio::time::timeout(OPEN_MAX, meter.opened(LOOK)).await;
         open.context("no message has reached a consumer")?;
     }
     let (mut moved, mut last) = (Instant::now(), 0);
     loop {
-        let confirmed = ledger.counts.confirmed.load(Relaxed);
+        let confirmed = meter.counts.confirmed.load(Relaxed);
         if confirmed >= backlog {
             return Ok(());
         }
@@ -172,10 +172,10 @@ async fn begun(ledger: &Ledger, is_consumed: bool, backlog: u64) -> Result<()> {
 
 /// Waits for the end of the producers, and aborts them after [`STALL_MAX`]: a producer with a full
 /// window does not notice the end of the run.
-async fn join_producers(mut producers: JoinSet<()>, ledger: &Ledger) {
+async fn join_producers(mut producers: JoinSet<()>, meter: &Meter) {
     let ended = async { while producers.join_next().await.is_some() {} };
     if tokio::time::timeout(STALL_MAX, ended).await.is_err() {
-        ledger.complain("a producer still waited for confirmations at the end");
+        meter.complain("a producer still waited for confirmations at the end");
     }
     producers.shutdown().await;
 }
@@ -198,17 +198,17 @@ fn cost(before: &RunCounters, after: &RunCounters) -> Cost {
     }
 }
 
-fn consume<T: Target>(scenario: &Scenario, target: &T, ledger: &Arc<Ledger>) -> JoinSet<()> {
+fn consume<T: Target>(scenario: &Scenario, target: &T, meter: &Arc<Meter>) -> JoinSet<()> {
     let mut consumers = JoinSet::new();
     let each = |rate: u32| Duration::from_secs(scenario.consumers as u64) / rate;
     for index in 0..scenario.consumers {
-        let (target, ledger) = (target.clone(), Arc::clone(ledger));
+        let (target, meter) = (target.clone(), Arc::clone(meter));
         let audience = if scenario.fan_out { index } else { 0 };
         let pace = scenario.consume_rate.map(each);
         consumers.spawn(async move {
-            let sink = Sink::new(Arc::clone(&ledger), audience, pace);
+            let sink = Sink::new(Arc::clone(&meter), audience, pace);
             if let Err(error) = target.consume(index, sink).await {
-                ledger.complain(format!("consumer {index}: {error:#}"));
+                meter.complain(format!("consumer {index}: {error:#}"));
             }
         });
     }
@@ -216,10 +216,10 @@ fn consume<T: Target>(scenario: &Scenario, target: &T, ledger: &Arc<Ledger>) -> 
 }
 
 /// Waits until all confirmed messages have been received, or no more arrive.
-async fn drain(ledger: &Ledger) {
+async fn drain(meter: &Meter) {
     let (begin, mut moved, mut last) = (Instant::now(), Instant::now(), 0);
-    while ledger.missing() > 0 {
-        let consumed = ledger.counts.consumed.load(Relaxed);
+    while meter.missing() > 0 {
+        let consumed = meter.counts.consumed.load(Relaxed);
         if consumed != last {
             (last, moved) = (consumed, Instant::now());
         }
@@ -235,7 +235,7 @@ struct LoadProducer {
     index: usize,
     /// Whether the producer first has to wait for the consumers.
     knocks: bool,
-    ledger: Arc<Ledger>,
+    meter: Arc<Meter>,
     stopping: Arc<AtomicBool>,
 }
 
@@ -245,14 +245,14 @@ impl LoadProducer {
         let window = Arc::new(Semaphore::new(self.scenario.window));
         let places = self.scenario.places_of_producer(self.index);
         let bytes = self.scenario.payload_bytes;
-        let stationery = Stationery::new(Arc::clone(&self.ledger), self.index, bytes);
+        let stationery = Stationery::new(Arc::clone(&self.meter), self.index, bytes);
         let mut due = None;
         for (number, place) in (0_u64..).zip(places.iter().cycle()) {
-            let is_open = !self.knocks || self.ledger.is_open();
+            let is_open = !self.knocks || self.meter.is_open();
             match (is_open, self.index) {
                 (true, _) => {}
                 (false, 0) => tokio::time::sleep(KNOCK).await, // polls: nothing else tells
-                (false, _) => self.ledger.opened(LOOK).await,
+                (false, _) => self.meter.opened(LOOK).await,
             }
             if is_open && due.is_none() {
                 due = self.scenario.rate.map(|rate| self.due(rate));
@@ -269,11 +269,11 @@ impl LoadProducer {
             }
             let intended = intended.unwrap_or_else(now);
             let Some((payload, ticket)) = stationery.write(number, intended, permit) else {
-                self.ledger.complain("the ledger is full");
+                self.meter.complain("the meter is full");
                 break;
             };
             if let Err(error) = sender.send(*place, payload, ticket).await {
-                self.ledger
+                self.meter
                     .complain(format!("producer {}: {error:#}", self.index));
                 tokio::time::sleep(LOOK).await; // polls
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::brokers::Journal;
-use super::ledger::Ledger;
+use super::meter::Meter;
 
 /// Resources that were used for a number of messages.
 #[derive(Clone, Copy, Debug)]
@@ -71,27 +71,27 @@ pub struct Outcome {
 impl Outcome {
     /// Computes the figures when a run has ended.
     #[must_use]
-    pub fn new(ledger: &Ledger, cost: &Cost, consumed_per_s: f64) -> Self {
+    pub fn new(meter: &Meter, cost: &Cost, consumed_per_s: f64) -> Self {
         let published = cost.published.max(1) as f64;
         let ms = |nanos: u64| nanos as f64 / 1e6;
-        let (confirm, end_to_end) = (ledger.confirm(), ledger.end_to_end());
+        let (confirm, end_to_end) = (meter.confirm(), meter.end_to_end());
         Self {
             published_per_s: cost.published as f64 / cost.time.as_secs_f64(),
             consumed_per_s,
             confirm_p50_ms: ms(confirm.value_at_quantile(0.50)),
             confirm_p99_ms: ms(confirm.value_at_quantile(0.99)),
             e2e_p99_ms: ms(end_to_end.value_at_quantile(0.99)),
-            gap_ms: ledger.gap().as_secs_f64() * 1e3,
+            gap_ms: meter.gap().as_secs_f64() * 1e3,
             cpu_s_per_million: cost.cpu.as_secs_f64() / published * 1e6,
             flushes_per_million: cost.flushes.map(|flushes| flushes as f64 / published * 1e6),
             written_bytes_per_message: cost.written_bytes.map(|bytes| bytes as f64 / published),
             commands_per_message: cost.journal.map(|journal| journal.records / published),
             journal_bytes_per_message: cost.journal.map(|journal| journal.bytes / published),
             rss_mib: cost.rss_bytes as f64 / f64::from(1 << 20),
-            lost: ledger.missing(),
-            duplicated: ledger.counts.duplicated.load(Relaxed),
-            failed: ledger.counts.failed.load(Relaxed),
-            complaint: ledger.complaint(),
+            lost: meter.missing(),
+            duplicated: meter.counts.duplicated.load(Relaxed),
+            failed: meter.counts.failed.load(Relaxed),
+            complaint: meter.complaint(),
         }
     }
 

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
 
 use super::System;
-use super::ledger::HEADER_BYTES;
+use super::meter::HEADER_BYTES;
 
 /// The default scenario file.
 const SCENARIOS: &str = include_str!("../../scenarios.yaml");

@@ -1,5 +1,5 @@
 //! Adapters for the systems. They only send and receive; everything else is in `drive` and
-//! `ledger`, so that all systems are measured in the same way.
+//! `meter`, so that all systems are measured in the same way.
 
 #[cfg(feature = "peers")]
 pub mod kafka;
@@ -15,7 +15,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-use super::ledger::{Sink, Ticket};
+use super::meter::{Sink, Ticket};
 
 /// Interval in which readers of streams commit their offsets.
 #[cfg(feature = "peers")]
@@ -81,5 +81,5 @@ where
 /// another one.
 #[must_use]
 pub fn run_name(scenario: &str) -> String {
-    format!("{scenario}-{:x}", super::ledger::now() / 1_000_000)
+    format!("{scenario}-{:x}", super::meter::now() / 1_000_000)
 }

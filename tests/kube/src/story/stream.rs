@@ -153,12 +153,7 @@ fn consume_and_compare(world: &mut World) -> Result<Verdict> {
         causes.iter().all(from_first),
         "dead letters do not say where they died: {causes:?}"
     );
-    let balance = world.ledger.balance();
-    ensure!(
-        balance.lost == 0 && balance.misrouted == 0,
-        "{}",
-        world.ledger
-    );
+    world.ledger.verdict().good()?;
     ensure!(world.ledger.expected_at(&dead) > 0, "no line was rejected");
     Ok(Verdict::Holds)
 }

@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt as _, BufReader};
 use tokio::process::Command;
 
 use super::{Sender, Target, run_name};
-use crate::compare::ledger::{HEADER_BYTES, Sink, Ticket};
+use crate::compare::meter::{HEADER_BYTES, Sink, Ticket};
 use crate::compare::scenario::{Durability, Kind, Scenario};
 
 /// Port for clients of the first node. Each further node has the next port.

@@ -19,7 +19,7 @@ use tonic::transport::Endpoint;
 use super::{Sender, Target, Unconfirmed, confirmations, run_name};
 use crate::broker::Served as _;
 use crate::cluster::Cluster;
-use crate::compare::ledger::{Sink, Ticket};
+use crate::compare::meter::{Sink, Ticket};
 use crate::compare::scenario::{Durability, Kind, Scenario};
 
 /// Number of objects in a change of the topology. Brokers accept more.

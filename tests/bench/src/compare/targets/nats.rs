@@ -14,7 +14,7 @@ use futures::StreamExt as _;
 use futures::stream::SelectAll;
 
 use super::{COMMIT_EVERY, Sender, Target, Unconfirmed, confirmations, run_name};
-use crate::compare::ledger::{Sink, Ticket};
+use crate::compare::meter::{Sink, Ticket};
 use crate::compare::scenario::{Kind, Scenario};
 
 /// Port for clients of the first node. Each further node has the next port.

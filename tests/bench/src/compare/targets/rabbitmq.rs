@@ -20,7 +20,7 @@ use rabbitmq_stream_client::types::{Message, OffsetSpecification};
 use rabbitmq_stream_client::{Environment, NoDedup};
 
 use super::{COMMIT_EVERY, Sender, Target, Unconfirmed, confirmations, run_name};
-use crate::compare::ledger::{Sink, Ticket};
+use crate::compare::meter::{Sink, Ticket};
 use crate::compare::scenario::{Kind, Scenario};
 
 /// AMQP port of the first node. Each further node has the next port.

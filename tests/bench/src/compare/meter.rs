@@ -2,7 +2,8 @@
 //!
 //! A message contains the run, its producer, its number, and the time at which it was due. An
 //! adapter gets a [`Ticket`] with each message that it has to send, and confirms it or reports a
-//! failure. It passes received messages to a [`Sink`].
+//! failure. It passes received messages to a [`Sink`]. Losses and repeats are counted by the
+//! ledger of the test kit.
 
 use std::fmt::Display;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use hdrhistogram::Histogram;
+use millrace_test_kit::ledger::Tally;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -32,37 +34,6 @@ pub fn now() -> u64 {
 pub async fn sleep_until(time: u64) {
     let left = Duration::from_nanos(time.saturating_sub(now()));
     tokio::time::sleep(left).await; // polls: a clock is what is waited for
-}
-
-/// A bit for each message of a producer.
-struct Marks(Vec<AtomicU64>);
-
-impl Marks {
-    fn new(messages_max: u64) -> Self {
-        Self((0..messages_max / 64).map(|_| AtomicU64::new(0)).collect())
-    }
-
-    /// Marks a message. Returns whether it was marked before.
-    fn mark(&self, number: u64) -> bool {
-        let bit = 1 << (number % 64);
-        let word = usize::try_from(number / 64).ok();
-        let word = word.and_then(|word| self.0.get(word));
-        word.is_some_and(|word| word.fetch_or(bit, Relaxed) & bit != 0)
-    }
-
-    fn missing(&self, seen: &Self) -> u64 {
-        let words = self.0.iter().zip(&seen.0);
-        let missing = words.map(|(own, seen)| own.load(Relaxed) & !seen.load(Relaxed));
-        missing.map(|word| u64::from(word.count_ones())).sum()
-    }
-}
-
-/// The messages of one producer.
-struct Account {
-    confirmed: Marks,
-    /// Received messages of each audience. An audience is a group of consumers that share the
-    /// messages.
-    seen: Vec<Marks>,
 }
 
 /// The measured part of a run, in nanoseconds of [`now`].
@@ -88,12 +59,13 @@ pub struct Counts {
 }
 
 /// The record of a run.
-pub struct Ledger {
+pub struct Meter {
     run: u64,
     /// Start of the measured part; before `measure` was called, nothing counts as measured.
     from: AtomicU64,
     to: AtomicU64,
-    accounts: Vec<Account>,
+    /// One for each producer.
+    tallies: Vec<Tally>,
     /// The counters so far.
     pub counts: Counts,
     confirmed_at: AtomicU64,
@@ -103,20 +75,17 @@ pub struct Ledger {
     first_error: Mutex<Option<String>>,
 }
 
-impl Ledger {
+impl Meter {
     /// Creates an empty record.
     #[must_use]
     pub fn new(producers: usize, audiences: usize) -> Arc<Self> {
         let each = MESSAGES_MAX / producers.max(1) as u64;
-        let account = |_| Account {
-            confirmed: Marks::new(each),
-            seen: (0..audiences).map(|_| Marks::new(each)).collect(),
-        };
+        let tally = |_| Tally::new(each, audiences);
         Arc::new(Self {
             run: now() ^ (u64::from(std::process::id()) << 40),
             from: AtomicU64::new(u64::MAX),
             to: AtomicU64::new(u64::MAX),
-            accounts: (0..producers).map(account).collect(),
+            tallies: (0..producers).map(tally).collect(),
             counts: Counts::default(),
             confirmed_at: AtomicU64::new(0),
             gap: AtomicU64::new(0),
@@ -163,11 +132,7 @@ impl Ledger {
     /// Number of confirmed messages that an audience has not received.
     #[must_use]
     pub fn missing(&self) -> u64 {
-        let missing = |account: &Account| -> u64 {
-            let seen = account.seen.iter();
-            seen.map(|seen| account.confirmed.missing(seen)).sum()
-        };
-        self.accounts.iter().map(missing).sum()
+        self.tallies.iter().map(Tally::missing).sum()
     }
 
     /// The longest time without a confirmation in the measured part.
@@ -208,7 +173,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Creates the messages of one producer.
 pub struct Stationery {
-    ledger: Arc<Ledger>,
+    meter: Arc<Meter>,
     producer: usize,
     filling: Vec<u8>,
 }
@@ -216,11 +181,11 @@ pub struct Stationery {
 impl Stationery {
     /// Prepares messages of this size. Their content cannot be compressed.
     #[must_use]
-    pub fn new(ledger: Arc<Ledger>, producer: usize, payload_bytes: usize) -> Self {
+    pub fn new(meter: Arc<Meter>, producer: usize, payload_bytes: usize) -> Self {
         let byte = |n: u64| (n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8;
         let filling = (HEADER_BYTES..payload_bytes).map(|n| byte(n as u64));
         Self {
-            ledger,
+            meter,
             producer,
             filling: filling.collect(),
         }
@@ -234,17 +199,16 @@ impl Stationery {
         intended: u64,
         permit: OwnedSemaphorePermit,
     ) -> Option<(Bytes, Ticket)> {
-        let account = &self.ledger.accounts[self.producer];
-        if number >= account.confirmed.0.len() as u64 * 64 {
+        if !self.meter.tallies[self.producer].has_space_for(number) {
             return None;
         }
         let mut payload = BytesMut::with_capacity(HEADER_BYTES + self.filling.len());
-        for field in [self.ledger.run, self.producer as u64, number, intended] {
+        for field in [self.meter.run, self.producer as u64, number, intended] {
             payload.put_u64_le(field);
         }
         payload.put_slice(&self.filling);
         let ticket = Ticket {
-            ledger: Arc::clone(&self.ledger),
+            meter: Arc::clone(&self.meter),
             producer: self.producer,
             number,
             intended,
@@ -257,7 +221,7 @@ impl Stationery {
 
 /// A message that was sent and is not confirmed yet. Dropping it counts as a failure.
 pub struct Ticket {
-    ledger: Arc<Ledger>,
+    meter: Arc<Meter>,
     producer: usize,
     number: u64,
     intended: u64,
@@ -269,32 +233,32 @@ impl Ticket {
     /// Records that the system has confirmed the message.
     pub fn confirm(mut self) {
         self.is_decided = true;
-        let (ledger, now) = (&self.ledger, now());
-        ledger.accounts[self.producer].confirmed.mark(self.number);
-        ledger.note_confirmed(now);
-        if ledger.is_measured(self.intended) {
+        let (meter, now) = (&self.meter, now());
+        meter.tallies[self.producer].acknowledge(self.number);
+        meter.note_confirmed(now);
+        if meter.is_measured(self.intended) {
             let took = now.saturating_sub(self.intended);
-            lock(&ledger.confirm).saturating_record(took.max(1));
+            lock(&meter.confirm).saturating_record(took.max(1));
         }
     }
 
     /// Records that the system has refused the message.
     pub fn fail(self, why: impl Display) {
-        self.ledger.complain(why);
+        self.meter.complain(why);
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
         if !self.is_decided {
-            self.ledger.counts.failed.fetch_add(1, Relaxed);
+            self.meter.counts.failed.fetch_add(1, Relaxed);
         }
     }
 }
 
 /// Records the messages that a consumer receives.
 pub struct Sink {
-    ledger: Arc<Ledger>,
+    meter: Arc<Meter>,
     audience: usize,
     end_to_end: Histogram<u64>,
     /// Minimum time for each message, in nanoseconds, for a slow consumer.
@@ -305,9 +269,9 @@ pub struct Sink {
 impl Sink {
     /// Creates the sink of one consumer. `pace` is the minimum time for each message.
     #[must_use]
-    pub fn new(ledger: Arc<Ledger>, audience: usize, pace: Option<Duration>) -> Self {
+    pub fn new(meter: Arc<Meter>, audience: usize, pace: Option<Duration>) -> Self {
         Self {
-            ledger,
+            meter,
             audience,
             end_to_end: histogram(),
             pace: pace.map(|pace| u64::try_from(pace.as_nanos()).unwrap_or(u64::MAX)),
@@ -338,16 +302,16 @@ impl Sink {
         let mut field = || fields.next().expect("the header has four of them");
         let (run, producer, number, intended) = (field(), field(), field(), field());
         let producer = usize::try_from(producer).ok();
-        let account = producer.and_then(|producer| self.ledger.accounts.get(producer));
-        let Some(account) = account.filter(|_| run == self.ledger.run) else {
+        let tally = producer.and_then(|producer| self.meter.tallies.get(producer));
+        let Some(tally) = tally.filter(|_| run == self.meter.run) else {
             return;
         };
-        if account.seen[self.audience].mark(number) {
-            self.ledger.counts.duplicated.fetch_add(1, Relaxed);
+        if tally.arrive(self.audience, number) {
+            self.meter.counts.duplicated.fetch_add(1, Relaxed);
             return;
         }
-        self.ledger.counts.consumed.fetch_add(1, Relaxed);
-        if self.ledger.is_measured(intended) {
+        self.meter.counts.consumed.fetch_add(1, Relaxed);
+        if self.meter.is_measured(intended) {
             let took = now.saturating_sub(intended).max(1);
             self.end_to_end.saturating_record(took);
         }
@@ -356,7 +320,7 @@ impl Sink {
 
 impl Drop for Sink {
     fn drop(&mut self) {
-        let added = lock(&self.ledger.end_to_end).add(&self.end_to_end);
+        let added = lock(&self.meter.end_to_end).add(&self.end_to_end);
         added.expect("all have the same bounds");
     }
 }
@@ -369,9 +333,9 @@ mod tests {
 
     #[tokio::test]
     async fn what_was_confirmed_and_not_received_is_missing() {
-        let ledger = Ledger::new(1, 2);
+        let meter = Meter::new(1, 2);
         let window = Arc::new(Semaphore::new(4));
-        let stationery = Stationery::new(Arc::clone(&ledger), 0, 64);
+        let stationery = Stationery::new(Arc::clone(&meter), 0, 64);
         let mut payloads = Vec::new();
         for number in 0..3 {
             let permit = Arc::clone(&window).acquire_owned().await.unwrap();
@@ -382,16 +346,16 @@ mod tests {
             }
             payloads.push(payload);
         }
-        assert_eq!(ledger.missing(), 4);
+        assert_eq!(meter.missing(), 4);
         for audience in 0..2 {
-            let mut sink = Sink::new(Arc::clone(&ledger), audience, None);
+            let mut sink = Sink::new(Arc::clone(&meter), audience, None);
             sink.receive(&payloads[0]).await;
             sink.receive(&payloads[0]).await;
             sink.receive(b"somebody else's").await;
         }
-        assert_eq!(ledger.missing(), 2);
-        assert_eq!(ledger.counts.duplicated.load(Relaxed), 2);
-        assert_eq!(ledger.counts.failed.load(Relaxed), 1);
+        assert_eq!(meter.missing(), 2);
+        assert_eq!(meter.counts.duplicated.load(Relaxed), 2);
+        assert_eq!(meter.counts.failed.load(Relaxed), 1);
         assert_eq!(window.available_permits(), 4);
     }
 }
