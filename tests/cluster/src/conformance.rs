@@ -12,19 +12,19 @@ mod run;
 pub mod scenario;
 mod verdict;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result, bail};
 
 use self::language::{Language, Program};
 use self::scenario::Scenario;
-use crate::python;
+use crate::cache;
 
 /// Directory with the scenarios.
 #[must_use]
 pub fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto/clients/conformance")
+    cache::source("proto/clients/conformance")
 }
 
 /// The result of a scenario for one client.
@@ -90,7 +90,7 @@ pub async fn on_each_change(language: Language) -> Result<()> {
 
 /// Creates an empty directory for the logs of the drivers and brokers of a scenario.
 fn logs(scenario: &Scenario, language: Language) -> Result<PathBuf> {
-    let runs = python::cache()?
+    let runs = cache::directory()?
         .join("conformance")
         .join(language.to_string());
     let folder = runs.join(&scenario.name);

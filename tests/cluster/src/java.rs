@@ -1,52 +1,65 @@
-//! Builds the project's client for Java with Maven in a directory outside of the clone, so that
-//! tests write nothing to the clone.
+//! Builds Millrace's client for Java with Maven in a directory outside of the clone, so that tests
+//! write nothing to the clone.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use millrace_test_kit::program;
-use tokio::sync::Mutex;
 
-use crate::python::cache;
+use crate::cache;
 
-/// Locked while Maven may fetch packages that several cases need. Maven 3.8 does not lock its local
-/// repository.
-pub static FETCHING: Mutex<()> = Mutex::const_new(());
+const CLIENT: &str = "proto/clients/java";
 
-/// Compiles the client and its tests, with further `options` for Maven. Returns the directory of
-/// the build, which has the client's dependencies in `dependency`. Cases that run at the same time
-/// need different names for it.
+/// The directory with the client's jar, its compiled tests, and its dependencies in `dependency`.
+/// The build includes the checks of format and warnings.
 ///
 /// # Errors
 /// When Maven fails.
-pub async fn client(name: &str, options: &[&str]) -> Result<PathBuf> {
-    for tool in ["javac", "mvn"] {
-        let mut version = Command::new(tool);
-        version.arg("-version");
-        let said = program::run(version, "").await;
-        if !said.is_ok_and(|said| said.code == Some(0)) {
-            bail!("{tool} is not installed");
-        }
-    }
-    let folder = cache()?.join(name);
-    let mut build = maven(&folder, "dependency:copy-dependencies -DincludeScope=test");
-    // Compiling needs the lock, too, because it fetches plugins.
-    build.arg("test-compile").args(options);
-    let _fetching = FETCHING.lock().await;
-    program::succeed(build).await?;
-    Ok(folder)
+pub async fn client() -> Result<PathBuf> {
+    let build = async |folder: &Path| {
+        let goals = "dependency:copy-dependencies -DincludeScope=test package -DskipTests \
+                     --activate-profiles check";
+        run(for_client(folder, goals)).await
+    };
+    cache::prepared("java-client", &[CLIENT], build).await
 }
 
-/// Creates a command that runs Maven for the client. The arguments are separated by spaces.
-#[must_use]
-pub fn maven(folder: &Path, arguments: &str) -> Command {
-    let client = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto/clients/java");
+/// Runs the client's own tests, which [`client`] has compiled.
+///
+/// # Errors
+/// When a test fails.
+pub async fn test_client() -> Result<()> {
+    let mut maven = for_client(&client().await?, "surefire:test -DfailIfNoTests");
+    maven.env(program::BINARY_ENV, program::path()?);
+    run(maven).await
+}
+
+/// Runs Maven in `project`. The arguments are separated by spaces.
+///
+/// # Errors
+/// When Maven fails.
+pub async fn maven(project: &Path, arguments: &str) -> Result<()> {
+    run(command(project, arguments)).await
+}
+
+fn for_client(folder: &Path, goals: &str) -> Command {
+    let mut maven = command(&cache::source(CLIENT), goals);
+    maven.arg(format!("-Dbuild.folder={}", folder.display()));
+    maven
+}
+
+fn command(project: &Path, arguments: &str) -> Command {
     let mut command = Command::new("mvn");
     command
-        .current_dir(client)
+        .current_dir(project)
         .args(["--batch-mode", "--quiet", "--no-transfer-progress"])
-        .arg(format!("-Dbuild.folder={}", folder.display()))
         .args(arguments.split(' '));
     command
+}
+
+async fn run(maven: Command) -> Result<()> {
+    // Maven 3.8 does not lock its local repository.
+    let _lock = cache::lock("maven").await?;
+    program::succeed(maven).await
 }

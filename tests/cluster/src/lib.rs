@@ -1,6 +1,7 @@
 //! Runs real broker processes, kills them under load, and records what they acknowledged. The crash
 //! run (`cargo xtask cluster`) and the integration tests share this crate.
 
+pub mod cache;
 pub mod conformance;
 pub mod fault;
 pub mod gaps;

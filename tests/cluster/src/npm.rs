@@ -1,41 +1,53 @@
-//! Copies the project's client for Node out of the clone and installs its packages there, so that
-//! tests write nothing to the clone.
+//! Builds Millrace's client for Node in a copy outside of the clone, so that tests write nothing to
+//! the clone.
 
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{fs, io};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use millrace_test_kit::program;
-use tempfile::TempDir;
-use tokio::sync::Mutex;
 
-use crate::python::cache;
+use crate::cache;
 
-/// Directories with downloaded packages and build results, which are not copied.
-const SKIPPED: [&str; 2] = ["node_modules", "build"];
+const CLIENT: &str = "proto/clients/node";
+/// In the copy of the client, the linters see this program, and it can import the package by name.
+const TASKS: &str = "docs/examples/tasks/tasks.mjs";
 
-/// Locked while packages are installed, because several cases share their directory.
-static INSTALLING: Mutex<()> = Mutex::const_new(());
-
-/// Creates a copy of the client. Its packages are installed once and kept between runs.
+/// A directory with the client's dependencies and linters in `node_modules`.
 ///
 /// # Errors
 /// When the packages cannot be installed.
-pub async fn client() -> Result<TempDir> {
-    let _installing = INSTALLING.lock().await;
-    let client = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto/clients/node");
-    // Node also searches packages in the parent directories of the copy.
-    let packages = cache()?.join("node-client");
-    fs::create_dir_all(&packages)?;
-    for name in ["package.json", "package-lock.json", ".npmrc"] {
-        fs::copy(client.join(name), packages.join(name))?;
-    }
-    let install = command(&packages, "install --ignore-scripts --no-audit --no-fund");
-    program::succeed(install).await?;
-    let scratch = tempfile::tempdir_in(&packages)?;
-    copy(&client, scratch.path())?;
-    Ok(scratch)
+pub async fn packages() -> Result<PathBuf> {
+    let lists = ["package.json", "package-lock.json", ".npmrc"];
+    let sources = lists.map(|name| format!("{CLIENT}/{name}"));
+    let install = async |folder: &Path| {
+        for (source, name) in sources.iter().zip(lists) {
+            fs::copy(cache::source(source), folder.join(name))?;
+        }
+        program::succeed(command(folder, "ci --ignore-scripts")).await
+    };
+    cache::prepared("node", &sources.each_ref().map(String::as_str), install).await
+}
+
+/// The directory of the compiled client and its tests, with `tasks.mjs` of the manual.
+///
+/// # Errors
+/// When the packages cannot be installed, or the client does not compile.
+pub async fn client() -> Result<PathBuf> {
+    packages().await?;
+    let build = async |folder: &Path| {
+        let client = cache::source(CLIENT);
+        for file in cache::files(&client)? {
+            let copy = folder.join(file.strip_prefix(&client)?);
+            fs::create_dir_all(copy.parent().context("a file is in a directory")?)?;
+            fs::copy(file, copy)?;
+        }
+        fs::copy(cache::source(TASKS), folder.join("tasks.mjs"))?;
+        program::succeed(command(folder, "run build")).await
+    };
+    // Node and npm also search for packages in the parent directory.
+    cache::prepared("node/client", &[CLIENT, TASKS], build).await
 }
 
 /// Creates a command that runs npm in a directory. The arguments are separated by spaces.
@@ -43,20 +55,8 @@ pub async fn client() -> Result<TempDir> {
 pub fn command(place: &Path, arguments: &str) -> Command {
     let mut command = Command::new("npm");
     command.current_dir(place).args(arguments.split(' '));
-    command
-}
-
-/// Copies the client's own files.
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let (name, target) = (entry.file_name(), to.join(entry.file_name()));
-        if !entry.file_type()?.is_dir() {
-            fs::copy(entry.path(), target)?;
-        } else if !SKIPPED.iter().any(|skipped| name == *skipped) {
-            copy(&entry.path(), &target)?;
-        }
+    for request in ["AUDIT", "FUND", "UPDATE_NOTIFIER"] {
+        command.env(format!("NPM_CONFIG_{request}"), "false");
     }
-    Ok(())
+    command
 }

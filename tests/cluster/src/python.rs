@@ -1,85 +1,66 @@
-//! Python with packages, for clients and programs in that language. The virtual environments are
-//! kept between runs.
+//! Python with packages, for clients and programs in that language. `python/requirements` has the
+//! version of every package.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::Result;
 use millrace_test_kit::program;
-use tokio::sync::Mutex;
 
-/// Packages that the project's own client needs, and tools that check it. Tests use the latest
-/// versions, like users.
-const CLIENT: [&str; 9] = [
-    "google-crc32c",
-    "grpcio",
-    "mypy",
-    "opentelemetry-sdk",
-    "protobuf",
-    "pytest",
-    "ruff",
-    "types-grpcio",
-    "types-protobuf",
-];
+use crate::cache;
 
-/// Locked while packages are searched and installed, because several cases run at the same time.
-static INSTALLING: Mutex<()> = Mutex::const_new(());
-
-/// Directory for files that tests keep between runs.
-///
-/// # Errors
-/// Neither `MILLRACE_CACHE` nor `HOME` is set.
-pub fn cache() -> Result<PathBuf> {
-    if let Some(cache) = std::env::var_os("MILLRACE_CACHE") {
-        return Ok(cache.into());
-    }
-    let home = std::env::var_os("HOME").context("HOME is not set, nor MILLRACE_CACHE")?;
-    Ok(Path::new(&home).join(".cache/millrace"))
+/// A virtual environment.
+#[derive(Clone, Copy, Debug)]
+pub enum Environment {
+    /// What Millrace's own client needs, the linters, the protobuf compiler, and boto3.
+    Default,
+    /// A boto3 that speaks the Query protocol of SQS.
+    Boto3Of2022,
+    /// Celery with its transport for SQS.
+    Celery,
 }
 
-/// Path of a Python interpreter with the packages of [`CLIENT`].
+impl Environment {
+    /// Path of the interpreter. The first call on a machine installs the packages.
+    ///
+    /// # Errors
+    /// When the packages cannot be installed.
+    pub async fn interpreter(self) -> Result<PathBuf> {
+        let name = match self {
+            Self::Default => "default",
+            Self::Boto3Of2022 => "boto3-2022",
+            Self::Celery => "celery",
+        };
+        let requirements = format!("tests/cluster/python/requirements/{name}.txt");
+        let install = async |folder: &Path| {
+            let mut create = Command::new("python3");
+            create.args(["-m", "venv"]).arg(folder);
+            program::succeed(create).await?;
+            let mut pip = Command::new(folder.join("bin/python"));
+            pip.args("-m pip install --quiet --disable-pip-version-check -r".split(' '));
+            pip.arg(cache::source(&requirements));
+            program::succeed(pip).await
+        };
+        let folder = cache::prepared(&format!("python-{name}"), &[&requirements], install).await?;
+        Ok(folder.join("bin/python"))
+    }
+}
+
+/// Creates a command that runs a module of [`Environment::Default`] in the directory of Millrace's
+/// own client. It writes nothing to the clone. The arguments are separated by spaces.
 ///
 /// # Errors
 /// When the packages cannot be installed.
-pub async fn for_client() -> Result<PathBuf> {
-    let probe =
-        "import google_crc32c, grpc, google.protobuf, mypy, opentelemetry.sdk, pytest, ruff";
-    environment("venv-client", &CLIENT, probe).await
-}
-
-/// Path of the Python interpreter in the virtual environment `name`. Installs `packages`, unless
-/// the program `probe` can import them.
-///
-/// # Errors
-/// When the packages cannot be installed.
-pub async fn environment(name: &str, packages: &[&str], probe: &str) -> Result<PathBuf> {
-    let _installing = INSTALLING.lock().await;
-    let venv = cache()?.join(name);
-    let python = venv.join("bin/python");
-    let mut has_packages = Command::new(&python);
-    has_packages.args(["-c", probe]);
-    if program::run(has_packages, "")
-        .await
-        .is_ok_and(|said| said.code == Some(0))
-    {
-        return Ok(python);
-    }
-    let mut make = Command::new("python3");
-    make.args(["-m", "venv"]).arg(&venv);
-    let made = program::run(make, "").await;
-    if !made.as_ref().is_ok_and(|said| said.code == Some(0)) {
-        bail!("python3 cannot make a virtual environment: {made:?}");
-    }
-    let mut install = Command::new(&python);
-    install
-        .args([
-            "-m",
-            "pip",
-            "install",
-            "--quiet",
-            "--disable-pip-version-check",
-        ])
-        .args(packages);
-    program::succeed(install).await?;
-    Ok(python)
+pub async fn module(arguments: &str) -> Result<Command> {
+    let client = cache::source("proto/clients/python");
+    let mut command = Command::new(Environment::Default.interpreter().await?);
+    command.current_dir(&client);
+    command.arg("-m").args(arguments.split(' '));
+    command
+        .env("PYTHONPATH", client.join("src"))
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .env("RUFF_NO_CACHE", "true")
+        .env("MYPY_CACHE_DIR", "/dev/null")
+        .env("PYTEST_ADDOPTS", "-p no:cacheprovider");
+    Ok(command)
 }

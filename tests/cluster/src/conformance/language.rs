@@ -2,17 +2,16 @@
 
 use std::ffi::OsString;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use clap::ValueEnum;
 use millrace_test_kit::program;
 use serde::Deserialize;
-use tempfile::TempDir;
 
-use crate::{java, npm, python};
+use crate::python::Environment;
+use crate::{cache, java, npm};
 
 /// A client, by its language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, ValueEnum)]
@@ -48,8 +47,6 @@ pub struct Program {
     path: PathBuf,
     arguments: Vec<OsString>,
     environment: Vec<(&'static str, OsString)>,
-    /// Folder of the program, if it is temporary.
-    _folder: Option<Arc<TempDir>>,
 }
 
 impl Program {
@@ -58,7 +55,6 @@ impl Program {
             path: path.into(),
             arguments: Vec::new(),
             environment: Vec::new(),
-            _folder: None,
         }
     }
 
@@ -88,33 +84,25 @@ impl Language {
                         ("PYTHONPATH", folder.join("src").into()),
                         ("PYTHONDONTWRITEBYTECODE", "1".into()),
                     ],
-                    ..Program::new(python::for_client().await?)
+                    ..Program::new(Environment::Default.interpreter().await?)
                 })
             }
             Self::Go => {
-                let mut go = Command::new("go");
-                go.arg("version");
-                if program::run(go, "").await.is_err() {
-                    bail!("go is not installed");
-                }
-                let binary = python::cache()?.join("conformance/conform-go");
-                let mut go = Command::new("go");
-                go.current_dir(clients.join("go")).args(["build", "-o"]);
-                go.arg(&binary).arg("./cmd/conform");
-                program::succeed(go).await?;
-                Ok(Program::new(binary))
+                let build = async |folder: &Path| {
+                    let mut go = Command::new("go");
+                    go.current_dir(clients.join("go")).args(["build", "-o"]);
+                    go.arg(folder).arg("./cmd/conform");
+                    program::succeed(go).await
+                };
+                let folder = cache::prepared("go-conform", &["proto/clients/go"], build).await?;
+                Ok(Program::new(folder.join("conform")))
             }
-            Self::Node => {
-                let client = npm::client().await?;
-                program::succeed(npm::command(client.path(), "run build")).await?;
-                Ok(Program {
-                    arguments: vec![client.path().join("build/test/conform.js").into()],
-                    _folder: Some(Arc::new(client)),
-                    ..Program::new("node")
-                })
-            }
+            Self::Node => Ok(Program {
+                arguments: vec![npm::client().await?.join("build/test/conform.js").into()],
+                ..Program::new("node")
+            }),
             Self::Java => {
-                let folder = java::client("java-conformance", &[]).await?;
+                let folder = java::client().await?;
                 let parts = ["test-classes", "classes", "dependency/*"];
                 let paths = parts.map(|part| folder.join(part));
                 Ok(Program {

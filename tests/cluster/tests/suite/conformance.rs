@@ -1,5 +1,5 @@
 //! The scenarios of the conformance suite that each client has to pass on every change. The others
-//! are run by hand: `cargo xtask clients`.
+//! run in `cargo xtask test --long clients`.
 
 use anyhow::Result;
 use millrace_cluster_tests::conformance::language::Language;

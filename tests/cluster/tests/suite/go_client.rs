@@ -1,37 +1,21 @@
-//! The project's own Go client: its formatting, its vet, and its tests, which start brokers; and
-//! its installation.
+//! Millrace's own Go client: its tests, which start brokers, and its installation.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::Result;
+use millrace_cluster_tests::cache;
 use millrace_test_kit::program;
 
 use crate::tasks::{self, REPOSITORY_URL, Repository, Stage};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_go_client_passes_its_linters_and_tests() -> Result<()> {
-    let client = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto/clients/go");
-    for (name, arguments) in [
-        ("go", "version"),
-        ("gofmt", "-l . ../../../docs/examples/tasks"),
-        ("go", "vet ./..."),
-        ("go", "test -count=1 ./..."),
-    ] {
-        let mut command = Command::new(name);
-        command.current_dir(&client).args(arguments.split(' '));
-        command.env("MILLRACE_BIN", program::path()?);
-        let said = program::run(command, "").await;
-        if arguments == "version" && said.is_err() {
-            bail!("go is not installed");
-        }
-        let said = said?;
-        let told = said.lines.join("\n");
-        let is_fine = said.code == Some(0) && (name != "gofmt" || told.is_empty());
-        ensure!(is_fine, "{name} {arguments}\n{told}\n{}", said.stderr);
-    }
-    Ok(())
+async fn the_go_client_passes_its_tests() -> Result<()> {
+    let mut go = Command::new("go");
+    go.current_dir(cache::source("proto/clients/go"));
+    go.args(["test", "-count=1", "./..."]);
+    go.env(program::BINARY_ENV, program::path()?);
+    program::succeed(go).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

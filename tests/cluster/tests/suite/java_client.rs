@@ -1,5 +1,4 @@
-//! The project's own client for Java: its compiler's warnings, its formatting and its tests, which
-//! start brokers; and programs that use its jar.
+//! Millrace's own client for Java: its tests, which start brokers, and programs that use its jar.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -13,12 +12,13 @@ use millrace_test_kit::program;
 use crate::tasks::{self, Stage};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_java_client_passes_its_linters_and_tests() -> Result<()> {
-    let folder = java::client("java-client", &["--activate-profiles", "check"]).await?;
-    let mut maven = java::maven(&folder, "verify --activate-profiles check");
-    maven.env("MILLRACE_BIN", program::path()?);
-    program::succeed(maven).await?;
+async fn the_java_client_passes_its_tests() -> Result<()> {
+    java::test_client().await
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_jar_of_the_java_client_does_the_tasks() -> Result<()> {
+    let folder = java::client().await?;
     let (stage, place) = (Stage::new().await?, tempfile::tempdir()?);
     let class_path = class_path(&folder, place.path())?;
     let readme = place.path().join("Billing.java");

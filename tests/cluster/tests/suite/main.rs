@@ -17,6 +17,7 @@ mod journey;
 mod lifecycle;
 mod node_client;
 mod power;
+mod prepare;
 mod python;
 mod python_client;
 mod quorum;

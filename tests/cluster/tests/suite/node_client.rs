@@ -1,28 +1,25 @@
-//! The project's own client for Node: its linters, its type checker and its tests, which start
-//! brokers; and the tasks of the documentation.
+//! Millrace's own client for Node: its tests, which start brokers, and the tasks of the manual.
 
-use std::fs;
 use std::process::Command;
 
 use anyhow::Result;
 use millrace_cluster_tests::npm;
 use millrace_test_kit::program;
 
-use crate::tasks::{self, Stage};
+use crate::tasks::Stage;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_node_client_passes_its_linters_and_tests() -> Result<()> {
-    let client = npm::client().await?;
-    // In this folder, the linters see the program, and it can import the package by its name.
-    let source = client.path().join("tasks.mjs");
-    fs::copy(tasks::source("tasks.mjs"), &source)?;
-    for arguments in ["run build", "run lint", "test"] {
-        let mut npm = npm::command(client.path(), arguments);
-        npm.env("MILLRACE_BIN", program::path()?);
-        program::succeed(npm).await?;
-    }
+async fn the_node_client_passes_its_tests() -> Result<()> {
+    // Without the script that compiles the client again.
+    let mut npm = npm::command(&npm::client().await?, "test --ignore-scripts");
+    npm.env(program::BINARY_ENV, program::path()?);
+    program::succeed(npm).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_node_client_does_the_tasks() -> Result<()> {
     let mut tasks = Command::new("node");
-    tasks.arg(source);
+    tasks.arg(npm::client().await?.join("tasks.mjs"));
     // The client's own tests install its package and run the worker of its README.
     Stage::new().await?.run(tasks, None).await
 }

@@ -1,36 +1,23 @@
 //! Tests Python clients that are generated from the protocol files.
 
 use std::io::{BufRead as _, BufReader};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result};
-use millrace_cluster_tests::python::environment;
+use millrace_cluster_tests::cache;
+use millrace_cluster_tests::python::Environment;
 use millrace_test_kit::process::Process;
 use millrace_test_kit::program;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::given::{self, assert_has};
 
-/// Python packages that generate the client, and that it needs.
-const PACKAGES: [&str; 3] = ["grpcio-tools", "grpcio-status", "googleapis-common-protos"];
-
-/// A Python interpreter with the packages that generate clients.
-async fn python() -> Result<PathBuf> {
-    environment("venv", &PACKAGES, "import grpc_tools.protoc, grpc_status").await
-}
-
-/// Top directory of the repository.
-fn root() -> Result<PathBuf> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    Ok(root.canonicalize()?)
-}
-
 /// Creates a command for a Python program of the repository, with generated protocol code in the
 /// directory `stubs`.
 async fn python_program(program: &str, stubs: &Path) -> Result<Command> {
-    let python = python().await?;
-    let root = root()?;
+    let python = Environment::Default.interpreter().await?;
+    let root = cache::source("");
     std::fs::create_dir_all(stubs)?;
     let mut generate = Command::new(&python);
     generate.arg("-m").arg("grpc_tools.protoc");

@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context as _, Result};
 use millrace_access::issuer::{AUDIENCE, ISSUER, TestKey};
 use millrace_client::{Header, PublisherOptions, Value};
-use millrace_cluster_tests::python::environment;
+use millrace_cluster_tests::python::Environment;
 use millrace_test_kit::broker::Node;
 use millrace_test_kit::program;
 use serde_json::json;
@@ -28,16 +28,9 @@ spec: {ordering: Key}
 
 const QUEUE: &str = "queue/default/orders";
 
-/// boto3, and what the project's own client needs.
-const PACKAGES: [&str; 4] = ["boto3", "google-crc32c", "grpcio", "protobuf"];
-/// The last months in which boto3 spoke the Query protocol were those of 2023. This is the version
-/// of Debian 12.
-const OLD_PACKAGES: [&str; 2] = ["boto3==1.26.27", "botocore==1.29.27"];
-
 /// A Python interpreter with boto3 and the packages of the project's own client.
 pub(crate) async fn python() -> Result<PathBuf> {
-    let probe = "import boto3, google_crc32c, grpc, google.protobuf";
-    environment("venv-sqs", &PACKAGES, probe).await
+    Environment::Default.interpreter().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -45,13 +38,8 @@ async fn a_service_with_boto3_only_changes_its_endpoint() -> Result<()> {
     serve(python().await?).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_service_of_the_year_2022_works_with_the_older_protocol() -> Result<()> {
-    serve(environment("venv-sqs-2022", &OLD_PACKAGES, "import boto3").await?).await
-}
-
 /// Runs a service with this Python interpreter, beside a client of gRPC.
-async fn serve(python: PathBuf) -> Result<()> {
+pub(crate) async fn serve(python: PathBuf) -> Result<()> {
     let mut node = Node::new(TOPOLOGY)?.with(["--sqs-listen", "127.0.0.1:0"]);
     node.set(["--client-objects", "1"]);
     let broker = node.start().await?;

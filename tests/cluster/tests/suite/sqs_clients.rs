@@ -1,13 +1,13 @@
-//! Clients for Amazon SQS in several languages, and programs that combine them with others. What
-//! they install is kept between runs.
+//! Clients for Amazon SQS other than today's boto3, and programs that combine them with others. They
+//! run in `cargo xtask test --long sqs`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use millrace_cluster_tests::java;
-use millrace_cluster_tests::python::{cache, environment};
+use millrace_cluster_tests::python::Environment;
+use millrace_cluster_tests::{cache, java, npm};
 use millrace_test_kit::broker::{Broker, Node};
 use millrace_test_kit::program;
 
@@ -65,55 +65,46 @@ async fn signing(mut client: Command) -> Result<()> {
     broker.stop().await
 }
 
-/// Installs the packages that the file `list` names, unless they are there. Returns their
-/// directory, which has a copy of the file.
-async fn packages(name: &str, list: &str, install: &str) -> Result<PathBuf> {
-    let folder = cache()?.join(name);
-    let (wanted, installed) = (fs::read(source(list))?, folder.join("installed"));
-    if fs::read(&installed).is_ok_and(|installed| installed == wanted) {
-        return Ok(folder);
-    }
-    fs::create_dir_all(&folder)?;
-    let copy = Path::new(list).file_name().context("a file has a name")?;
-    fs::write(folder.join(copy), &wanted)?;
-    let mut words = install.split(' ');
-    let mut command = Command::new(words.next().unwrap_or_default());
-    command.current_dir(&folder).args(words);
-    program::succeed(command).await?;
-    fs::write(installed, wanted)?;
-    Ok(folder)
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_of_the_year_2022_works_with_the_older_protocol() -> Result<()> {
+    sqs::serve(Environment::Boto3Of2022.interpreter().await?).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_with_the_sdk_for_javascript_works() -> Result<()> {
-    let install = "npm install --ignore-scripts --no-audit --no-fund";
-    let folder = packages("sqs-node", "node/package.json", install).await?;
-    // Node searches packages beside the program.
-    let program = folder.join("client.js");
-    fs::copy(source("node/client.js"), &program)?;
+    let install = async |folder: &Path| {
+        // Node searches packages beside the program.
+        for name in ["client.js", "package.json", "package-lock.json"] {
+            fs::copy(source("node").join(name), folder.join(name))?;
+        }
+        program::succeed(npm::command(folder, "ci --ignore-scripts")).await
+    };
+    let folder = cache::prepared("sqs-node", &["tests/cluster/sqs/node"], install).await?;
     let mut client = Command::new("node");
-    client.arg(program);
+    client.arg(folder.join("client.js"));
     signing(client).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_with_the_sdk_for_go_works() -> Result<()> {
-    let folder = packages("sqs-go", "go/go.mod", "go mod download").await?;
-    let program = folder.join("client");
-    let mut build = Command::new("go");
-    build.current_dir(source("go"));
-    build.args(["build", "-o"]).arg(&program).arg(".");
-    program::succeed(build).await?;
-    signing(Command::new(program)).await
+    let build = async |folder: &Path| {
+        let mut go = Command::new("go");
+        go.current_dir(source("go"));
+        go.args(["build", "-o"]).arg(folder.join("client")).arg(".");
+        program::succeed(go).await
+    };
+    let folder = cache::prepared("sqs-go", &["tests/cluster/sqs/go"], build).await?;
+    signing(Command::new(folder.join("client"))).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_with_the_sdk_for_java_works() -> Result<()> {
-    let install = "mvn --batch-mode --quiet --no-transfer-progress dependency:copy-dependencies \
-                   -DoutputDirectory=dependency";
-    let fetching = java::FETCHING.lock().await;
-    let folder = packages("sqs-java", "java/pom.xml", install).await?;
-    drop(fetching);
+    let install = async |folder: &Path| {
+        fs::copy(source("java/pom.xml"), folder.join("pom.xml"))?;
+        let goal = "dependency:copy-dependencies -DoutputDirectory=dependency";
+        java::maven(folder, goal).await
+    };
+    let folder = cache::prepared("sqs-java", &["tests/cluster/sqs/java"], install).await?;
     let mut client = Command::new("java");
     client
         .args(["-XX:TieredStopAtLevel=1", "-Dfile.encoding=UTF-8", "-cp"])
@@ -125,8 +116,7 @@ async fn a_service_with_the_sdk_for_java_works() -> Result<()> {
 /// Celery creates its queue by itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_celery_worker_retries_and_waits() -> Result<()> {
-    let probe = "import boto3, celery, pycurl";
-    let python = environment("venv-celery", &["celery[sqs]"], probe).await?;
+    let python = Environment::Celery.interpreter().await?;
     let mut node = Node::new(TOPOLOGY)?.with(["--client-objects", "10"]);
     let (broker, url) = start(&mut node).await?;
     let mut worker = Command::new(python);

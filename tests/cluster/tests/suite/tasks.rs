@@ -12,6 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::ServiceAccount;
 use millrace_client::{Client, ClientOptions, Settle};
+use millrace_cluster_tests::cache;
 use millrace_test_kit::broker::{Broker, Node};
 use millrace_test_kit::process::Process;
 use millrace_test_kit::{ports, program, wait};
@@ -58,16 +59,9 @@ const README_SERVER: &str = "http://127.0.0.1:7070";
 /// URL by which tests of installation name the repository. Git replaces it by a local one.
 pub(crate) const REPOSITORY_URL: &str = "https://git.invalid/millrace";
 
-/// Path of a file of the repository.
-pub(crate) fn path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../..")
-        .join(name)
-}
-
 /// Path of a file in the folder of the tasks.
 pub(crate) fn source(name: &str) -> PathBuf {
-    path("docs/examples/tasks").join(name)
+    cache::source("docs/examples/tasks").join(name)
 }
 
 /// A broker with the queues of the tasks, which refuses clients without a token.
@@ -97,7 +91,8 @@ impl Stage {
 
     /// The first program in the README of a client, changed to use this broker.
     pub(crate) fn readme_program(&self, client: &str) -> Result<String> {
-        let readme = fs::read_to_string(path(&format!("proto/clients/{client}/README.md")))?;
+        let readme =
+            fs::read_to_string(cache::source(&format!("proto/clients/{client}/README.md")))?;
         let first = blocks(&readme, client).into_iter().next();
         let first = first.context("the README has no program")?;
         Ok(first.replace(README_SERVER, &self.broker.url()))
@@ -217,9 +212,10 @@ impl Repository {
         let (place, folder) = (repository.0.path(), format!("proto/clients/{client}"));
         let git = |arguments: &str| {
             let mut git = Command::new("git");
-            git.current_dir(path("")).args(arguments.split(' '));
+            git.current_dir(cache::source(""))
+                .args(arguments.split(' '));
             git.env("GIT_DIR", place.join("millrace"));
-            git.env("GIT_WORK_TREE", path(""));
+            git.env("GIT_WORK_TREE", cache::source(""));
             // The same files make the same commit, so that caches of packages do not grow.
             for role in ["AUTHOR", "COMMITTER"] {
                 git.env(format!("GIT_{role}_NAME"), "test");
@@ -282,7 +278,7 @@ fn marked_parts(program: &str) -> Vec<(&str, String)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_shows_the_ten_tasks_of_each_program() -> Result<()> {
-    let page = fs::read_to_string(path("docs/client-tasks.md"))?;
+    let page = fs::read_to_string(cache::source("docs/client-tasks.md"))?;
     for (language, file) in PROGRAMS {
         let mut shown = Vec::new();
         for section in page.split("\n## ").skip(1) {
@@ -309,7 +305,7 @@ async fn the_tasks_work_in_rust() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_deployment_of_a_worker_fits_the_clients() -> Result<()> {
-    let template = fs::read_to_string(path("docs/examples/worker-deployment.yaml"))?;
+    let template = fs::read_to_string(cache::source("docs/examples/worker-deployment.yaml"))?;
     let documents: Vec<Value> = serde_saphyr::from_multiple(&template)?;
     let [account, deployment] = &documents[..] else {
         panic!("a ServiceAccount and a Deployment");
