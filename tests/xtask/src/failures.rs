@@ -1,5 +1,5 @@
-//! Remembers the failed tests in the output of all commands, so that a long run can repeat them at
-//! its end. The log of a CI service often shows nothing but the end.
+//! Remembers the failed and skipped tests in the output of all commands, so that a long run can
+//! repeat them at its end. The log of a CI service often shows only the end.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -16,24 +16,43 @@ pub(crate) fn note(output: &str) {
     failures.extend(find(output));
 }
 
-/// Prints all failures that were noted.
+/// Remembers a message about a check that has failed or was skipped.
+pub(crate) fn keep(message: String) {
+    let mut failures = FAILURES.lock().unwrap_or_else(PoisonError::into_inner);
+    failures.push(message);
+}
+
+/// Prints everything that was remembered.
 pub(crate) fn print() {
     let failures = FAILURES.lock().unwrap_or_else(PoisonError::into_inner);
+    if !failures.is_empty() {
+        println!("== what has failed or was skipped");
+    }
     for failure in failures.iter() {
         println!("{failure}");
     }
 }
 
-/// The first lines of each panic that libtest reports, and of each failed case of our own suites.
+/// Each test that nextest reports as failed, and the first lines of each error, panic and failed
+/// case of our own suites.
 fn find(output: &str) -> Vec<String> {
-    let lines: Vec<&str> = output.lines().filter(|line| !line.is_empty()).collect();
+    let lines: Vec<&str> = output.lines().map(str::trim).collect();
+    let lines: Vec<&str> = lines.into_iter().filter(|line| !line.is_empty()).collect();
     let begins = |line: &str| {
-        line.starts_with("FAILED ")
-            || line.ends_with("... FAILED")
+        let starts = ["FAILED ", "FAIL [", "TIMEOUT [", "SIG", "Error: ", "error"];
+        starts.iter().any(|start| line.starts_with(start))
             || (line.starts_with("thread '") && line.contains(" panicked at "))
     };
     let ends = |line: &str| {
-        let others = ["stack backtrace:", "note: ", "test ", "ok ", "failures:"];
+        let others = [
+            "stack backtrace:",
+            "Stack backtrace:",
+            "note: ",
+            "ok ",
+            "──",
+            "PASS [",
+            "SLOW [",
+        ];
         begins(line) || others.iter().any(|other| line.starts_with(other))
     };
     let cut = |line: &&str| line.chars().take(CHARACTERS_MAX).collect::<String>();
@@ -52,14 +71,18 @@ mod tests {
 
     #[test]
     fn panics_and_failed_cases_are_found_with_their_reasons() {
-        let output = "test a ... ok\ntest b ... FAILED\n\nfailures:\n\n---- b stdout ----\n\n\
-            thread 'b' (7) panicked at b.rs:3:5:\n\nnever: a leader\nstack backtrace:\n  0: b\n\
+        let output = "   PASS [ 0.1s] (1/3) node a\n   FAIL [ 0.2s] (2/3) node b\n\
+            ── stderr: ──\nthread 'b' (7) panicked at b.rs:3:5:\n\nnever: a leader\n\
+            stack backtrace:\n  0: b\n   FAIL [ 0.2s] (3/3) node c\n── stderr: ──\n\
+            Error: 2 lost\n\nStack backtrace:\n  0: c\n\
             FAILED pods restart (3 s): no pod\nok disks grow (1 s)\n";
         assert_eq!(
             find(output),
             [
-                "test b ... FAILED",
+                "FAIL [ 0.2s] (2/3) node b",
                 "thread 'b' (7) panicked at b.rs:3:5:\nnever: a leader",
+                "FAIL [ 0.2s] (3/3) node c",
+                "Error: 2 lost",
                 "FAILED pods restart (3 s): no pod",
             ]
         );

@@ -9,10 +9,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::house::{House, output, succeed};
-use crate::needs;
+use crate::machine::Machine;
+use crate::needs::Need;
+use crate::tally::Tally;
 
 /// Compiler options for libFuzzer's instrumentation, the same as in `cargo fuzz`, but without
 /// sanitizers: stable Rust does not have them, and the tested code is safe Rust.
@@ -70,7 +72,7 @@ struct Place {
 /// # Errors
 /// When there is no C++ compiler, something does not build, or a promise was violated.
 pub(crate) fn run(house: &House, options: &Options) -> Result<()> {
-    needs::cxx()?;
+    Machine::of(house).require(Need::Cxx)?;
     let program = build(house)?;
     let mut broken = Vec::new();
     for (target, bytes_max) in targets(&program)? {
@@ -90,6 +92,25 @@ pub(crate) fn run(house: &House, options: &Options) -> Result<()> {
     } else {
         bail!("{} inputs break what is promised", broken.len())
     }
+}
+
+/// Runs every target for `seconds`, and counts each as a check. Only an input that violates a
+/// promise is added to the committed corpus.
+///
+/// # Errors
+/// When something does not build.
+pub(crate) fn check_all(house: &House, seconds: u32) -> Result<Tally> {
+    let program = build(house)?;
+    let mut tally = Tally::default();
+    for (target, bytes_max) in targets(&program)? {
+        let place = Place::new(house, target, bytes_max)?;
+        let result = fuzz(house, &program, &place, seconds).and_then(|broken| {
+            ensure!(broken.is_empty(), "broken by {broken:?}");
+            Ok(())
+        });
+        tally += Tally::check(&place.target, result);
+    }
+    Ok(tally)
 }
 
 fn build(house: &House) -> Result<PathBuf> {

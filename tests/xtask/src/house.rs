@@ -68,6 +68,16 @@ impl House {
         &self.cache
     }
 
+    /// The environment of conda-forge's programs. All commands find them.
+    pub(crate) fn tools(&self) -> PathBuf {
+        self.cache.join("tools")
+    }
+
+    /// Where `cargo install` puts programs. All commands find them.
+    pub(crate) fn compiled_tools(&self) -> PathBuf {
+        self.cache.join("compiled-tools")
+    }
+
     /// Path of a binary in the dev profile, whether it is built or not.
     pub(crate) fn binary(&self, name: &str) -> PathBuf {
         self.binary_of("debug", name)
@@ -87,7 +97,12 @@ impl House {
     /// suites need.
     pub(crate) fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new(program);
+        let own = [self.tools(), self.compiled_tools()].map(|place| place.join("bin"));
+        let path = env::var_os("PATH").unwrap_or_default();
+        // A cache with a colon in its name cannot be part of the variable.
+        let path = env::join_paths(own.into_iter().chain(env::split_paths(&path))).unwrap_or(path);
         command
+            .env("PATH", path)
             .current_dir(&self.root)
             .env("MILLRACE_CACHE", &self.cache)
             .env("CARGO_TARGET_DIR", &self.target)
@@ -116,8 +131,8 @@ impl House {
     }
 
     /// Builds binaries in the dev profile. The whole workspace is selected, although only the
-    /// dependencies of these binaries are built. With fewer packages, the dependencies would get
-    /// other features and be compiled again.
+    /// dependencies of these binaries are built, and so is one small test. With fewer packages, or
+    /// without a test, the dependencies would get other features and be compiled again.
     ///
     /// # Errors
     /// When something does not build.
@@ -145,7 +160,7 @@ impl House {
     /// # Errors
     /// When something does not build.
     pub(crate) fn build_with(&self, names: &[&str], features: &[&str]) -> Result<()> {
-        let mut arguments = vec!["build", "--quiet", "--workspace"];
+        let mut arguments = vec!["build", "--quiet", "--workspace", "--test", "rules"];
         for feature in features {
             arguments.extend(["--features", feature]);
         }

@@ -18,8 +18,9 @@ use serde_json::Value;
 use crate::house::{House, output};
 
 /// Files that every check depends on.
-const COMMON: [&str; 5] = [
+const COMMON: [&str; 6] = [
     ".cargo",
+    ".config",
     "Cargo.lock",
     "Cargo.toml",
     "rust-toolchain.toml",
@@ -95,12 +96,6 @@ impl Inputs {
             lines.push(format!("{} {path}", self.tree.hash(&path)?));
         }
         self.tree.hash_of_text(&lines.join("\n"))
-    }
-
-    /// Whether the tests of a package start programs of other packages.
-    pub(crate) fn runs_programs(&self, package: &str) -> bool {
-        self.package(package)
-            .is_ok_and(|package| !package.runs.is_empty())
     }
 
     fn package(&self, name: &str) -> Result<&Package> {
@@ -246,7 +241,8 @@ mod tests {
 
     use super::*;
 
-    const FILES: [(&str, &str); 13] = [
+    const FILES: [(&str, &str); 14] = [
+        (".config/nextest.toml", ""),
         (".cargo/config.toml", ""),
         ("Cargo.lock", "version = 4\n"),
         (

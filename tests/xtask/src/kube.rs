@@ -3,12 +3,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result};
 
 use crate::house::{House, succeed, test_program};
-use crate::needs;
+use crate::machine::Machine;
+use crate::needs::Need;
 use crate::tally::Tally;
 
 /// The image under test, as containerd names it. The chart calls it `millrace`, and its tag is the
@@ -21,6 +22,9 @@ const NEXT_IMAGE: &str = concat!(
     env!("CARGO_PKG_VERSION"),
     "-next"
 );
+
+/// What the project's own test cluster needs. `tests/kube/testbed/build` installs the rest.
+pub(crate) const NEEDS: [Need; 3] = [Need::Namespaces, Need::Apt, Need::Go];
 
 /// Suites that use no nodes, and therefore no image.
 const NODELESS: [&str; 3] = ["deletion", "crash", "scale"];
@@ -63,7 +67,6 @@ pub(crate) struct Options {
 
 impl Options {
     /// All cases of a suite, on the project's own test cluster.
-    #[expect(dead_code, reason = "for the areas of `test --long`")]
     pub(crate) fn of_suite(name: &str) -> Self {
         Self {
             suite: name.to_owned(),
@@ -72,24 +75,11 @@ impl Options {
     }
 
     /// The same cases on the oldest Kubernetes that the charts accept.
-    #[expect(dead_code, reason = "for the areas of `test --long`")]
     pub(crate) fn on_oldest_kubernetes(self) -> Self {
         Self {
             kubernetes: Kubernetes::Oldest,
             ..self
         }
-    }
-
-    /// Identifies the selected cases and the cluster, because a result is only valid for these.
-    pub(crate) fn suite(&self) -> String {
-        let place = self.kubeconfig.as_ref().map(|path| path.display());
-        format!(
-            "{}{:?}{:?}",
-            self.suite,
-            self.only,
-            place.map(|path| path.to_string())
-        )
-        .replace(char::is_whitespace, "_")
     }
 
     fn driver(&self) -> Driver {
@@ -143,47 +133,10 @@ impl Driver {
     }
 }
 
-/// Compiles the project's own test cluster in the background, while other tests run: it takes ten
-/// minutes on a new machine, and many tests only wait. Dropping it ends the build.
-pub(crate) struct EarlyBuild(Option<Child>);
-
-impl EarlyBuild {
-    /// Starts the build, if the options select the project's own cluster. The build uses only
-    /// processor time that nothing else wants, so that it disturbs no test.
-    pub(crate) fn start(house: &House, options: &Options) -> Self {
-        if options.kubeconfig.is_some() || needs::test_cluster().is_err() {
-            return Self(None);
-        }
-        let mut build = house.command("chrt");
-        build.args(["--idle", "0"]);
-        build.arg(house.root().join("tests/kube/testbed/build"));
-        // Without `chrt`, and when the build fails, `run` builds the cluster and reports errors.
-        Self(build.stderr(Stdio::null()).spawn().ok())
-    }
-
-    /// Waits for the end of the build.
-    pub(crate) fn finish(mut self) {
-        if let Some(mut build) = self.0.take() {
-            // `run` builds what is missing, and reports errors.
-            let _status = build.wait();
-        }
-    }
-}
-
-impl Drop for EarlyBuild {
-    fn drop(&mut self) {
-        if let Some(build) = &mut self.0 {
-            let _already_ended = build.kill();
-            let _status = build.wait();
-        }
-    }
-}
-
 /// Installs and compiles everything that [`run`] needs. No cluster starts.
 ///
 /// # Errors
 /// When something is missing or does not build.
-#[expect(dead_code, reason = "for the areas of `test --long`")]
 pub(crate) fn prepare(house: &House, options: &Options) -> Result<()> {
     suite_command(house, options).map(drop)
 }
@@ -200,7 +153,9 @@ pub(crate) fn run(house: &House, options: &Options) -> Result<Tally> {
 fn install(house: &House, options: &Options, testbed: &Path) -> Result<()> {
     let build = || options.kubernetes.command(house, &testbed.join("build"));
     if options.driver() == Driver::Testbed {
-        needs::test_cluster()?;
+        let machine = Machine::of(house);
+        let met = NEEDS.iter().try_for_each(|need| machine.require(*need));
+        met.context("the test cluster cannot start; --kubeconfig names another")?;
         let extra = match options.suite.as_str() {
             "scale" => Some("kwok"),
             "storage" | "restore" => Some("volumes"),

@@ -3,7 +3,7 @@
 mod bench;
 mod builds;
 mod clients;
-mod crates;
+mod compile;
 mod demo;
 mod failures;
 mod figures;
@@ -14,11 +14,14 @@ mod house;
 mod inputs;
 mod kube;
 mod licences;
-mod limited;
+mod long;
+mod machine;
 mod needs;
+mod nextest;
 mod passed;
 mod processes;
 mod released;
+mod report;
 mod sim;
 mod suite;
 mod tally;
@@ -42,7 +45,7 @@ struct Arguments {
 enum Command {
     /// Demonstrate the main features on this machine, without Kubernetes
     Demo(demo::Options),
-    /// Run all tests whose inputs have changed since they passed
+    /// Run the checks that every change has to pass; with --long, those that take longer
     Test(suite::Options),
     /// Check format, lints, generated files and the rules of the project; changes nothing
     Verify,

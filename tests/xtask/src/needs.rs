@@ -1,132 +1,140 @@
-//! Checks what this machine needs for a command. Each error names the missing program and how to
-//! install it.
+//! What tests and builds need of a machine, how to find out whether it is there, and where it can
+//! be installed from.
 
-use std::path::Path;
-use std::process::{Command, Stdio};
+use self::Source::{Cargo, Conda, Debian};
 
-use anyhow::{Result, bail};
+/// A program, a right, or a feature of the kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    Apt,
+    Cxx,
+    Fuse,
+    Go,
+    Java,
+    LoopDevices,
+    Micromamba,
+    Mounts,
+    Namespaces,
+    Nextest,
+    Node,
+    Python,
+    RustComponents,
+    Shellcheck,
+    Valgrind,
+}
 
-/// Oldest version of Go that can build the Kubernetes of `tests/kube/testbed`. Kubernetes needs
-/// 1.26, and from this version on, `go` downloads a newer toolchain by itself.
-const GO_MINOR_MIN: u32 = 21;
+/// How a need is checked and met.
+pub(crate) struct Recipe {
+    need: Need,
+    /// What is needed, for messages.
+    pub(crate) name: &'static str,
+    /// A shell command that succeeds if the programs are there.
+    pub(crate) has_programs: &'static str,
+    /// A shell command that succeeds if the kernel has the feature. It needs root.
+    pub(crate) has_kernel: Option<&'static str>,
+    /// Where the programs come from. The first source that works is taken.
+    pub(crate) sources: &'static [Source],
+}
 
-/// Checks that the toolchain has rustfmt and clippy.
-///
-/// # Errors
-/// When one is missing.
-pub(crate) fn rust_components() -> Result<()> {
-    for (program, component) in [("cargo-fmt", "rustfmt"), ("cargo-clippy", "clippy")] {
-        if !runs(Command::new(program).arg("--version")) {
-            bail!("{component} is missing: rustup component add {component}");
+/// A way to install programs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Source {
+    /// `NAME=VERSION` in conda-forge, where micromamba is. It is installed into the cache.
+    Conda(&'static str),
+    /// Debian's packages, separated by spaces. They need root.
+    Debian(&'static str),
+    /// `NAME@VERSION` of a crate. It is compiled into the cache.
+    Cargo(&'static str),
+}
+
+static RECIPES: [Recipe; 15] = [
+    Recipe::programs(Need::Apt, "Debian's apt-get", "command -v apt-get"),
+    Recipe::programs(Need::Cxx, "a C++ compiler", "${CXX:-c++} --version").from(&[Debian("g++")]),
+    Recipe::programs(Need::Fuse, "FUSE", "true").and_kernel("unshare --mount true <>/dev/fuse"),
+    // From this version on, `go` fetches the newer toolchain that a module asks for.
+    Recipe::programs(
+        Need::Go,
+        "Go 1.21 or newer (https://go.dev/doc/install)",
+        r"go version | grep -E ' go1\.(2[1-9]|[3-9][0-9])'",
+    ),
+    Recipe::programs(
+        Need::Java,
+        "a JDK with Maven",
+        "javac -version && command -v mvn",
+    )
+    .from(&[Debian("default-jdk-headless maven")]),
+    Recipe::programs(
+        Need::LoopDevices,
+        "ext4 on a loop device",
+        "command -v mkfs.ext4 && command -v losetup",
+    )
+    .from(&[Debian("e2fsprogs mount")])
+    .and_kernel("unshare --mount losetup --find"),
+    Recipe::programs(Need::Micromamba, "micromamba", "command -v micromamba"),
+    Recipe::programs(Need::Mounts, "mounting", "command -v mount")
+        .from(&[Debian("mount")])
+        .and_kernel("unshare --mount true"),
+    Recipe::programs(Need::Namespaces, "a network namespace", "command -v ip")
+        .from(&[Debian("iproute2")])
+        .and_kernel("unshare --mount --net --pid --fork true"),
+    Recipe::programs(
+        Need::Nextest,
+        "cargo-nextest 0.9.132 or newer",
+        r"cargo-nextest --version | grep -E ' 0\.9\.(13[2-9]|1[4-9][0-9]|[2-9][0-9]{2})'",
+    )
+    .from(&[
+        Conda("cargo-nextest=0.9.132"),
+        Cargo("cargo-nextest@0.9.132"),
+    ]),
+    // The client's linters need this version. Debian has it from release 13 on.
+    Recipe::programs(
+        Need::Node,
+        "Node.js 20.19 or newer with npm",
+        r"command -v npm && node --version | grep -E '^v(20\.(19|2[0-9])|2[2-9]|[3-9][0-9])\.'",
+    )
+    .from(&[Conda("nodejs=22"), Debian("nodejs npm")]),
+    Recipe::programs(
+        Need::Python,
+        "Python 3.11 or newer with venv",
+        "python3 -c 'import ensurepip, tomllib'",
+    )
+    .from(&[Debian("python3-venv")]),
+    Recipe::programs(
+        Need::RustComponents,
+        "rustfmt with clippy (rustup component add rustfmt clippy)",
+        "cargo-fmt --version && cargo-clippy --version",
+    ),
+    Recipe::programs(Need::Shellcheck, "ShellCheck", "command -v shellcheck")
+        .from(&[Conda("shellcheck=0.11.0"), Debian("shellcheck")]),
+    Recipe::programs(Need::Valgrind, "valgrind", "command -v valgrind").from(&[Debian("valgrind")]),
+];
+
+impl Need {
+    pub(crate) fn recipe(self) -> &'static Recipe {
+        let recipe = RECIPES.iter().find(|recipe| recipe.need == self);
+        recipe.expect("every need has a recipe")
+    }
+}
+
+impl Recipe {
+    const fn programs(need: Need, name: &'static str, has_programs: &'static str) -> Self {
+        Self {
+            need,
+            name,
+            has_programs,
+            has_kernel: None,
+            sources: &[],
         }
     }
-    Ok(())
-}
 
-/// Checks the needs of the project's own test cluster: Linux, root and Go.
-/// `tests/kube/testbed/build` installs the Debian packages.
-///
-/// # Errors
-/// When something is missing that cannot be installed automatically.
-pub(crate) fn test_cluster() -> Result<()> {
-    if !cfg!(target_os = "linux") {
-        bail!("the project's own test cluster needs Linux; here, name one with --kubeconfig");
+    const fn from(self, sources: &'static [Source]) -> Self {
+        Self { sources, ..self }
     }
-    if !is_root() {
-        bail!(
-            "the project's own test cluster needs root (network namespaces, containerd); run this \
-             as root, or name a cluster with --kubeconfig"
-        );
-    }
-    if !Path::new("/usr/bin/apt-get").exists() {
-        bail!(
-            "the project's own test cluster takes its parts from Debian packages and apt-get is \
-             not here; name a cluster with --kubeconfig"
-        );
-    }
-    go()
-}
 
-/// Installs a Debian package, unless one of its files exists already. Needs root.
-///
-/// # Errors
-/// When the package is missing and cannot be installed.
-pub(crate) fn package(name: &str, file: &str) -> Result<()> {
-    if Path::new(file).exists() {
-        return Ok(());
-    }
-    let mut install = Command::new("apt-get");
-    install.args(["install", "--yes", "--no-install-recommends", name]);
-    let is_there = is_root()
-        && (runs(&mut install) || {
-            runs(Command::new("apt-get").arg("update")) && runs(&mut install)
-        });
-    if !is_there {
-        bail!("{name} is missing; as root: apt-get install {name}");
-    }
-    Ok(())
-}
-
-/// Checks that there is a C++ compiler for libFuzzer.
-///
-/// # Errors
-/// When there is none.
-pub(crate) fn cxx() -> Result<()> {
-    let named = std::env::var_os("CXX").unwrap_or_else(|| "c++".into());
-    if !runs(Command::new(&named).arg("--version")) {
-        bail!(
-            "libFuzzer needs a C++ compiler and `c++` is not one: apt-get install g++, or set CXX"
-        );
-    }
-    Ok(())
-}
-
-fn go() -> Result<()> {
-    let wanted = format!("Go 1.{GO_MINOR_MIN} or newer builds the test cluster's Kubernetes");
-    let told = Command::new("go")
-        .arg("version")
-        .output()
-        .ok()
-        .filter(|o| o.status.success());
-    let Some(told) = told else {
-        bail!("{wanted} and `go` is not on the PATH: https://go.dev/doc/install");
-    };
-    let told = String::from_utf8_lossy(&told.stdout).into_owned();
-    match go_minor(&told) {
-        Some(minor) if minor < GO_MINOR_MIN => bail!("{wanted}; this is {}", told.trim()),
-        _ => Ok(()),
-    }
-}
-
-fn go_minor(told: &str) -> Option<u32> {
-    let version = told
-        .split_whitespace()
-        .find_map(|word| word.strip_prefix("go1."))?;
-    version
-        .split(|c: char| !c.is_ascii_digit())
-        .next()?
-        .parse()
-        .ok()
-}
-
-fn is_root() -> bool {
-    let id = Command::new("id").arg("-u").output();
-    id.is_ok_and(|output| output.stdout.trim_ascii() == b"0")
-}
-
-fn runs(command: &mut Command) -> bool {
-    let status = command.stdout(Stdio::null()).stderr(Stdio::null()).status();
-    status.is_ok_and(|status| status.success())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn versions_of_go_are_read() {
-        assert_eq!(go_minor("go version go1.26.8 linux/amd64"), Some(26));
-        assert_eq!(go_minor("go version go1.19 linux/arm64"), Some(19));
-        assert_eq!(go_minor("go version devel +abc linux/amd64"), None);
+    const fn and_kernel(self, has_kernel: &'static str) -> Self {
+        Self {
+            has_kernel: Some(has_kernel),
+            ..self
+        }
     }
 }

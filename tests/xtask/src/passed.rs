@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result};
 
 use crate::house::House;
-use crate::tally::Tally;
 
 /// Number of inputs that are remembered for each check: enough to switch between a few branches.
 const REMEMBERED_MAX: usize = 16;
@@ -25,33 +24,39 @@ impl Passed {
         }
     }
 
-    /// The result of `check` with these inputs, if it has passed.
-    pub(crate) fn find(&self, check: &str, inputs: &str) -> Option<Tally> {
-        let lines = fs::read_to_string(self.directory.join(check)).ok()?;
-        lines.lines().find_map(|line| {
-            let counts = line.strip_prefix(inputs)?.strip_prefix(' ')?;
-            let (passed, skipped) = counts.split_once(' ')?;
-            Some(Tally {
-                passed: passed.parse().ok()?,
-                failed: 0,
-                skipped: skipped.parse().ok()?,
-            })
-        })
+    /// True if `check` has passed with these inputs.
+    pub(crate) fn has(&self, check: &str, inputs: &str) -> bool {
+        let known = fs::read_to_string(self.directory.join(check)).unwrap_or_default();
+        known.lines().any(|line| line == inputs)
     }
 
     /// Records that `check` has passed with these inputs.
     ///
     /// # Errors
     /// When the cache cannot be written.
-    pub(crate) fn add(&self, check: &str, inputs: &str, tally: Tally) -> Result<()> {
+    pub(crate) fn add(&self, check: &str, inputs: &str) -> Result<()> {
+        let others = self.others(check, inputs);
+        let newest = [inputs.to_owned()].into_iter().chain(others);
+        self.write(check, &newest.take(REMEMBERED_MAX).collect::<Vec<_>>())
+    }
+
+    /// Forgets that `check` has passed with these inputs, so that an earlier success does not hide
+    /// a failure.
+    ///
+    /// # Errors
+    /// When the cache cannot be written.
+    pub(crate) fn remove(&self, check: &str, inputs: &str) -> Result<()> {
+        self.write(check, &self.others(check, inputs))
+    }
+
+    fn others(&self, check: &str, inputs: &str) -> Vec<String> {
+        let known = fs::read_to_string(self.directory.join(check)).unwrap_or_default();
+        let others = known.lines().filter(|known| *known != inputs);
+        others.map(str::to_owned).collect()
+    }
+
+    fn write(&self, check: &str, lines: &[String]) -> Result<()> {
         let path = self.directory.join(check);
-        let known = fs::read_to_string(&path).unwrap_or_default();
-        let line = format!("{inputs} {} {}", tally.passed, tally.skipped);
-        let others = known.lines().filter(|known| !known.starts_with(inputs));
-        let lines: Vec<&str> = std::iter::once(line.as_str())
-            .chain(others)
-            .take(REMEMBERED_MAX)
-            .collect();
         let write = || {
             fs::create_dir_all(&self.directory)?;
             fs::write(&path, lines.join("\n"))
@@ -65,28 +70,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_same_inputs_are_found_again() {
+    fn only_the_same_inputs_are_found_again_until_they_fail() {
         let directory =
             std::env::temp_dir().join(format!("millrace-passed-{}", std::process::id()));
         let passed = Passed {
             directory: directory.clone(),
         };
-        let tally = Tally {
-            passed: 7,
-            failed: 0,
-            skipped: 1,
-        };
-        assert_eq!(passed.find("engine", "aa"), None);
+        assert!(!passed.has("engine", "aa"));
         for number in 0..REMEMBERED_MAX {
-            passed
-                .add("engine", &format!("{number:02x}"), tally)
-                .unwrap();
+            passed.add("engine", &format!("{number:02x}")).unwrap();
         }
-        assert_eq!(passed.find("engine", "00"), Some(tally));
-        assert_eq!(passed.find("engine", "0"), None);
-        assert_eq!(passed.find("server", "00"), None);
-        passed.add("engine", "ff", tally).unwrap();
-        assert_eq!(passed.find("engine", "00"), None, "the oldest is forgotten");
+        assert!(passed.has("engine", "00"));
+        assert!(!passed.has("engine", "0"));
+        assert!(!passed.has("server", "00"));
+        passed.add("engine", "ff").unwrap();
+        assert!(!passed.has("engine", "00"), "the oldest is forgotten");
+        passed.remove("engine", "ff").unwrap();
+        assert!(!passed.has("engine", "ff") && passed.has("engine", "01"));
         fs::remove_dir_all(directory).unwrap();
     }
 }

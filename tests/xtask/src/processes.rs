@@ -9,13 +9,13 @@ use crate::house::House;
 use crate::tally::Tally;
 
 /// Options of `cargo xtask cluster`.
-#[derive(clap::Args)]
+#[derive(Default, clap::Args)]
 pub(crate) struct Options {
     /// Number of nodes: a single one is killed and restarted
     #[arg(long, default_value_t = 1)]
     nodes: u32,
-    /// With several nodes: the kinds of faults, of kill, stop, pause, cut, wipe, slow, full,
-    /// transfer
+    /// With several nodes: the kinds of faults, of kill, stop, pause, cut, wipe, restore,
+    /// clone, swap, readdress, slow, full, transfer
     #[arg(long, default_value = "kill,pause,cut")]
     faults: String,
     /// With several nodes: hit only the leader
@@ -37,16 +37,22 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Options of `cargo xtask test`: short, and the same every time.
-    pub(crate) fn for_test() -> Self {
+    /// Kills a single node, in the same way every time.
+    pub(crate) fn of_one_node(rounds: u32) -> Self {
         Self {
-            nodes: 1,
-            faults: String::new(),
-            leader: false,
-            release: false,
-            other: None,
-            rounds: 5,
+            rounds,
             seed: Some(1),
+            nodes: 1,
+            ..Self::default()
+        }
+    }
+
+    /// Disturbs three nodes with these faults, in the same way every time.
+    pub(crate) fn of_three_nodes(faults: &str, rounds: u32) -> Self {
+        Self {
+            nodes: 3,
+            faults: faults.to_owned(),
+            ..Self::of_one_node(rounds)
         }
     }
 }

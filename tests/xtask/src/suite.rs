@@ -1,203 +1,182 @@
-//! Runs all tests: static checks, crates, processes and Kubernetes, and beside them the simulator.
-//! If a part fails, the others still run. A part whose inputs are the same as when it last passed
-//! is skipped. The last line of the output has the totals.
+//! `cargo xtask test`: the checks that every change has to pass. Everything is installed, compiled
+//! and linted first. The parts that depend on time come last, with nothing beside them. A part
+//! whose inputs are the same as when it last passed is left out.
 
-use std::panic;
 use std::process::ExitCode;
-use std::thread;
-use std::time::Instant;
 
 use anyhow::Result;
+use clap::ValueEnum;
 
 use crate::house::House;
 use crate::inputs::Inputs;
+use crate::long::{self, Area};
+use crate::needs::Need;
+use crate::nextest::{self, Group};
 use crate::passed::Passed;
+use crate::report::Report;
 use crate::tally::Tally;
-use crate::{crates, failures, kube, processes, released, sim, verify};
+use crate::{compile, kube, processes, sim, verify};
 
-/// Packages of the programs that the Kubernetes tests run.
-const IN_KUBERNETES: [&str; 4] = [
-    "millrace-kube-tests",
-    "millrace-operator",
-    "millrace",
-    "millrace-kubectl",
-];
+/// The suite that runs on Kubernetes.
+const STORY: &str = "short";
 
 /// Options of `cargo xtask test`.
 #[derive(clap::Args)]
-// By default, clap would give this group the same name as that of the flattened options.
-#[group(skip)]
 pub(crate) struct Options {
-    /// Run also tests that have passed on this machine with the same files
+    /// Run also parts that have passed on this machine with the same files
     #[arg(long)]
     all: bool,
-    #[command(flatten)]
-    kube: kube::Options,
+    /// Run only these parts, whether they have passed before or not
+    #[arg(long, value_name = "PART,PART", value_delimiter = ',')]
+    only: Vec<Part>,
+    /// Run the long tests of these areas instead; without an area, of all. Each takes up to 30
+    /// minutes
+    #[arg(long, value_name = "AREA", num_args = 0.., conflicts_with = "only")]
+    long: Option<Vec<Area>>,
 }
 
-/// Which checks run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Extent {
-    All,
-    /// Only checks whose inputs have changed since they passed.
-    Changed,
+/// The parts, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// Compile and lint Rust; check format, generated files and examples in comments
+    Rust,
+    /// Install, compile and lint everything in other languages
+    Languages,
+    /// Install the test cluster's Kubernetes, and pack the image
+    Testbed,
+    /// The simulator, with fixed seeds and those that once failed
+    Simulation,
+    /// Instructions, bytes and syncs of a message, against their budgets
+    Costs,
+    /// Tests in process, with golden formats and the data of released versions
+    Crates,
+    /// Real brokers: the command line, faulty disks, three nodes, each front with a real client
+    Processes,
+    /// One broker and three under load and faults, with the ledger
+    Crashes,
+    /// The five client libraries
+    Clients,
+    /// A short story on a real Kubernetes
+    Kubernetes,
 }
 
-/// Result of a part.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Outcome {
-    pub(crate) ran: Tally,
-    /// Checks that were skipped because they have passed with the same inputs.
-    pub(crate) unchanged: Tally,
-}
-
-/// Runs all parts. The exit code is a failure if any check has failed.
+/// Runs the selected parts or areas. The exit code is a failure if any check has failed.
 ///
 /// # Errors
 /// When the files of this clone cannot be read.
 pub(crate) fn run(house: &House, options: &Options) -> Result<ExitCode> {
+    let mut report = Report::start(house)?;
+    if let Some(areas) = &options.long {
+        long::run(house, areas, &mut report);
+        return Ok(report.finish());
+    }
     let inputs = Inputs::open(house)?;
     let passed = Passed::open(house);
-    let extent = if options.all {
-        Extent::All
-    } else {
-        Extent::Changed
-    };
-    let mut parts = Parts::new(extent, &passed);
-    let key = inputs.hash(&IN_KUBERNETES, &["charts", "tests/kube"])?;
-    let in_kubernetes = format!("{key}-{}", options.kube.suite());
-    let test_cluster = parts
-        .has_to_run("kubernetes", &in_kubernetes)
-        .then(|| kube::EarlyBuild::start(house, &options.kube));
-    let everything: Vec<&str> = inputs.packages().collect();
-    let key = inputs.hash(&everything, &["charts", "crds", "proto"])?;
-    parts.run("verify", &key, || {
-        Ok(verify::checks(house, verify::Scope::BesideTests))
-    });
-    let simulator = inputs.hash(&["millrace-sim"], &[])?;
-    let simulated = ["simulation", "costs"];
-    if simulated
-        .iter()
-        .any(|name| parts.has_to_run(name, &simulator))
-        && let Err(error) = sim::build(house)
-    {
-        // The parts that need the simulator fail, too.
-        eprintln!("{error:#}");
-    }
-    let processes = inputs.hash(&["millrace-cluster-tests"], &[])?;
-    thread::scope(|scope| {
-        let beside = scope.spawn(|| {
-            let mut parts = Parts::new(extent, &passed);
-            parts.run("simulation", &simulator, || Ok(sim::run_for_test(house)));
-            parts.run("costs", &simulator, || sim::costs_for_test(house));
-            parts.done
-        });
-        parts.add("crates", || crates::run(house, extent, &inputs, &passed));
-        parts.run("processes", &processes, || {
-            processes::run(house, &processes::Options::for_test())
-        });
-        parts.run("versions", &processes, || released::run(house));
-        parts.run("kubernetes", &in_kubernetes, || {
-            if let Some(early) = test_cluster {
-                early.finish();
-            }
-            kube::run(house, &options.kube)
-        });
-        match beside.join() {
-            Ok(done) => parts.done.extend(done),
-            Err(panicked) => panic::resume_unwind(panicked),
+    let is_selected = |part: &&Part| options.only.is_empty() || options.only.contains(part);
+    for part in Part::value_variants().iter().filter(is_selected) {
+        let name = format!("{part:?}").to_lowercase();
+        let mut checks = part.checks(&name, &inputs)?;
+        if !options.all && options.only.is_empty() {
+            checks.retain(|check| !passed.has(&check.name, &check.inputs));
         }
-    });
-    Ok(parts.finish())
+        if checks.is_empty() {
+            report.unchanged(&name);
+            continue;
+        }
+        let tally = report.run(&name, part.needs(), || part.run(house, &checks));
+        for check in checks {
+            // What was skipped has not passed.
+            if tally.failed == 0 && tally.skipped == 0 {
+                passed.add(&check.name, &check.inputs)?;
+            } else {
+                passed.remove(&check.name, &check.inputs)?;
+            }
+        }
+    }
+    Ok(report.finish())
 }
 
-/// Runs the parts and keeps their results.
-struct Parts<'a> {
-    extent: Extent,
-    passed: &'a Passed,
-    done: Vec<(&'static str, Outcome, u64)>,
+/// What is remembered as passed: a part, or a package of [`Part::Crates`].
+struct Check {
+    name: String,
+    /// Hash of the files that it depends on.
+    inputs: String,
 }
 
-impl<'a> Parts<'a> {
-    fn new(extent: Extent, passed: &'a Passed) -> Self {
-        Self {
-            extent,
-            passed,
-            done: Vec::new(),
+impl Part {
+    /// What the part as a whole needs. The needs of single tests are in `nextest.rs`.
+    fn needs(self) -> &'static [Need] {
+        match self {
+            Self::Rust => &[Need::RustComponents],
+            Self::Testbed | Self::Kubernetes => &kube::NEEDS,
+            Self::Costs => &[Need::Valgrind],
+            Self::Crashes => &[Need::Go],
+            _ => &[],
         }
     }
 
-    /// Whether [`Parts::run`] would run a part with these inputs.
-    fn has_to_run(&self, name: &str, inputs: &str) -> bool {
-        self.extent == Extent::All || self.passed.find(name, inputs).is_none()
+    fn checks(self, name: &str, inputs: &Inputs) -> Result<Vec<Check>> {
+        let check = |name: &str, packages: &[&str], files: &[&str]| {
+            let (name, inputs) = (name.to_owned(), inputs.hash(packages, files)?);
+            Ok(Check { name, inputs })
+        };
+        let (packages, files): (&[&str], &[&str]) = match self {
+            Self::Crates => {
+                let packages = inputs.packages();
+                return packages.map(|name| check(name, &[name], &[])).collect();
+            }
+            Self::Rust | Self::Languages => (&[], &["."]),
+            Self::Simulation | Self::Costs => (&["millrace-sim"], &[]),
+            Self::Processes => (
+                &["millrace", "millrace-bench", "millrace-cluster-tests"],
+                &[],
+            ),
+            Self::Crashes | Self::Clients => (&["millrace-cluster-tests"], &[]),
+            Self::Testbed | Self::Kubernetes => (
+                &[
+                    "millrace-kube-tests",
+                    "millrace-operator",
+                    "millrace-kubectl",
+                ],
+                &["Dockerfile"],
+            ),
+        };
+        Ok(vec![check(name, packages, files)?])
     }
 
-    /// Runs a part, unless it has passed with these inputs.
-    fn run(&mut self, name: &'static str, inputs: &str, part: impl FnOnce() -> Result<Tally>) {
-        let (extent, passed) = (self.extent, self.passed);
-        self.add(name, || {
-            if extent == Extent::Changed
-                && let Some(unchanged) = passed.find(name, inputs)
-            {
-                return Ok(Outcome {
-                    unchanged,
-                    ..Outcome::default()
-                });
+    fn run(self, house: &House, checks: &[Check]) -> Result<Tally> {
+        match self {
+            Self::Rust => {
+                let mut tally = Tally::check("lints", compile::without_warnings(house));
+                tally += verify::files(house);
+                let examples = ["test", "--quiet", "--workspace", "--doc"];
+                tally += Tally::count(&mut house.cargo_with_lints(examples))?;
+                Ok(tally)
             }
-            let ran = part()?;
-            if ran.failed == 0 {
-                passed.add(name, inputs, ran)?;
+            Self::Languages => nextest::run(house, Group::Languages),
+            Self::Testbed => {
+                kube::prepare(house, &kube::Options::of_suite(STORY)).map(|()| Tally::of(true))
             }
-            Ok(Outcome {
-                ran,
-                ..Outcome::default()
-            })
-        });
-    }
-
-    fn add(&mut self, name: &'static str, part: impl FnOnce() -> Result<Outcome>) {
-        println!("== {name}");
-        let start = Instant::now();
-        let outcome = part().unwrap_or_else(|error| {
-            println!("FAILED {name}: {error:#}");
-            Outcome {
-                ran: Tally::of(false),
-                ..Outcome::default()
+            Self::Simulation => {
+                let mut tally = nextest::run(house, Group::Simulator)?;
+                tally += sim::run(house, &sim::Options::of_seeds(0..400))?;
+                Ok(tally)
             }
-        });
-        let seconds = start.elapsed().as_secs();
-        println!("== {name} took {seconds} s");
-        self.done.push((name, outcome, seconds));
-    }
-
-    fn finish(self) -> ExitCode {
-        let (mut ran, mut unchanged) = (Tally::default(), Tally::default());
-        println!("== summary");
-        for (name, outcome, seconds) in self.done {
-            match (outcome.ran.is_empty(), outcome.unchanged.is_empty()) {
-                (false, true) => println!("{name}: {} in {seconds} s", outcome.ran),
-                (true, _) => println!(
-                    "{name}: unchanged since {} passed",
-                    outcome.unchanged.passed
-                ),
-                (false, false) => println!(
-                    "{name}: {} in {seconds} s; unchanged since {} others passed",
-                    outcome.ran, outcome.unchanged.passed
-                ),
+            Self::Costs => sim::costs(house),
+            Self::Crates => {
+                let filter = |check: &Check| format!("package(={})", check.name);
+                let packages: Vec<String> = checks.iter().map(filter).collect();
+                nextest::run_with(house, Group::Crates, &packages.join(" | "), |_| {})
             }
-            ran += outcome.ran;
-            unchanged += outcome.unchanged;
+            Self::Processes => nextest::run(house, Group::Processes),
+            Self::Crashes => {
+                let mut tally = processes::run(house, &processes::Options::of_one_node(5))?;
+                let three = processes::Options::of_three_nodes("kill,pause,cut", 4);
+                tally += processes::run(house, &three)?;
+                Ok(tally)
+            }
+            Self::Clients => nextest::run(house, Group::Clients),
+            Self::Kubernetes => kube::run(house, &kube::Options::of_suite(STORY)),
         }
-        if !unchanged.is_empty() {
-            println!(
-                "{} checks passed earlier with the same files; --all runs them again",
-                unchanged.passed
-            );
-        }
-        if ran.failed > 0 {
-            failures::print();
-        }
-        println!("{ran}");
-        ran.exit_code()
     }
 }

@@ -1,17 +1,15 @@
-//! Counts passed, failed and skipped checks in the output of a command: the line `test result:` of
-//! libtest, and the line `cases:` of our own suites. The output is also printed.
+//! Counts passed, failed and skipped checks in the output of a command: the summaries of nextest
+//! and libtest, and the line `cases:` of our own suites. The output is also printed.
 
 use std::fmt;
-use std::io::{BufRead as _, BufReader};
+use std::io::{self, BufRead as _, BufReader};
 use std::ops::AddAssign;
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 
 use crate::failures;
 use crate::house::show;
-use crate::limited::{self, Transcript};
 
 /// Numbers of passed, failed and skipped checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,6 +29,19 @@ impl Tally {
         }
     }
 
+    /// Prints and counts the result of a single check.
+    pub(crate) fn check(name: &str, result: Result<()>) -> Self {
+        match &result {
+            Ok(()) => println!("ok {name}"),
+            Err(error) => {
+                let line = format!("FAILED {name}: {error:#}");
+                println!("{line}");
+                failures::keep(line);
+            }
+        }
+        Self::of(result.is_ok())
+    }
+
     /// Whether there are no results.
     pub(crate) fn is_empty(self) -> bool {
         self == Self::default()
@@ -47,6 +58,19 @@ impl Tally {
 
     /// Parses a line of output; `None` if it has no totals.
     fn parse(line: &str) -> Option<Self> {
+        if let Some(summary) = line.trim_start().strip_prefix("Summary [") {
+            // What nextest calls skipped belongs to other parts.
+            let (run, counts) = summary.split_once(" run: ")?;
+            let (run, passed) = (
+                number_before(run, " test")?,
+                number_before(counts, " passed")?,
+            );
+            return Some(Self {
+                passed,
+                failed: run - passed,
+                skipped: 0,
+            });
+        }
         if let Some(rest) = line.strip_prefix("test result: ") {
             let counts = rest.split_once(". ")?.1;
             let ignored = number_before(counts, " ignored")?;
@@ -73,20 +97,20 @@ impl Tally {
         })
     }
 
-    /// Runs a command, prints its stdout and adds up all totals in it. A command without totals
+    /// Runs a command, prints its output and adds up all totals in it. A command without totals
     /// counts as one check, and one that fails without a failed check counts as one more.
     ///
     /// # Errors
     /// When the command cannot be started, or its output cannot be read.
     pub(crate) fn count(command: &mut Command) -> Result<Self> {
         let shown = show(command);
-        let mut child = command
-            .stdout(Stdio::piped())
-            .spawn()
-            .with_context(|| format!("cannot start {shown}"))?;
-        let stdout = child.stdout.take().context("stdout is piped")?;
+        let (output, writer) = io::pipe()?;
+        let child = command.stdout(writer.try_clone()?).stderr(writer).spawn();
+        // The command must not keep the pipe open.
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        let mut child = child.with_context(|| format!("cannot start {shown}"))?;
         let mut text = String::new();
-        for line in BufReader::new(stdout).split(b'\n') {
+        for line in BufReader::new(output).split(b'\n') {
             let line = line.with_context(|| format!("cannot read the output of {shown}"))?;
             let line = String::from_utf8_lossy(&line);
             println!("{line}");
@@ -96,28 +120,10 @@ impl Tally {
             .wait()
             .with_context(|| format!("cannot wait for {shown}"))?;
         if !status.success() {
-            eprintln!("{shown}: {status}");
+            failures::note(&text);
+            failures::keep(format!("{shown}: {status}"));
         }
         Ok(Self::of_ended(&text, status))
-    }
-
-    /// Like `count`, for commands that run in parallel: the output is printed as a block with a
-    /// title when the command has ended. A command that cannot be started, or is still running
-    /// after `limit`, counts as a failed check.
-    pub(crate) fn of_block(title: &str, command: &mut Command, limit: Duration) -> Self {
-        let shown = show(command);
-        println!("-- {title}: {shown} starts");
-        let start = Instant::now();
-        let Transcript { status, text } = match limited::run(command, limit) {
-            Ok(transcript) => transcript,
-            Err(error) => {
-                eprintln!("cannot run {shown}: {error}");
-                return Self::of(false);
-            }
-        };
-        let seconds = start.elapsed().as_secs();
-        println!("-- {title}: {shown} took {seconds} s\n{text}");
-        Self::of_ended(&text, status)
     }
 
     /// Adds the totals of a line, if it has any.
@@ -133,9 +139,6 @@ impl Tally {
     /// Adds up the totals in the output of a command. Adds a check for the command itself, if it
     /// has reported no totals, or has failed without a failed check.
     fn of_ended(output: &str, status: ExitStatus) -> Self {
-        if !status.success() {
-            failures::note(output);
-        }
         let totals = output.lines().fold(None, Self::add_totals);
         let mut sum = totals.unwrap_or_default();
         if totals.is_none() || (!status.success() && sum.failed == 0) {
@@ -174,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn totals_of_libtest_and_of_suites_are_understood() {
+    fn totals_of_nextest_libtest_and_suites_are_understood() {
         let libtest = "test result: ok. 12 passed; 0 failed; 3 ignored; 0 measured; 0 filtered out";
         let table = [
             (libtest, Some((12, 0, 3))),
@@ -183,6 +186,14 @@ mod tests {
                 Some((1, 2, 0)),
             ),
             ("cases: 7 passed, 1 failed, 2 skipped", Some((7, 1, 2))),
+            (
+                "     Summary [   2.5s] 1 test run: 1 passed, 80 skipped",
+                Some((1, 0, 0)),
+            ),
+            (
+                "     Summary [ 301.0s] 9 tests run: 6 passed (1 slow), 2 failed, 1 timed out",
+                Some((6, 3, 0)),
+            ),
             ("test engine::routing ... ok", None),
             ("cases: none", None),
         ];

@@ -5,41 +5,31 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Result, bail};
 
+use crate::generate;
 use crate::house::{House, succeed};
+use crate::machine::Machine;
+use crate::needs::Need;
 use crate::tally::Tally;
-use crate::{generate, needs};
 
 /// Runs all checks, even if some fail, and prints the results.
 pub(crate) fn run(house: &House) -> ExitCode {
-    let tally = checks(house, Scope::All);
+    let mut tally = Tally::check(
+        "toolchain",
+        Machine::of(house).require(Need::RustComponents),
+    );
+    tally += files(house);
+    tally += Tally::check("lints", succeed(&mut lints(house)));
+    let mut tidy = house.cargo_with_lints(["test", "--quiet", "--workspace", "--test", "rules"]);
+    tally += Tally::check("rules of the house", succeed(&mut tidy));
     println!("verify: {tally}");
     tally.exit_code()
 }
 
-/// Which checks run.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Scope {
-    All,
-    /// Without lints and the rules of the project (`tests/tidy`), because the test run of the
-    /// caller includes them.
-    BesideTests,
-}
-
-/// Runs the checks and counts the results.
-pub(crate) fn checks(house: &House, scope: Scope) -> Tally {
-    let mut tally = Tally::default();
-    tally += check("toolchain", needs::rust_components());
-    tally += check(
-        "format",
-        succeed(&mut house.cargo(["fmt", "--all", "--check"])),
-    );
-    tally += check("generated files", unchanged(house));
-    if scope == Scope::All {
-        tally += check("lints", succeed(&mut lints(house)));
-        let rules = ["test", "--quiet", "--workspace", "--test", "rules"];
-        let mut tidy = house.cargo_with_lints(rules);
-        tally += check("rules of the house", succeed(&mut tidy));
-    }
+/// Checks the format and the generated files.
+pub(crate) fn files(house: &House) -> Tally {
+    let mut format = house.cargo(["fmt", "--all", "--check"]);
+    let mut tally = Tally::check("format", succeed(&mut format));
+    tally += Tally::check("generated files", unchanged(house));
     tally
 }
 
@@ -66,13 +56,4 @@ fn unchanged(house: &House) -> Result<()> {
         );
     }
     Ok(())
-}
-
-/// Prints and counts the result of a check.
-pub(crate) fn check(name: &str, result: Result<()>) -> Tally {
-    match &result {
-        Ok(()) => println!("ok {name}"),
-        Err(error) => println!("FAILED {name}: {error:#}"),
-    }
-    Tally::of(result.is_ok())
 }

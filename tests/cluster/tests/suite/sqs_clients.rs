@@ -1,5 +1,5 @@
-//! Clients for Amazon SQS other than today's boto3, and programs that combine them with others. They
-//! run in `cargo xtask test --long sqs`.
+//! Clients for Amazon SQS other than today's boto3, and programs that combine them with others.
+//! They run in `cargo xtask test --long sqs`.
 
 use std::fs;
 use std::path::{Path, PathBuf};

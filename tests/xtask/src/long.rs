@@ -1,0 +1,130 @@
+//! `cargo xtask test --long`: the tests that take too long for every change, in areas of at most 30
+//! minutes on two cores.
+
+use anyhow::Result;
+use clap::ValueEnum;
+
+use crate::house::House;
+use crate::needs::Need;
+use crate::nextest::{self, Group};
+use crate::report::Report;
+use crate::tally::Tally;
+use crate::{clients, fuzz, kube, processes, released, sim};
+
+/// Faults that hit one of three nodes, in groups that share a run.
+const FAULTS: [&str; 4] = [
+    "kill,stop,pause,cut",
+    "wipe,transfer",
+    "restore,clone,swap,readdress",
+    "slow,full",
+];
+
+/// An area of the long tests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Area {
+    /// Kubernetes: what a user does, from `helm install` to the deletion of the namespace
+    KubeMain,
+    /// Kubernetes: pods and machines that fail, upgrades, drains and scaling, under load
+    KubeFaults,
+    /// Kubernetes: an operator that crashes, deletions while it is away, 200 clusters
+    KubeOperator,
+    /// Kubernetes: volumes that are full, grow, or come back from a copy
+    KubeStorage,
+    /// Kubernetes: Helm 3 and 4, and the oldest version of Kubernetes that the charts accept
+    KubeInstall,
+    /// Kubernetes: how long people wait for the first message, a restart, more brokers
+    KubeMeasure,
+    /// Each released version with this one: on one disk, in one cluster, upgraded under load
+    Versions,
+    /// Every conformance scenario with each of the five clients
+    Clients,
+    /// The SDKs for SQS in other languages, Celery, and Moto's tests
+    Sqs,
+    /// Every kind of fault on real processes, with the ledger and a check of linearizability
+    Faults,
+    /// The simulator, with 3000 further seeds
+    Simulation,
+    /// The simulators have to find each bug that is switched on for them
+    KnownBugs,
+    /// Every fuzz target for half a minute
+    Fuzz,
+}
+
+/// Runs the areas; all of them if none is named.
+pub(crate) fn run(house: &House, areas: &[Area], report: &mut Report) {
+    let all = Area::value_variants();
+    for area in if areas.is_empty() { all } else { areas } {
+        area.run(house, report);
+    }
+}
+
+impl Area {
+    fn run(self, house: &House, report: &mut Report) {
+        match self {
+            Self::KubeMain => kube_suites(house, report, &["main"]),
+            Self::KubeFaults => kube_suites(house, report, &["replicas", "lifecycle"]),
+            Self::KubeOperator => kube_suites(house, report, &["deletion", "crash", "scale"]),
+            Self::KubeStorage => kube_suites(house, report, &["storage", "restore"]),
+            Self::KubeInstall => {
+                kube_suites(house, report, &["helm"]);
+                let oldest = kube::Options::of_suite("short").on_oldest_kubernetes();
+                let needs = [&kube::NEEDS[..], &[Need::Micromamba]].concat();
+                report.run("oldest kubernetes", &needs, || kube::run(house, &oldest));
+            }
+            Self::KubeMeasure => kube_suites(house, report, &["measure"]),
+            Self::Versions => _ = report.run("versions", &[Need::Go], || released::run(house)),
+            Self::Clients => {
+                for (language, needs) in clients::LANGUAGES {
+                    let options = clients::Options::of_language(language);
+                    let name = format!("{language} client");
+                    report.run(&name, needs, || clients::run(house, &options));
+                }
+            }
+            Self::Sqs => {
+                report.run("sdks", &[], || nextest::run(house, Group::SqsClients));
+                report.run("moto", &[Need::Python, Need::Namespaces], || moto(house));
+            }
+            Self::Faults => faults(house, report),
+            Self::Simulation => {
+                let seeds = sim::Options::of_seeds(400..3_400);
+                report.run("simulation", &[], || sim::run(house, &seeds));
+            }
+            Self::KnownBugs => {
+                let bugs = sim::Options::of_known_bugs();
+                report.run("known bugs", &[], || sim::run(house, &bugs));
+            }
+            Self::Fuzz => _ = report.run("fuzz", &[Need::Cxx], || fuzz::check_all(house, 30)),
+        }
+    }
+}
+
+fn kube_suites(house: &House, report: &mut Report, suites: &[&str]) {
+    for suite in suites {
+        let options = kube::Options::of_suite(suite);
+        let name = format!("kubernetes {suite}");
+        report.run(&name, &kube::NEEDS, || kube::run(house, &options));
+    }
+}
+
+fn faults(house: &House, report: &mut Report) {
+    let one = processes::Options::of_one_node(50);
+    report.run("one node", &[], || processes::run(house, &one));
+    for faults in FAULTS {
+        let three = processes::Options::of_three_nodes(faults, 16);
+        // Slow and full disks are volumes of FUSE.
+        let needs: &[Need] = if faults.contains("full") {
+            &[Need::Go, Need::Fuse]
+        } else {
+            &[Need::Go]
+        };
+        report.run(faults, needs, || processes::run(house, &three));
+    }
+}
+
+/// The script succeeds if exactly the tests fail that its list of differences names.
+fn moto(house: &House) -> Result<Tally> {
+    house.build(&["millrace"])?;
+    let mut script = house.command(house.root().join("tests/cluster/sqs/moto/run"));
+    script.arg(house.binary("millrace"));
+    Tally::count(script.arg(house.cache().join("moto")).arg("--quiet"))
+}

@@ -1,0 +1,158 @@
+//! Runs the tests of the workspace with cargo-nextest, each in a process of its own. Every test
+//! belongs to exactly one group, and every group to a part of `test` or `test --long`.
+
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::house::{House, output};
+use crate::machine::Machine;
+use crate::needs::Need;
+use crate::tally::Tally;
+
+/// Tests that run together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Group {
+    /// The simulator's tests, in its optimised build.
+    Simulator,
+    /// Tests that start a released broker.
+    Released,
+    /// Clients of SQS other than today's boto3.
+    SqsClients,
+    /// Installing, compiling and linting what is not Rust.
+    Languages,
+    /// The client libraries' own tests, and their conformance.
+    Clients,
+    /// Other tests that start broker processes.
+    Processes,
+    /// All other tests.
+    Crates,
+}
+
+/// A test belongs to the first group whose filter selects it, so that none is forgotten.
+const GROUPS: [(Group, &str); 7] = [
+    (Group::Simulator, "package(millrace-sim)"),
+    (Group::Released, "binary(suite) & test(/^released::/)"),
+    (Group::SqsClients, "binary(suite) & test(/^sqs_clients::/)"),
+    (Group::Languages, "binary(suite) & test(/^prepare::/)"),
+    (
+        Group::Clients,
+        r"binary(suite) & test(/^(conformance|(go|java|node|python)_client)::/)",
+    ),
+    (
+        Group::Processes,
+        "kind(test) & package(/^millrace(-bench|-cluster-tests)?$/)",
+    ),
+    (Group::Crates, "all()"),
+];
+
+/// What tests of the process suite need, as patterns of their names.
+const NEEDS: [(Need, &str); 8] = [
+    (Need::Go, "^go_client::|the_go_client|go_programs|_for_go_"),
+    (Need::Java, "java_"),
+    (
+        Need::Node,
+        "^node_client::|the_node_client|node_programs|javascript",
+    ),
+    (Need::Python, "python|(^|:)sqs(_clients)?::"),
+    (Need::Shellcheck, "shellcheck"),
+    (Need::Mounts, "^full_disk::"),
+    (Need::LoopDevices, "^power::"),
+    (Need::Fuse, "^bad_volume::|^quorum::a_followers_full_disk"),
+];
+
+impl Group {
+    /// The tests of the group, as a filter of nextest.
+    fn filter(self) -> String {
+        let mut earlier = String::new();
+        for (group, filter) in GROUPS {
+            if group == self {
+                return format!("({filter}){earlier}");
+            }
+            earlier += &format!(" & !({filter})");
+        }
+        unreachable!("{self:?} has a filter")
+    }
+
+    /// Number of tests that run at the same time.
+    fn threads(self) -> &'static str {
+        match self {
+            // These install what they need, or start several unoptimised brokers under load.
+            Self::Released | Self::SqsClients => "1",
+            _ => "num-cpus",
+        }
+    }
+}
+
+/// Runs the tests of a group. Those that this machine cannot run are named and counted.
+///
+/// # Errors
+/// When nextest cannot be installed or started. A failed test is counted and is not an error.
+pub(crate) fn run(house: &House, group: Group) -> Result<Tally> {
+    run_with(house, group, "all()", |_| {})
+}
+
+/// Like [`run`], for those tests of the group that the filter `only` selects. `adjust` can add to
+/// the environment of the tests.
+///
+/// # Errors
+/// When nextest cannot be installed or started.
+pub(crate) fn run_with(
+    house: &House,
+    group: Group,
+    only: &str,
+    adjust: impl FnOnce(&mut Command),
+) -> Result<Tally> {
+    let machine = Machine::of(house);
+    machine.require(Need::Nextest)?;
+    let mut filter = format!("{} & ({only})", group.filter());
+    let mut tally = Tally::default();
+    if !matches!(group, Group::Simulator | Group::Crates) {
+        tally += leave_out(house, group, &mut filter)?;
+    }
+    let mut tests = command(house, group, "run", &filter);
+    tests.args(["--test-threads", group.threads(), "--no-output-indent"]);
+    tests.args(["--retries=0", "--color=never", "--show-progress=none"]);
+    if group == Group::Crates {
+        // Two thousand lines would hide the failures.
+        tests.arg("--status-level=slow");
+    }
+    if !tally.is_empty() {
+        tests.arg("--no-tests=pass");
+    }
+    adjust(&mut tests);
+    tally += Tally::count(&mut tests)?;
+    Ok(tally)
+}
+
+/// Installs what the selected tests need, and takes those out of `filter` that cannot run.
+fn leave_out(house: &House, group: Group, filter: &mut String) -> Result<Tally> {
+    let mut tally = Tally::default();
+    for (need, pattern) in NEEDS {
+        let needing = format!("(binary(suite) & test(/{pattern}/))");
+        let mut list = command(house, group, "list", &format!("{filter} & {needing}"));
+        let names = output(list.args(["--message-format=oneline", "--test", "suite"]))?;
+        if names.is_empty() {
+            continue;
+        }
+        if let Some(lack) = Machine::of(house).lack(need) {
+            names.lines().for_each(|name| tally += lack.report(name));
+            *filter += &format!(" & !{needing}");
+        }
+    }
+    Ok(tally)
+}
+
+fn command(house: &House, group: Group, verb: &str, filter: &str) -> Command {
+    let arguments = ["nextest", verb, "--cargo-quiet", "--filterset", filter];
+    if group == Group::Simulator {
+        let mut command = house.cargo(arguments);
+        command.args(["--cargo-profile=sim", "--package=millrace-sim"]);
+        return command;
+    }
+    // A single package would get other features, and compile its dependencies again.
+    let mut command = house.cargo_with_lints(arguments);
+    command.arg("--workspace");
+    command.env("MILLRACE_BIN", house.binary("millrace"));
+    command
+}
