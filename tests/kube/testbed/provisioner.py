@@ -43,8 +43,11 @@ class Provisioner:
         """Never returns. A new watch begins with all objects, so what has failed is tried again."""
         while True:
             try:
-                with self.call("GET", f"{path}?watch=true") as events:
+                # Without a version, the API server waits for news that Debian's etcd does not send.
+                with self.call("GET", f"{path}?watch=true&resourceVersion=0") as events:
                     for event in map(json.loads, events):
+                        if event["type"] == "ERROR":
+                            raise http.client.HTTPException(event["object"])
                         if event["type"] in ("ADDED", "MODIFIED"):
                             handle(event["object"])
             except (OSError, ValueError, http.client.HTTPException) as error:
