@@ -35,6 +35,7 @@ pub use network::{NetworkMode, NetworkRules};
 pub use observability::{Backlog, Observability};
 pub use orphans::{ORPHANS_NAMED_MAX, OrphanStatus, OrphansStatus};
 pub use pod::Pod;
+pub(crate) use quotas::QUOTA_PATTERN;
 pub use quotas::{NamespaceQuota, QuotaLimits, Quotas};
 pub use recovery::{Recover, RecoveryStatus};
 pub use scheduling::{Scheduling, Spread, Toleration, TolerationEffect, TolerationOperator};

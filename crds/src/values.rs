@@ -68,6 +68,10 @@ fn plain(schema: &Value) -> Value {
             result.insert(keyword.to_owned(), value.clone());
         }
     }
+    // Sizes are left to the API server, like those that have a rule.
+    if schema.get("x-kubernetes-int-or-string").is_some() {
+        result.retain(|keyword, _| keyword != "pattern" && keyword != "minimum");
+    }
     if let Some(Value::Array(options)) = result.get_mut("enum") {
         options.push(Value::Null);
     }

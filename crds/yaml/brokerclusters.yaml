@@ -2245,11 +2245,10 @@ spec:
                                 Size of the messages that its queues, dead-letter queues and topics keep, as a quantity. At
                                 least 1Mi.
                               maxLength: 21
+                              minimum: 1048576.0
+                              pattern: >-
+                                ^([0-9]{7,19}([.][0-9]{1,3})?|[0-9]{4,19}([.][0-9]{1,3})?(k|Ki)|[0-9]{1,19}([.][0-9]{1,3})?[MGTP]i?)$
                               x-kubernetes-int-or-string: true
-                              x-kubernetes-validations:
-                              - message: must be 1Mi to 512Pi, as a number of bytes like 512Mi or 10G, without a B
-                                rule: >-
-                                  string(self).matches('^[0-9]{1,19}([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$') && quantity(string(self)).compareTo(quantity('1Mi')) >= 0 && quantity(string(self)).compareTo(quantity('512Pi')) <= 0
                             connections:
                               description: Connections of its ServiceAccounts, 1 to 1000000.
                               maximum: 1000000.0

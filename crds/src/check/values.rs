@@ -11,7 +11,10 @@ use serde_json::{Map, Value};
 
 use super::rules::property;
 use super::violation::Violation;
-use crate::cluster::{LABEL_VALUE_PATTERN, NODE_ID_PATTERN, QUALIFIED_PATTERN, SUBDOMAIN_PATTERN};
+use crate::amount::{SIZE_SPELLING, instead};
+use crate::cluster::{
+    LABEL_VALUE_PATTERN, NODE_ID_PATTERN, QUALIFIED_PATTERN, QUOTA_PATTERN, SUBDOMAIN_PATTERN,
+};
 use crate::common::{CLUSTER_PATTERN, LABEL_PATTERN};
 use crate::path::Path;
 
@@ -72,7 +75,7 @@ impl Values {
         if let Some(pattern) = &schema.pattern
             && !self.matches(pattern, text)
         {
-            let message = format!("{text:?} {}", wrong(pattern));
+            let message = format!("{text:?} {}", wrong(pattern, text));
             found.push(Violation::invalid(at.clone(), message));
         }
     }
@@ -134,7 +137,7 @@ impl Values {
 }
 
 /// Describes the form that a pattern of our schemas requires, for the error message.
-fn wrong(pattern: &str) -> String {
+fn wrong(pattern: &str, text: &str) -> String {
     match pattern {
         LABEL_PATTERN => "is no name: lower-case letters, digits and `-`, but no `-` at an end",
         CLUSTER_PATTERN => {
@@ -145,6 +148,7 @@ fn wrong(pattern: &str) -> String {
         QUALIFIED_PATTERN => "is no label key like `disk` or `example.com/disk`",
         LABEL_VALUE_PATTERN => "is no label value: letters, digits, `-`, `_` and `.`",
         NODE_ID_PATTERN => "is no id of a node: sixteen digits 0 to 9 and a to f",
+        QUOTA_PATTERN => return format!("must be at least 1Mi, {SIZE_SPELLING}{}", instead(text)),
         other => return format!("does not match {other}"),
     }
     .to_owned()

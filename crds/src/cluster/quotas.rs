@@ -15,6 +15,13 @@ use crate::rules::bytes_from;
 
 /// Smallest quota of bytes. Below it, a unit is probably missing.
 const BYTES_MIN: &str = "1Mi";
+/// Pattern of a size whose digits and suffix can amount to [`BYTES_MIN`].
+///
+/// Quotas in a list have this pattern instead of a rule. Kubernetes 1.31 ignores `maxLength` when
+/// it estimates the cost of a rule for a quantity, and refuses the whole definition if such a rule
+/// applies to each item of a long list. [`Quotas::problem`] finds sizes that are still too small.
+pub(crate) const QUOTA_PATTERN: &str = "^([0-9]{7,19}([.][0-9]{1,3})?|\
+    [0-9]{4,19}([.][0-9]{1,3})?(k|Ki)|[0-9]{1,19}([.][0-9]{1,3})?[MGTP]i?)$";
 
 /// Upper bounds for what each namespace uses of a cluster.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,7 +70,7 @@ pub struct NamespaceQuota {
     /// Size of the messages that its queues, dead-letter queues and topics keep, as a quantity. At
     /// least 1Mi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[x_kube(validation = bytes_from(BYTES_MIN))]
+    #[schemars(extend("pattern" = QUOTA_PATTERN, "minimum" = 1 << 20))]
     pub bytes: Option<Size>,
     /// Messages that clients publish to its queues and topics in a second. 1 to 1000000000.
     #[serde(default, skip_serializing_if = "Option::is_none")]

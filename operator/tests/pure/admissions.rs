@@ -84,6 +84,11 @@ fn quotas_reach_the_brokers_through_the_access_file() {
     for part in ["spec.tenancy.quotas", "namespaces[0].bytes", "write 10G"] {
         assert!(message.contains(part), "{message}");
     }
+
+    // The API server accepts this one.
+    let small = json!({ "namespaces": [{ "name": "shop", "bytes": "0.5Mi" }] });
+    let invalid = try_validated(&with(&small), claimless()).unwrap_err();
+    assert!(invalid.to_string().contains("less than 1Mi"), "{invalid}");
 }
 
 #[test]

@@ -364,6 +364,9 @@ spec:
 # error: spec.tenancy.quotas.default.bytes
 # error: spec.tenancy.quotas.namespaces[0].bytes
 # error: spec.tenancy.quotas.namespaces[1].bytes
+# error: spec.tenancy.quotas.namespaces[2].bytes
+# error: spec.tenancy.quotas.namespaces[3].bytes
+# error: spec.tenancy.quotas.namespaces[4].bytes
 apiVersion: millrace.dev/v1alpha1
 kind: BrokerCluster
 metadata:
@@ -375,6 +378,9 @@ spec:
       namespaces:
         - { name: shop, bytes: 10GB }
         - { name: billing, bytes: -1Gi }
+        - { name: mail, bytes: 1048575 }
+        - { name: search, bytes: "500" }
+        - { name: audit, bytes: 512Ki }
 ---
 # error: spec.observability.backlog
 apiVersion: millrace.dev/v1alpha1

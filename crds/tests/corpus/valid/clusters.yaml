@@ -125,6 +125,9 @@ spec:
       namespaces:
         - { name: shop, bytes: 50Gi }
         - { name: billing }
+        - { name: mail, bytes: 1048576 }
+        - { name: search, bytes: 1024Ki }
+        - { name: audit, bytes: 0.5Gi }
 ---
 apiVersion: millrace.dev/v1alpha1
 kind: BrokerCluster
