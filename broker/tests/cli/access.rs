@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::node::{Node, eventually, refused};
+use crate::node::{Node, TOPOLOGY, eventually, refused};
 
 const ACCESS: &str = "\
 users:
@@ -15,7 +15,7 @@ rights:
 
 /// A node with the access file, which logs everything that it can.
 fn node() -> Node {
-    let mut node = Node::new();
+    let mut node = Node::new(TOPOLOGY);
     fs::write(node.path("access.yaml"), ACCESS).unwrap();
     fs::write(node.path("ann.token"), "planted-ann\n").unwrap();
     fs::write(node.path("bob.token"), "planted-bob\n").unwrap();
@@ -24,16 +24,13 @@ fn node() -> Node {
     fs::create_dir(node.path("settings")).unwrap();
     let everything = "trace,h2=trace,hyper=trace,tower=trace,tonic=trace";
     fs::write(node.path("settings/log"), everything).unwrap();
-    node.options = [
-        "--auth",
-        &node.path("access.yaml"),
-        "--control-token-file",
-        &node.path("control.token"),
-        "--settings-dir",
-        &node.path("settings"),
-    ]
-    .map(str::to_owned)
-    .to_vec();
+    for (option, file) in [
+        ("--auth", "access.yaml"),
+        ("--control-token-file", "control.token"),
+        ("--settings-dir", "settings"),
+    ] {
+        node.disk.set([option, &node.path(file)]);
+    }
     node.start();
     node
 }
@@ -68,7 +65,7 @@ fn a_token_file_opens_what_the_access_file_grants_and_no_log_has_a_secret() {
     let (_, _, told) = node.run(&["peek", "queue/q"], b"");
     assert!(told.contains("no token was sent"), "{told}");
 
-    let audit = || fs::read_to_string(node.path("stdout")).unwrap();
+    let audit = || node.disk.last_audit_log();
     eventually("the audit log has a refusal", || {
         audit().contains("\"decision\":\"refused\"")
     });
@@ -78,7 +75,7 @@ fn a_token_file_opens_what_the_access_file_grants_and_no_log_has_a_secret() {
             .all(|line| line.starts_with('{') && line.contains("\"audit\""))
     );
     all += &audit();
-    all += &fs::read_to_string(node.path("stderr")).unwrap();
+    all += &node.disk.last_log();
     assert!(
         all.contains("TRACE"),
         "the log was not told to say everything"
@@ -90,7 +87,7 @@ fn a_token_file_opens_what_the_access_file_grants_and_no_log_has_a_secret() {
 
 #[test]
 fn an_access_file_with_an_error_ends_the_start_with_its_line() {
-    let node = Node::new();
+    let node = Node::new(TOPOLOGY);
     let path = node.path("access.yaml");
     let serve = || {
         let mut command = node.command();

@@ -1,7 +1,8 @@
 //! `millrace declare`, `delete`, `bind` and `export`: a broker that is used without YAML.
 
-use std::net::TcpListener;
 use std::process::Stdio;
+
+use millrace_test_kit::ports;
 
 use crate::node::{Node, TOPOLOGY, eventually, millrace};
 
@@ -80,17 +81,14 @@ fn a_broker_with_a_topology_file_says_how_to_allow_declarations() {
 
 #[test]
 fn a_declaration_waits_for_a_broker_that_starts() {
-    let mut node = Node::new();
-    std::fs::remove_file(node.path("topology.yaml")).unwrap();
-    let free = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = free.local_addr().unwrap().to_string();
-    drop(free);
+    let mut node = Node::new("");
+    let address = ports::free().unwrap();
     let server = format!("http://{address}");
     let mut declare = millrace(&["declare", "queue/orders", "--server", &server])
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    node.listen = address;
+    node.disk.set_address(address);
     node.start();
     assert!(declare.wait().unwrap().success());
     node.text(&["publish", "queue/orders", "--message", "1"], b"");

@@ -12,3 +12,4 @@ mod node;
 mod ports;
 mod publish;
 mod request;
+mod serve;

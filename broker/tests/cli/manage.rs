@@ -112,9 +112,8 @@ fn an_interrupted_redrive_says_how_far_it_came_and_the_next_one_sends_the_rest()
 
 #[test]
 fn a_binding_that_starts_now_gets_no_older_messages() {
-    let mut node = Node::new();
-    std::fs::write(node.path("topology.yaml"), PARKING).unwrap();
-    node.options = ["--client-objects", "default=9"].map(str::to_owned).into();
+    let mut node = Node::new(PARKING);
+    node.disk.set(["--client-objects", "default=9"]);
     node.start();
     node.text(&["publish", "topic/events", "--message", "old"], b"");
     node.text(&["declare", "queue/now", "queue/all"], b"");

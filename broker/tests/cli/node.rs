@@ -1,14 +1,17 @@
-//! A broker of its own for each test, and the command line that talks to it.
+//! A broker of its own for each test, and the command line that talks to it. The tests are
+//! synchronous, so this file waits for the test kit on their behalf.
 
-use std::fs::File;
-use std::io::Write as _;
-use std::process::{Child, Command, Output, Stdio};
+use std::io::{self, Write as _};
+use std::process::{Command, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use millrace_test_kit::broker::{self, Broker};
+use millrace_test_kit::process::Process;
+use millrace_test_kit::program;
 use serde_json::Value;
-use tempfile::TempDir;
 
+const BINARY: &str = env!("CARGO_BIN_EXE_millrace");
 /// What anything here may take.
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -19,42 +22,33 @@ metadata: {name: q}
 spec: {}
 ";
 
-/// A node's place on disk, and the process that serves from it.
+/// The files and options of a node, and the process that serves from them.
 pub(crate) struct Node {
-    pub(crate) dir: TempDir,
-    /// Address of the client port.
-    pub(crate) listen: String,
-    /// More options of `serve`.
-    pub(crate) options: Vec<String>,
-    child: Option<Child>,
+    running: Option<Broker>,
+    pub(crate) disk: broker::Node,
 }
 
 impl Node {
-    pub(crate) fn new() -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("topology.yaml"), TOPOLOGY).unwrap();
+    /// A node that does not run yet. With an empty topology, it gets no topology file.
+    pub(crate) fn new(topology: &str) -> Self {
+        let mut disk = broker::Node::new(topology).unwrap();
+        disk.set_binary(Some(BINARY.into()));
         Self {
-            dir,
-            listen: "127.0.0.1:0".to_owned(),
-            options: Vec::new(),
-            child: None,
+            running: None,
+            disk,
         }
     }
 
     /// A node that serves this topology.
     pub(crate) fn serving(topology: &str) -> Self {
-        let mut node = Self::new();
-        std::fs::write(node.path("topology.yaml"), topology).unwrap();
+        let mut node = Self::new(topology);
         node.start();
         node
     }
 
-    /// A node without a topology file.
+    /// A node that serves without a topology file.
     pub(crate) fn without_yaml() -> Self {
-        let mut node = Self::new();
-        std::fs::remove_file(node.path("topology.yaml")).unwrap();
-        node.start();
-        node
+        Self::serving("")
     }
 
     /// A verb on this node: exit code, stdout and stderr.
@@ -86,9 +80,9 @@ impl Node {
     pub(crate) fn shell(&self, script: &str) -> Output {
         Command::new("sh")
             .args(["-c", script])
-            .env("MILLRACE", env!("CARGO_BIN_EXE_millrace"))
+            .env("MILLRACE", BINARY)
             .env("MILLRACE_SERVER", self.server())
-            .current_dir(self.dir.path())
+            .current_dir(self.path(""))
             .output()
             .unwrap()
     }
@@ -101,54 +95,45 @@ impl Node {
     }
 
     pub(crate) fn path(&self, name: &str) -> String {
-        self.dir.path().join(name).to_str().unwrap().to_owned()
+        self.disk.file(name).to_str().unwrap().to_owned()
     }
 
-    /// The verb with free ports and its own files.
+    /// The command that would start the node.
     pub(crate) fn command(&self) -> Command {
-        let mut command = millrace(&["serve"]);
-        command
-            .args(["--data-dir", &self.path("data")])
-            .args(["--ready-file", &self.path("ready.json")])
-            .args(["--listen", &self.listen])
-            .args(["--control-listen", "127.0.0.1:0"])
-            .args(["--metrics-listen", "127.0.0.1:0"])
-            .args(&self.options);
-        let topology = self.path("topology.yaml");
-        if std::fs::exists(&topology).unwrap() {
-            command.args(["--topology", &topology]);
-        }
-        command
+        self.disk.command().unwrap()
     }
 
     pub(crate) fn start(&mut self) {
-        let ready = self.dir.path().join("ready.json");
-        std::fs::remove_file(&ready).ok();
-        let file = |name| File::create(self.path(name)).unwrap();
-        let mut command = self.command();
-        let command = command.stdout(file("stdout")).stderr(file("stderr"));
-        let child = command.spawn().unwrap();
-        self.child = Some(child);
-        eventually("the node serves", || ready.exists());
+        self.start_with(|command| command);
+    }
+
+    /// Starts the node by a changed command.
+    pub(crate) fn start_with(&mut self, change: impl FnOnce(Command) -> Command) {
+        let launch = self.disk.launch_with(|command| {
+            let mut command = change(command);
+            command.env_remove("MILLRACE_LOG");
+            command
+        });
+        self.running = Some(block_on(launch.unwrap().broker()).unwrap());
     }
 
     /// Kills the node and waits for its end.
     pub(crate) fn stop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            child.kill().ok();
-            child.wait().ok();
-        }
+        self.running = None;
+    }
+
+    /// Waits for the end: exit code, `None` when a signal ended it, and what it logged.
+    pub(crate) fn ended(&mut self) -> (Option<i32>, String) {
+        let mut broker = self.running.take().unwrap();
+        (block_on(broker.wait()).unwrap().code(), broker.log())
+    }
+
+    pub(crate) fn broker(&self) -> &Broker {
+        self.running.as_ref().unwrap()
     }
 
     pub(crate) fn server(&self) -> String {
-        self.port("clients")
-    }
-
-    /// The URL of one of its ports.
-    pub(crate) fn port(&self, name: &str) -> String {
-        let ready = std::fs::read(self.path("ready.json")).unwrap();
-        let ready: Value = serde_json::from_slice(&ready).unwrap();
-        format!("http://{}", ready[name].as_str().unwrap())
+        self.broker().url()
     }
 
     pub(crate) fn consume(&self, count: &str) -> Vec<String> {
@@ -166,14 +151,8 @@ impl Node {
     }
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.stop();
-    }
-}
-
 pub(crate) fn millrace(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
+    let mut command = program::command_of(BINARY.as_ref(), "");
     command
         .args(arguments)
         .env_remove("MILLRACE_LOG")
@@ -190,10 +169,16 @@ pub(crate) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 pub(crate) fn refused(command: &mut Command, code: i32, words: &[&str]) {
-    let Output { status, stderr, .. } = command.output().unwrap();
-    let text = String::from_utf8(stderr).unwrap();
-    assert_eq!(status.code(), Some(code), "{text}");
+    let command = command.stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut child = Process::spawn(command).unwrap();
+    let text = io::read_to_string(child.stderr.take().unwrap()).unwrap();
+    assert_eq!(child.wait().unwrap().code(), Some(code), "{text}");
     for word in words {
         assert!(text.contains(word), "no {word} in {text}");
     }
+}
+
+fn block_on<T>(future: impl Future<Output = T>) -> T {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_time().build().unwrap().block_on(future)
 }

@@ -4,7 +4,7 @@ use crate::node::{Node, TOPOLOGY, millrace, refused};
 
 #[test]
 fn a_certificate_that_is_not_trusted_is_named_with_the_way_out() {
-    let mut node = Node::new();
+    let mut node = Node::new(TOPOLOGY);
     for name in ["own", "other"] {
         let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         std::fs::write(node.path(&format!("{name}.pem")), made.cert.pem()).unwrap();
@@ -12,8 +12,8 @@ fn a_certificate_that_is_not_trusted_is_named_with_the_way_out() {
     }
     std::fs::write(node.path("none.pem"), "").unwrap();
     let (certificate, key) = (node.path("own.pem"), node.path("own"));
-    let options = ["--tls-certificate", &certificate, "--tls-key", &key];
-    node.options = options.map(str::to_owned).to_vec();
+    node.disk.set(["--tls-certificate", &certificate]);
+    node.disk.set(["--tls-key", &key]);
     node.start();
 
     let server = node.server().replace("http:", "https:");
@@ -35,7 +35,8 @@ fn a_certificate_that_is_not_trusted_is_named_with_the_way_out() {
 #[test]
 fn a_verb_at_the_wrong_port_is_told_the_right_one() {
     let node = Node::serving(TOPOLOGY);
-    let (control, clients) = (node.port("control"), node.server());
+    let control = format!("http://{}", node.broker().addresses().control);
+    let clients = node.server();
     let number = |url: &str| url.rsplit(':').next().unwrap().to_owned();
     let mut list = millrace(&["list", "--server", &control]);
     refused(&mut list, 1, &["client port", &number(&clients)]);
