@@ -1,19 +1,20 @@
 //! Runs a cluster of several brokers on this machine, or a single one. Each has its own data
 //! directory. They reach each other over the loopback interface.
 //!
+//! Unlike the test kit's `Nodes`, they have no relays between them, which would be measured, too.
 //! They share a disk and the processors, so every figure includes what they cost each other.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
+use futures::future::try_join_all;
 use millrace_client::{Client, ClientOptions, Control};
+use millrace_test_kit::broker::{Broker, Node};
 use millrace_test_kit::ports;
-use tokio::task::JoinSet;
 
-use crate::broker::{Broker, Node, Served};
+use crate::broker::{self, Served};
 use crate::options::Options;
-use crate::process::Usage;
+use crate::process::{self, Usage};
 use crate::scrape::Scrape;
 
 /// Number of replicas of a data shard, if there are as many nodes.
@@ -26,8 +27,9 @@ const LOOK: Duration = Duration::from_millis(50);
 /// The brokers of a cluster.
 #[derive(Debug)]
 pub struct Cluster {
-    nodes: Vec<Node>,
+    /// They come first, so that they end before their directories are deleted.
     brokers: Vec<Option<Broker>>,
+    nodes: Vec<Node>,
 }
 
 /// Resources that all brokers have used since they started.
@@ -84,31 +86,22 @@ impl Cluster {
         shards: u32,
         topology: &str,
     ) -> Result<Self> {
-        let peers: Vec<SocketAddr> = (0..count).map(|_| ports::free()).collect::<Result<_>>()?;
-        let list: Vec<String> = peers.iter().map(ToString::to_string).collect();
+        let peers = (0..count).map(|_| Ok(ports::free()?.to_string()));
+        let peers: Vec<String> = peers.collect::<Result<_>>()?;
         let mut nodes = Vec::new();
         for peer in &peers {
-            let node = Node::new(options, topology)?.with("--shards", shards);
-            nodes.push(if count == 1 {
-                node
-            } else {
-                node.with("--peer-listen", peer)
-                    .with("--peers", list.join(","))
-                    .with("--replication", REPLICAS)
-            });
-        }
-        let mut starting = JoinSet::new();
-        for (place, node) in nodes.into_iter().enumerate() {
-            starting.spawn(async move { (place, node.start().await, node) });
-        }
-        let mut started = starting.join_all().await;
-        started.sort_by_key(|(place, ..)| *place);
-        let (mut nodes, mut brokers) = (Vec::new(), Vec::new());
-        for (_, broker, node) in started {
-            brokers.push(Some(broker?));
+            let mut node = broker::new_node(options, topology)?;
+            node.set(["--shards", &shards.to_string()]);
+            if count > 1 {
+                node.set(["--peer-listen", peer]);
+                node.set(["--peers", &peers.join(",")]);
+                node.set(["--replication", &REPLICAS.to_string()]);
+            }
             nodes.push(node);
         }
-        let cluster = Self { nodes, brokers };
+        let brokers = try_join_all(nodes.iter_mut().map(Node::start)).await?;
+        let brokers = brokers.into_iter().map(Some).collect();
+        let cluster = Self { brokers, nodes };
         cluster.whole().await?;
         Ok(cluster)
     }
@@ -139,7 +132,7 @@ impl Cluster {
     /// # Errors
     /// When no broker runs.
     pub fn control(&self) -> Result<Control> {
-        self.running().next().context("no node runs")?.control()
+        self.running().next().context("no node runs")?.control("")
     }
 
     /// The data directory of the broker with this index.
@@ -156,7 +149,7 @@ impl Cluster {
         if let Some(broker) = self.brokers[place].take() {
             broker.kill();
         }
-        self.nodes[place].wipe()
+        Ok(std::fs::remove_dir_all(self.nodes[place].data_dir())?)
     }
 
     /// Starts a broker again after [`Self::lose`], and waits until it serves.
@@ -178,8 +171,12 @@ impl Cluster {
             ..ClusterUsage::default()
         };
         for broker in self.running() {
-            let scrape = broker.scrape().await?;
-            used.add(broker.usage()?, &scrape, broker.sent_bytes());
+            let scrape = broker::scrape(broker).await?;
+            used.add(
+                broker::usage(broker)?,
+                &scrape,
+                process::sent_bytes(broker.pid()),
+            );
         }
         Ok(used)
     }

@@ -18,7 +18,7 @@ pub struct Scrape(BTreeMap<String, f64>);
 ///
 /// # Errors
 /// When there is no answer, or its status is not 200.
-pub fn get(at: SocketAddr, path: &str) -> Result<String> {
+fn get(at: SocketAddr, path: &str) -> Result<String> {
     let mut stream = TcpStream::connect_timeout(&at, LIMIT)?;
     stream.set_read_timeout(Some(LIMIT))?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");

@@ -11,6 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::System;
 use super::scenario::{Durability, Setting};
+use crate::broker;
 use crate::cluster::Cluster;
 use crate::options::Options;
 use crate::process;
@@ -166,7 +167,7 @@ impl Brokers {
         let cluster = self.own.as_ref()?;
         let (mut records, mut bytes) = (0.0, 0.0);
         for place in 0..cluster.len() {
-            let scrape = cluster.broker(place).ok()?.scrape().await.ok()?;
+            let scrape = broker::scrape(cluster.broker(place).ok()?).await.ok()?;
             records += scrape.sum("millrace_journal_records_total");
             bytes += scrape.sum("millrace_journal_bytes_total");
         }

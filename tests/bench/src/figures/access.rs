@@ -12,6 +12,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use millrace_access::Moment;
 use millrace_access::issuer::{AUDIENCE, ISSUER, TestKey};
 use millrace_client::{Client, ClientOptions, Publisher, PublisherOptions};
+use millrace_test_kit::broker::{Broker, Node};
 use millrace_test_kit::ports;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use serde_json::json;
@@ -19,7 +20,7 @@ use tempfile::TempDir;
 use tokio::task::JoinSet;
 
 use super::{defaults, queue_address, queues_yaml};
-use crate::broker::{Broker, Node, Served};
+use crate::broker::{self, Served};
 use crate::load::closed::{Closed, Plan};
 use crate::load::message;
 use crate::options::Options;
@@ -85,8 +86,8 @@ impl Identities {
 
     /// A node with the queue `q` that checks clients in this mode.
     fn node(&self, options: &Options, mode: &str) -> Result<Node> {
-        let node = Node::new(options, &queues_yaml(&["q".to_owned()]))?;
-        Ok(node.with("--auth", self.dir.path().join(mode).display()))
+        let node = broker::new_node(options, &queues_yaml(&["q".to_owned()]))?;
+        Ok(node.with(["--auth", &self.dir.path().join(mode).to_string_lossy()]))
     }
 }
 
@@ -114,7 +115,7 @@ pub(super) async fn run(options: &Options, args: &AccessArgs, report: &mut Repor
     for _ in 0..options.scaled(args.passes) {
         for (mode, costs) in &mut costs {
             let node = identities.node(options, mode)?;
-            costs.push(message_cost(&node, &identities, time).await?);
+            costs.push(message_cost(node, &identities, time).await?);
         }
     }
     for (mode, mut costs) in costs {
@@ -129,7 +130,7 @@ pub(super) async fn run(options: &Options, args: &AccessArgs, report: &mut Repor
 }
 
 /// The broker's processor time for a message that is published alone, delivered and settled.
-async fn message_cost(node: &Node, identities: &Identities, time: Duration) -> Result<Duration> {
+async fn message_cost(mut node: Node, identities: &Identities, time: Duration) -> Result<Duration> {
     let broker = node.start().await?;
     let plan = Plan {
         addresses: vec![queue_address("q")],
@@ -139,17 +140,17 @@ async fn message_cost(node: &Node, identities: &Identities, time: Duration) -> R
     };
     let served = WithToken(broker.url(), identities.tokens[0].clone());
     let mut load = Closed::start(&served, &plan).await?;
-    let before = broker.usage()?.cpu;
+    let before = broker::usage(&broker)?.cpu;
     let messages = load.watch(time).await?.len().max(1);
-    let used = broker.usage()?.cpu.saturating_sub(before);
+    let used = broker::usage(&broker)?.cpu.saturating_sub(before);
     load.end().await?;
     Ok(used / u32::try_from(messages)?)
 }
 
 /// Each client connects, makes one call, and goes.
 async fn logins(options: &Options, identities: &Identities, report: &mut Report) -> Result<()> {
-    let open = identities.node(options, "Open")?;
-    let enforcing = identities.node(options, "Enforce")?;
+    let mut open = identities.node(options, "Open")?;
+    let mut enforcing = identities.node(options, "Enforce")?;
     let (open, enforcing) = (open.start().await?, enforcing.start().await?);
     let forged = vec![identities.forged.clone(); identities.tokens.len()];
     for (name, broker, tokens) in [
@@ -158,7 +159,7 @@ async fn logins(options: &Options, identities: &Identities, report: &mut Report)
         ("known_token", &enforcing, &identities.tokens),
         ("forged_token", &enforcing, &forged),
     ] {
-        let (before, began) = (broker.usage()?.cpu, Instant::now());
+        let (before, began) = (broker::usage(broker)?.cpu, Instant::now());
         let calls = stream::iter(tokens).map(async |token: &PathBuf| {
             let client = WithToken(broker.url(), token.clone()).client()?;
             let answer = client.admin().describe(&queue_address("q")).await;
@@ -169,7 +170,7 @@ async fn logins(options: &Options, identities: &Identities, report: &mut Report)
         calls.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
         let rate = tokens.len() as f64 / began.elapsed().as_secs_f64();
         report.push(Figure::rate(format!("logins_{name}"), rate));
-        let used = broker.usage()?.cpu.saturating_sub(before);
+        let used = broker::usage(broker)?.cpu.saturating_sub(before);
         let each = used / u32::try_from(tokens.len())?;
         report.push(Figure::time(format!("cpu_per_login_{name}"), each));
     }
@@ -179,18 +180,14 @@ async fn logins(options: &Options, identities: &Identities, report: &mut Report)
 /// Kills all brokers and starts them again. They have forgotten all tokens, and each client has a
 /// message to publish.
 async fn all_at_once(options: &Options, ids: &Identities, report: &mut Report) -> Result<()> {
-    let free = || -> Result<Vec<String>> {
-        let addresses = (0..BROKERS).map(|_| Ok(ports::free()?.to_string()));
-        addresses.collect()
-    };
-    let (peers, listens) = (free()?, free()?);
+    let peers = (0..BROKERS).map(|_| Ok(ports::free()?.to_string()));
+    let peers: Vec<String> = peers.collect::<Result<_>>()?;
     let mut nodes = Vec::new();
-    for (peer, listen) in peers.iter().zip(&listens) {
-        let node = ids.node(options, "Enforce")?.with("--listen", listen);
-        let node = node.with("--peer-listen", peer);
-        nodes.push(node.with("--peers", peers.join(",")));
+    for peer in &peers {
+        let node = ids.node(options, "Enforce")?.with(["--peer-listen", peer]);
+        nodes.push(node.with(["--peers", &peers.join(",")]));
     }
-    let brokers = try_join_all(nodes.iter().map(Node::start)).await?;
+    let brokers = try_join_all(nodes.iter_mut().map(Node::start)).await?;
     let mut urls: Vec<String> = brokers.iter().map(Broker::url).collect();
     let mut publishers = Vec::new();
     for token in &ids.tokens {
@@ -207,7 +204,7 @@ async fn all_at_once(options: &Options, ids: &Identities, report: &mut Report) -
     brokers.into_iter().for_each(Broker::kill);
     let began = Instant::now();
     let starting = async {
-        let brokers = try_join_all(nodes.iter().map(Node::start)).await?;
+        let brokers = try_join_all(nodes.iter_mut().map(Node::start)).await?;
         Ok((brokers, began.elapsed()))
     };
     let ((brokers, ready), back) = tokio::try_join!(starting, publish_each(&publishers))?;
@@ -216,7 +213,7 @@ async fn all_at_once(options: &Options, ids: &Identities, report: &mut Report) -
     report.push(Figure::time("all_back", quantile(&back, 1.0)));
     let mut peak = 0;
     for broker in &brokers {
-        peak = peak.max(broker.usage()?.rss_bytes_peak);
+        peak = peak.max(broker::usage(broker)?.rss_bytes_peak);
     }
     report.push(Figure::bytes("rss_peak", peak));
     Ok(())

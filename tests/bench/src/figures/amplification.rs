@@ -6,9 +6,10 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use millrace_test_kit::broker::{Broker, Node};
 
 use super::{defaults, queue_address, queues_yaml};
-use crate::broker::{Broker, Node};
+use crate::broker;
 use crate::load::{self, Appetite};
 use crate::options::Options;
 use crate::process::{self, Usage};
@@ -45,8 +46,8 @@ pub(super) async fn run(options: &Options, args: &Args, report: &mut Report) -> 
 }
 
 async fn prompt(options: &Options, messages: u64, payload: u64, report: &mut Report) -> Result<()> {
-    let node = Node::new(options, &queues_yaml(&["q".to_owned()]))?;
-    let (broker, address) = (quiet(&node).await?, queue_address("q"));
+    let mut node = broker::new_node(options, &queues_yaml(&["q".to_owned()]))?;
+    let (broker, address) = (quiet(&mut node).await?, queue_address("q"));
     let before = DiskCounters::of(&broker, &node).await?;
     let (appetite, addresses) = (Appetite::of(messages), [address.clone()]);
     let (published, _) = tokio::try_join!(
@@ -70,8 +71,8 @@ async fn backlog(
     payload: u64,
     report: &mut Report,
 ) -> Result<()> {
-    let node = Node::new(options, &queues_yaml(&["q".to_owned()]))?;
-    let (broker, address) = (quiet(&node).await?, queue_address("q"));
+    let mut node = broker::new_node(options, &queues_yaml(&["q".to_owned()]))?;
+    let (broker, address) = (quiet(&mut node).await?, queue_address("q"));
     let before = DiskCounters::of(&broker, &node).await?;
     let published =
         load::publish(&broker, std::slice::from_ref(&address), messages, payload).await?;
@@ -84,14 +85,14 @@ async fn backlog(
     report.push(Figure::rate("backlog_drain", drained));
     report.extend(amplification("backlog_built", &before, &built, each));
     report.extend(amplification("backlog_drained", &before, &after, each));
-    let left = node.disk_bytes()?;
+    let left = broker::disk_bytes(&node)?;
     report.push(Figure::bytes("backlog_drained_on_disk", left));
     Ok(())
 }
 
 async fn topic(options: &Options, messages: u64, payload: u64, report: &mut Report) -> Result<()> {
-    let node = Node::new(options, TOPIC)?;
-    let broker = quiet(&node).await?;
+    let mut node = broker::new_node(options, TOPIC)?;
+    let broker = quiet(&mut node).await?;
     let before = DiskCounters::of(&broker, &node).await?;
     let addresses = ["topic/default/t".to_owned()];
     let published = load::publish(&broker, &addresses, messages, payload).await?;
@@ -103,11 +104,11 @@ async fn topic(options: &Options, messages: u64, payload: u64, report: &mut Repo
 
 /// Starts a broker and waits until it has prepared its journal files. This happens once and does
 /// not depend on messages.
-async fn quiet(node: &Node) -> Result<Broker> {
+async fn quiet(node: &mut Node) -> Result<Broker> {
     let broker = node.start().await?;
     let mut written = None;
     loop {
-        let now = broker.scrape().await?.total(WRITTEN);
+        let now = broker::scrape(&broker).await?.total(WRITTEN);
         if written.replace(now) == Some(now) {
             return Ok(broker);
         }
@@ -127,8 +128,8 @@ impl DiskCounters {
     async fn of(broker: &Broker, node: &Node) -> Result<Self> {
         Ok(Self {
             device: process::device(&node.data_dir()).map(|device| device.written_bytes),
-            usage: broker.usage()?,
-            scrape: broker.scrape().await?,
+            usage: broker::usage(broker)?,
+            scrape: broker::scrape(broker).await?,
         })
     }
 }

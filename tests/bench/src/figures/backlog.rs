@@ -4,7 +4,7 @@
 use anyhow::Result;
 
 use super::{defaults, queue_address, queues_yaml};
-use crate::broker::Node;
+use crate::broker;
 use crate::load;
 use crate::options::Options;
 use crate::report::{Figure, Report};
@@ -26,14 +26,14 @@ pub(super) async fn run(options: &Options, args: &Args, report: &mut Report) -> 
     options.check_room(messages * (args.payload + 16) * 5 / 4 + (1 << 30))?;
     report.setting("messages", messages);
     report.setting("payload_bytes", args.payload);
-    let node = Node::new(options, &queues_yaml(&["long".to_owned()]))?;
+    let mut node = broker::new_node(options, &queues_yaml(&["long".to_owned()]))?;
     let address = queue_address("long");
 
     let broker = node.start().await?;
-    let empty = broker.usage()?.rss_bytes;
+    let empty = broker::usage(&broker)?.rss_bytes;
     let addresses = [address.clone()];
     let published = load::publish(&broker, &addresses, messages, args.payload).await?;
-    let (usage, scrape) = (broker.usage()?, broker.scrape().await?);
+    let (usage, scrape) = (broker::usage(&broker)?, broker::scrape(&broker).await?);
     let resident = scrape.total("millrace_shard_resident_bytes");
     report.push(Figure::rate("publish", published.rate()));
     report.push(Figure::byte_rate("publish_payload", published.byte_rate()));
@@ -47,13 +47,13 @@ pub(super) async fn run(options: &Options, args: &Args, report: &mut Report) -> 
         per(usage.rss_bytes, empty, messages),
     ));
     report.push(Figure::time("cpu_building", usage.cpu));
-    report.push(Figure::bytes("on_disk", node.disk_bytes()?));
+    report.push(Figure::bytes("on_disk", broker::disk_bytes(&node)?));
     report.push(Figure::bytes("written", usage.written_bytes));
 
     broker.kill();
-    node.forget_cached()?;
-    let (broker, times) = node.start_until_received(&address).await?;
-    let (usage, scrape) = (broker.usage()?, broker.scrape().await?);
+    broker::forget_cached(&node)?;
+    let (broker, times) = broker::start_until_received(&mut node, &address).await?;
+    let (usage, scrape) = (broker::usage(&broker)?, broker::scrape(&broker).await?);
     report.push(Figure::time("restart_ready", times.ready));
     report.push(Figure::time("restart_received", times.received));
     report.push(Figure::bytes("rss_restarted", usage.rss_bytes));

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 
 use super::{defaults, queue_address, queues_yaml};
+use crate::broker;
 use crate::cluster::Cluster;
 use crate::load::closed::{Closed, Plan};
 use crate::load::{self};
@@ -83,7 +84,7 @@ pub(super) async fn run(options: &Options, args: &Args, report: &mut Report) -> 
     report.push(Figure::byte_rate("caught_up_payload", speed));
     report.push(Figure::bytes(
         "on_its_disk",
-        cluster.node(LOST).disk_bytes()?,
+        broker::disk_bytes(cluster.node(LOST))?,
     ));
     report.push(Figure::rate("published_meanwhile", meanwhile));
     let part = meanwhile / before.max(f64::EPSILON);

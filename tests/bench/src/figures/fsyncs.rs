@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use super::{defaults, queue_address, queues_yaml};
-use crate::broker::Node;
+use crate::broker;
 use crate::load;
 use crate::options::Options;
 use crate::report::{Figure, Report, quantile};
@@ -49,11 +49,11 @@ async fn one(
     time: Duration,
     report: &mut Report,
 ) -> Result<()> {
-    let node = Node::new(options, &queues_yaml(&["q".to_owned()]))?;
+    let mut node = broker::new_node(options, &queues_yaml(&["q".to_owned()]))?;
     let (broker, address) = (node.start().await?, queue_address("q"));
-    let before = broker.scrape().await?;
+    let before = broker::scrape(&broker).await?;
     let took = load::publish_one_by_one(&broker, &address, publishers, payload, time).await?;
-    let after = broker.scrape().await?;
+    let after = broker::scrape(&broker).await?;
     let grown = |name: &str| after.total(name).saturating_sub(before.total(name));
     let fsyncs = grown("millrace_journal_fsyncs_total") as f64;
     let messages = took.len().max(1) as f64;

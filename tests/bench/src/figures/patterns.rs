@@ -7,9 +7,10 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum as _;
 use millrace_client::{Client, Message, ReceiveOptions, Received, Settle, Settlement};
+use millrace_test_kit::broker::{Broker, Node};
 
 use super::{defaults, queue_address};
-use crate::broker::{Broker, Node, Served as _};
+use crate::broker;
 use crate::load::{self, Appetite};
 use crate::options::Options;
 use crate::report::{Figure, Report};
@@ -125,19 +126,24 @@ pub(super) async fn run(options: &Options, args: &Args, report: &mut Report) -> 
             messages: messages * if case == Case::Delayed { 5 } else { 1 },
             tomorrow: SystemTime::now() + Duration::from_millis(DAY_MS),
         };
-        let node = Node::new(options, &backlog.yaml())?;
-        let broker = fill(&node, backlog, args.payload, report).await?;
+        let mut node = broker::new_node(options, &backlog.yaml())?;
+        let broker = fill(&mut node, backlog, args.payload, report).await?;
         empty(&broker, backlog, report).await?;
     }
     Ok(())
 }
 
 /// Publishes the messages, and restarts the broker. Its memory then has no message bodies.
-async fn fill(node: &Node, backlog: Backlog, payload: u64, report: &mut Report) -> Result<Broker> {
+async fn fill(
+    node: &mut Node,
+    backlog: Backlog,
+    payload: u64,
+    report: &mut Report,
+) -> Result<Broker> {
     let name = |figure| backlog.name(figure);
     let broker = node.start().await?;
-    broker.reach_own_feature_level().await?;
-    let rss_empty = broker.usage()?.rss_bytes;
+    broker::reach_own_feature_level(&broker).await?;
+    let rss_empty = broker::usage(&broker)?.rss_bytes;
     let (address, began) = (queue_address(QUEUE), Instant::now());
     for part in backlog.parts() {
         let mark = move |n, message: &mut Message| backlog.mark(n, message);
@@ -148,11 +154,11 @@ async fn fill(node: &Node, backlog: Backlog, payload: u64, report: &mut Report) 
     report_peaks(&broker, &name("filling"), report).await?;
 
     broker.stop().await?;
-    let checkpoints = node.checkpoint_bytes()?;
+    let checkpoints = broker::checkpoint_bytes(node)?;
     let began = Instant::now();
     let broker = node.start().await?;
     report.push(Figure::time(name("start"), began.elapsed()));
-    let rss = broker.usage()?.rss_bytes.saturating_sub(rss_empty);
+    let rss = broker::usage(&broker)?.rss_bytes.saturating_sub(rss_empty);
     report.push(Figure::bytes(name("rss_waiting"), rss));
     report.push(Figure::bytes(name("checkpoint"), checkpoints));
     Ok(broker)
@@ -204,7 +210,7 @@ async fn receive(client: &Client, address: &str) -> Result<Received> {
 
 /// Reports the highest memory usage and the longest turn of a worker since the broker's start.
 async fn report_peaks(broker: &Broker, phase: &str, report: &mut Report) -> Result<()> {
-    let (usage, scrape) = (broker.usage()?, broker.scrape().await?);
+    let (usage, scrape) = (broker::usage(broker)?, broker::scrape(broker).await?);
     let turn = Duration::from_secs_f64(scrape.sum("millrace_worker_longest_turn_seconds"));
     report.extend([
         Figure::bytes(format!("{phase}_rss_peak"), usage.rss_bytes_peak),

@@ -11,7 +11,7 @@ use millrace_proto::v1::{
 };
 
 use super::defaults;
-use crate::broker::Node;
+use crate::broker;
 use crate::load;
 use crate::options::Options;
 use crate::report::{Figure, Report};
@@ -36,15 +36,15 @@ pub(super) async fn run(options: &Options, args: &Args, report: &mut Report) -> 
     let queues = options.scaled(args.queues);
     options.check_room(2 << 30)?;
     report.setting("queues", queues);
-    let node = Node::new(options, "")?;
+    let mut node = broker::new_node(options, "")?;
 
     let broker = node.start().await?;
-    let empty = broker.usage()?;
+    let empty = broker::usage(&broker)?;
     let started = Instant::now();
-    let longest = declare(&broker.control()?, queues).await?;
+    let longest = declare(&broker.control("")?, queues).await?;
     report.push(Figure::time("delta_longest", longest));
     report.push(Figure::time("declared", started.elapsed()));
-    let usage = broker.usage()?;
+    let usage = broker::usage(&broker)?;
     report.push(Figure::time(
         "cpu_declaring",
         usage.cpu.saturating_sub(empty.cpu),
@@ -54,23 +54,23 @@ pub(super) async fn run(options: &Options, args: &Args, report: &mut Report) -> 
     report.push(Figure::bytes("rss_peak", usage.rss_bytes_peak));
     let grown = usage.rss_bytes.saturating_sub(empty.rss_bytes);
     report.push(Figure::bytes("rss_per_queue", grown / queues));
-    report.push(Figure::bytes("on_disk", node.disk_bytes()?));
+    report.push(Figure::bytes("on_disk", broker::disk_bytes(&node)?));
     let last = [name(queues - 1)];
     let published = load::publish(&broker, &last, 1, 100).await?;
     report.push(Figure::time("publish_one", published.took));
 
     broker.kill();
-    node.forget_cached()?;
-    let (broker, times) = node.start_until_received(&last[0]).await?;
-    let usage = broker.usage()?;
+    broker::forget_cached(&node)?;
+    let (broker, times) = broker::start_until_received(&mut node, &last[0]).await?;
+    let usage = broker::usage(&broker)?;
     report.push(Figure::time("restart_ready", times.ready));
     report.push(Figure::time("restart_received", times.received));
     report.push(Figure::bytes("rss_restarted", usage.rss_bytes));
     report.push(Figure::bytes("rss_restarted_peak", usage.rss_bytes_peak));
     let before = Instant::now();
-    broker.scrape().await?;
+    broker::scrape(&broker).await?;
     report.push(Figure::time("scrape", before.elapsed()));
-    let scrape = broker.scrape().await?;
+    let scrape = broker::scrape(&broker).await?;
     let turn = scrape.sum("millrace_worker_longest_turn_seconds");
     report.push(Figure::time(
         "worker_longest_turn",

@@ -5,7 +5,7 @@
 use anyhow::Result;
 
 use super::{defaults, queue_address, queues_yaml};
-use crate::broker::Node;
+use crate::broker;
 use crate::load;
 use crate::options::Options;
 use crate::report::{Figure, Report};
@@ -40,7 +40,7 @@ pub(super) async fn run(options: &Options, args: &Args, report: &mut Report) -> 
     report.setting("queues", args.queues);
     let names: Vec<String> = (0..args.queues).map(|n| format!("q{n}")).collect();
     let addresses: Vec<String> = names.iter().map(|name| queue_address(name)).collect();
-    let node = Node::new(options, &queues_yaml(&names))?;
+    let mut node = broker::new_node(options, &queues_yaml(&names))?;
 
     let mut broker = node.start().await?;
     let each = messages.div_ceil(args.queues.max(1));
@@ -48,27 +48,27 @@ pub(super) async fn run(options: &Options, args: &Args, report: &mut Report) -> 
     report.push(Figure::rate("publish", published.rate()));
     report.push(Figure::byte_rate("publish_payload", published.byte_rate()));
     for start in 1..=args.starts {
-        let scrape = broker.scrape().await?;
-        let usage = broker.usage()?;
+        let scrape = broker::scrape(&broker).await?;
+        let usage = broker::usage(&broker)?;
         broker.kill();
-        node.forget_cached()?;
+        broker::forget_cached(&node)?;
         let name = |what: &str| format!("start_{start}_{what}");
         let live = scrape.total("millrace_journal_live_bytes");
         report.push(Figure::bytes(name("journal_to_replay"), live));
-        report.push(Figure::bytes(name("on_disk"), node.disk_bytes()?));
+        report.push(Figure::bytes(name("on_disk"), broker::disk_bytes(&node)?));
         report.push(Figure::bytes(name("rss_before"), usage.rss_bytes));
         let first = addresses.first().map_or("", String::as_str);
-        let (started, times) = node.start_until_received(first).await?;
+        let (started, times) = broker::start_until_received(&mut node, first).await?;
         broker = started;
         let received = Figure::time(name("received"), times.received).at_most(AIM_SECONDS);
         report.push(Figure::time(name("ready"), times.ready));
         report.push(received);
-        let usage = broker.usage()?;
+        let usage = broker::usage(&broker)?;
         report.push(Figure::bytes(name("rss_after"), usage.rss_bytes));
         report.push(Figure::bytes(name("rss_peak"), usage.rss_bytes_peak));
         report.push(Figure::time(name("cpu"), usage.cpu));
     }
-    let scrape = broker.scrape().await?;
+    let scrape = broker::scrape(&broker).await?;
     let ready = scrape.total("millrace_queue_ready_messages");
     let leased = scrape.total("millrace_queue_in_flight_messages");
     report.push(Figure::count("messages_waiting_at_the_end", ready + leased));

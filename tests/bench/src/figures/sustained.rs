@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Result;
+use millrace_test_kit::broker::Broker;
 use tokio::sync::watch;
 
 use super::{defaults, queue_address};
-use crate::broker::{Broker, Node};
+use crate::broker;
 use crate::load::{self, Appetite, Published};
 use crate::options::Options;
 use crate::report::{Figure, Report};
@@ -59,7 +60,7 @@ pub(super) async fn run(options: &Options, args: &Args, report: &mut Report) -> 
     report.setting("bytes_per_second", rate);
     report.setting("seconds", time.as_secs());
     report.setting("payload_bytes", args.payload);
-    let node = Node::new(options, TOPOLOGY)?;
+    let mut node = broker::new_node(options, TOPOLOGY)?;
     let broker = node.start().await?;
     let (queue, topic) = (queue_address("q"), "topic/default/t");
     let (appetite, (stop, stopped)) = (Appetite::without_end(), watch::channel(false));
@@ -79,13 +80,13 @@ pub(super) async fn run(options: &Options, args: &Args, report: &mut Report) -> 
     consumed?;
     publishers(report, "queue", &to_queue?);
     publishers(report, "topic", &to_topic?);
-    inside(report, &broker.scrape().await?, most?);
-    let usage = broker.usage()?;
+    inside(report, &broker::scrape(&broker).await?, most?);
+    let usage = broker::usage(&broker)?;
     report.push(Figure::bytes("rss_peak", usage.rss_bytes_peak));
     report.push(Figure::bytes("rss_at_the_end", usage.rss_bytes));
     report.push(Figure::time("cpu", usage.cpu));
     report.push(Figure::bytes("written", usage.written_bytes));
-    report.push(Figure::bytes("on_disk", node.disk_bytes()?));
+    report.push(Figure::bytes("on_disk", broker::disk_bytes(&node)?));
     Ok(())
 }
 
@@ -93,7 +94,7 @@ pub(super) async fn run(options: &Options, args: &Args, report: &mut Report) -> 
 async fn look(broker: &Broker, mut stopped: watch::Receiver<bool>) -> Result<Most> {
     let mut most = Most::default();
     loop {
-        let scrape = broker.scrape().await?;
+        let scrape = broker::scrape(broker).await?;
         let more = |most: &mut u64, name| *most = (*most).max(scrape.total(name));
         more(&mut most.resident_bytes, "millrace_shard_resident_bytes");
         more(&mut most.journal_bytes, "millrace_journal_live_bytes");
