@@ -1,7 +1,9 @@
 package millrace_test
 
 import (
-	"encoding/json"
+	"fmt"
+	"math/rand"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -34,7 +36,7 @@ func startBroker(test *testing.T) *broker {
 	if os.Getenv("MILLRACE_BIN") == "" {
 		test.Skip("MILLRACE_BIN names no broker")
 	}
-	broker := &broker{test: test, place: test.TempDir(), listen: "127.0.0.1:0"}
+	broker := &broker{test: test, place: test.TempDir(), listen: reserveAddress(test)}
 	if err := os.WriteFile(filepath.Join(broker.place, "topology.yaml"), []byte(topology), 0o600); err != nil {
 		test.Fatal(err)
 	}
@@ -56,10 +58,7 @@ func (broker *broker) start() {
 		broker.test.Fatal(err)
 	}
 	for end := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {
-		text, err := os.ReadFile(ready)
-		var addresses struct{ Clients string }
-		if err == nil && json.Unmarshal(text, &addresses) == nil {
-			broker.listen = addresses.Clients
+		if _, err := os.Stat(ready); err == nil {
 			return
 		}
 		if time.Now().After(end) {
@@ -71,4 +70,25 @@ func (broker *broker) start() {
 func (broker *broker) kill() {
 	_ = broker.process.Process.Kill()
 	_ = broker.process.Wait()
+}
+
+// reserveAddress returns an address that stays free while the broker restarts. Its port is below
+// those that the system assigns, and all tests of Millrace reserve a TCP port by binding the UDP
+// port with the same number.
+func reserveAddress(test *testing.T) string {
+	test.Helper()
+	for attempt := 0; attempt < 1000; attempt++ {
+		address := fmt.Sprintf("127.0.0.1:%d", 10000+rand.Intn(20000))
+		reservation, err := net.ListenPacket("udp", address)
+		if err != nil {
+			continue
+		}
+		test.Cleanup(func() { _ = reservation.Close() })
+		if probe, err := net.Listen("tcp", address); err == nil {
+			_ = probe.Close()
+			return address
+		}
+	}
+	test.Fatal("no port is free")
+	return ""
 }

@@ -1,9 +1,11 @@
 /** Broker processes for tests, which can be killed and started again. */
 
 import { type ChildProcess, spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
+import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { type AddressInfo, createServer } from "node:net";
+import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
@@ -35,7 +37,7 @@ export const WITH_BROKER = {
 export class Broker {
   readonly place = mkdtempSync(join(tmpdir(), "millrace-"));
   readonly options: string[] = [];
-  #listen = "127.0.0.1:0";
+  #listen = "";
   #metrics = "";
   #process: ChildProcess | undefined;
 
@@ -59,6 +61,7 @@ export class Broker {
   }
 
   async start(): Promise<void> {
+    this.#listen ||= `127.0.0.1:${await freePort()}`;
     const ready = join(this.place, "ready.json");
     rmSync(ready, { force: true });
     const log = openSync(join(this.place, "log"), "a");
@@ -78,7 +81,6 @@ export class Broker {
     for (;;) {
       try {
         const told = JSON.parse(readFileSync(ready, "utf8")) as Record<string, string>;
-        this.#listen = told.clients;
         this.#metrics = told.metrics;
         return;
       } catch (error) {
@@ -155,10 +157,25 @@ export async function until<T>(look: () => Promise<T | undefined> | T | undefine
   }
 }
 
+/**
+ * Reserves a port until the tests end, so that it stays free while a broker (re)starts. The port is
+ * below those that the system assigns, and all tests of Millrace reserve a TCP port by binding the
+ * UDP port with the same number.
+ */
 async function freePort(): Promise<number> {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address() as AddressInfo;
-  server.close();
-  return port;
+  for (let attempt = 0; attempt < 1000; attempt++) {
+    const port = randomInt(10_000, 30_000);
+    const reservation = createSocket("udp4");
+    try {
+      await once(reservation.bind(port, "127.0.0.1"), "listening");
+      const probe = createServer().listen(port, "127.0.0.1");
+      await once(probe, "listening");
+      await once(probe.close(), "close");
+      reservation.unref();
+      return port;
+    } catch {
+      reservation.close();
+    }
+  }
+  throw new Error("no port is free");
 }

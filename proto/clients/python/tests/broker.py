@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import atexit
 import os
+import random
 import signal
 import socket
 import subprocess
@@ -139,7 +141,19 @@ class Cluster:
 
 
 def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
+    """Reserves a port until the tests end, so that it stays free while a broker (re)starts.
+
+    The port is below those that the system assigns, and all tests of Millrace reserve a TCP port by
+    binding the UDP port with the same number.
+    """
+    for port in random.sample(range(10_000, 30_000), 1000):
+        reservation = socket.socket(type=socket.SOCK_DGRAM)
+        try:
+            reservation.bind(("127.0.0.1", port))
+            socket.create_server(("127.0.0.1", port)).close()
+        except OSError:
+            reservation.close()
+        else:
+            atexit.register(reservation.close)
+            return port
+    raise AssertionError("no port is free")
