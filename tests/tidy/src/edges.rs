@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 /// Each crate of the workspace with the crates that it may depend on. Dependencies of tests are not
 /// restricted.
-const ALLOWED: [(&str, &[&str]); 25] = [
+const ALLOWED: [(&str, &[&str]); 26] = [
     ("millrace-types", &[]),
     ("millrace-engine", &["millrace-types"]),
     ("millrace-storage", &["millrace-types"]),
@@ -124,6 +124,7 @@ const ALLOWED: [(&str, &[&str]); 25] = [
             "millrace-types",
         ],
     ),
+    ("millrace-demo", &["millrace-test-kit"]),
     ("millrace-tidy", &[]),
     ("millrace-xtask", &[]),
 ];

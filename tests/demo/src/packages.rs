@@ -4,25 +4,23 @@ use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::house::House;
-
 /// Minimum number of packages for a useful demonstration.
 const PACKAGES_MIN: usize = 100;
 
 /// A package of the lock file.
-pub(super) struct LockedPackage {
+pub(crate) struct LockedPackage {
     /// `registry`, or `workspace` for the project's own packages.
-    pub(super) origin: &'static str,
+    pub(crate) origin: &'static str,
     /// The package as a line of JSON.
-    pub(super) line: String,
+    pub(crate) line: String,
 }
 
 /// Reads the packages from the lock file.
 ///
 /// # Errors
 /// When the lock file is missing or invalid.
-pub(super) fn read(house: &House) -> Result<Vec<LockedPackage>> {
-    let text = fs::read_to_string(house.root().join("Cargo.lock")).context("Cargo.lock")?;
+pub(crate) fn read() -> Result<Vec<LockedPackage>> {
+    let text = fs::read_to_string("Cargo.lock").context("Cargo.lock")?;
     let packages: Vec<LockedPackage> = text
         .split("[[package]]")
         .skip(1)
