@@ -38,6 +38,7 @@ mod receipts;
 mod recovered;
 mod replica;
 mod shard_message;
+mod sync_wait;
 
 pub use change::Change;
 pub use entry::{Entry, EntryKind, Mark};

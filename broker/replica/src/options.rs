@@ -27,6 +27,9 @@ pub struct ReplicaOptions {
     pub election_ticks: usize,
     /// Ticks between a leader's heartbeats; fewer than `election_ticks`.
     pub heartbeat_ticks: usize,
+    /// Ticks for which a follower answers heartbeats although no sync returns. After that its disk
+    /// counts as hanging, and the leader sees a failed follower.
+    pub sync_ticks_max: usize,
     /// Bytes of entries in one message; a single larger entry is sent alone. Large enough that a
     /// busy shard needs few messages, small enough that a heartbeat does not wait long behind one.
     pub append_bytes_max: u64,
@@ -57,6 +60,7 @@ impl ReplicaOptions {
             shard,
             election_ticks: 8,
             heartbeat_ticks: HEARTBEAT_TICKS,
+            sync_ticks_max: 50,
             append_bytes_max: 1 << 20,
             in_flight_max: 64,
             apply_bytes_max: 4 << 20,

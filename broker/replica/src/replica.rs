@@ -27,6 +27,7 @@ use super::output::{HardState, Role, Status};
 use super::reads::Reads;
 use super::receipts::Receipts;
 use super::recovered::{Point, Recovered};
+use super::sync_wait::SyncWait;
 
 /// One replica of a shard. The crate's documentation says how to drive it.
 pub struct Replica {
@@ -38,6 +39,7 @@ pub struct Replica {
     written: HardState,
     /// Writes that were handed out and are not synced, oldest first.
     unsynced: VecDeque<Unsynced>,
+    sync_wait: SyncWait,
     /// Messages that promise something, each with the number of the write that has to be synced
     /// first.
     held: VecDeque<(u64, Message)>,
@@ -55,6 +57,8 @@ pub struct Replica {
     unsent: bool,
     /// The highest commit index that was announced to followers.
     told_commit: u64,
+    /// The voter that has all entries and is to take over as soon as they are committed.
+    waiting_heir: Option<ReplicaId>,
     /// Index of the last entry when the last membership change was applied. A replica that accepts
     /// a later entry also writes to disk that the change is committed.
     confirms_after: u64,
@@ -107,6 +111,7 @@ impl Replica {
         let term = hard_state.term;
         let mut replica = Self {
             node,
+            sync_wait: SyncWait::new(options.sync_ticks_max),
             options,
             lots: Lots::new(seed),
             members,
@@ -121,6 +126,7 @@ impl Replica {
             owes_receipt: false,
             unsent: false,
             told_commit: 0,
+            waiting_heir: None,
             confirms_after: 0,
             told: Status {
                 role: Role::Follower,
@@ -142,6 +148,12 @@ impl Replica {
     /// Tells the replica that a tick has passed. This only increments a counter, except that a
     /// leader sends a heartbeat to each other member every few ticks.
     pub fn tick(&mut self) {
+        if !self.unsynced.is_empty() {
+            self.sync_wait.tick();
+        }
+        if self.election_waits_for_disks() {
+            return;
+        }
         let leads = self.leads();
         let is_alone = guard::is_alone(&self.node);
         if leads || (!is_alone && guard::may_campaign(&self.node)) {
@@ -373,6 +385,25 @@ impl Replica {
         }
         let leader = self.leader().filter(|leader| *leader != self.options.id);
         Err(NotLeader { leader })
+    }
+
+    /// True if a new term or vote is on its way to the disk.
+    fn has_unsynced_vote(&self) -> bool {
+        self.unsynced.iter().any(|write| write.votes)
+    }
+
+    /// True if this tick does not count towards the timeout of a running election. Requests and
+    /// votes leave only when they are synced, so with slow disks every election would time out.
+    fn election_waits_for_disks(&mut self) -> bool {
+        let raft = &self.node.raft;
+        let is_candidate = raft.state == StateRole::Candidate;
+        if self.leader().is_none() && self.has_unsynced_vote() {
+            if is_candidate {
+                self.sync_wait.extend_election(raft.term);
+            }
+            return true;
+        }
+        is_candidate && self.sync_wait.take_extension(raft.term)
     }
 
     fn pace(&self) -> Pace {

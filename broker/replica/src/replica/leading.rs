@@ -201,6 +201,23 @@ impl Replica {
         }
     }
 
+    /// Tells the heir to start its election, once all entries are committed. raft-rs does so as
+    /// soon as the heir has them, which leaves their outcome unknown to this leader's callers.
+    pub(super) fn complete_transfer(&mut self) {
+        let Some(heir) = self.waiting_heir else {
+            return;
+        };
+        let log = &self.node.raft.raft_log;
+        let progress = self.node.raft.prs().get(heir.get());
+        let has_all = progress.is_some_and(|heir| heir.matched == log.last_index());
+        if self.heir() != Some(heir) || !has_all {
+            self.waiting_heir = None;
+        } else if log.committed == log.last_index() {
+            self.waiting_heir = None;
+            self.node.raft.send_timeout_now(heir.get());
+        }
+    }
+
     /// Starts one read-index round for all waiting reads. A new leader first has to commit an entry
     /// of its own term: only then does it know what earlier leaders committed.
     pub(super) fn ask_for_reads(&mut self) {

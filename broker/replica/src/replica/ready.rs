@@ -5,6 +5,9 @@
 //! once, while its own disk is still writing them, but only after its new term is synced. This
 //! matters for a lone voter: it becomes leader without asking any other replica, and after a crash
 //! it would otherwise lead the same term again.
+//!
+//! The answer to a heartbeat promises no entries, so it waits for the term only. If it waited for
+//! entries, a slow sync on the followers would make their leader step down.
 
 use millrace_types::{LogIndex, ReplicaId, Term};
 use raft::ReadState;
@@ -22,6 +25,7 @@ impl Replica {
     /// until it returns `None`.
     pub fn ready(&mut self) -> Option<Ready> {
         self.send_unsent();
+        self.complete_transfer();
         self.ask_for_reads();
         if !self.has_news() {
             return None;
@@ -65,6 +69,7 @@ impl Replica {
             installed = write.install.or(installed);
         }
         assert!(known, "write {number} was not waited for");
+        self.sync_wait.synced();
         // If a later write has replaced entries of this one, raft-rs takes their indexes for the
         // new entries. So it is told only when the later write is synced, whose number covers this
         // one.
@@ -183,8 +188,7 @@ impl Replica {
     /// Hands out the messages that may leave now, and holds back the others.
     fn pass(&mut self, messages: Vec<eraftpb::Message>, ready: &mut Ready) {
         let last = self.unsynced.back().map(|write| write.number);
-        let unsure = self.unsynced.iter().any(|write| write.votes)
-            && !millrace_types::mutant!(LeadBeforeSync);
+        let unsure = self.has_unsynced_vote() && !millrace_types::mutant!(LeadBeforeSync);
         ready.messages.extend(self.receipt(&messages));
         for mut message in messages.into_iter().filter_map(from_raft) {
             if let Payload::Append {
@@ -200,13 +204,19 @@ impl Replica {
                     .receipts
                     .is_awaited(first.index.get(), last.index.get());
             }
+            if message.payload == Payload::TimeoutNow && self.committed() < self.last() {
+                self.waiting_heir = Some(message.to);
+                continue;
+            }
             self.pass_one(message, last, unsure, ready);
         }
     }
 
     fn pass_one(&mut self, message: Message, last: Option<u64>, unsure: bool, ready: &mut Ready) {
+        let is_answer = matches!(message.payload, Payload::HeartbeatAnswer { .. });
+        let waits = promises(&message.payload, unsure) || (is_answer && self.sync_wait.hangs());
         match last {
-            Some(number) if promises(&message.payload, unsure) => {
+            Some(number) if waits => {
                 self.held.push_back((number, message));
             }
             _ => ready.messages.push(message),
@@ -268,19 +278,20 @@ impl Replica {
     }
 }
 
-/// Whether a message promises something that must still hold after a crash. A leader's messages do
-/// so only while its term is not synced, which `unsure` says.
+/// Whether a message promises something that must still hold after a crash. A leader's messages and
+/// answers to heartbeats do so only while the term is not synced, which `unsure` says.
 fn promises(payload: &Payload, unsure: bool) -> bool {
     match payload {
         Payload::Append { .. }
         | Payload::Heartbeat { .. }
+        | Payload::HeartbeatAnswer { .. }
         | Payload::Snapshot { .. }
         | Payload::TimeoutNow => unsure,
         Payload::Accepted { .. } => !millrace_types::mutant!(AcceptedBeforeSync),
         Payload::Vote { .. } | Payload::VoteAnswer { .. } => {
             !millrace_types::mutant!(VotedBeforeSync)
         }
-        Payload::Rejected { .. } | Payload::HeartbeatAnswer { .. } => true,
+        Payload::Rejected { .. } => true,
         Payload::Received { .. } => false,
     }
 }

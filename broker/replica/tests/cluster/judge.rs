@@ -181,7 +181,9 @@ impl Judge {
                 last,
                 ..
             } => known && last.index.get() <= disk.durable.last(),
-            Payload::Append { .. } | Payload::Heartbeat { .. } => known,
+            Payload::Append { .. }
+            | Payload::Heartbeat { .. }
+            | Payload::HeartbeatAnswer { .. } => known,
             _ => true,
         };
         if kept {

@@ -14,5 +14,6 @@ mod mutants;
 mod node;
 mod receipts;
 mod simulation;
+mod slow_disks;
 mod talking;
 mod world;

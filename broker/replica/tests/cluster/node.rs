@@ -51,6 +51,7 @@ pub(crate) struct Node {
 
 pub(crate) fn options(id: ReplicaId) -> ReplicaOptions {
     ReplicaOptions {
+        sync_ticks_max: 12,
         append_bytes_max: 500,
         in_flight_max: 4,
         apply_bytes_max: 3_000,
