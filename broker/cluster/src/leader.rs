@@ -1,24 +1,21 @@
-//! Executes calls at the leader of their shard. This is the only place that finds the leader and
-//! repeats calls after a change of leader.
+//! Executes calls at the leader of their shard, and repeats them after a change of leader. Only
+//! settlements and changes of the catalogue are passed on by the node itself.
 //!
 //! Promises: a call is forwarded at most twice, with its caller and the rest of its time. A call
-//! that was not applied is repeated for about as long as an election takes. After that it is
-//! refused with the leader's address, if that is known. A call that may have been applied is never
-//! repeated here.
+//! that was not applied is repeated by its first node, for about as long as an election takes.
+//! After that it is refused with the leader's address, if that is known. A call that may have been
+//! applied is never repeated here.
 
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-use millrace_node::{Broker, Route};
-use millrace_types::{Applied, ErrorCode, Refusal, ShardId};
+use millrace_node::{Broker, LEADER_WAIT, Route, is_elsewhere};
+use millrace_types::{Refusal, ShardId};
 
 use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::remote::Remote;
 
-/// Upper bound of the time that a call waits for a leader. An election takes less. A call with a
-/// deadline waits for half of its time at most.
-const LEADER_WAIT: Duration = Duration::from_secs(1);
 /// Pause between two attempts. It ends early if the leader changes.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -62,7 +59,7 @@ impl Cluster {
         shard: ShardId,
         mut call: C,
     ) -> Result<C::Answer, Refusal> {
-        let mut attempts = Attempts::new(self, caller, shard);
+        let mut attempts = Attempts::of_call(self, caller, shard);
         loop {
             let answer = match attempts.place().await? {
                 Executor::Here => call.here(self.broker()).await,
@@ -84,32 +81,37 @@ impl Cluster {
     }
 }
 
-/// Whether a node refused a call because it does not lead the shard, so that the call had no
-/// effect.
-pub(crate) fn is_elsewhere(refusal: &Refusal) -> bool {
-    refusal.code == ErrorCode::NotLeader && refusal.applied == Applied::No
-}
-
 /// The attempts to execute one call.
 #[derive(Debug)]
 pub(crate) struct Attempts<'a> {
     cluster: &'a Cluster,
     caller: &'a Caller,
     shard: ShardId,
-    until: Instant,
+    /// When the call stops waiting for a leader; `None` until it has missed one. The time that a
+    /// call has spent at a leader before, such as a `Receive` without messages, does not count.
+    until: Option<Instant>,
     /// Route of the last attempt.
     route: Route,
 }
 
 impl<'a> Attempts<'a> {
-    pub(crate) fn new(cluster: &'a Cluster, caller: &'a Caller, shard: ShardId) -> Self {
-        let left = caller.left().map_or(LEADER_WAIT, |left| left / 2);
+    pub(crate) const fn new(cluster: &'a Cluster, caller: &'a Caller, shard: ShardId) -> Self {
         Self {
             cluster,
             caller,
             shard,
-            until: Instant::now() + left.min(LEADER_WAIT),
+            until: None,
             route: Route::Nobody,
+        }
+    }
+
+    /// The attempts of a call that its first node repeats. Other nodes refuse it at once if they do
+    /// not know a leader: the first node soon stops waiting for a former leader, and would then not
+    /// know whether that has passed the call on.
+    pub(crate) fn of_call(cluster: &'a Cluster, caller: &'a Caller, shard: ShardId) -> Self {
+        Self {
+            until: caller.is_passed_on().then(Instant::now),
+            ..Self::new(cluster, caller, shard)
         }
     }
 
@@ -122,7 +124,7 @@ impl<'a> Attempts<'a> {
         let broker = self.cluster.broker();
         self.route = broker.route_of_shard(self.shard);
         if self.route == Route::Nobody {
-            let left = self.until.saturating_duration_since(Instant::now());
+            let left = self.left();
             broker.rerouted(self.shard, &Route::Nobody, left).await;
             self.route = broker.route_of_shard(self.shard);
         }
@@ -137,15 +139,26 @@ impl<'a> Attempts<'a> {
     }
 
     /// Whether to repeat a refused call. Returns when it is time for the next attempt.
-    pub(crate) async fn again(&self, refusal: &Refusal) -> bool {
-        let left = self.until.saturating_duration_since(Instant::now());
-        if !is_elsewhere(refusal) || left.is_zero() {
+    pub(crate) async fn again(&mut self, refusal: &Refusal) -> bool {
+        if !is_elsewhere(refusal) || self.left().is_zero() {
             return false;
         }
+        let left = self.left();
         let broker = self.cluster.broker();
         broker
             .rerouted(self.shard, &self.route, PAUSE.min(left))
             .await;
         true
+    }
+
+    /// The time that the call may still wait for a leader. A call with a deadline waits for half of
+    /// its remaining time at most.
+    fn left(&mut self) -> Duration {
+        let now = Instant::now();
+        let until = self.until.get_or_insert_with(|| {
+            let half = self.caller.left().map_or(LEADER_WAIT, |left| left / 2);
+            now + half.min(LEADER_WAIT)
+        });
+        until.saturating_duration_since(now)
     }
 }

@@ -16,13 +16,14 @@ use futures::future::join_all;
 use millrace_access::Verb;
 use millrace_node::{
     ANSWER_WAIT_MAX, Acknowledged, Batch, Broker, PUBLISH_WAIT_MAX, Pipeline, PublishOptions,
+    is_elsewhere,
 };
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal, ShardId};
 
 use crate::caller::Caller;
 use crate::cluster::Cluster;
-use crate::leader::{Attempts, Executor, is_elsewhere};
+use crate::leader::{Attempts, Executor};
 use crate::remote::Remote;
 use crate::wire;
 
@@ -200,7 +201,7 @@ impl Cluster {
 
     /// Publishes the batches of one partition at its leader.
     async fn publish_group(&self, caller: &Caller, shard: ShardId, group: Group<'_>) -> Answers {
-        let mut attempts = Attempts::new(self, caller, shard);
+        let mut attempts = Attempts::of_call(self, caller, shard);
         let mut answers: Answers = vec![None; group.batches.len()];
         let mut todo: Vec<usize> = (0..group.batches.len()).collect();
         loop {

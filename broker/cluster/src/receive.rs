@@ -65,6 +65,7 @@ impl Cluster {
         });
         let call = Receiving {
             receive,
+            began: Instant::now(),
             until,
             room,
         };
@@ -115,9 +116,18 @@ impl Cluster {
 
 struct Receiving<F> {
     receive: Receive,
+    began: Instant,
     /// If no message has come by this time, the call is answered without messages.
     until: Option<Instant>,
     room: F,
+}
+
+impl<F> Receiving<F> {
+    /// The rest of the wait, so that it does not begin anew at the next leader.
+    fn wait_left(&self) -> Duration {
+        let wait = self.receive.wait.min(WAIT_MAX);
+        wait.saturating_sub(self.began.elapsed())
+    }
 }
 
 impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<F> {
@@ -125,6 +135,7 @@ impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<F> {
 
     async fn here(&mut self, broker: &Broker) -> Result<Vec<Delivered>, Refusal> {
         let mut receive = self.receive.clone();
+        receive.wait = self.wait_left();
         if let Some(until) = self.until {
             let left = until.saturating_duration_since(Instant::now());
             receive.wait = receive.wait.min(left);
@@ -137,14 +148,14 @@ impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<F> {
             address,
             messages_max,
             bytes_max,
-            wait,
             lease,
+            ..
         } = &self.receive;
         let request = v1::ReceiveRequest {
             address: address.to_string(),
             messages_max: *messages_max,
             bytes_max: (*bytes_max).clamp(1, ANSWER_BYTES_MAX),
-            wait: Some(wire::duration((*wait).min(WAIT_MAX))),
+            wait: Some(wire::duration(self.wait_left())),
             lease: lease.map(wire::duration),
         };
         let mut consumer = remote.consumer();

@@ -132,7 +132,7 @@ impl Consumer {
         self.touch();
         let connection = Arc::clone(&self.connection);
         let tags: Vec<Bytes> = settlements.iter().map(|one| one.tag.clone()).collect();
-        settle::start(&self.node, None, settlements, move |results| {
+        settle::start(&self.node, None, &settlements, move |results| {
             let mut refused = Vec::new();
             let mut settled = 0;
             for (tag, result) in tags.into_iter().zip(results) {

@@ -62,9 +62,11 @@ pub use millrace_engine::catalogue::{Hosting, Leading, NODE_ADDRESSES_MAX, NodeA
 pub use millrace_engine::command::Change;
 pub use millrace_replica::{Lane, Role, ShardMessage};
 pub use millrace_storage::{Area, Cluster, Times, TimesSeen};
+pub use node::leader_wait::is_elsewhere;
 pub use node::levels::check_level;
 pub use node::options::{
-    ANSWER_WAIT_MAX, Advertised, MESSAGES_MAX, NodeOptions, PUBLISH_WAIT_MAX, StartError, WAIT_MAX,
+    ANSWER_WAIT_MAX, Advertised, LEADER_WAIT, MESSAGES_MAX, NodeOptions, PUBLISH_WAIT_MAX,
+    StartError, WAIT_MAX,
 };
 pub use peers::calls::usage::{ClientUsage, NodeUsage};
 pub use peers::network::{Alone, Network, Unreachable};

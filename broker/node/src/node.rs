@@ -5,6 +5,7 @@
 mod asking;
 pub(crate) mod figures;
 mod finding;
+pub(crate) mod leader_wait;
 pub(crate) mod levels;
 pub(crate) mod options;
 mod refusals;

@@ -25,6 +25,7 @@ use crate::consumer::waiters::Waiter;
 use crate::consumer::{Consumer, ConsumerEvents, delivered};
 use crate::disk::bodies::Bodies;
 use crate::node::Node;
+use crate::node::leader_wait::{LeaderWait, is_elsewhere};
 use crate::node::options::{ANSWER_BYTES_MAX, CONSUMER_BYTES_MAX, MESSAGES_MAX, WAIT_MAX};
 use crate::worker::input::{Caller, Proposal};
 use crate::worker::reply::Reply;
@@ -182,7 +183,7 @@ impl Broker {
     }
 
     /// Ends leases; one result for each tag, in order. If an address is given, tags of other queues
-    /// are refused with `INVALID_TAG`.
+    /// are refused with `INVALID_TAG`. Tags whose shard has no leader wait for one for a moment.
     pub async fn settle(
         &self,
         address: Option<&Address>,
@@ -196,6 +197,24 @@ impl Broker {
             Ok(only) => only,
             Err(refusal) => return tags.iter().map(|_| Err(refusal.clone())).collect(),
         };
+        let mut results = self.settle_once(only, &tags).await;
+        let is_open = |result: &Result<(), Refusal>| result.as_ref().is_err_and(is_elsewhere);
+        let mut wait = LeaderWait::default();
+        while results.iter().any(is_open) && wait.pause(&self.node).await {
+            let open = tags.iter().zip(&results).filter(|(_, it)| is_open(it));
+            let open: Vec<SettleTag> = open.map(|(tag, _)| tag.clone()).collect();
+            let later = self.settle_once(only, &open).await;
+            let places = results.iter_mut().filter(|result| is_open(result));
+            places.zip(later).for_each(|(place, later)| *place = later);
+        }
+        results
+    }
+
+    async fn settle_once(
+        &self,
+        only: Option<(ShardId, LogId)>,
+        tags: &[SettleTag],
+    ) -> Vec<Result<(), Refusal>> {
         let count = tags.len();
         let (sender, results) = oneshot::channel();
         settle::start(&self.node, only, tags, move |results| {

@@ -183,7 +183,8 @@ impl Broker {
             self.order_place(shard, target.revision(), wishes, Some(node))
                 .await?;
         }
-        self.node.hand_over(shard, node).await
+        let hand_over = || self.node.hand_over(shard, node);
+        self.node.awaiting_leader(hand_over).await
     }
 
     /// Moves the replica of a shard from one node to another. Returns when the move is planned; it
@@ -246,8 +247,8 @@ impl Broker {
     }
 
     async fn order_roster(&self, command: RosterCommand) -> Result<(), Refusal> {
-        let ordered = self.node.order_catalogue(command.into()).await;
-        ordered.map(|_| ())
+        let order = || self.node.order_catalogue(command.clone().into());
+        self.node.awaiting_leader(order).await.map(drop)
     }
 
     fn target(&self, shard: ShardId) -> Result<Target, Refusal> {

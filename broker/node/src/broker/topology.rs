@@ -53,7 +53,8 @@ impl Broker {
             upserts: delta.upserts,
             removals: delta.removals,
         };
-        let ordered = self.node.order_catalogue(command);
+        let order = || self.node.order_catalogue(command.clone());
+        let ordered = self.node.awaiting_leader(order);
         self.node.in_time(Duration::ZERO, ordered).await
     }
 

@@ -62,7 +62,8 @@ impl Drop for Handover {
         };
         let settlements = std::mem::take(&mut self.tags).into_iter().map(release);
         // If the release fails, the leases end by themselves.
-        settle::start(&self.node, None, settlements.collect(), |_results| {});
+        let settlements: Vec<SettleTag> = settlements.collect();
+        settle::start(&self.node, None, &settlements, |_results| {});
     }
 }
 

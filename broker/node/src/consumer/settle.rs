@@ -47,7 +47,7 @@ struct Collected<F> {
 pub(crate) fn start(
     node: &Arc<Node>,
     only: Option<LogInShard>,
-    settlements: Vec<SettleTag>,
+    settlements: &[SettleTag],
     done: impl FnOnce(TagResults) + Send + 'static,
 ) {
     let (groups, results) = sort(only, settlements);
@@ -90,13 +90,13 @@ pub(crate) fn start(
 /// invalid.
 fn sort(
     only: Option<LogInShard>,
-    settlements: Vec<SettleTag>,
+    settlements: &[SettleTag],
 ) -> (Vec<(LogInShard, Group)>, TagResults) {
     let mut groups: BTreeMap<(LogInShard, usize), Group> = BTreeMap::new();
     let mut counts: BTreeMap<LogInShard, usize> = BTreeMap::new();
     let mut results = Vec::with_capacity(settlements.len());
-    for (position, SettleTag { tag, settle, lease }) in settlements.into_iter().enumerate() {
-        let tag = Tag::decode(&tag).filter(|tag| {
+    for (position, SettleTag { tag, settle, lease }) in settlements.iter().enumerate() {
+        let tag = Tag::decode(tag).filter(|tag| {
             tag.shard != ShardId::METADATA && only.is_none_or(|only| only == (tag.shard, tag.queue))
         });
         let Some(tag) = tag else {
@@ -108,7 +108,9 @@ fn sort(
         let count = counts.entry(place).or_default();
         let group = groups.entry((place, *count / SETTLEMENTS_MAX)).or_default();
         *count += 1;
-        group.settlements.push(settlement(&tag, settle, lease));
+        group
+            .settlements
+            .push(settlement(&tag, settle.clone(), *lease));
         group.positions.push(position);
     }
     let groups = groups
@@ -213,7 +215,7 @@ mod tests {
     #[test]
     fn settlements_are_sorted_by_queue_and_remember_their_places() {
         let tags = vec![tagged(1, 7, 0), garbage(), tagged(2, 8, 1), tagged(1, 7, 2)];
-        let (groups, results) = sort(None, tags);
+        let (groups, results) = sort(None, &tags);
         let positions: Vec<_> = groups
             .iter()
             .map(|(_, group)| group.positions.clone())
@@ -232,7 +234,7 @@ mod tests {
             tagged(0, 7, 0),
             tagged(1, 7, 0),
         ];
-        let (groups, results) = sort(Some(only), tags);
+        let (groups, results) = sort(Some(only), &tags);
         assert_eq!(groups.len(), 1);
         assert_eq!(results.iter().filter(|result| result.is_err()).count(), 3);
     }

@@ -38,6 +38,9 @@ pub const PUBLISH_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Upper bound of the time until an admitted publish is answered. Then its outcome is reported as
 /// unknown. It is longer than an election, or a checkpoint on a full disk.
 pub const ANSWER_WAIT_MAX: Duration = Duration::from_secs(60);
+/// Upper bound of the time for which a call that finds no leader is repeated. It covers a handover,
+/// which takes three syncs, and the election after a broken connection.
+pub const LEADER_WAIT: Duration = Duration::from_secs(1);
 /// Upper bound of the time until a question about the present state of a shard is answered or
 /// refused: an election, and some time for the network.
 pub(crate) const READ_WAIT_MAX: Duration = Duration::from_millis(1_500);

@@ -8,6 +8,7 @@ mod current;
 mod elsewhere;
 mod failover;
 mod full_disk;
+mod handover;
 mod joining;
 mod load;
 mod losses;
