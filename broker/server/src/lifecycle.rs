@@ -365,7 +365,7 @@ struct Opened {
 }
 
 /// Enters a cluster, starts the broker and connects it with the other nodes. If the node is alone,
-/// this also applies the topology file.
+/// this also waits until it leads, and applies the topology file.
 async fn open(
     config: &Config,
     sockets: &Sockets,
@@ -396,8 +396,11 @@ async fn open(
             broker.expect_topology();
         }
         enter::run(seat, &broker, config, outside).await;
-    } else if let Some(topology) = topology {
-        if let Err(error) = topology.apply(&broker).await {
+    } else {
+        readiness::wait_alone(&broker).await;
+        if let Some(topology) = topology
+            && let Err(error) = topology.apply(&broker).await
+        {
             broker.drain().await;
             return Err(error.into());
         }

@@ -1,6 +1,8 @@
 //! Decides when the node reports that it is ready: on `/readyz`, by gRPC health, and with the ready
 //! file.
 //!
+//! A single node is ready once it leads its shards and has its catalogue, which takes a few syncs.
+//!
 //! A node that is one of several is ready once it knows the catalogue, its topology file has been
 //! applied, and the shards have leaders. It stops being ready if it has known no leader of any
 //! shard for [`LEADERLESS_MAX`], because it would refuse every call, while other nodes may still
@@ -15,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_node::{Broker, CatalogueView};
+use millrace_types::ErrorCode;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
@@ -33,6 +36,32 @@ const ALL_LED_WITHIN: Duration = Duration::from_secs(10);
 const REPLACED_LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Longer than an election, so that readiness does not change with each election.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
+
+/// Waits until a single node can execute calls. A full disk may prevent that, so the wait ends
+/// after [`ALL_LED_WITHIN`].
+pub(super) async fn wait_alone(broker: &Broker) {
+    let has_catalogue = || {
+        let view = broker.catalogue().borrow().clone();
+        match view.topology() {
+            // A new cluster has a feature level once it is founded and its node is registered.
+            Ok(_) => view.roster().feature_level() > 0,
+            // A damaged catalogue stays so, and the other shards serve without it.
+            Err(refusal) => refusal.code != ErrorCode::NotLeader,
+        }
+    };
+    let mut changes = broker.map_changes();
+    let serves = async {
+        while !has_catalogue() || !broker.leaderless().is_empty() {
+            changes.next().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = serves => {}
+        _ = broker.failed() => {}
+        () = sleep(ALL_LED_WITHIN) => warn!("the node serves before it leads all its shards"),
+    }
+}
 
 /// Reports the state of the node.
 #[derive(Clone, Debug)]
