@@ -16,7 +16,7 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Streaming};
 
-use crate::elsewhere::{QUEUE, founders, leader_of};
+use crate::elsewhere::{QUEUE, formed, founders, leader_of};
 use crate::support::*;
 
 const RIGHTS: &str = "
@@ -451,6 +451,7 @@ async fn a_token_with_a_new_key_waits_until_the_operator_has_brought_that() {
 
 async fn three(change: impl Fn(&mut Config) + Copy) -> Vec<Node> {
     let nodes = founders(change).await;
+    formed(&nodes).await;
     eventually("it is declared", || async {
         let mut cluster = nodes[0].cluster().await;
         let state = cluster

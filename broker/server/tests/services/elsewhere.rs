@@ -1,15 +1,20 @@
 //! Tests three nodes of one cluster: each accepts every call, whichever node leads, and continues
 //! when the leader is gone.
 
+use std::time::{Duration, Instant};
+
 use futures::future::join_all;
+use millrace_node::LEADER_WAIT;
 use millrace_proto::v1;
 use millrace_proto::v1::admin_client::AdminClient;
+use millrace_proto::v1::consumer_client::ConsumerClient;
 use millrace_proto::v1::routing_client::RoutingClient;
 use millrace_proto::v1::settlement::Outcome;
 use millrace_server::Config;
 use millrace_server::config::{Meeting, Peering};
 use millrace_test_kit::ports;
 use millrace_types::PEER_CALLS_LEVEL;
+use tokio::time::{interval, sleep};
 use tonic::{Code, Request};
 
 use crate::support::*;
@@ -17,7 +22,8 @@ use crate::support::*;
 pub(crate) const QUEUE: &str = "queue/test/orders";
 pub(crate) const TOPIC: &str = "topic/test/events";
 
-/// Starts nodes that have founded a cluster, each with this change of its configuration.
+/// Starts nodes that have founded a cluster, each with this change of its configuration. They may
+/// have no leaders yet.
 pub(crate) async fn founders(change: impl Fn(&mut Config) + Copy) -> Vec<Node> {
     let peers: Vec<_> = (0..3).map(|_| ports::free().unwrap()).collect();
     let names: Vec<String> = peers.iter().map(ToString::to_string).collect();
@@ -44,8 +50,23 @@ pub(crate) async fn three() -> Vec<Node> {
     declared(founders(|_| {}).await).await
 }
 
+/// Waits until the nodes are ready and all have registered, which gives their cluster a feature
+/// level. Their control token is `control`, if they have one.
+pub(crate) async fn formed(nodes: &[Node]) {
+    for node in nodes {
+        within(node.running().ready()).await;
+        eventually("the cluster has a feature level", || async {
+            let mut cluster = node.cluster().await;
+            let known = cluster.nodes(by("control", v1::NodesRequest {})).await;
+            known.is_ok_and(|known| known.into_inner().feature_level > 0)
+        })
+        .await;
+    }
+}
+
 /// Declares a queue and a topic on these nodes, and returns the nodes.
 pub(crate) async fn declared(nodes: Vec<Node>) -> Vec<Node> {
+    formed(&nodes).await;
     let objects = vec![queue("orders"), topic("events", 2)];
     eventually("it is declared", || async {
         let mut cluster = nodes[0].cluster().await;
@@ -78,31 +99,56 @@ pub(crate) async fn routing_at(address: &str) -> v1::RoutingState {
     state.unwrap().into_inner()
 }
 
-/// The index of the node that leads the shard of a queue, or of a topic's first partition.
+/// The index of the node that leads the shard of a queue, or of a topic's first partition. Waits
+/// for one, because a new cluster moves its leaders after a few seconds.
 pub(crate) async fn leader(nodes: &[Node], address: &str) -> usize {
     leader_of(nodes, address, "").await
 }
 
 /// Like `leader`, with a token for the call.
 pub(crate) async fn leader_of(nodes: &[Node], address: &str, token: &str) -> usize {
-    let mut client = RoutingClient::new(nodes[0].clients().await);
-    let addresses = vec![address.to_owned()];
-    let located = client
-        .locate(by(token, v1::LocateRequest { addresses }))
-        .await;
-    let shard = located.unwrap().into_inner().located[0].shards[0];
-    let state = client.metadata(by(token, v1::RoutingRequest {})).await;
-    let leaders = state.unwrap().into_inner().leaders;
-    let leader = leaders.iter().find(|leader| leader.shard == shard);
-    let leader = leader.unwrap().node_id.clone();
-    for (at, node) in nodes.iter().enumerate() {
-        let mut client = RoutingClient::new(node.clients().await);
-        let state = client.metadata(by(token, v1::RoutingRequest {})).await;
-        if state.unwrap().into_inner().node_id == leader {
-            return at;
+    let shard = shard_of(&nodes[0], address, token).await;
+    let mut look = interval(Duration::from_millis(10));
+    let search = async {
+        loop {
+            for (at, node) in nodes.iter().enumerate() {
+                let mut client = RoutingClient::new(node.clients().await);
+                let state = client.metadata(by(token, v1::RoutingRequest {})).await;
+                let state = state.unwrap().into_inner();
+                let mut leaders = state.leaders.iter();
+                if leaders.any(|it| it.shard == shard && it.node_id == state.node_id) {
+                    return at;
+                }
+            }
+            look.tick().await;
         }
-    }
-    panic!("{leader} is none of them");
+    };
+    within(search).await
+}
+
+async fn shard_of(node: &Node, address: &str, token: &str) -> u32 {
+    let mut client = RoutingClient::new(node.clients().await);
+    let addresses = vec![address.to_owned()];
+    let located = client.locate(by(token, v1::LocateRequest { addresses }));
+    located.await.unwrap().into_inner().located[0].shards[0]
+}
+
+/// Makes a node the leader of the queue, and its preferred one, so that it stays the leader.
+pub(crate) async fn lead(nodes: &[Node], by: usize) {
+    let node_id = routing(&nodes[by]).await.node_id;
+    let shard = shard_of(&nodes[0], QUEUE, "").await;
+    eventually("the leader is another one", || async {
+        let request = v1::TransferLeaderRequest {
+            shard,
+            node_id: node_id.clone(),
+        };
+        // The call is refused while another transfer is in progress, so it is repeated.
+        let ordered = nodes[0].cluster().await.transfer_leader(request).await;
+        let leaders = routing(&nodes[0]).await.leaders;
+        let mut leaders = leaders.iter();
+        ordered.is_ok() && leaders.any(|it| (it.shard, &it.node_id) == (shard, &node_id))
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -263,6 +309,65 @@ async fn a_client_of_one_node_goes_on_when_the_leader_is_gone() {
     .await;
     assert_eq!(payloads(&nodes[own].receive(QUEUE, 10).await), ["after"]);
     join_all(nodes.iter_mut().map(Node::stop)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_receive_that_waits_at_any_node_goes_on_after_a_handover() {
+    let mut nodes = three().await;
+    lead(&nodes, 0).await;
+    let receive = async |node: &Node| {
+        let request = v1::ReceiveRequest {
+            wait: Some(seconds(60)),
+            ..receive_request(QUEUE, 1)
+        };
+        let answer = node.consumer().await.receive(request).await;
+        answer.unwrap().into_inner().deliveries.len()
+    };
+    let all_wait_at = async |node: &Node| {
+        eventually("the calls wait at the leader", || async {
+            let (_, metrics) = node.get("/metrics").await;
+            metrics.contains("millrace_waiting_receives 3.0")
+        })
+        .await;
+    };
+    let handover = async {
+        all_wait_at(&nodes[0]).await;
+        // The calls have to be older than the time for which they wait for a leader.
+        sleep(LEADER_WAIT).await;
+        lead(&nodes, 1).await;
+        all_wait_at(&nodes[1]).await;
+        nodes[1].publish(QUEUE, vec![message("a"); 3]).await;
+    };
+
+    let (received, ()) = tokio::join!(join_all(nodes.iter().map(receive)), handover);
+
+    assert_eq!(received, [1, 1, 1]);
+    join_all(nodes.iter_mut().map(Node::stop)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_first_node_of_a_call_waits_for_a_leader() {
+    let mut nodes = three().await;
+    let mut last = nodes.remove(0);
+    join_all(nodes.iter_mut().map(Node::stop)).await;
+    eventually("no shard has a leader", || async {
+        routing(&last).await.leaders.is_empty()
+    })
+    .await;
+    let address = last.running().addresses().peers.unwrap();
+    let mut consumer = ConsumerClient::new(channel(address.to_string()).await);
+    let began = Instant::now();
+
+    for _ in 0..10 {
+        let mut passed_on = Request::new(receive_request(QUEUE, 1));
+        let hops = "1".parse().unwrap();
+        passed_on.metadata_mut().insert("millrace-hops", hops);
+        let refused = consumer.receive(passed_on).await;
+        assert_refused(refused, Code::Unavailable, "NOT_LEADER");
+    }
+
+    assert!(began.elapsed() < 10 * LEADER_WAIT);
+    last.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

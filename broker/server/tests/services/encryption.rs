@@ -118,32 +118,10 @@ async fn load(nodes: &[Node], stop: watch::Receiver<bool>) -> usize {
     let mut count = 0;
     while !*stop.borrow() {
         let node = &nodes[count % nodes.len()];
-        publish_once(node, &count.to_string()).await;
+        node.publish(QUEUE, vec![message(&count.to_string())]).await;
         count += 1;
     }
     count
-}
-
-/// Publishes as a client does: a new cluster still moves its leaders, and a publish that meets such
-/// a change is repeated with its dedup id.
-async fn publish_once(node: &Node, payload: &str) {
-    let once = v1::Message {
-        dedup_id: payload.to_owned(),
-        ..message(payload)
-    };
-    eventually("the message is acknowledged", || async {
-        let request = publish_request(QUEUE, vec![once.clone()]);
-        let answer = node.publisher().await.publish(request).await;
-        let error = match answer.map(|answer| answer.into_inner().results.remove(0).outcome) {
-            Ok(Some(v1::publish_result::Outcome::Acknowledged(_))) => return true,
-            Ok(Some(v1::publish_result::Outcome::Refused(error))) => error,
-            Ok(None) => panic!("a result says nothing"),
-            Err(status) => detail(&status),
-        };
-        assert_eq!(error.reason, "NOT_LEADER", "{error:?}");
-        false
-    })
-    .await;
 }
 
 /// Takes and accepts at least this many messages, and returns their payloads.
@@ -220,7 +198,7 @@ async fn nodes_that_require_tls_send_no_messages_before_they_have_certificates()
     }
     let mut nodes = declared(nodes).await;
     for node in &nodes {
-        publish_once(node, &name(node).await).await;
+        node.publish(QUEUE, vec![message(&name(node).await)]).await;
     }
     encrypted(&nodes).await;
     join_all(nodes.iter_mut().map(Node::stop)).await;

@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::elsewhere::{QUEUE, TOPIC, leader, routing, three};
+use crate::elsewhere::{QUEUE, TOPIC, lead, leader, routing, three};
 use crate::line_front;
 use crate::support::*;
 
@@ -62,28 +62,6 @@ impl Client {
         }
         panic!("{text} is not taken: {refused:?}");
     }
-}
-
-/// Makes another node lead the queue.
-async fn lead(nodes: &[Node], by: usize) {
-    let node_id = routing(&nodes[by]).await.node_id;
-    let mut client = v1::routing_client::RoutingClient::new(nodes[0].clients().await);
-    let addresses = vec![QUEUE.to_owned()];
-    let located = client.locate(v1::LocateRequest { addresses }).await;
-    let shard = located.unwrap().into_inner().located[0].shards[0];
-    eventually("the leader is another one", || async {
-        let request = v1::TransferLeaderRequest {
-            shard,
-            node_id: node_id.clone(),
-        };
-        // The call is refused while another transfer is in progress, so it is repeated.
-        drop(nodes[0].cluster().await.transfer_leader(request).await);
-        let leaders = routing(&nodes[0]).await.leaders;
-        leaders
-            .iter()
-            .any(|it| (it.shard, &it.node_id) == (shard, &node_id))
-    })
-    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,8 +6,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use millrace_proto::v1;
 use millrace_proto::v1::publisher_client::PublisherClient;
+use millrace_types::FEATURE_LEVEL;
 
-use crate::elsewhere::{founders, routing, routing_at};
+use crate::elsewhere::{formed, founders, routing, routing_at};
 use crate::support::*;
 
 const QUEUE: &str = "queue/default/q";
@@ -20,6 +21,20 @@ spec: {}
 
 async fn is_ready(node: &Node) -> bool {
     node.get("/readyz").await.0 == "HTTP/1.1 200 OK"
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_is_ready_once_it_leads_and_has_registered() {
+    // A node that says so too early may still be in time for the first call.
+    for _ in 0..5 {
+        let mut node = Node::start().await;
+        assert!(is_ready(&node).await);
+        let known = node.cluster().await.nodes(v1::NodesRequest {}).await;
+        let known = known.unwrap().into_inner();
+        assert_eq!(known.feature_level, FEATURE_LEVEL);
+        assert_eq!(known.nodes[0].leads, 3);
+        node.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -89,7 +104,7 @@ async fn a_node_that_knows_no_leader_is_not_ready_and_its_metrics_say_so() {
 async fn a_node_that_stops_serves_new_connections_until_services_have_heard_of_it() {
     let delay = Duration::from_secs(3);
     let mut nodes = founders(|config| config.deregistration_delay = delay).await;
-    join_all(nodes.iter().map(|node| within(node.running().ready()))).await;
+    formed(&nodes).await;
     nodes[0].declare(vec![queue("q")]).await;
     let address = nodes[0].running().addresses().clients.to_string();
     eventually("every node knows all others", || async {

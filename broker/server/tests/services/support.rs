@@ -133,22 +133,41 @@ impl Node {
         .await;
     }
 
+    /// Publishes messages, as soon as their shard has a leader.
     pub(crate) async fn publish(&self, address: &str, messages: Vec<v1::Message>) {
-        let mut publisher = self.publisher().await;
-        let response = publisher
-            .publish(publish_request(address, messages))
-            .await
-            .unwrap();
-        for result in response.into_inner().results {
-            acknowledged(&result);
-        }
+        let publisher = self.publisher().await;
+        let is_open = |result: &v1::PublishResult| match &result.outcome {
+            Some(v1::publish_result::Outcome::Refused(error)) => lacks_leader(error),
+            _ => false,
+        };
+        eventually("the shard has a leader", || async {
+            let request = publish_request(address, messages.clone());
+            let response = publisher.clone().publish(request).await.unwrap();
+            let results = response.into_inner().results;
+            if results.iter().all(is_open) {
+                return false;
+            }
+            for result in &results {
+                acknowledged(result);
+            }
+            true
+        })
+        .await;
     }
 
+    /// Receives messages, as soon as their shard has a leader.
     pub(crate) async fn receive(&self, address: &str, messages_max: u32) -> Vec<v1::Delivery> {
         let mut consumer = self.consumer().await;
-        let request = receive_request(address, messages_max);
-        let response = within(consumer.receive(request)).await.unwrap();
-        response.into_inner().deliveries
+        within(async {
+            loop {
+                let request = receive_request(address, messages_max);
+                match consumer.receive(request).await {
+                    Ok(response) => return response.into_inner().deliveries,
+                    Err(status) => assert!(lacks_leader(&detail(&status)), "{status:?}"),
+                }
+            }
+        })
+        .await
     }
 
     /// Waits until the cluster has the highest feature level that this build supports.
@@ -185,6 +204,12 @@ impl Node {
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
         (head.lines().next().unwrap().to_owned(), body.to_owned())
     }
+}
+
+/// True if a call found no leader and had no effect. On a busy machine, a handover can take longer
+/// than a node waits for it.
+fn lacks_leader(error: &v1::Error) -> bool {
+    error.reason == "NOT_LEADER" && error.applied() == v1::Applied::NotApplied
 }
 
 /// A request with a token.

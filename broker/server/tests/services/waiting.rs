@@ -14,6 +14,7 @@ use millrace_proto::v1::cluster_client::ClusterClient;
 use millrace_proto::v1::publisher_client::PublisherClient;
 use millrace_server::config::{Meeting, Peering};
 use millrace_server::{Config, PeeringError, Server, StartError, exit};
+use millrace_test_kit::ports;
 use tonic::{Code, Request};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -22,25 +23,18 @@ use tonic_health::pb::health_client::HealthClient;
 use crate::lifecycle::http_get;
 use crate::support::{assert_refused, channel, eventually, message, publish_request, within};
 
-/// A loopback address that depends on the process id, so that tests that run at the same time do
-/// not share one.
-fn host() -> [u8; 4] {
-    let [_, _, high, low] = std::process::id().to_be_bytes();
-    [127, 128 | (high & 63), low, 1]
-}
-
 fn waiting(dir: &tempfile::TempDir) -> Config {
-    let at = |port| SocketAddr::from((host(), port));
+    let free = || ports::free().unwrap();
     let token = dir.path().join("token");
     fs::write(&token, "s3cret").unwrap();
     Config {
-        listen: at(7070),
-        control_listen: at(7071),
-        metrics_listen: at(7072),
+        listen: free(),
+        control_listen: free(),
+        metrics_listen: free(),
         control_token_file: Some(token),
         shards: 2,
         peering: Some(Peering {
-            listen: at(7073),
+            listen: free(),
             advertise: None,
             client_advertise: None,
             networks: Vec::new(),

@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -16,6 +15,7 @@ use millrace_proto::membership::v1::{
 use millrace_proto::v1::cluster_client::ClusterClient;
 use millrace_proto::v1::{NodeRequest, NodesRequest};
 use millrace_test_kit::broker::{Broker, Launch, Node};
+use millrace_test_kit::ports;
 use millrace_test_kit::wait::until;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
@@ -30,41 +30,34 @@ const MOVED: Duration = Duration::from_secs(60);
 
 /// Three nodes with fixed addresses.
 struct Three {
-    net: [u8; 3],
+    peers: [SocketAddr; 3],
+    clients: [SocketAddr; 3],
     nodes: Vec<Node>,
 }
 
 impl Three {
     /// Creates nodes with empty disks. Each gets the list of all nodes by this option.
     fn new(option: &str) -> Result<Self> {
-        static NETS: AtomicU8 = AtomicU8::new(1);
-        // Each test and each run uses its own loopback addresses.
-        let [_, _, high, low] = std::process::id().to_be_bytes();
-        let third = NETS.fetch_add(3, Ordering::Relaxed);
-        let net = [127, 64 | (high & 63), low ^ third];
-        let mut three = Self {
-            net,
-            nodes: Vec::new(),
-        };
-        let all: Vec<String> = (0..3).map(|place| three.peer(place).to_string()).collect();
-        for place in 0..3 {
-            let peer = three.peer(place).to_string();
+        let peers = [ports::free()?, ports::free()?, ports::free()?];
+        let clients = [ports::free()?, ports::free()?, ports::free()?];
+        let all = peers.map(|peer| peer.to_string());
+        let mut nodes = Vec::new();
+        for (peer, address) in all.iter().zip(clients) {
             let mut node = Node::new(given::TOPOLOGY)?
-                .with(["--peer-listen", &peer])
+                .with(["--peer-listen", peer])
                 .with([option, &all.join(",")]);
-            node.set_address(three.address(place, 7070));
-            three.nodes.push(node);
+            node.set_address(address);
+            nodes.push(node);
         }
-        Ok(three)
-    }
-
-    fn address(&self, place: u8, port: u16) -> SocketAddr {
-        let [a, b, c] = self.net;
-        SocketAddr::from(([a, b, c, place + 1], port))
+        Ok(Self {
+            peers,
+            clients,
+            nodes,
+        })
     }
 
     fn peer(&self, place: u8) -> SocketAddr {
-        self.address(place, 7073)
+        self.peers[usize::from(place)]
     }
 
     fn launch(&mut self, place: u8) -> Result<Launch> {
@@ -124,7 +117,7 @@ impl Three {
     }
 
     fn client(&self, place: u8) -> Result<Client> {
-        let url = format!("http://{}", self.address(place, 7070));
+        let url = format!("http://{}", self.clients[usize::from(place)]);
         Ok(Client::connect(url)?)
     }
 

@@ -36,6 +36,13 @@ async fn three(prepare: impl FnOnce(&mut Nodes) -> Result<()>) -> Result<Nodes> 
     Ok(nodes)
 }
 
+/// Makes a node the queue's leader and its preferred one, and returns it. A new cluster would
+/// otherwise move the leadership after a few seconds.
+async fn lasting_leader(nodes: &Nodes) -> Result<usize> {
+    nodes.transfer(0, QUEUE).await?;
+    Ok(1)
+}
+
 /// A client that only connects to one node.
 fn client_of(nodes: &Nodes, node: usize) -> Result<Client> {
     let options = ClientOptions::new(nodes.broker(node)?.url()).no_direct();
@@ -78,7 +85,7 @@ async fn refuses(book: &mut Book, client: &Client) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_majority_calls_are_refused_as_retryable_and_none_hangs() -> Result<()> {
     let mut nodes = three(|_| Ok(())).await?;
-    let leader = nodes.leader_of(QUEUE).await?;
+    let leader = lasting_leader(&nodes).await?;
     let client = client_of(&nodes, leader)?;
     let mut book = Book::new(&client, QUEUE, MESSAGE_BYTES);
     book.publish_when_possible().await?;
@@ -126,7 +133,7 @@ async fn publish_within(channel: Channel, time: Duration) -> Result<Option<v1::E
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_under_way_without_a_majority_ends_as_unknown_by_its_deadline() -> Result<()> {
     let mut nodes = three(|_| Ok(())).await?;
-    let leader = nodes.leader_of(QUEUE).await?;
+    let leader = lasting_leader(&nodes).await?;
     let client = client_of(&nodes, leader)?;
     let mut book = Book::new(&client, QUEUE, MESSAGE_BYTES);
     book.publish_when_possible().await?;
@@ -160,7 +167,7 @@ async fn what_is_under_way_without_a_majority_ends_as_unknown_by_its_deadline() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_is_cut_off_refuses_and_the_others_go_on() -> Result<()> {
     let mut nodes = three(|_| Ok(())).await?;
-    let leader = nodes.leader_of(QUEUE).await?;
+    let leader = lasting_leader(&nodes).await?;
     let (inside, outside) = (leader, (leader + 1) % 3);
     let alone = client_of(&nodes, inside)?;
     let mut book = Book::new(&alone, QUEUE, MESSAGE_BYTES);
@@ -185,7 +192,7 @@ async fn a_leader_that_is_cut_off_refuses_and_the_others_go_on() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_followers_full_disk_stops_publishing_only_and_no_node() -> Result<()> {
     let mut nodes = three(Nodes::mount).await?;
-    let leader = nodes.leader_of(QUEUE).await?;
+    let leader = lasting_leader(&nodes).await?;
     let (follower, client) = ((leader + 1) % 3, client_of(&nodes, leader)?);
     let mut book = Book::new(&client, QUEUE, MESSAGE_BYTES);
     for _ in 0..50 {
