@@ -6,9 +6,12 @@
 
 pub mod broker;
 pub mod chance;
+#[cfg(feature = "fronts")]
+pub mod fronts;
 pub mod ledger;
 pub mod nodes;
 pub mod numbered;
+pub mod piped;
 pub mod ports;
 pub mod process;
 pub mod program;

@@ -88,7 +88,10 @@ const ALLOWED: [(&str, &[&str]); 26] = [
         "millrace-cluster-tests",
         &["millrace-client", "millrace-proto", "millrace-test-kit"],
     ),
-    ("millrace-test-kit", &["millrace-client", "millrace-proto"]),
+    (
+        "millrace-test-kit",
+        &["millrace-access", "millrace-client", "millrace-proto"],
+    ),
     (
         "millrace-fuzz",
         &[

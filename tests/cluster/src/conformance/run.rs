@@ -126,8 +126,8 @@ impl ScenarioRun<'_> {
                 }
                 Ok(())
             }
-            Step::PauseDriver(name) => self.driver(name).await?.signal(Signal::STOP),
-            Step::ResumeDriver(name) => self.driver(name).await?.signal(Signal::CONT),
+            Step::PauseDriver(name) => self.driver(name).await?.process.signal(Signal::STOP),
+            Step::ResumeDriver(name) => self.driver(name).await?.process.signal(Signal::CONT),
             Step::StopDriver(stop) => self.stop_driver(&stop.driver, stop.within).await,
             step => self.brokers.hit(step).await,
         }
@@ -145,7 +145,7 @@ impl ScenarioRun<'_> {
 
     async fn keep_doing(&mut self, name: &str, command: Value) -> Result<()> {
         let driver = self.driver(name).await?;
-        driver.caller().tell(&command);
+        driver.process.input().tell(&command);
         driver.standing.push(command);
         Ok(())
     }
@@ -182,7 +182,7 @@ impl ScenarioRun<'_> {
             (*number, one)
         });
         self.books.open().published.extend(published);
-        let caller = self.driver(&publish.driver).await?.caller();
+        let caller = self.driver(&publish.driver).await?.process.input().clone();
         let (address, bytes) = (publish.address.clone(), publish.bytes);
         let tell = move |numbers: &[u64]| {
             caller.tell(&json!({
@@ -230,7 +230,7 @@ impl ScenarioRun<'_> {
         }
         let mut dead = None;
         for (name, driver) in &mut self.drivers {
-            if let Some(status) = driver.ended()? {
+            if let Some(status) = driver.process.ended()? {
                 ensure!(
                     self.revived.as_ref() == Some(name),
                     "driver {name} has ended by itself: {status}"
@@ -258,10 +258,10 @@ impl ScenarioRun<'_> {
         let Some(mut driver) = self.drivers.remove(name) else {
             bail!("there is no driver {name}");
         };
-        driver.signal(Signal::TERM)?;
+        driver.process.signal(Signal::TERM)?;
         let end = Instant::now() + limit;
         let status = loop {
-            if let Some(status) = driver.ended()?
+            if let Some(status) = driver.process.ended()?
                 && self.books.open().is_silent(name)
             {
                 break status;

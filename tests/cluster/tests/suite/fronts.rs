@@ -1,0 +1,4 @@
+//! Runs the scenarios of the test kit through each protocol, with a real client.
+
+mod grpc;
+mod sqs;
