@@ -3,13 +3,21 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use tokio::sync::Mutex;
 
 /// The last list of connections. On a busy machine, reading it takes long, so all connections that
 /// waited are looked up in the same list.
 #[derive(Debug, Default)]
-pub(super) struct Callers(Mutex<String>);
+pub(super) struct Callers(Mutex<ConnectionTable>);
+
+#[derive(Debug, Default)]
+struct ConnectionTable {
+    text: String,
+    /// When the reading of the text began.
+    read_at: Option<Instant>,
+}
 
 impl Callers {
     /// Finds out which of the processes has opened a connection from this port; IPv4 on loopback
@@ -19,12 +27,18 @@ impl Callers {
         (from, to): (SocketAddr, SocketAddr),
         pids: &[Option<u32>],
     ) -> Option<usize> {
+        let asked = Instant::now();
         let mut table = self.0.lock().await;
-        if let Some(known) = of(&table, (from, to), pids) {
-            return Some(known);
+        let known = of(&table.text, (from, to), pids);
+        // A caller that a newer list lacks has given up. To read again for each of them would make
+        // the next callers wait until they give up, too.
+        if known.is_some() || table.read_at > Some(asked) {
+            return known;
         }
-        *table = tokio::fs::read_to_string("/proc/net/tcp").await.ok()?;
-        of(&table, (from, to), pids)
+        let read_at = Some(Instant::now());
+        let text = tokio::fs::read_to_string("/proc/net/tcp").await.ok()?;
+        *table = ConnectionTable { text, read_at };
+        of(&table.text, (from, to), pids)
     }
 }
 
