@@ -4,10 +4,12 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Instant;
 
 use anyhow::{Result, anyhow, ensure};
 
 use super::driver::{Answer, Driver, Habits, Outgoing, Queue, QueueKind, Receipt, Taken};
+use super::fixture::{LEASE, ORDERED, PLAIN};
 use crate::ledger::{Ending, Id, Ledger, Outcome, Place, Plan, Seen};
 use crate::numbered::{body, number};
 
@@ -77,6 +79,8 @@ impl Record {
 pub(super) struct Held {
     taken: Taken,
     seen: Seen,
+    /// When the client asked for the message. Its lease began no earlier.
+    asked: Instant,
 }
 
 /// A client that works with one queue.
@@ -137,12 +141,14 @@ impl<D: Driver> Actor<D> {
 
     /// Takes up to a batch; nothing if no message comes soon.
     pub(super) async fn take(&mut self) -> Result<Vec<Held>> {
+        let asked = Instant::now();
         let taken = self.driver.take(self.queue, BATCH).await?;
         let taken = taken.map_err(|refusal| anyhow!("a receive failed: {refusal}"))?;
         let mut record = self.record.borrow_mut();
         let held = taken.into_iter().map(|taken| Held {
             seen: record.delivered(self.queue, &taken, self.message_bytes),
             taken,
+            asked,
         });
         Ok(held.collect())
     }
@@ -159,7 +165,13 @@ impl<D: Driver> Actor<D> {
     }
 
     pub(super) async fn accept(&mut self, held: &[Held]) -> Result<()> {
-        let outcomes = self.driver.accept(&receipts(held)).await?;
+        let mut outcomes = self.driver.accept(&receipts(held)).await?;
+        for (one, outcome) in held.iter().zip(&mut outcomes) {
+            let is_late = [PLAIN, ORDERED].contains(&self.queue) && one.asked.elapsed() >= LEASE;
+            if is_late && *outcome == Outcome::Acknowledged {
+                *outcome = self.habits.late_accept;
+            }
+        }
         self.settled(held, Ending::Accept, &outcomes)
     }
 

@@ -33,7 +33,9 @@ const MESSAGE_BYTES: usize = 200;
 
 /// The namespace of all queues.
 pub(super) const NAMESPACE: &str = "shop";
-/// A queue whose leases end soon, so that messages that were lost with a client or node come back.
+/// A lease that ends soon, so that messages that were lost with a client or node come back.
+pub(super) const LEASE: Duration = Duration::from_secs(2);
+/// A queue with short leases.
 pub(super) const PLAIN: Queue = queue("orders", QueueKind::Plain);
 /// The same with order by key.
 pub(super) const ORDERED: Queue = queue("steps", QueueKind::Ordered);
@@ -52,7 +54,7 @@ const fn queue(name: &'static str, kind: QueueKind) -> Queue {
 
 fn topology() -> String {
     let backoff = json!({"initial": "0s", "max": "0s"});
-    let short = json!({"ackDeadline": "2s", "backoff": backoff});
+    let short = json!({"ackDeadline": format!("{LEASE:?}"), "backoff": backoff});
     let long = json!({"ackDeadline": "1h", "backoff": backoff, "maxDeliveries": DELIVERIES_MAX});
     let specs = [
         (PLAIN, json!({"delivery": short})),
@@ -81,7 +83,8 @@ pub(super) async fn run<F: Front>(
     let result = result.context("the scenario does not end").flatten();
     let result = result.and_then(|()| nodes.all_run());
     if result.is_err() {
-        eprintln!("{}", fixture.record.borrow().ledger.verdict().line());
+        let verdict = fixture.record.borrow().ledger.verdict();
+        eprintln!("so far: {}\n{}", verdict.line(), verdict.details());
     }
     result
 }

@@ -17,7 +17,6 @@ pub(super) fn audit(ledger: &Ledger) -> Verdict {
         verdict: Verdict::default(),
         copies: copies(ledger),
     };
-    audit.messages();
     for (place, stories) in &ledger.places {
         for (&at, story) in stories {
             audit.origin(place, at, story);
@@ -28,6 +27,8 @@ pub(super) fn audit(ledger: &Ledger) -> Verdict {
     audit.lanes();
     audit.keys();
     audit.deaths();
+    // Last, because in a run that ended early, messages on their way would crowd out the rest.
+    audit.messages();
     audit.verdict
 }
 

@@ -41,6 +41,7 @@ impl Front for Grpc {
     const HABITS: Habits = Habits {
         plain_copies: Copies::One,
         ordered_copies: Copies::One,
+        late_accept: Outcome::Acknowledged,
         unauthenticated: "UNAUTHENTICATED",
         unauthorized: "NO_SUCH_QUEUE",
         over_quota: "QUOTA_EXCEEDED",

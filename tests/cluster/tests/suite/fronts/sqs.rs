@@ -9,7 +9,7 @@ use anyhow::Result;
 use millrace_cluster_tests::python::Environment;
 use millrace_test_kit::broker::Node;
 use millrace_test_kit::fronts::{Connection, Front, Habits, Subprocess};
-use millrace_test_kit::ledger::Copies;
+use millrace_test_kit::ledger::{Copies, Outcome};
 
 millrace_test_kit::scenarios!(Sqs);
 
@@ -22,6 +22,9 @@ impl Front for Sqs {
         // Only FIFO queues have dedup ids.
         plain_copies: Copies::OneOrMore,
         ordered_copies: Copies::One,
+        // A deletion with an outdated receipt handle succeeds without effect: always in a standard
+        // queue, and in a FIFO queue if another consumer has deleted the message meanwhile.
+        late_accept: Outcome::Unknown,
         unauthenticated: "InvalidClientTokenId",
         unauthorized: "AWS.SimpleQueueService.NonExistentQueue",
         over_quota: "RequestThrottled",
