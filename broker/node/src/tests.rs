@@ -16,6 +16,7 @@ mod limits;
 mod managing;
 mod moving;
 mod older;
+mod recorded;
 mod restart;
 mod simulated;
 mod starts;

@@ -12,6 +12,7 @@ pub mod node_rounds;
 pub mod npm;
 pub mod patterns;
 pub mod python;
+pub mod recording;
 pub mod rounds;
 pub mod versions;
 mod work;

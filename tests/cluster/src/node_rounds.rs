@@ -58,13 +58,6 @@ pub struct ClusterOptions {
     pub other: Option<PathBuf>,
 }
 
-impl ClusterOptions {
-    /// Whether the run has order by key, delays and redrive, which an older broker may not know.
-    const fn has_patterns(&self) -> bool {
-        self.other.is_none()
-    }
-}
-
 /// Which nodes are hit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whom {
@@ -107,7 +100,7 @@ pub struct Outcome {
 /// When a node does not start, or the queues are not empty in time.
 pub async fn run(options: ClusterOptions) -> Result<Outcome> {
     let mut chance = Chance::new(options.seed);
-    let versions = Versions::new(options.other.clone(), options.nodes, options.rounds);
+    let versions = Versions::new(options.other.clone(), options.nodes, options.rounds).await?;
     let mut nodes = form(&options, &versions).await?;
     let clients = clients(&nodes)?;
     let books = Books::new(rounds::ledger());
@@ -117,8 +110,8 @@ pub async fn run(options: ClusterOptions) -> Result<Outcome> {
     let (hush, hushed) = watch::channel(false);
     let mut publishers = rounds::publishers(&clients, &books, &budget);
     let mut consumers = rounds::consumers(&clients, &books, &stopped);
-    let patterns = options
-        .has_patterns()
+    let patterns = versions
+        .have_patterns()
         .then(|| Patterns::start(&clients, "default", &books));
     let history = History::default();
     let (published, consumed) = (Beats::default(), Beats::default());
@@ -177,7 +170,7 @@ pub async fn run(options: ClusterOptions) -> Result<Outcome> {
 /// Starts a cluster and waits until every node knows the declared queues and topics.
 async fn form(options: &ClusterOptions, versions: &Versions) -> Result<Nodes> {
     let mut topology = format!("{}---\n{TOPOLOGY}", rounds::TOPOLOGY);
-    if options.has_patterns() {
+    if versions.have_patterns() {
         topology = format!("{topology}---\n{}", patterns::TOPOLOGY);
     }
     let mut nodes = Nodes::new(options.nodes, &topology, &OPTIONS).await?;

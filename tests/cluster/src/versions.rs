@@ -1,10 +1,12 @@
 //! Tests a rolling upgrade: all nodes begin with another binary, and are replaced one by one under
 //! load and faults. The first node is also downgraded once, as a user might do who has doubts.
 
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use millrace_test_kit::broker::Node;
 use millrace_test_kit::nodes::Nodes;
 use millrace_test_kit::wait::until;
 
@@ -14,6 +16,10 @@ const NODE_LEVEL: &str = "millrace_node_feature_level";
 /// Time limit for a new feature level. Nodes report theirs when they register, which needs a leader
 /// of the metadata shard.
 const LEVEL_LIMIT: Duration = Duration::from_secs(60);
+
+/// The feature level that brings priorities, delays, order by key, redrive, and leases of a
+/// consumer's own length.
+pub const PATTERNS_LEVEL: u32 = 3;
 
 /// The version of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,16 +42,34 @@ struct Change {
 #[derive(Clone, Debug)]
 pub struct Versions {
     other: Option<PathBuf>,
+    /// The highest feature level of the other binary.
+    other_level: Option<u32>,
     changes: Vec<Change>,
 }
 
 impl Versions {
     /// Plans the upgrade from `other` to the binary under test within `rounds`.
-    #[must_use]
-    pub fn new(other: Option<PathBuf>, nodes: usize, rounds: u32) -> Self {
+    ///
+    /// # Errors
+    /// When the other binary does not start.
+    pub async fn new(other: Option<PathBuf>, nodes: usize, rounds: u32) -> Result<Self> {
+        let other_level = match &other {
+            Some(other) => Some(level_of(other).await?),
+            None => None,
+        };
         let changes = other.as_ref().map(|_| changes(nodes, rounds));
         let changes = changes.unwrap_or_default();
-        Self { other, changes }
+        Ok(Self {
+            other,
+            other_level,
+            changes,
+        })
+    }
+
+    /// True if all binaries of the run have order by key, delays and redrive.
+    #[must_use]
+    pub fn have_patterns(&self) -> bool {
+        self.other_level.is_none_or(|level| level >= PATTERNS_LEVEL)
     }
 
     /// Lets all nodes start with the other binary.
@@ -82,6 +106,35 @@ async fn exchange(nodes: &mut Nodes, node: usize, binary: Option<PathBuf>) -> Re
     nodes.disk(node).set_binary(binary);
     nodes.start(node).await?;
     nodes.caught_up(node).await
+}
+
+/// The highest feature level of a binary, as a broker that it runs reports it.
+///
+/// # Errors
+/// When the broker does not start.
+pub async fn level_of(binary: &Path) -> Result<u32> {
+    let mut node = Node::new("")?.with(["--journal-file-size", "1Mi"]);
+    node.set_binary(Some(binary.to_owned()));
+    let broker = node.start().await?;
+    let control = broker.control("")?;
+    until("the node's feature level", LEVEL_LIMIT, async || {
+        let level = control.nodes().await.map(|said| said.feature_level);
+        Ok(level.ok().filter(|level| *level > 0))
+    })
+    .await
+}
+
+/// Keeps a node from offering more than this feature level, from its next start on.
+///
+/// # Errors
+/// When the setting cannot be written.
+pub fn hold_level(node: &mut Node, level: u32) -> Result<()> {
+    let settings = node.file("settings");
+    fs::create_dir_all(&settings)?;
+    fs::write(settings.join("feature_level_max"), level.to_string())?;
+    let settings = settings.to_str().context("a path that is text")?;
+    node.set(["--settings-dir", settings]);
+    Ok(())
 }
 
 /// Waits until the cluster uses the highest feature level of its nodes, and returns it.

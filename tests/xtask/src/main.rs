@@ -57,8 +57,8 @@ enum Command {
     Licences(licences::Options),
     /// Disturb real broker processes under load, and check that no message is lost
     Cluster(processes::Options),
-    /// Test this broker together with the released one, on one disk and in one cluster
-    Released,
+    /// Test this broker together with each released one, on one disk and in one cluster
+    Released(released::Options),
     /// Drive the clients of all languages through faults of real brokers, and print a table
     Clients(clients::Options),
     /// Measure the release build on this machine's disk: restart, memory, writes, pauses, syncs
@@ -98,7 +98,10 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Generate => generate::run(&house).map(|()| ExitCode::SUCCESS),
         Command::Licences(options) => licences::run(&house, &options).map(|()| ExitCode::SUCCESS),
         Command::Cluster(options) => Ok(processes::run(&house, &options)?.exit_code()),
-        Command::Released => Ok(released::run(&house)?.exit_code()),
+        Command::Released(options) if options.record => {
+            released::record(&house).map(|()| ExitCode::SUCCESS)
+        }
+        Command::Released(_) => Ok(released::run(&house)?.exit_code()),
         Command::Clients(options) => Ok(clients::run(&house, &options)?.exit_code()),
         Command::Figures(options) => figures::run(&house, &options).map(|()| ExitCode::SUCCESS),
         Command::Bench(options) => bench::run(&house, &options).map(|()| ExitCode::SUCCESS),

@@ -1,87 +1,168 @@
-//! Builds the released broker from the history of this clone, and runs the tests in which it works
-//! together with the present one: on one disk, in one cluster, and with each other's snapshots.
+//! Builds the released brokers from the history of this clone, and runs the tests in which each
+//! works together with the present one: on one disk, in one cluster, and with each other's
+//! snapshots. Also records the data of a new release, for the tests that need no released broker.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::builds;
-use crate::house::{House, succeed, test_program};
+use crate::house::{House, succeed};
+use crate::nextest::{self, Group};
 use crate::tally::Tally;
 
-/// The commit of version 0.1.0.
-const COMMIT: &str = "9c78c3ea5336453c34c5567e4e4d402c63b57566";
-/// Cases of the process tests that start the released broker.
-const CASES: &str = "released::";
-/// Rounds in which a cluster under load goes from the released version to the present one.
+/// All released versions, the latest first.
+const RELEASES: [Release; 2] = [
+    Release {
+        version: "0.2.0",
+        commit: "e8e1a0a65bcfd8c790b6fa03dc1c318834fb1e35",
+    },
+    Release {
+        version: "0.1.0",
+        commit: "9c78c3ea5336453c34c5567e4e4d402c63b57566",
+    },
+];
+/// Rounds in which a cluster under load goes from a released version to the present one.
 const ROUNDS: &str = "6";
+/// Directory with the recordings of each version.
+const RECORDINGS: &str = "broker/node/golden/released";
+/// The example that computes the checksums of a recording.
+const CHECKSUMS: &str = "broker/node/examples/checksums";
 
-/// Runs the tests; all of them are skipped in a clone without history.
+/// Options of `cargo xtask released`.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Run no tests, and record the data directories of each release that has none yet
+    #[arg(long)]
+    pub(crate) record: bool,
+}
+
+/// Runs the tests with each release.
 ///
 /// # Errors
-/// When something does not build or start.
+/// When the clone lacks the commit of a release, or something does not build or start.
 pub(crate) fn run(house: &House) -> Result<Tally> {
-    let Some(released) = broker(house)? else {
-        println!("skipped, because this clone has no history: commit {COMMIT} is missing");
-        return Ok(Tally {
-            skipped: 1,
-            ..Tally::default()
-        });
-    };
+    let mut brokers = Vec::new();
+    for release in &RELEASES {
+        release.build(house, Wanted::Broker)?;
+        brokers.push((release.version, release.place(house).join("millrace")));
+    }
     house.build(&["millrace", "millrace-cluster-tests"])?;
-    let mut cases = house.command(test_program(house, "suite")?);
-    cases.env("MILLRACE_BIN", house.binary("millrace"));
-    cases.env("MILLRACE_RELEASED_BIN", &released);
-    let mut tally = Tally::count(cases.arg(CASES))?;
-    let mut upgrade = house.command(house.binary("millrace-cluster-tests"));
-    upgrade.env("MILLRACE_BIN", house.binary("millrace"));
-    upgrade.args(["--nodes", "3", "--seed", "1", "--rounds", ROUNDS]);
-    tally += Tally::count(upgrade.arg("--other").arg(released))?;
+    let mut tally = Tally::default();
+    for (version, released) in brokers {
+        println!("together with version {version}:");
+        tally += nextest::run_with(house, Group::Released, "all()", |cases| {
+            cases.env("MILLRACE_RELEASED_BIN", &released);
+        })?;
+        let mut upgrade = house.command(house.binary("millrace-cluster-tests"));
+        upgrade.env("MILLRACE_BIN", house.binary("millrace"));
+        upgrade.args(["--nodes", "3", "--seed", "1", "--rounds", ROUNDS]);
+        tally += Tally::count(upgrade.arg("--other").arg(released))?;
+    }
     Ok(tally)
 }
 
-/// The released broker, built once for each cache; `None` when the clone lacks the commit.
+/// Records the data of each release that has no recordings. Existing ones are never replaced.
 ///
 /// # Errors
-/// When it does not build.
-fn broker(house: &House) -> Result<Option<PathBuf>> {
-    let place = house.cache().join("released").join(COMMIT);
-    let binary = place.join("millrace");
-    if binary.exists() {
-        return Ok(Some(binary));
+/// As `run`, and when a step of the recording fails.
+pub(crate) fn record(house: &House) -> Result<()> {
+    for release in &RELEASES {
+        let into = house.root().join(RECORDINGS).join(release.version);
+        if into.exists() {
+            println!("{RECORDINGS}/{} exists", release.version);
+            continue;
+        }
+        release.build(house, Wanted::BrokerAndChecksums)?;
+        house.build(&["millrace-record"])?;
+        let place = release.place(house);
+        let mut record = house.command(house.binary("millrace-record"));
+        record.arg("--broker").arg(place.join("millrace"));
+        record.arg("--checksums").arg(place.join("checksums"));
+        succeed(record.arg("--into").arg(into))?;
+        println!("{RECORDINGS}/{} is recorded", release.version);
     }
-    let mut known = house.command("git");
-    known.args(["cat-file", "-e", &format!("{COMMIT}^{{commit}}")]);
-    let known = known.stderr(Stdio::null()).status();
-    if !known.context("cannot start git")?.success() {
-        return Ok(None);
+    Ok(())
+}
+
+struct Release {
+    version: &'static str,
+    commit: &'static str,
+}
+
+/// The programs to build from the sources of a release.
+#[derive(Clone, Copy)]
+enum Wanted {
+    Broker,
+    /// The example is that of this clone, so it may not compile with the sources of old releases.
+    BrokerAndChecksums,
+}
+
+impl Release {
+    /// The directory in the cache that keeps the programs of this release.
+    fn place(&self, house: &House) -> PathBuf {
+        house.cache().join("released").join(self.commit)
     }
-    let source = place.join("source");
-    fs::create_dir_all(&source).with_context(|| format!("cannot make {}", source.display()))?;
-    let archive = place.join("source.tar");
-    let mut pack = house.command("git");
-    pack.arg("archive").arg("--output").arg(&archive);
-    succeed(pack.arg(COMMIT))?;
-    let mut unpack = Command::new("tar");
-    unpack.arg("--extract").arg("--file").arg(&archive);
-    succeed(unpack.arg("--directory").arg(&source))?;
-    share_profiles(&house.root().join("Cargo.toml"), &source.join("Cargo.toml"))?;
-    // The build directory starts with the dependencies that this clone has compiled.
-    let target = builds::directory(house.cache(), &source)?;
-    eprintln!("building the released broker (once, takes minutes)");
-    // All of the workspace is selected for the same reason as in `House::build`.
-    let mut build = house.cargo(["build", "--quiet", "--workspace", "--bin", "millrace"]);
-    build.current_dir(&source).env("CARGO_TARGET_DIR", &target);
-    succeed(&mut build)?;
-    let built = target.join(house.triple()).join("debug/millrace");
-    // Renamed when it is complete, so that an interrupted run leaves no half of it.
-    let part = place.join("part");
-    fs::copy(&built, &part).with_context(|| format!("cannot copy {}", built.display()))?;
-    fs::rename(&part, &binary)?;
-    fs::remove_dir_all(&target)?;
-    Ok(Some(binary))
+
+    /// Builds the programs, unless the cache has them.
+    fn build(&self, house: &House, wanted: Wanted) -> Result<()> {
+        let place = self.place(house);
+        let programs: &[&str] = match wanted {
+            Wanted::Broker => &["millrace"],
+            Wanted::BrokerAndChecksums => &["millrace", "examples/checksums"],
+        };
+        let kept = |program: &str| place.join(program.trim_start_matches("examples/"));
+        if programs.iter().all(|program| kept(program).exists()) {
+            return Ok(());
+        }
+        let source = place.join("source");
+        self.unpack(house, &source)?;
+        // The build directory starts with the dependencies that this clone has compiled.
+        let target = builds::directory(house.cache(), &source)?;
+        // The workspace and a test are selected for the same reason as in `House::build`.
+        let mut build = house.cargo(["build", "--quiet", "--workspace", "--test", "rules"]);
+        build.args(["--bin", "millrace"]);
+        if let Wanted::BrokerAndChecksums = wanted {
+            let mut copy = house.command("cp");
+            copy.args(["--recursive", "--no-target-directory", CHECKSUMS]);
+            succeed(copy.arg(source.join(CHECKSUMS)))?;
+            build.args(["--example", "checksums"]);
+        }
+        eprintln!("building version {} (once, takes minutes)", self.version);
+        succeed(build.current_dir(&source).env("CARGO_TARGET_DIR", &target))?;
+        for program in programs {
+            let built = target.join(house.triple()).join("debug").join(program);
+            // Renamed when it is complete, so that an interrupted run leaves no half of it.
+            let part = place.join("part");
+            fs::copy(&built, &part).with_context(|| format!("cannot copy {}", built.display()))?;
+            fs::rename(&part, kept(program))?;
+        }
+        fs::remove_dir_all(&target)?;
+        Ok(fs::remove_dir_all(&source)?)
+    }
+
+    fn unpack(&self, house: &House, source: &Path) -> Result<()> {
+        let Self { version, commit } = self;
+        let mut known = house.command("git");
+        known.args(["cat-file", "-e", &format!("{commit}^{{commit}}")]);
+        let known = known.stderr(Stdio::null()).status();
+        ensure!(
+            known.context("cannot start git")?.success(),
+            "this clone lacks the commit of version {version}: fetch it with \
+             `git fetch origin {commit}`, or the whole history with `git fetch --unshallow`"
+        );
+        fs::create_dir_all(source).with_context(|| format!("cannot make {}", source.display()))?;
+        let archive = source.join("source.tar");
+        let mut pack = house.command("git");
+        pack.arg("archive").arg("--output").arg(&archive);
+        succeed(pack.arg(commit))?;
+        let mut unpack = Command::new("tar");
+        unpack.arg("--extract").arg("--file").arg(&archive);
+        succeed(unpack.arg("--directory").arg(source))?;
+        share_profiles(&house.root().join("Cargo.toml"), &source.join("Cargo.toml"))
+    }
 }
 
 /// Gives the released manifest the profiles of the present one, which stand at the end of both.

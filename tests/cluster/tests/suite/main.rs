@@ -22,6 +22,7 @@ mod prepare;
 mod python;
 mod python_client;
 mod quorum;
+mod recorded;
 mod released;
 mod replicated;
 mod sharing;

@@ -1,12 +1,13 @@
-//! The released broker and the one under test, on one disk and in one cluster. `cargo xtask test`
-//! builds the released one and names it in `MILLRACE_RELEASED_BIN`.
+//! A released broker and the one under test, on one disk and in one cluster. `cargo xtask released`
+//! runs these tests once for each release, whose binary it names in `MILLRACE_RELEASED_BIN`. They
+//! use what the feature level of that binary has.
 
-use std::fs;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use millrace_client::{Client, ConsumerOptions};
+use millrace_client::{Client, ConsumerOptions, Paused, Peeked, PublisherOptions, Settle};
+use millrace_cluster_tests::versions::{self, PATTERNS_LEVEL};
 use millrace_test_kit::broker::Node;
 use millrace_test_kit::nodes::Nodes;
 use millrace_test_kit::numbered::Book;
@@ -18,40 +19,72 @@ const QUEUE: &str = "queue/default/orders";
 const TOPIC: &str = "topic/default/events";
 /// The queue's dead letters.
 const DEAD: &str = "queue/default/orders/dead";
+/// A queue whose messages stay as `set_aside` leaves them.
+const ASIDE: &str = "queue/default/small";
+const HOUR: Duration = Duration::from_secs(3600);
 const MESSAGE_BYTES: usize = 10_000;
 /// Small, so that the journal of a node does not go back to the beginning and a node with an empty
 /// disk needs a snapshot.
 const OPTIONS: [[&str; 2]; 2] = [["--journal-file-size", "1Mi"], ["--memory-limit", "16Mi"]];
 const RECEIVED: &str = "millrace_snapshots_received_total";
 
-fn released() -> Result<PathBuf> {
-    match std::env::var_os("MILLRACE_RELEASED_BIN") {
-        Some(path) => Ok(path.into()),
-        None => bail!("MILLRACE_RELEASED_BIN names no released broker"),
-    }
+/// The released binary and its feature level.
+async fn released() -> Result<(PathBuf, u32)> {
+    let Some(path) = std::env::var_os("MILLRACE_RELEASED_BIN") else {
+        bail!("MILLRACE_RELEASED_BIN names no released broker: run `cargo xtask released`");
+    };
+    let path = PathBuf::from(path);
+    let level = versions::level_of(&path).await?;
+    Ok((path, level))
 }
 
-/// A consumer with leases of its own is refused, and the refusal names the level that it needs.
-async fn lease_is_refused(client: &Client) -> Result<()> {
-    let lease = Duration::from_secs(5);
-    let mut consumer = client.consumer_with_lease(QUEUE, ConsumerOptions::default(), lease);
-    let refused = timeout(SOON, consumer.next()).await?.context("a refusal")?;
-    let refusal = refused.err().context("the lease was taken")?;
-    given::assert_has(&refusal.message, "needs feature level 3");
+/// A consumer with leases of its own gets a message, or a refusal that names the level it needs.
+async fn ask_for_own_lease(client: &Client, level: u32) -> Result<()> {
+    let mut consumer = client.consumer_with_lease(QUEUE, ConsumerOptions::default(), HOUR);
+    let answer = timeout(SOON, consumer.next()).await?.context("an answer")?;
+    if level >= PATTERNS_LEVEL {
+        answer?.release().await?;
+    } else {
+        let refusal = answer.err().context("the lease was taken")?;
+        given::assert_has(&refusal.message, "needs feature level 3");
+    }
+    consumer.close().await;
     Ok(())
+}
+
+/// Leaves messages in the states that the level has, for an hour. Returns all messages of `ASIDE`.
+async fn set_aside(client: &Client, level: u32) -> Result<Vec<Peeked>> {
+    if level >= PATTERNS_LEVEL {
+        client.pause_queue(ASIDE, Paused::NothingPaused).await?;
+        client.purge(ASIDE).await?;
+    }
+    given::publish(client, ASIDE, "fails").await?;
+    let fails = given::take(client, ASIDE).await?;
+    let (delay, note) = (Some(HOUR), "later".to_owned());
+    given::settle(client, ASIDE, &fails, Settle::Retry { delay, note }).await??;
+    if level >= PATTERNS_LEVEL {
+        let (mut urgent, mut delayed) = (given::message("urgent"), given::message("delayed"));
+        (urgent.priority, urgent.ttl) = (Some(9), Some(HOUR.try_into()?));
+        delayed.deliver_at = Some((SystemTime::now() + HOUR).into());
+        let publisher = client.publisher(ASIDE, PublisherOptions::default());
+        publisher.publish(urgent).await?;
+        publisher.publish(delayed).await?;
+        client.pause_queue(ASIDE, Paused::DeliveryPaused).await?;
+    }
+    aside(client).await
+}
+
+async fn aside(client: &Client) -> Result<Vec<Peeked>> {
+    Ok(client.peek(ASIDE, 0, 10).await?.0)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_released_broker_starts_again_on_the_disk_of_this_one() -> Result<()> {
-    let released = released()?;
+    let (released, level) = released().await?;
     let mut node = Node::new(given::TOPOLOGY)?;
-    let settings = node.file("settings");
-    fs::create_dir(&settings)?;
-    fs::write(settings.join("feature_level_max"), "2")?;
-    let settings = settings.to_str().context("a path that is text")?;
-    node = node.with(["--settings-dir", settings]);
+    versions::hold_level(&mut node, level)?;
 
-    let mut kept = Vec::new();
+    let (mut kept, mut waiting) = (Vec::new(), Vec::new());
     // One of each version is killed, so that the other one reads its journal, and one drains, so
     // that the other one reads its checkpoint.
     for (turn, (is_released, is_killed)) in [
@@ -70,18 +103,20 @@ async fn the_released_broker_starts_again_on_the_disk_of_this_one() -> Result<()
         for text in &kept {
             let taken = given::take(&client, QUEUE).await?;
             ensure!(taken.message.payload == *text, "{taken:?} is not {text}");
-            let accepted = millrace_client::Settle::Accept;
+            let accepted = Settle::Accept;
             given::settle(&client, QUEUE, &taken, accepted).await??;
         }
         kept.clear();
+        assert_eq!(aside(&client).await?, waiting, "turn {turn}");
+        waiting = set_aside(&client, level).await?;
         // Each kind of state: a message that died, messages that wait, and one that a consumer has.
         given::publish(&client, QUEUE, "dies").await?;
         let dies = given::take(&client, QUEUE).await?;
         let note = "no".to_owned();
-        let reject = millrace_client::Settle::Reject { note };
+        let reject = Settle::Reject { note };
         given::settle(&client, QUEUE, &dies, reject).await??;
         let dead = given::take(&client, DEAD).await?;
-        given::settle(&client, DEAD, &dead, millrace_client::Settle::Accept).await??;
+        given::settle(&client, DEAD, &dead, Settle::Accept).await??;
         given::publish(&client, TOPIC, "to nobody").await?;
         for n in 0..3 {
             let text = format!("message {n} of turn {turn}");
@@ -89,7 +124,7 @@ async fn the_released_broker_starts_again_on_the_disk_of_this_one() -> Result<()
             kept.push(text);
         }
         if !is_released {
-            lease_is_refused(&client).await?;
+            ask_for_own_lease(&client, level).await?;
         }
         if is_killed {
             broker.kill();
@@ -102,7 +137,7 @@ async fn the_released_broker_starts_again_on_the_disk_of_this_one() -> Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshots_go_from_each_version_to_the_other() -> Result<()> {
-    let released = released()?;
+    let (released, level) = released().await?;
     let mut nodes = Nodes::new(3, given::TOPOLOGY, &OPTIONS).await?;
     nodes.disk(0).set_binary(Some(released));
     nodes.start_all().await?;
@@ -114,13 +149,11 @@ async fn snapshots_go_from_each_version_to_the_other() -> Result<()> {
     for _ in 0..500 {
         book.publish_when_possible().await?;
     }
+    let waiting = set_aside(&client, level).await?;
     // From a node of this version to the released one, and back.
     for (from, to) in [(1, 0), (0, 1)] {
         nodes.whole().await?;
-        while nodes.leader_of(QUEUE).await? != from {
-            let leader = nodes.leader_of(QUEUE).await?;
-            nodes.transfer(leader, QUEUE).await?;
-        }
+        lead(&nodes, from).await?;
         nodes.stop(to).await?;
         nodes.wipe(to)?;
         nodes.start(to).await?;
@@ -128,9 +161,23 @@ async fn snapshots_go_from_each_version_to_the_other() -> Result<()> {
         nodes.caught_up(to).await?;
         let received = nodes.figure(to, RECEIVED).await?.unwrap_or(0);
         ensure!(received > 0, "node {to} needed no snapshot");
+        // The leader serves reads, so these come from the snapshots.
+        lead(&nodes, to).await?;
+        assert_eq!(aside(&client).await?, waiting, "node {to}");
         book.publish_when_possible().await?;
     }
     book.take_all(&client).await?;
     nodes.all_run()?;
     nodes.stop_all().await
+}
+
+/// Makes a node the leader of both queues.
+async fn lead(nodes: &Nodes, node: usize) -> Result<()> {
+    for queue in [QUEUE, ASIDE] {
+        while nodes.leader_of(queue).await? != node {
+            let leader = nodes.leader_of(queue).await?;
+            nodes.transfer(leader, queue).await?;
+        }
+    }
+    Ok(())
 }

@@ -1,0 +1,20 @@
+//! Replays a data directory, and prints the checksum of each shard's state after each entry.
+//!
+//! `cargo xtask released --record` builds this example in the sources of a released version, so
+//! that the checksums of recorded data are that version's. Opening a directory changes it: use a
+//! copy.
+
+mod replay;
+
+use std::path::Path;
+
+fn main() -> replay::Result<()> {
+    let path = std::env::args_os().nth(1);
+    let path = path.ok_or("usage: checksums DATA_DIR")?;
+    for log in replay::read(Path::new(&path))? {
+        for line in log.checksums(|_| Ok(()))? {
+            println!("{line}");
+        }
+    }
+    Ok(())
+}

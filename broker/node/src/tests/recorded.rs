@@ -1,0 +1,165 @@
+//! Tests with recordings: data directories that released versions wrote with every feature they
+//! have. `docs/storage.md` describes them. No test here reads the system's clock.
+
+mod features;
+#[path = "../../examples/checksums/replay.rs"]
+mod replay;
+mod serving;
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use flate2::read::GzDecoder;
+use millrace_engine::{Catalogue, Shard};
+use millrace_proto::v1::{DescribeResponse, PeekedMessage, StreamMessage, TopologyState};
+use prost::Message as _;
+use tempfile::TempDir;
+
+use replay::State;
+
+/// The released versions. A directory that is missing fails the tests.
+const VERSIONS: [&str; 2] = ["0.1.0", "0.2.0"];
+const NAMES: [&str; 3] = ["journal", "checkpoints", "cluster"];
+
+/// The answers of the released broker just before it was killed; see `recording.rs` of
+/// `millrace-cluster-tests`.
+#[derive(Clone, prost::Message)]
+struct Held {
+    #[prost(uint64, tag = "1")]
+    at_ms: u64,
+    #[prost(message, required, tag = "2")]
+    topology: TopologyState,
+    #[prost(message, repeated, tag = "3")]
+    objects: Vec<HeldObject>,
+}
+
+#[derive(Clone, prost::Message)]
+struct HeldObject {
+    #[prost(string, tag = "1")]
+    address: String,
+    #[prost(message, required, tag = "2")]
+    description: DescribeResponse,
+    #[prost(message, repeated, tag = "3")]
+    queued: Vec<PeekedMessage>,
+    #[prost(message, repeated, tag = "4")]
+    stored: Vec<StreamMessage>,
+    #[prost(bool, tag = "5")]
+    is_orphan: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Recording {
+    version: &'static str,
+    name: &'static str,
+}
+
+impl Recording {
+    fn all() -> impl Iterator<Item = Self> {
+        let of = |version| NAMES.map(|name| Self { version, name });
+        VERSIONS.into_iter().flat_map(of)
+    }
+
+    fn file(self, name: &str) -> PathBuf {
+        released().join(self.version).join(self.name).join(name)
+    }
+
+    /// A copy of the data directory.
+    fn unpack(self) -> TempDir {
+        let copy = tempfile::tempdir().unwrap();
+        let archive = GzDecoder::new(File::open(self.file("data.tar.gz")).unwrap());
+        tar::Archive::new(archive).unpack(copy.path()).unwrap();
+        copy
+    }
+
+    fn logs(self) -> Vec<replay::Log> {
+        replay::read(self.unpack().path()).unwrap_or_else(|error| panic!("{self:?}: {error}"))
+    }
+
+    /// The lines of `checksums.txt`, with one exception. When a full queue is configured, version
+    /// 0.2.0 clears its flag `starved`, so that its bindings try again, and 0.1.0 keeps it. Both
+    /// are released, and the later one counts: a second file has its lines where they differ.
+    fn checksums(self) -> Vec<String> {
+        let own = fs::read_to_string(self.file("checksums.txt")).unwrap();
+        let later = match (self.version, self.name) {
+            ("0.1.0", "journal") => fs::read_to_string(self.file("checksums-0.2.0.txt")).unwrap(),
+            _ => String::new(),
+        };
+        let place = |line: &str| line.rsplit_once(' ').unwrap().0.to_owned();
+        let later: BTreeMap<_, _> = later.lines().map(|line| (place(line), line)).collect();
+        let valid = |line| {
+            later
+                .get(&place(line))
+                .map_or(line, |later| later)
+                .to_owned()
+        };
+        own.lines().map(valid).collect()
+    }
+
+    fn held(self) -> Held {
+        Held::decode(&*fs::read(self.file("held.binpb")).unwrap()).unwrap()
+    }
+}
+
+fn released() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/released")
+}
+
+/// Replays all recordings, and names the first entry after which a state is not the released one.
+fn assert_released_checksums(between: fn(&mut State) -> replay::Result<()>) {
+    for recording in Recording::all() {
+        let released = recording.checksums();
+        let mut released = released.iter().map(String::as_str);
+        for log in recording.logs() {
+            let lines = log.checksums(between);
+            let lines = lines.unwrap_or_else(|error| panic!("{recording:?}: {error}"));
+            let entries = [None].into_iter().chain(log.entries().map(Some));
+            for (line, entry) in lines.iter().zip(entries) {
+                assert_eq!(
+                    Some(line.as_str()),
+                    released.next(),
+                    "{recording:?}: shard, index and checksum differ after {}",
+                    entry.map_or_else(|| "the start".to_owned(), features::shown)
+                );
+            }
+        }
+        assert_eq!(released.next(), None, "{recording:?}: entries are missing");
+    }
+}
+
+/// A checksum covers the whole snapshot. A new numbered field leaves it alone while the field has
+/// its default, and only entries of the field's own level may change that: the released version
+/// could not read the snapshot otherwise. So these checksums hold for every later version.
+#[test]
+fn every_entry_leads_to_the_state_that_the_released_version_had() {
+    assert_released_checksums(|_| Ok(()));
+}
+
+/// Equal checksums mean equal snapshots, so each of these is a checkpoint that the released version
+/// could have written.
+#[test]
+fn the_replay_may_begin_with_a_checkpoint_after_any_entry() {
+    assert_released_checksums(|state| {
+        match state {
+            State::Metadata(catalogue) => **catalogue = Catalogue::restore(&catalogue.snapshot())?,
+            State::Data(shard) => **shard = Shard::restore(&shard.freeze().encode())?,
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn recordings_are_what_their_names_say() {
+    assert_eq!(fs::read_dir(released()).unwrap().count(), VERSIONS.len());
+    for recording in Recording::all() {
+        let copy = recording.unpack();
+        for log in replay::read(copy.path()).unwrap() {
+            let has_checkpoint = log.checkpoint.is_some();
+            assert_eq!(has_checkpoint, recording.name != "journal", "{recording:?}");
+            assert!(log.entries().next().is_some(), "{recording:?}");
+        }
+        let segments = fs::read_dir(copy.path().join("shards/1/segments"));
+        let has_segments = segments.is_ok_and(|mut segments| segments.next().is_some());
+        assert!(has_segments || recording.name != "checkpoints");
+    }
+}

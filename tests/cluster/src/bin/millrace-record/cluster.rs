@@ -1,0 +1,89 @@
+//! Records one node of three, for the entries that only a cluster has. The node has replaced a lost
+//! one, so its directory begins with snapshots.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
+use millrace_client::{Error, PublisherOptions};
+use millrace_cluster_tests::recording;
+use millrace_proto::v1::SetReplicationRequest;
+use millrace_test_kit::nodes::Nodes;
+use millrace_test_kit::wait::until;
+
+use crate::OPTIONS;
+use crate::story::{LIMIT, Story};
+
+const TOPOLOGY: &str = "
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: orders}
+spec: {}
+";
+const QUEUE: &str = "queue/default/orders";
+/// The node whose directory is saved.
+const RECORDED: usize = 2;
+
+pub(crate) async fn record(binary: &Path, level: u32, into: &Path) -> Result<()> {
+    let mut nodes = Nodes::new(3, TOPOLOGY, &OPTIONS).await?;
+    for node in 0..nodes.len() {
+        nodes.disk(node).set_binary(Some(binary.to_owned()));
+        nodes.disk(node).set(["--zone", &format!("zone-{node}")]);
+    }
+    nodes.start_all().await?;
+    nodes.knows(0, QUEUE).await?;
+    let mut story = Story::new(nodes.broker(0)?, level).await?;
+    let publisher = story.client.publisher(QUEUE, PublisherOptions::default());
+    publisher.publish(story.message()).await?;
+
+    let (lost, other) = (id_of(&nodes, RECORDED).await?, id_of(&nodes, 1).await?);
+    nodes.kill(RECORDED);
+    nodes.wipe(RECORDED)?;
+    nodes.start(RECORDED).await?;
+    let control = &story.control;
+    until("the lost node to be forgotten", LIMIT, async || {
+        // The order is refused while the node has replicas, and once it is forgotten.
+        control.forget_node(&lost).await.ok();
+        let known = control.nodes().await.ok();
+        Ok(known.filter(|known| known.nodes.iter().all(|node| node.node_id != lost)))
+    })
+    .await?;
+    nodes.whole().await?;
+
+    order(async || control.drain_node(&other).await).await?;
+    nodes.stop(1).await?;
+    if level >= 3 {
+        nodes.disk(1).set(["--advertise-in", "outside=localhost:1"]);
+    }
+    nodes.start(1).await?;
+    order(async || control.undrain_node(&other).await).await?;
+    order(async || control.cordon_node(&other).await).await?;
+    order(async || control.uncordon_node(&other).await).await?;
+    let five = SetReplicationRequest { replication: 5 };
+    order(async || control.set_replication(five).await).await?;
+    nodes.whole().await?;
+    publisher.publish(story.message()).await?;
+
+    let held = until("all shards to answer", LIMIT, async || {
+        Ok(story.held().await.ok())
+    });
+    let held = held.await?;
+    nodes.caught_up(RECORDED).await?;
+    nodes.kill(RECORDED);
+    recording::save(into, &nodes.disk(RECORDED).data_dir(), &held)
+}
+
+async fn id_of(nodes: &Nodes, node: usize) -> Result<String> {
+    let identity = nodes.broker(node)?.control("")?.identify().await?;
+    Ok(format!("{:016x}", identity.node_id))
+}
+
+/// Gives an order, again and again while the metadata shard has no leader.
+async fn order<T>(give: impl AsyncFn() -> Result<T, Error>) -> Result<()> {
+    let mut refusal = None;
+    let given = until("an order to be taken", LIMIT, async || {
+        refusal = give().await.err();
+        Ok(refusal.is_none().then_some(()))
+    });
+    let given = given.await;
+    given.with_context(|| format!("the last refusal: {refusal:?}"))
+}

@@ -1,0 +1,126 @@
+//! The program behind `cargo xtask released --record`: lets a released broker use every feature
+//! that it has, and saves its data directories for the tests of later versions.
+//!
+//! A new feature level adds its steps to `journal`. The test `recordings_have_every_feature` of
+//! `millrace-node` names what they leave out.
+
+mod clients;
+mod cluster;
+mod first_levels;
+mod session;
+mod story;
+mod tasks;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use clap::Parser as _;
+use millrace_cluster_tests::{recording, versions};
+use millrace_test_kit::broker::{Broker, Node};
+use millrace_test_kit::program;
+
+use story::Story;
+
+/// Two data shards let messages move within a shard and between shards. The sizes keep files small.
+const OPTIONS: [[&str; 2]; 3] = [
+    ["--shards", "2"],
+    ["--journal-file-size", "1Mi"],
+    ["--disk-reserve", "64Ki"],
+];
+
+/// Records data directories of a released broker.
+#[derive(clap::Parser)]
+struct Args {
+    /// The released broker
+    #[arg(long)]
+    broker: PathBuf,
+    /// The example `checksums` of `millrace-node`, built from the same sources
+    #[arg(long)]
+    checksums: PathBuf,
+    /// Directory for the recordings, which must not exist
+    #[arg(long)]
+    into: PathBuf,
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let args = Args::parse();
+    ensure!(!args.into.exists(), "{} exists", args.into.display());
+    let recorded = record(&args).await;
+    if recorded.is_err() && args.into.exists() {
+        fs::remove_dir_all(&args.into)?;
+    }
+    recorded
+}
+
+async fn record(args: &Args) -> Result<()> {
+    let level = versions::level_of(&args.broker).await?;
+    let mut node = Node::new("")?;
+    node.set_binary(Some(args.broker.clone()));
+    OPTIONS.into_iter().for_each(|option| node.set(option));
+    if level >= 3 {
+        node.set(["--sqs-listen", "127.0.0.1:0"]);
+    }
+
+    let (broker, story) = journal(&mut node, level).await?;
+    let held = story.held().await?;
+    broker.kill();
+    recording::save(&args.into.join("journal"), &node.data_dir(), &held)?;
+
+    // A graceful stop writes checkpoints and segments.
+    node.start().await?.stop().await?;
+    let broker = node.start().await?;
+    let mut story = story.after_restart(&broker, level).await?;
+    first_levels::tail(&mut story).await?;
+    let held = story.held().await?;
+    broker.kill();
+    recording::save(&args.into.join("checkpoints"), &node.data_dir(), &held)?;
+
+    cluster::record(&args.broker, level, &args.into.join("cluster")).await?;
+    for recording in fs::read_dir(&args.into)? {
+        write_checksums(&args.checksums, &recording?.path()).await?;
+    }
+    fs::write(args.into.join("level"), format!("{level}\n"))?;
+    Ok(())
+}
+
+/// Uses all features up to a level, and never lets the broker write a checkpoint. The broker begins
+/// one level lower, as after an upgrade, because it writes some entries differently there.
+async fn journal(node: &mut Node, level: u32) -> Result<(Broker, Story)> {
+    let broker = start_at(node, level - 1).await?;
+    let mut story = Story::new(&broker, level - 1).await?;
+    first_levels::run(&mut story).await?;
+    session::hold(&mut story, "killed").await?;
+    broker.kill();
+
+    let broker = start_at(node, level).await?;
+    let mut story = story.after_restart(&broker, level).await?;
+    first_levels::run(&mut story).await?;
+    if level >= 3 {
+        session::level_3(&mut story).await?;
+        tasks::run(&mut story).await?;
+        clients::run(&mut story, &broker).await?;
+        tasks::restore(&mut story).await?;
+    }
+    session::await_lost(&story).await?;
+    session::hold(&mut story, "held").await?;
+    Ok((broker, story))
+}
+
+async fn start_at(node: &mut Node, level: u32) -> Result<Broker> {
+    versions::hold_level(node, level)?;
+    node.start().await
+}
+
+async fn write_checksums(checksums: &Path, recording: &Path) -> Result<()> {
+    let copy = tempfile::tempdir()?;
+    recording::unpack(recording, copy.path())?;
+    let mut command = Command::new(checksums);
+    command.arg(copy.path());
+    let said = program::run(command, "").await?;
+    ensure!(said.code == Some(0), "no checksums: {}", said.stderr);
+    let text = said.lines.join("\n") + "\n";
+    Ok(fs::write(recording.join("checksums.txt"), text)?)
+}
