@@ -221,7 +221,7 @@ mod tests {
     fn every_pattern_of_the_schemas_has_words() {
         fn look(schema: &Value) {
             if let Some(pattern) = schema["pattern"].as_str() {
-                let wrong = wrong(pattern);
+                let wrong = wrong(pattern, "");
                 assert!(!wrong.contains('^'), "{wrong}");
             }
             let inner = schema.as_object().into_iter().flatten();
