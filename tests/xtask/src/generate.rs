@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 
 use crate::house::{House, succeed};
+use crate::machine::Machine;
+use crate::needs::Need;
 
 /// Directory of the chart with copies of the resource definitions.
 const CHART_CRDS: &str = "charts/millrace/charts/crds/templates";
@@ -211,11 +213,20 @@ fn write_python_descriptors(house: &House, out: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Without Node, the committed file counts as fresh: few who change the broker have it.
+/// True if the machine has the program that writes `product`. Without it, the committed file counts
+/// as fresh, except in CI.
+fn can_write(house: &House, product: &str, need: Need) -> Result<bool> {
+    let Some(lack) = Machine::of(house).lack(need) else {
+        return Ok(true);
+    };
+    if lack.report(product).failed > 0 {
+        bail!("{product} cannot be generated");
+    }
+    Ok(false)
+}
+
 fn write_node_messages(house: &House, out: &Path) -> Result<()> {
-    let node = house.command("node").arg("--version").output();
-    if !node.is_ok_and(|version| version.status.success()) {
-        eprintln!("node is not installed: {NODE_CLIENT} is neither made nor compared");
+    if !can_write(house, NODE_CLIENT, Need::Node)? {
         return copy_committed(house, NODE_CLIENT, out);
     }
     let mut generate = house.command("node");
@@ -226,12 +237,9 @@ fn write_node_messages(house: &House, out: &Path) -> Result<()> {
     succeed(generate.arg(out))
 }
 
-/// Without a JDK, the committed file counts as fresh.
 fn write_java_messages(house: &House, out: &Path) -> Result<()> {
     copy_committed(house, JAVA_CLIENT, out)?;
-    let javac = house.command("javac").arg("-version").output();
-    if !javac.is_ok_and(|version| version.status.success()) {
-        eprintln!("no JDK is installed: {JAVA_CLIENT}/Protocol.java is neither made nor compared");
+    if !can_write(house, JAVA_CLIENT, Need::Java)? {
         return Ok(());
     }
     let mut generate = house.command("java");
