@@ -50,16 +50,11 @@ fn an_answer_may_be_larger_than_a_pipe_and_so_may_its_request() {
 #[test]
 fn a_request_without_an_answer_ends_with_its_own_exit_code() {
     let node = Node::serving(TOPOLOGY);
-    let unanswered = |timeout| {
-        let request = ["request", "queue/q", "--message", "a", "--timeout", timeout];
-        let (code, stdout, stderr) = node.run(&request, b"");
-        assert_eq!((code, stdout.len()), (Some(5), 0), "{stderr}");
-        stderr
-    };
-    // The timeout includes connecting and publishing. If it runs out there, the command says that
-    // instead, so the next request gets more time.
-    let mut told = ["300ms", "3s", "30s"].into_iter().map(unanswered);
-    assert!(told.any(|stderr| stderr.contains("no answer")));
+    // The timeout includes connecting and publishing.
+    let request = ["request", "queue/q", "--message", "a", "--timeout", "3s"];
+    let (code, stdout, stderr) = node.run(&request, b"");
+    assert_eq!((code, stdout.len()), (Some(5), 0), "{stderr}");
+    assert!(stderr.contains("no answer"), "{stderr}");
     let nowhere = ["request", "queue/none", "--message", "a", "--timeout", "5s"];
     assert_eq!(node.run(&nowhere, b"").0, Some(4));
 }
