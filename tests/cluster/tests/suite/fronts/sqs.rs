@@ -11,14 +11,7 @@ use millrace_test_kit::broker::Node;
 use millrace_test_kit::fronts::{Connection, Front, Habits, Subprocess};
 use millrace_test_kit::ledger::{Copies, Outcome};
 
-millrace_test_kit::scenarios!(
-    Sqs:
-    a_killed_leader_loses_nothing,
-    a_failed_batch_is_retried_and_then_dead,
-    the_batch_of_a_dead_consumer_goes_to_its_successor,
-    default_rights_admit_only_the_own_namespace,
-    a_quota_refuses_until_messages_are_consumed
-);
+millrace_test_kit::scenarios!(Sqs);
 
 struct Sqs;
 
