@@ -15,8 +15,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use millrace_server::config::{
-    AccessSource, CONTROL_LISTEN_DEFAULT, ClientQuotas, DRAIN_TIMEOUT_DEFAULT, LISTEN_DEFAULT,
-    METRICS_LISTEN_DEFAULT, SHARDS_DEFAULT, SqsListen, TlsFiles,
+    AccessSource, CONTROL_LISTEN_DEFAULT, ClientQuotas, DRAIN_TIMEOUT_DEFAULT, EmptyTopology,
+    LISTEN_DEFAULT, METRICS_LISTEN_DEFAULT, SHARDS_DEFAULT, SqsListen, TlsFiles,
 };
 use millrace_server::{Addresses, Config, Running, Server, exit, report};
 use settings::Settings;
@@ -109,6 +109,10 @@ pub(crate) struct Args {
     /// Without it, the node keeps the queues and topics that it has
     #[arg(long, value_name = "FILE", env = "MILLRACE_TOPOLOGY")]
     topology: Option<PathBuf>,
+    /// Let a topology file that declares nothing remove all queues and topics of earlier files.
+    /// Without this, such a file is ignored
+    #[arg(long, env = "MILLRACE_ALLOW_EMPTY_TOPOLOGY")]
+    allow_empty_topology: bool,
     /// How many queues and topics clients may declare in each namespace, with `millrace declare`
     /// and the like: 1000 for all namespaces, or shop=1000,billing=50 [default: 10000 if --listen
     /// is a loopback address and there is no --topology, otherwise 0]
@@ -343,6 +347,10 @@ fn config(args: Args) -> Config {
         control_token_file: args.control_token_file,
         access: access(args.auth, args.settings_dir.as_deref()),
         topology: args.topology,
+        empty_topology: match args.allow_empty_topology {
+            true => EmptyTopology::Apply,
+            false => EmptyTopology::Ignore,
+        },
         node_tls: args.peering.node_tls(),
         peering: args.peering.peering(),
         cluster_id: args.cluster_id,

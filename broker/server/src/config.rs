@@ -43,6 +43,8 @@ pub struct Config {
     pub access: Option<AccessSource>,
     /// File with the topology; `None` keeps the topology of the data directory.
     pub topology: Option<PathBuf>,
+    /// What a topology file does that declares nothing.
+    pub empty_topology: EmptyTopology,
     /// How many queues and topics clients may declare.
     pub client_quotas: ClientQuotas,
     /// How the node finds the other nodes of its cluster; `None` if it is the only one.
@@ -149,6 +151,15 @@ pub enum Meeting {
     Join(Vec<String>),
 }
 
+/// What a topology file does that declares nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EmptyTopology {
+    /// It changes nothing, and the node logs an error.
+    Ignore,
+    /// It removes all queues and topics that earlier files have declared.
+    Apply,
+}
+
 impl Config {
     /// Default configuration for a data directory, with free loopback ports. For tests and
     /// embedding.
@@ -165,6 +176,7 @@ impl Config {
             control_token_file: None,
             access: None,
             topology: None,
+            empty_topology: EmptyTopology::Ignore,
             client_quotas: ClientQuotas::default(),
             peering: None,
             node_tls: NodeTlsConfig::default(),

@@ -122,8 +122,7 @@ impl Server {
         let guard = Arc::new(guard(&config)?);
         let certificates = OwnCertificate::open(&config, guard.node_tls())?;
         let (access, watch) = access(&config)?;
-        let topology = config.topology.as_deref().map(TopologyFile::read);
-        let topology = topology.transpose()?;
+        let topology = TopologyFile::of(&config)?;
         let listeners = Listeners::bind(&config, (guard.node_tls(), &access))?;
         let addresses = listeners.addresses;
 

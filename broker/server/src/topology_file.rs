@@ -1,6 +1,7 @@
 //! Applies `--topology FILE`, which has the same YAML as Kubernetes. The file describes the whole
 //! topology: queues and topics that are not in it are removed, according to their deletion policy,
-//! except for those that clients have declared.
+//! except for those that clients have declared. A file that declares nothing removes nothing,
+//! unless that is allowed: such a file is usually the output of a command that has failed.
 //!
 //! Objects keep the uid that the data directory has for them, and with it their messages. A new
 //! object gets a uid that is derived from its address.
@@ -14,15 +15,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use millrace_proto::v1::TopologyObject;
+use millrace_proto::v1::topology_object::Spec;
 use millrace_types::{ErrorCode, Refusal, TEXT_BYTES_MAX};
 use prost::Message as _;
 use tokio::time::{sleep, timeout};
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 
 use millrace_cluster::{Stop, argument, topology};
 use millrace_crds::FILE_BYTES_MAX;
 use millrace_engine::catalogue::{DELTA_BYTES_MAX, DELTA_OBJECTS_MAX, Declared, Origin, Removed};
 use millrace_node::{Broker, CatalogueView, TopologyDelta};
+
+use crate::config::{Config, EmptyTopology};
 
 /// Time limit for the shards to apply a new topology. After that, the node serves anyway.
 const APPLIED_WITHIN: Duration = Duration::from_secs(10);
@@ -35,6 +39,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(500);
 pub(crate) struct TopologyFile {
     path: PathBuf,
     objects: Vec<TopologyObject>,
+    empty: EmptyTopology,
 }
 
 /// The reason why a topology file cannot be used.
@@ -77,11 +82,16 @@ pub enum TopologyError {
 }
 
 impl TopologyFile {
-    /// Reads and checks a file.
+    /// Reads and checks the file that the configuration names, if any.
     ///
     /// # Errors
     /// If the file cannot be read or is invalid. The error names every invalid field with its line.
-    pub(crate) fn read(path: &Path) -> Result<Self, TopologyError> {
+    pub(crate) fn of(config: &Config) -> Result<Option<Self>, TopologyError> {
+        let read = |path| Self::read(path, config.empty_topology);
+        config.topology.as_deref().map(read).transpose()
+    }
+
+    fn read(path: &Path, empty: EmptyTopology) -> Result<Self, TopologyError> {
         let fail = |source| TopologyError::Read {
             path: path.to_owned(),
             source,
@@ -100,6 +110,7 @@ impl TopologyFile {
         Ok(Self {
             path: path.to_owned(),
             objects,
+            empty,
         })
     }
 
@@ -163,7 +174,17 @@ impl TopologyFile {
 
     async fn bring(self, broker: &Broker) -> Result<(), Refusal> {
         let view = broker.catalogue().borrow().clone();
+        let may_remove = !self.objects.is_empty() || self.empty == EmptyTopology::Apply;
         let (upserts, removals) = changes(&view, self.objects)?;
+        if !may_remove && !removals.is_empty() {
+            error!(
+                path = %self.path.display(),
+                kept = removals.len(),
+                "the topology file declares nothing and is ignored; with --allow-empty-topology it \
+                 removes all of its queues and topics"
+            );
+            return Ok(());
+        }
         if !upserts.is_empty() || !removals.is_empty() {
             debug!(
                 upserts = upserts.len(),
@@ -179,7 +200,9 @@ impl TopologyFile {
                 base_revision,
                 ..delta
             };
+            let removed = delta.removals.clone();
             revision = broker.apply_topology(delta).await?;
+            removed.iter().for_each(|one| warn_of_removal(&view, one));
         }
         if revision > before {
             info!(revision, "the topology file is applied");
@@ -187,6 +210,21 @@ impl TopologyFile {
         wait_applied(broker, revision).await;
         Ok(())
     }
+}
+
+/// `view` is the catalogue before the removal.
+fn warn_of_removal(view: &CatalogueView, removed: &Removed) {
+    let known = view.lookup(&removed.address);
+    let spec = known.and_then(|known| TopologyObject::decode(&known.wire[..]).ok()?.spec);
+    let deletion_policy = spec.map(|spec| match spec {
+        Spec::Queue(queue) => queue.deletion_policy(),
+        Spec::Topic(topic) => topic.deletion_policy(),
+    });
+    warn!(
+        address = %removed.address,
+        deletion_policy = ?deletion_policy.unwrap_or_default(),
+        "removed, because the topology file no longer declares it"
+    );
 }
 
 /// Returns the differences between the catalogue and the file.
@@ -348,7 +386,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let bytes = FILE_BYTES_MAX as u64 + 1;
         file.as_file().set_len(bytes).unwrap();
-        let error = TopologyFile::read(file.path()).unwrap_err().to_string();
+        let error = TopologyFile::read(file.path(), EmptyTopology::Ignore);
+        let error = error.unwrap_err().to_string();
         assert!(error.contains(&bytes.to_string()), "{error}");
         assert!(error.contains(&FILE_BYTES_MAX.to_string()), "{error}");
     }

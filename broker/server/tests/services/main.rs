@@ -33,5 +33,6 @@ mod sqs_queues;
 mod strangers;
 mod stream;
 mod support;
+mod topology_file;
 mod traffic;
 mod waiting;
