@@ -141,6 +141,7 @@ impl Client {
             bytes_max: options.bytes_max,
             wait: Some(wire_duration(options.wait)),
             lease: options.lease.map(wire_duration),
+            ..ReceiveRequest::default()
         };
         let ask = |route: Route| {
             let request = request.clone();

@@ -61,8 +61,8 @@ pub use millrace_access::{
 pub use millrace_engine::command::{Settle, Window};
 pub use millrace_node::{
     Acknowledged, BindingFacts, ConsumerEvent, ConsumerFacts, Credit, DeclaredBy, Deletion,
-    Delivered, Description, Handover, List, Listed, MESSAGES_MAX, Map, MapChanges, NodeAddress,
-    OpenConsumer, PartitionFacts, Paused, Peek, PeekAnswer, Peeked, PeekedState, Position,
-    QueueCondition, QueueFacts, Read, ReadAnswer, Receive, Record, Resume, SettleResults,
+    Delivered, Description, FailurePolicy, Handover, List, Listed, MESSAGES_MAX, Map, MapChanges,
+    NodeAddress, OpenConsumer, PartitionFacts, Paused, Peek, PeekAnswer, Peeked, PeekedState,
+    Position, QueueCondition, QueueFacts, Read, ReadAnswer, Receive, Record, Resume, SettleResults,
     SettleTag, Summary, SummaryKind, Taken, TopicFacts, WAIT_MAX,
 };

@@ -4,7 +4,9 @@
 use std::time::{Duration, Instant};
 
 use millrace_access::Verb;
-use millrace_node::{Broker, Delivered, Handover, Peek, PeekAnswer, Receive, SettleTag, WAIT_MAX};
+use millrace_node::{
+    Broker, Delivered, FailurePolicy, Handover, Peek, PeekAnswer, Receive, SettleTag, WAIT_MAX,
+};
 use millrace_proto::v1;
 use millrace_types::{Address, Refusal};
 
@@ -149,6 +151,7 @@ impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<F> {
             messages_max,
             bytes_max,
             lease,
+            policy,
             ..
         } = &self.receive;
         let request = v1::ReceiveRequest {
@@ -157,6 +160,10 @@ impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<F> {
             bytes_max: (*bytes_max).clamp(1, ANSWER_BYTES_MAX),
             wait: Some(wire::duration(self.wait_left())),
             lease: lease.map(wire::duration),
+            failure_policy: match policy {
+                FailurePolicy::Suspect => v1::FailurePolicy::Suspect.into(),
+                FailurePolicy::Count => v1::FailurePolicy::Count.into(),
+            },
         };
         let mut consumer = remote.consumer();
         let call = consumer.receive(remote.request(caller, request));

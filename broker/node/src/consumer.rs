@@ -5,6 +5,7 @@
 
 pub(crate) mod connection;
 pub(crate) mod handover;
+pub(crate) mod policy;
 pub(crate) mod settle;
 pub(crate) mod tag;
 pub(crate) mod waiters;

@@ -56,6 +56,7 @@ pub use broker::{
 pub use catalogue::placement::standing::{Blocker, BlockerReason, MemberStanding, ShardStanding};
 pub use catalogue::view::{Capacity, CatalogueView, Object, ObjectKind};
 pub use consumer::handover::Handover;
+pub use consumer::policy::FailurePolicy;
 pub use consumer::{Consumer, ConsumerEvent, ConsumerEvents, SettleResults};
 pub use host::{Host, Join, SystemHost};
 pub use millrace_engine::catalogue::{Hosting, Leading, NODE_ADDRESSES_MAX, NodeAddress};

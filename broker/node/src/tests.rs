@@ -272,6 +272,7 @@ fn receive(from: &str, messages_max: u32, wait: Duration) -> Receive {
         bytes_max: 1 << 20,
         wait,
         lease: None,
+        policy: crate::FailurePolicy::Suspect,
     }
 }
 

@@ -185,9 +185,9 @@
   - work: {address: queue/default/work, revive: true}
   - publish: {driver: two, address: queue/default/work, messages: 1, actions: [Kill]}
   - publish: {driver: two, address: queue/default/work, messages: 20}
-  # The broker notices a vanished client after 30 s. This happens up to three times, because the client may
+  # The broker notices a vanished client after 30 s. This happens up to four times, because the client may
   # vanish before it has reported which messages it has begun to handle.
-  within: 150s
+  within: 180s
 
 - name: sigterm
   about: A worker that is asked to end finishes what it has in hand and gives back the rest at once.

@@ -6100,6 +6100,9 @@ pub struct ReceiveRequest {
     /// Length of the leases, 1 s to 12 h; if unset, the queue's `delivery.ackDeadline`.
     #[prost(message, optional, tag = "5")]
     pub lease: ::core::option::Option<::prost_types::Duration>,
+    /// What it means that the leases end without a settlement. Brokers before version 0.3.0 ignore it.
+    #[prost(enumeration = "FailurePolicy", tag = "6")]
+    pub failure_policy: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReceiveResponse {
@@ -6210,6 +6213,40 @@ pub mod peeked_message {
                 "PARKED" => Some(Self::Parked),
                 _ => None,
             }
+        }
+    }
+}
+/// What the end of a lease means for a message. The loss of a broker never counts as a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum FailurePolicy {
+    /// The same as `SUSPECT`.
+    Unspecified = 0,
+    /// A lone message has failed. Of several, any may have crashed the consumer: they come back together
+    /// the first time, and are delivered alone after the second.
+    Suspect = 1,
+    /// Each message has failed, as in Amazon SQS.
+    Count = 2,
+}
+impl FailurePolicy {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "FAILURE_POLICY_UNSPECIFIED",
+            Self::Suspect => "FAILURE_POLICY_SUSPECT",
+            Self::Count => "FAILURE_POLICY_COUNT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FAILURE_POLICY_UNSPECIFIED" => Some(Self::Unspecified),
+            "FAILURE_POLICY_SUSPECT" => Some(Self::Suspect),
+            "FAILURE_POLICY_COUNT" => Some(Self::Count),
+            _ => None,
         }
     }
 }

@@ -14,7 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_cluster::argument::{self, Bounded, invalid};
 use millrace_cluster::{
-    ANSWER_BYTES_MAX, Caller, Kind, MESSAGES_MAX, Peek, Receive, SettleTag, WAIT_MAX, check_settle,
+    ANSWER_BYTES_MAX, Caller, FailurePolicy, Kind, MESSAGES_MAX, Peek, Receive, SettleTag,
+    WAIT_MAX, check_settle,
 };
 use millrace_proto::encoded::consumer_server::Consumer;
 use millrace_proto::{encoded, v1};
@@ -159,7 +160,17 @@ fn receive(request: &v1::ReceiveRequest) -> Result<Receive, Refusal> {
         bytes_max: answer_bytes(request.bytes_max)?,
         wait: Duration::from_millis(wait_ms.transpose()?.unwrap_or(0)),
         lease: request.lease.as_ref().map(time::lease).transpose()?,
+        policy: failure_policy(request.failure_policy)?,
     })
+}
+
+fn failure_policy(number: i32) -> Result<FailurePolicy, Refusal> {
+    use v1::FailurePolicy::{Count, Suspect, Unspecified};
+    match v1::FailurePolicy::try_from(number) {
+        Ok(Unspecified | Suspect) => Ok(FailurePolicy::Suspect),
+        Ok(Count) => Ok(FailurePolicy::Count),
+        Err(_) => Err(invalid("failure_policy", format!("{number} is no policy"))),
+    }
 }
 
 fn peek(request: &v1::PeekRequest, bytes_max: u64) -> Result<Peek, Refusal> {

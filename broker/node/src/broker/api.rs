@@ -102,6 +102,8 @@ pub struct Receive {
     pub wait: Duration,
     /// Length of the leases; `None` uses the queue's setting.
     pub lease: Option<Duration>,
+    /// The meaning of leases that end without a settlement.
+    pub policy: crate::FailurePolicy,
 }
 
 /// A message under lease.

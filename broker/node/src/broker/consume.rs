@@ -59,7 +59,7 @@ impl Broker {
         check_count(receive.messages_max)?;
         let (shard, queue) = self.queue_of(&receive.address).await?;
         let (reply, answer) = oneshot::channel();
-        let owner = self.random_session()?;
+        let owner = receive.policy.call_id(self.random_session()?);
         let lease_ms = receive.lease.map(millis);
         let waiter = Waiter {
             owner,

@@ -5,6 +5,7 @@
 mod connections;
 mod dedup_ids;
 mod leading;
+mod losses;
 mod proposing;
 mod sweep;
 mod upkeep;
@@ -61,6 +62,7 @@ pub(crate) struct DataWork {
     led_since: Elapsed,
     /// `Receive` calls whose answers may not have reached their callers.
     unheard: BTreeSet<SessionId>,
+    losses: losses::Losses,
     waking: Waking,
     /// Commands that this replica has ordered as leader and not applied yet.
     ahead: Ahead,

@@ -35,7 +35,10 @@ async fn a_message_that_kills_its_consumers_dies_alone() {
     let running = running_briefly().await;
     let all = ["fine 1", "poison", "fine 2", "fine 3"];
     running.publish(QUEUE, &all).await;
-    drop(take(&running, all.len()).await);
+    // The first loss makes no suspects.
+    for _ in 0..2 {
+        drop(take(&running, all.len()).await);
+    }
 
     let (mut handled, mut killed) = (Vec::new(), 0);
     while handled.len() < 3 || killed < 2 {
@@ -66,6 +69,19 @@ async fn a_message_that_kills_its_consumers_dies_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_batch_that_is_lost_once_comes_back_together_and_in_order() {
+    let running = running_briefly().await;
+    let all = ["1", "2", "3", "4", "5"];
+    running.publish(QUEUE, &all).await;
+    drop(take(&running, all.len()).await);
+
+    // The successor settles nothing before it has all of them.
+    let (_consumer, _events, again) = take(&running, all.len()).await;
+    assert_eq!(texts(&again), all);
+    assert!(again.iter().all(|one| one.attempts == 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_a_vanished_client_had_only_buffered_is_not_suspected() {
     let running = running_briefly().await;
     running.publish(QUEUE, &["begun", "buffered", "too"]).await;
@@ -93,10 +109,13 @@ async fn nobody_is_to_blame_for_a_broker_that_passed_a_client_on() {
     assert!(together.2.iter().all(|one| one.attempts == 0));
 
     // The client disconnected from the broker that forwarded its requests, and that broker has
-    // reported it. So each message may be the cause.
-    together.0.relay();
-    together.0.client_gone();
-    drop(together);
+    // reported it. After the second time, each message may be the cause.
+    let vanish = |taken: (Consumer, ConsumerEvents, Vec<Delivered>)| {
+        taken.0.relay();
+        taken.0.client_gone();
+    };
+    vanish(together);
+    vanish(take(&running, 2).await);
     let (_consumer, mut events, alone) = take(&running, 1).await;
     assert_eq!(alone.len(), 1);
     running.accept(&alone).await;

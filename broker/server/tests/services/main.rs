@@ -16,6 +16,7 @@ mod declare;
 mod elsewhere;
 mod encryption;
 mod errors;
+mod failure_policy;
 mod garbage;
 mod lifecycle;
 mod line_front;

@@ -87,6 +87,13 @@ async fn numbers_outside_their_bounds_are_refused() {
     let good = receive_request(QUEUE, 1);
     let table = [
         (
+            "failure_policy",
+            v1::ReceiveRequest {
+                failure_policy: 9,
+                ..good.clone()
+            },
+        ),
+        (
             "messages_max",
             v1::ReceiveRequest {
                 messages_max: 1001,

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use millrace_cluster::{ANSWER_BYTES_MAX, Delivered, QueueDeclaration, Receive, Settle, SettleTag};
+use millrace_cluster::{
+    ANSWER_BYTES_MAX, Delivered, FailurePolicy, QueueDeclaration, Receive, Settle, SettleTag,
+};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal};
 use prost::Message as _;
@@ -66,6 +68,7 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
             |wait| Duration::from_secs(wait.into()),
         ),
         lease: visibility.map(|seconds| Duration::from_secs(seconds.max(1).into())),
+        policy: FailurePolicy::Count,
     };
     let mut memory = None;
     let room = |bytes: u64| {

@@ -116,8 +116,9 @@ pub async fn the_batch_of_a_dead_consumer_goes_to_its_successor<F: Front>() -> R
         first.driver.die().await?;
         fixture.tell("the consumer is dead");
 
-        // The messages may be suspects now, which come one at a time. So the successor accepts each
-        // at once, and does not gather them.
+        // Some programs settle nothing before they have a whole batch.
+        let batch = successor.gather(BATCH).await?;
+        successor.accept(&batch).await?;
         fixture.drain(&mut successor).await?;
         let again = fixture.judge().await?.redelivered;
         ensure!(again >= BATCH as u64, "only {again} were delivered again");

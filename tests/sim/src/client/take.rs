@@ -104,6 +104,10 @@ impl Client {
             bytes_max: RECEIVE_BYTES_MAX,
             wait: Duration::from_millis(options.wait_ms),
             lease: options.lease_ms.map(Duration::from_millis),
+            policy: match options.messages_max % 2 {
+                0 => millrace_node::FailurePolicy::Suspect,
+                _ => millrace_node::FailurePolicy::Count,
+            },
         };
         self.state.watch.with(|state| {
             *state.facts.unanswered.entry(log).or_default() += 1;

@@ -11,6 +11,7 @@ use millrace_types::{ErrorCode, Refusal, SUSPECTS_LEVEL, SessionId};
 
 use super::DataShard;
 use crate::consumer::connection::{Connection, Health, Notice};
+use crate::consumer::policy::FailurePolicy;
 use crate::node::figures::LeaseEnd;
 use crate::worker::input::Proposal;
 
@@ -134,6 +135,7 @@ impl DataShard {
     fn note_gone(&mut self, connection: &Connection, epoch: u32, now: Instant) {
         if self.knows_suspects() {
             let verdicts = connection.judge_all(now);
+            let verdicts = self.work.losses.spare_first(connection.queue, verdicts);
             self.propose_sent(sent_leases(connection, epoch, verdicts), now);
         } else {
             self.note_all_sent(connection, epoch, now);
@@ -170,6 +172,7 @@ impl DataShard {
                         true => connection.judge_due(&due, now),
                         false => vec![(Blame::Undecided, connection.split_sent(&held))],
                     };
+                    let verdicts = self.work.losses.spare_first(connection.queue, verdicts);
                     sent.extend(sent_leases(connection, connection.epoch(), verdicts));
                 }
                 None if knows_suspects => sent.extend(self.judge_unconnected(owner, &due)),
@@ -187,6 +190,7 @@ impl DataShard {
     /// call may not have arrived.
     fn judge_unconnected(&mut self, owner: SessionId, due: &[DueLease]) -> Vec<SentLeases> {
         let is_unheard = self.work.unheard.remove(&owner);
+        let has_suspects = due.len() > 1 && FailurePolicy::of_call(owner) == FailurePolicy::Suspect;
         let mut verdicts: BTreeMap<Blame, Vec<LeaseId>> = BTreeMap::new();
         for lease in due.iter().filter(|lease| lease.is_sent) {
             let is_call = lease.epoch.is_none();
@@ -195,7 +199,7 @@ impl DataShard {
                 Blame::Undecided if is_unheard && lease.held.acquired <= UNHEARD_MAX => {
                     Blame::Spared
                 }
-                Blame::Undecided if due.len() > 1 => Blame::Suspected,
+                Blame::Undecided if has_suspects => Blame::Suspected,
                 Blame::Undecided => Blame::Failed,
                 // This was decided when the client disconnected.
                 _ => continue,
@@ -212,6 +216,7 @@ impl DataShard {
             queue: first.epoch.is_none().then_some(first.queue),
             blame,
         };
+        let verdicts = self.work.losses.spare_first(first.queue, verdicts);
         verdicts.into_iter().map(of).collect()
     }
 

@@ -23,6 +23,60 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// What the end of a lease means for a message. The loss of a broker never counts as a failure.
+type FailurePolicy int32
+
+const (
+	// The same as `SUSPECT`.
+	FailurePolicy_FAILURE_POLICY_UNSPECIFIED FailurePolicy = 0
+	// A lone message has failed. Of several, any may have crashed the consumer: they come back together
+	// the first time, and are delivered alone after the second.
+	FailurePolicy_FAILURE_POLICY_SUSPECT FailurePolicy = 1
+	// Each message has failed, as in Amazon SQS.
+	FailurePolicy_FAILURE_POLICY_COUNT FailurePolicy = 2
+)
+
+// Enum value maps for FailurePolicy.
+var (
+	FailurePolicy_name = map[int32]string{
+		0: "FAILURE_POLICY_UNSPECIFIED",
+		1: "FAILURE_POLICY_SUSPECT",
+		2: "FAILURE_POLICY_COUNT",
+	}
+	FailurePolicy_value = map[string]int32{
+		"FAILURE_POLICY_UNSPECIFIED": 0,
+		"FAILURE_POLICY_SUSPECT":     1,
+		"FAILURE_POLICY_COUNT":       2,
+	}
+)
+
+func (x FailurePolicy) Enum() *FailurePolicy {
+	p := new(FailurePolicy)
+	*p = x
+	return p
+}
+
+func (x FailurePolicy) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (FailurePolicy) Descriptor() protoreflect.EnumDescriptor {
+	return file_millrace_v1_consumer_proto_enumTypes[0].Descriptor()
+}
+
+func (FailurePolicy) Type() protoreflect.EnumType {
+	return &file_millrace_v1_consumer_proto_enumTypes[0]
+}
+
+func (x FailurePolicy) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use FailurePolicy.Descriptor instead.
+func (FailurePolicy) EnumDescriptor() ([]byte, []int) {
+	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{0}
+}
+
 type Settlement_Outcome int32
 
 const (
@@ -71,11 +125,11 @@ func (x Settlement_Outcome) String() string {
 }
 
 func (Settlement_Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_consumer_proto_enumTypes[0].Descriptor()
+	return file_millrace_v1_consumer_proto_enumTypes[1].Descriptor()
 }
 
 func (Settlement_Outcome) Type() protoreflect.EnumType {
-	return &file_millrace_v1_consumer_proto_enumTypes[0]
+	return &file_millrace_v1_consumer_proto_enumTypes[1]
 }
 
 func (x Settlement_Outcome) Number() protoreflect.EnumNumber {
@@ -137,11 +191,11 @@ func (x PeekedMessage_State) String() string {
 }
 
 func (PeekedMessage_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_consumer_proto_enumTypes[1].Descriptor()
+	return file_millrace_v1_consumer_proto_enumTypes[2].Descriptor()
 }
 
 func (PeekedMessage_State) Type() protoreflect.EnumType {
-	return &file_millrace_v1_consumer_proto_enumTypes[1]
+	return &file_millrace_v1_consumer_proto_enumTypes[2]
 }
 
 func (x PeekedMessage_State) Number() protoreflect.EnumNumber {
@@ -1259,7 +1313,9 @@ type ReceiveRequest struct {
 	// `delivery.receiveWait`.
 	Wait *durationpb.Duration `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`
 	// Length of the leases, 1 s to 12 h; if unset, the queue's `delivery.ackDeadline`.
-	Lease         *durationpb.Duration `protobuf:"bytes,5,opt,name=lease,proto3" json:"lease,omitempty"`
+	Lease *durationpb.Duration `protobuf:"bytes,5,opt,name=lease,proto3" json:"lease,omitempty"`
+	// What it means that the leases end without a settlement. Brokers before version 0.3.0 ignore it.
+	FailurePolicy FailurePolicy `protobuf:"varint,6,opt,name=failure_policy,json=failurePolicy,proto3,enum=millrace.v1.FailurePolicy" json:"failure_policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1327,6 +1383,13 @@ func (x *ReceiveRequest) GetLease() *durationpb.Duration {
 		return x.Lease
 	}
 	return nil
+}
+
+func (x *ReceiveRequest) GetFailurePolicy() FailurePolicy {
+	if x != nil {
+		return x.FailurePolicy
+	}
+	return FailurePolicy_FAILURE_POLICY_UNSPECIFIED
 }
 
 type ReceiveResponse struct {
@@ -1766,13 +1829,14 @@ const file_millrace_v1_consumer_proto_rawDesc = "" +
 	"\x04Ping\" \n" +
 	"\n" +
 	"LeasesLost\x12\x12\n" +
-	"\x04tags\x18\x01 \x03(\fR\x04tags\"\xca\x01\n" +
+	"\x04tags\x18\x01 \x03(\fR\x04tags\"\x8d\x02\n" +
 	"\x0eReceiveRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12!\n" +
 	"\fmessages_max\x18\x02 \x01(\rR\vmessagesMax\x12\x1b\n" +
 	"\tbytes_max\x18\x03 \x01(\x04R\bbytesMax\x12-\n" +
 	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12/\n" +
-	"\x05lease\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x05lease\"H\n" +
+	"\x05lease\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12A\n" +
+	"\x0efailure_policy\x18\x06 \x01(\x0e2\x1a.millrace.v1.FailurePolicyR\rfailurePolicy\"H\n" +
 	"\x0fReceiveResponse\x125\n" +
 	"\n" +
 	"deliveries\x18\x01 \x03(\v2\x15.millrace.v1.DeliveryR\n" +
@@ -1807,7 +1871,11 @@ const file_millrace_v1_consumer_proto_rawDesc = "" +
 	"\x05DYING\x10\x04\x12\v\n" +
 	"\aBLOCKED\x10\x05\x12\n" +
 	"\n" +
-	"\x06PARKED\x10\x062\x95\x02\n" +
+	"\x06PARKED\x10\x06*e\n" +
+	"\rFailurePolicy\x12\x1e\n" +
+	"\x1aFAILURE_POLICY_UNSPECIFIED\x10\x00\x12\x1a\n" +
+	"\x16FAILURE_POLICY_SUSPECT\x10\x01\x12\x18\n" +
+	"\x14FAILURE_POLICY_COUNT\x10\x022\x95\x02\n" +
 	"\bConsumer\x12C\n" +
 	"\aConsume\x12\x19.millrace.v1.ConsumeFrame\x1a\x19.millrace.v1.ConsumeReply(\x010\x01\x12D\n" +
 	"\aReceive\x12\x1b.millrace.v1.ReceiveRequest\x1a\x1c.millrace.v1.ReceiveResponse\x12A\n" +
@@ -1826,86 +1894,88 @@ func file_millrace_v1_consumer_proto_rawDescGZIP() []byte {
 	return file_millrace_v1_consumer_proto_rawDescData
 }
 
-var file_millrace_v1_consumer_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_millrace_v1_consumer_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
 var file_millrace_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_millrace_v1_consumer_proto_goTypes = []any{
-	(Settlement_Outcome)(0),       // 0: millrace.v1.Settlement.Outcome
-	(PeekedMessage_State)(0),      // 1: millrace.v1.PeekedMessage.State
-	(*Delivery)(nil),              // 2: millrace.v1.Delivery
-	(*ConsumeFrame)(nil),          // 3: millrace.v1.ConsumeFrame
-	(*ConsumeOpen)(nil),           // 4: millrace.v1.ConsumeOpen
-	(*ConsumeCredit)(nil),         // 5: millrace.v1.ConsumeCredit
-	(*Settlement)(nil),            // 6: millrace.v1.Settlement
-	(*SettleBatch)(nil),           // 7: millrace.v1.SettleBatch
-	(*SettleResults)(nil),         // 8: millrace.v1.SettleResults
-	(*SettleRefusal)(nil),         // 9: millrace.v1.SettleRefusal
-	(*Pong)(nil),                  // 10: millrace.v1.Pong
-	(*ConsumeClose)(nil),          // 11: millrace.v1.ConsumeClose
-	(*ConsumeReply)(nil),          // 12: millrace.v1.ConsumeReply
-	(*ConsumeOpened)(nil),         // 13: millrace.v1.ConsumeOpened
-	(*Deliveries)(nil),            // 14: millrace.v1.Deliveries
-	(*Ping)(nil),                  // 15: millrace.v1.Ping
-	(*LeasesLost)(nil),            // 16: millrace.v1.LeasesLost
-	(*ReceiveRequest)(nil),        // 17: millrace.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),       // 18: millrace.v1.ReceiveResponse
-	(*SettleRequest)(nil),         // 19: millrace.v1.SettleRequest
-	(*SettleResponse)(nil),        // 20: millrace.v1.SettleResponse
-	(*PeekRequest)(nil),           // 21: millrace.v1.PeekRequest
-	(*PeekResponse)(nil),          // 22: millrace.v1.PeekResponse
-	(*PeekedMessage)(nil),         // 23: millrace.v1.PeekedMessage
-	(*Message)(nil),               // 24: millrace.v1.Message
-	(*timestamppb.Timestamp)(nil), // 25: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 26: google.protobuf.Duration
-	(*Error)(nil),                 // 27: millrace.v1.Error
-	(*Drain)(nil),                 // 28: millrace.v1.Drain
+	(FailurePolicy)(0),            // 0: millrace.v1.FailurePolicy
+	(Settlement_Outcome)(0),       // 1: millrace.v1.Settlement.Outcome
+	(PeekedMessage_State)(0),      // 2: millrace.v1.PeekedMessage.State
+	(*Delivery)(nil),              // 3: millrace.v1.Delivery
+	(*ConsumeFrame)(nil),          // 4: millrace.v1.ConsumeFrame
+	(*ConsumeOpen)(nil),           // 5: millrace.v1.ConsumeOpen
+	(*ConsumeCredit)(nil),         // 6: millrace.v1.ConsumeCredit
+	(*Settlement)(nil),            // 7: millrace.v1.Settlement
+	(*SettleBatch)(nil),           // 8: millrace.v1.SettleBatch
+	(*SettleResults)(nil),         // 9: millrace.v1.SettleResults
+	(*SettleRefusal)(nil),         // 10: millrace.v1.SettleRefusal
+	(*Pong)(nil),                  // 11: millrace.v1.Pong
+	(*ConsumeClose)(nil),          // 12: millrace.v1.ConsumeClose
+	(*ConsumeReply)(nil),          // 13: millrace.v1.ConsumeReply
+	(*ConsumeOpened)(nil),         // 14: millrace.v1.ConsumeOpened
+	(*Deliveries)(nil),            // 15: millrace.v1.Deliveries
+	(*Ping)(nil),                  // 16: millrace.v1.Ping
+	(*LeasesLost)(nil),            // 17: millrace.v1.LeasesLost
+	(*ReceiveRequest)(nil),        // 18: millrace.v1.ReceiveRequest
+	(*ReceiveResponse)(nil),       // 19: millrace.v1.ReceiveResponse
+	(*SettleRequest)(nil),         // 20: millrace.v1.SettleRequest
+	(*SettleResponse)(nil),        // 21: millrace.v1.SettleResponse
+	(*PeekRequest)(nil),           // 22: millrace.v1.PeekRequest
+	(*PeekResponse)(nil),          // 23: millrace.v1.PeekResponse
+	(*PeekedMessage)(nil),         // 24: millrace.v1.PeekedMessage
+	(*Message)(nil),               // 25: millrace.v1.Message
+	(*timestamppb.Timestamp)(nil), // 26: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 27: google.protobuf.Duration
+	(*Error)(nil),                 // 28: millrace.v1.Error
+	(*Drain)(nil),                 // 29: millrace.v1.Drain
 }
 var file_millrace_v1_consumer_proto_depIdxs = []int32{
-	24, // 0: millrace.v1.Delivery.message:type_name -> millrace.v1.Message
-	25, // 1: millrace.v1.Delivery.enqueued_at:type_name -> google.protobuf.Timestamp
-	26, // 2: millrace.v1.Delivery.lease:type_name -> google.protobuf.Duration
-	4,  // 3: millrace.v1.ConsumeFrame.open:type_name -> millrace.v1.ConsumeOpen
-	5,  // 4: millrace.v1.ConsumeFrame.credit:type_name -> millrace.v1.ConsumeCredit
-	7,  // 5: millrace.v1.ConsumeFrame.settle:type_name -> millrace.v1.SettleBatch
-	10, // 6: millrace.v1.ConsumeFrame.pong:type_name -> millrace.v1.Pong
-	11, // 7: millrace.v1.ConsumeFrame.close:type_name -> millrace.v1.ConsumeClose
-	5,  // 8: millrace.v1.ConsumeOpen.credit:type_name -> millrace.v1.ConsumeCredit
-	26, // 9: millrace.v1.ConsumeOpen.lease:type_name -> google.protobuf.Duration
-	0,  // 10: millrace.v1.Settlement.outcome:type_name -> millrace.v1.Settlement.Outcome
-	26, // 11: millrace.v1.Settlement.delay:type_name -> google.protobuf.Duration
-	26, // 12: millrace.v1.Settlement.lease:type_name -> google.protobuf.Duration
-	6,  // 13: millrace.v1.SettleBatch.settlements:type_name -> millrace.v1.Settlement
-	9,  // 14: millrace.v1.SettleResults.refused:type_name -> millrace.v1.SettleRefusal
-	27, // 15: millrace.v1.SettleRefusal.error:type_name -> millrace.v1.Error
-	13, // 16: millrace.v1.ConsumeReply.opened:type_name -> millrace.v1.ConsumeOpened
-	14, // 17: millrace.v1.ConsumeReply.deliveries:type_name -> millrace.v1.Deliveries
-	8,  // 18: millrace.v1.ConsumeReply.results:type_name -> millrace.v1.SettleResults
-	15, // 19: millrace.v1.ConsumeReply.ping:type_name -> millrace.v1.Ping
-	16, // 20: millrace.v1.ConsumeReply.lost:type_name -> millrace.v1.LeasesLost
-	28, // 21: millrace.v1.ConsumeReply.drain:type_name -> millrace.v1.Drain
-	26, // 22: millrace.v1.ConsumeOpened.session_ttl:type_name -> google.protobuf.Duration
-	2,  // 23: millrace.v1.Deliveries.deliveries:type_name -> millrace.v1.Delivery
-	26, // 24: millrace.v1.ReceiveRequest.wait:type_name -> google.protobuf.Duration
-	26, // 25: millrace.v1.ReceiveRequest.lease:type_name -> google.protobuf.Duration
-	2,  // 26: millrace.v1.ReceiveResponse.deliveries:type_name -> millrace.v1.Delivery
-	6,  // 27: millrace.v1.SettleRequest.settlements:type_name -> millrace.v1.Settlement
-	9,  // 28: millrace.v1.SettleResponse.refused:type_name -> millrace.v1.SettleRefusal
-	23, // 29: millrace.v1.PeekResponse.messages:type_name -> millrace.v1.PeekedMessage
-	24, // 30: millrace.v1.PeekedMessage.message:type_name -> millrace.v1.Message
-	1,  // 31: millrace.v1.PeekedMessage.state:type_name -> millrace.v1.PeekedMessage.State
-	25, // 32: millrace.v1.PeekedMessage.enqueued_at:type_name -> google.protobuf.Timestamp
-	3,  // 33: millrace.v1.Consumer.Consume:input_type -> millrace.v1.ConsumeFrame
-	17, // 34: millrace.v1.Consumer.Receive:input_type -> millrace.v1.ReceiveRequest
-	19, // 35: millrace.v1.Consumer.Settle:input_type -> millrace.v1.SettleRequest
-	21, // 36: millrace.v1.Consumer.Peek:input_type -> millrace.v1.PeekRequest
-	12, // 37: millrace.v1.Consumer.Consume:output_type -> millrace.v1.ConsumeReply
-	18, // 38: millrace.v1.Consumer.Receive:output_type -> millrace.v1.ReceiveResponse
-	20, // 39: millrace.v1.Consumer.Settle:output_type -> millrace.v1.SettleResponse
-	22, // 40: millrace.v1.Consumer.Peek:output_type -> millrace.v1.PeekResponse
-	37, // [37:41] is the sub-list for method output_type
-	33, // [33:37] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	25, // 0: millrace.v1.Delivery.message:type_name -> millrace.v1.Message
+	26, // 1: millrace.v1.Delivery.enqueued_at:type_name -> google.protobuf.Timestamp
+	27, // 2: millrace.v1.Delivery.lease:type_name -> google.protobuf.Duration
+	5,  // 3: millrace.v1.ConsumeFrame.open:type_name -> millrace.v1.ConsumeOpen
+	6,  // 4: millrace.v1.ConsumeFrame.credit:type_name -> millrace.v1.ConsumeCredit
+	8,  // 5: millrace.v1.ConsumeFrame.settle:type_name -> millrace.v1.SettleBatch
+	11, // 6: millrace.v1.ConsumeFrame.pong:type_name -> millrace.v1.Pong
+	12, // 7: millrace.v1.ConsumeFrame.close:type_name -> millrace.v1.ConsumeClose
+	6,  // 8: millrace.v1.ConsumeOpen.credit:type_name -> millrace.v1.ConsumeCredit
+	27, // 9: millrace.v1.ConsumeOpen.lease:type_name -> google.protobuf.Duration
+	1,  // 10: millrace.v1.Settlement.outcome:type_name -> millrace.v1.Settlement.Outcome
+	27, // 11: millrace.v1.Settlement.delay:type_name -> google.protobuf.Duration
+	27, // 12: millrace.v1.Settlement.lease:type_name -> google.protobuf.Duration
+	7,  // 13: millrace.v1.SettleBatch.settlements:type_name -> millrace.v1.Settlement
+	10, // 14: millrace.v1.SettleResults.refused:type_name -> millrace.v1.SettleRefusal
+	28, // 15: millrace.v1.SettleRefusal.error:type_name -> millrace.v1.Error
+	14, // 16: millrace.v1.ConsumeReply.opened:type_name -> millrace.v1.ConsumeOpened
+	15, // 17: millrace.v1.ConsumeReply.deliveries:type_name -> millrace.v1.Deliveries
+	9,  // 18: millrace.v1.ConsumeReply.results:type_name -> millrace.v1.SettleResults
+	16, // 19: millrace.v1.ConsumeReply.ping:type_name -> millrace.v1.Ping
+	17, // 20: millrace.v1.ConsumeReply.lost:type_name -> millrace.v1.LeasesLost
+	29, // 21: millrace.v1.ConsumeReply.drain:type_name -> millrace.v1.Drain
+	27, // 22: millrace.v1.ConsumeOpened.session_ttl:type_name -> google.protobuf.Duration
+	3,  // 23: millrace.v1.Deliveries.deliveries:type_name -> millrace.v1.Delivery
+	27, // 24: millrace.v1.ReceiveRequest.wait:type_name -> google.protobuf.Duration
+	27, // 25: millrace.v1.ReceiveRequest.lease:type_name -> google.protobuf.Duration
+	0,  // 26: millrace.v1.ReceiveRequest.failure_policy:type_name -> millrace.v1.FailurePolicy
+	3,  // 27: millrace.v1.ReceiveResponse.deliveries:type_name -> millrace.v1.Delivery
+	7,  // 28: millrace.v1.SettleRequest.settlements:type_name -> millrace.v1.Settlement
+	10, // 29: millrace.v1.SettleResponse.refused:type_name -> millrace.v1.SettleRefusal
+	24, // 30: millrace.v1.PeekResponse.messages:type_name -> millrace.v1.PeekedMessage
+	25, // 31: millrace.v1.PeekedMessage.message:type_name -> millrace.v1.Message
+	2,  // 32: millrace.v1.PeekedMessage.state:type_name -> millrace.v1.PeekedMessage.State
+	26, // 33: millrace.v1.PeekedMessage.enqueued_at:type_name -> google.protobuf.Timestamp
+	4,  // 34: millrace.v1.Consumer.Consume:input_type -> millrace.v1.ConsumeFrame
+	18, // 35: millrace.v1.Consumer.Receive:input_type -> millrace.v1.ReceiveRequest
+	20, // 36: millrace.v1.Consumer.Settle:input_type -> millrace.v1.SettleRequest
+	22, // 37: millrace.v1.Consumer.Peek:input_type -> millrace.v1.PeekRequest
+	13, // 38: millrace.v1.Consumer.Consume:output_type -> millrace.v1.ConsumeReply
+	19, // 39: millrace.v1.Consumer.Receive:output_type -> millrace.v1.ReceiveResponse
+	21, // 40: millrace.v1.Consumer.Settle:output_type -> millrace.v1.SettleResponse
+	23, // 41: millrace.v1.Consumer.Peek:output_type -> millrace.v1.PeekResponse
+	38, // [38:42] is the sub-list for method output_type
+	34, // [34:38] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_millrace_v1_consumer_proto_init() }
@@ -1937,7 +2007,7 @@ func file_millrace_v1_consumer_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_consumer_proto_rawDesc), len(file_millrace_v1_consumer_proto_rawDesc)),
-			NumEnums:      2,
+			NumEnums:      3,
 			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,

@@ -214,6 +214,7 @@ impl Story {
                 bytes_max: 1 << 20,
                 wait: span(10 * SECOND),
                 lease: lease.and_then(span),
+                ..ReceiveRequest::default()
             };
             taken.extend(consumer.receive(request).await?.into_inner().deliveries);
             Ok(taken.clone().try_into().ok())
