@@ -160,6 +160,9 @@ impl Policy {
         }
         let principal = |proof| Arc::new(Principal::new(&*user.name, user.groups.clone(), proof));
         if let Some(token) = &user.token {
+            if token.reveal().is_empty() {
+                return Err((".tokenFile", "is empty"));
+            }
             let fingerprint = fingerprints.of(token.reveal().as_bytes());
             let before = self.users.insert(fingerprint, principal(Proof::UserToken));
             if let Some(before) = before {

@@ -313,6 +313,11 @@ mod tests {
         assert_eq!(known("first").unwrap_err(), Unproven::Unknown);
         known("second").unwrap();
 
+        fs::write(dir.path().join("ann.token"), " \n").unwrap();
+        let error = watch.look().unwrap_err().to_string();
+        assert!(error.contains("users[0].tokenFile: is empty"), "{error}");
+        known("").unwrap_err();
+
         fs::write(&path, "mode: Open\nusers: [{nam: ann}]\n").unwrap();
         let error = watch.look().unwrap_err().to_string();
         assert!(
