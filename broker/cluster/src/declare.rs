@@ -10,7 +10,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::catalogue::QueueBinding;
+use millrace_access::Verb;
+use millrace_engine::catalogue::{Declared, DeclaredSpec, QueueBinding};
 use millrace_node::{Deletion, MESSAGES_MAX, Wanted};
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
@@ -48,6 +49,8 @@ impl Cluster {
         for asked in objects {
             let object = topology::declared_by_client(&asked)?;
             self.admit_owner(caller, &object.address).await?;
+            self.admit_dead_letters(caller, dead_letter_queue(&object))
+                .await?;
             let namespace = object.address.namespace();
             quotas.insert(namespace.to_owned(), self.quota(namespace)?);
             let compare = move |existing: &Bytes| defaults::compare(&asked, existing);
@@ -74,13 +77,25 @@ impl Cluster {
         let address = topology::declarable(&address.to_string())?;
         self.admit_owner(caller, &address).await?;
         self.quota(address.namespace())?;
+        // Rights cannot be awaited inside of the change, so its target is found out before.
+        let mut blank = v1::QueueSpec::default();
+        change(&mut blank);
+        let admitted = blank.dead_letter.and_then(|it| it.queue.parse().ok());
+        self.admit_dead_letters(caller, admitted.as_ref()).await?;
         let changed = |existing: &Bytes| {
             let object = v1::TopologyObject::decode(existing.clone());
             let mut object = object.map_err(defaults::unreadable)?;
+            let before = topology::declared_by_client(&object)?;
             if let Some(Spec::Queue(spec)) = &mut object.spec {
                 change(spec);
             }
-            topology::declared_by_client(&object)
+            let after = topology::declared_by_client(&object)?;
+            let allowed = [None, admitted.as_ref(), dead_letter_queue(&before)];
+            if !allowed.contains(&dead_letter_queue(&after)) {
+                let text = "the right to the new dead-letter queue was not checked";
+                return Err(Refusal::new(ErrorCode::Internal, text));
+            }
+            Ok(after)
         };
         self.broker().redeclare(&address, &changed).await
     }
@@ -145,6 +160,19 @@ impl Cluster {
         self.broker().bind(made, removed).await
     }
 
+    /// Checks that a client may put messages into the queue that it names for its dead letters.
+    async fn admit_dead_letters(
+        &self,
+        caller: &Caller,
+        target: Option<&Address>,
+    ) -> Result<(), Refusal> {
+        if let Some(target) = target {
+            self.admit_by(caller, &[Verb::Publish, Verb::Manage], target)
+                .await?;
+        }
+        Ok(())
+    }
+
     /// How many queues and topics clients may have in a namespace.
     ///
     /// # Errors
@@ -161,6 +189,14 @@ impl Cluster {
             }
             quota => Ok(quota),
         }
+    }
+}
+
+/// The dead-letter queue that a declaration names, if it is not the queue's own.
+const fn dead_letter_queue(declared: &Declared) -> Option<&Address> {
+    match &declared.spec {
+        DeclaredSpec::Queue(queue) => queue.dead_letter.queue.as_ref(),
+        DeclaredSpec::Topic(_) => None,
     }
 }
 

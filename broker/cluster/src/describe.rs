@@ -1,7 +1,7 @@
 //! Lists and describes queues and topics. Changes nothing.
 
 use futures::future::join_all;
-use millrace_access::Verb;
+use millrace_access::{Mode, Verb};
 use millrace_node::{Broker, Description, List, Listed};
 use millrace_proto::v1;
 use millrace_types::{Address, Refusal};
@@ -13,22 +13,33 @@ use crate::read::READING;
 use crate::remote::Remote;
 use crate::wire;
 
+/// Number of objects for which a list checks the caller's right at the same time.
+const CHECKED_AT_ONCE: usize = 256;
+
 impl Cluster {
     /// Returns a page of the queues and topics that are declared or kept, as far as the caller may
-    /// browse them. A page without any can be followed by others.
+    /// browse them. The next page begins after one of these, so its token names nothing hidden.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT`; `SHARD_UNAVAILABLE` if the catalogue cannot be read.
-    pub async fn list(&self, caller: &Caller, list: List) -> Result<Listed, Refusal> {
+    pub async fn list(&self, caller: &Caller, mut list: List) -> Result<Listed, Refusal> {
         let caller = &self.admit_known(caller).await?;
-        let mut listed = self.broker().list(list).await?;
-        let mut seen = Vec::with_capacity(listed.items.len());
-        for item in &listed.items {
-            seen.push(self.may_see(caller, &item.address));
+        if self.access().mode() != Mode::Enforce {
+            return self.broker().list(list).await;
         }
-        let mut seen = join_all(seen).await.into_iter();
-        listed.items.retain(|_| seen.next().unwrap_or(false));
-        Ok(listed)
+        let mut visible = Vec::new();
+        loop {
+            let addresses = self.broker().addresses(&list, CHECKED_AT_ONCE)?;
+            let is_last = addresses.len() < CHECKED_AT_ONCE;
+            list.after = addresses.last().cloned();
+            let seen = join_all(addresses.iter().map(|one| self.may_see(caller, one))).await;
+            let checked = addresses.into_iter().zip(seen);
+            visible.extend(checked.filter_map(|(address, is_seen)| is_seen.then_some(address)));
+            if is_last || visible.len() > list.objects_max {
+                return Ok(self.broker().page(visible, list.objects_max).await);
+            }
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Describes one queue or topic in full. The leader of a queue describes it, because only the

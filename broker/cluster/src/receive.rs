@@ -50,13 +50,15 @@ impl Cluster {
     /// read. One message is returned in any case.
     ///
     /// # Errors
-    /// The refusal.
+    /// The refusal, also if the caller loses its right while it waits.
     pub async fn receive(
         &self,
         caller: &Caller,
         receive: Receive,
         room: impl FnMut(u64) -> u64 + Send,
     ) -> Result<Vec<Delivered>, Refusal> {
+        let right = (&[Verb::Consume][..], receive.address.clone());
+        let mut lapse = self.lapse(caller, Some(right));
         let caller = &self.admit(caller, Verb::Consume, &receive.address).await?;
         let shard = self.broker().queue_shard(&receive.address).await?;
         // Stop waiting before the caller's deadline. Otherwise, the call could lease messages for a
@@ -71,7 +73,11 @@ impl Cluster {
             until,
             room,
         };
-        self.at_leader(caller, shard, call).await
+        tokio::select! {
+            biased;
+            refusal = lapse.ended() => Err(refusal),
+            answer = self.at_leader(caller, shard, call) => answer,
+        }
     }
 
     /// Guards an answer with messages until it is sent to the caller of [`Cluster::receive`]. If it

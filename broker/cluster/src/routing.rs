@@ -7,6 +7,7 @@ use millrace_types::{Address, Refusal, ShardId};
 
 use crate::caller::Caller;
 use crate::cluster::Cluster;
+use crate::door::Lapse;
 
 impl Cluster {
     /// The current leaders, and the client addresses of the nodes.
@@ -18,10 +19,10 @@ impl Cluster {
         Ok(self.broker().map())
     }
 
-    /// Notifies of changes of the map.
+    /// Notifies of changes of the map, and of the end of the caller's login.
     #[must_use]
-    pub fn map_changes(&self, _caller: &Caller) -> MapChanges {
-        self.broker().map_changes()
+    pub fn map_changes(&self, caller: &Caller) -> (MapChanges, Lapse) {
+        (self.broker().map_changes(), self.lapse(caller, None))
     }
 
     /// The shard of a queue, or the shards of a topic's partitions, ordered by partition.

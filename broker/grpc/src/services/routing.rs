@@ -76,7 +76,7 @@ async fn watch(
     outbox: Outbox<v1::RoutingState>,
 ) -> Result<(), Gone> {
     let stop = cluster.tasks().stop().clone();
-    let mut changes = cluster.map_changes(&caller);
+    let (mut changes, mut lapse) = cluster.map_changes(&caller);
     let mut told = None;
     loop {
         let now = match state(&cluster, &caller).await {
@@ -94,6 +94,10 @@ async fn watch(
             biased;
             () = stop.draining() => return Ok(()),
             () = outbox.closed() => return Err(Gone),
+            refusal = lapse.ended() => {
+                outbox.fail(refusal).await;
+                return Err(Gone);
+            }
             () = changes.next() => {}
         }
     }

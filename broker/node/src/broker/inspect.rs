@@ -41,6 +41,15 @@ impl Broker {
     /// # Errors
     /// `INVALID_ARGUMENT`; `SHARD_UNAVAILABLE` when the catalogue cannot be read.
     pub async fn list(&self, list: List) -> Result<Listed, Refusal> {
+        let addresses = self.addresses(&list, list.objects_max.saturating_add(1))?;
+        Ok(self.page(addresses, list.objects_max).await)
+    }
+
+    /// The first `count` addresses that `list` selects, whatever the size of its page.
+    ///
+    /// # Errors
+    /// As for `list`.
+    pub fn addresses(&self, list: &List, count: usize) -> Result<Vec<Address>, Refusal> {
         let limit = MESSAGES_MAX as usize;
         if !(1..=limit).contains(&list.objects_max) {
             let given = list.objects_max;
@@ -56,7 +65,7 @@ impl Broker {
             Some(after) => Box::new(topology.iter_after(after)),
             None => Box::new(topology.iter()),
         };
-        let mut page: Vec<(&Address, Object<'_>)> = all
+        let selected = all
             .filter(|(_, object)| match object.kind {
                 ObjectKind::Queue { .. } => list.queues,
                 ObjectKind::Topic { .. } => list.topics,
@@ -65,18 +74,23 @@ impl Broker {
                 list.namespace
                     .as_ref()
                     .is_none_or(|namespace| address.namespace() == namespace)
-            })
-            .take(list.objects_max + 1)
-            .collect();
-        let more = page.len() > list.objects_max;
-        page.truncate(list.objects_max);
-        let next = if more {
-            page.last().map(|(address, _)| (*address).clone())
-        } else {
-            None
-        };
+            });
+        Ok(selected
+            .take(count)
+            .map(|(address, _)| address.clone())
+            .collect())
+    }
+
+    /// The page with the first `objects_max` of these addresses. If there are more, it has a next.
+    pub async fn page(&self, mut addresses: Vec<Address>, objects_max: usize) -> Listed {
+        let has_more = addresses.len() > objects_max;
+        addresses.truncate(objects_max);
+        let next = addresses.last().filter(|_| has_more).cloned();
+        let view = self.node.catalogue.view.borrow().clone();
+        let known = |address| Some((address, view.lookup(address)?));
+        let page: Vec<(&Address, Object<'_>)> = addresses.iter().filter_map(known).collect();
         let items = self.summaries(&view, &page).await;
-        Ok(Listed { items, next })
+        Listed { items, next }
     }
 
     async fn summaries(
