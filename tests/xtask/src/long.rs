@@ -46,6 +46,8 @@ pub(crate) enum Area {
     Simulation,
     /// The simulators have to find each bug that is switched on for them
     KnownBugs,
+    /// Every benchmark at a small size, to its end and without a lost message
+    Benchmarks,
     /// Every fuzz target for half a minute
     Fuzz,
 }
@@ -92,6 +94,9 @@ impl Area {
             Self::KnownBugs => {
                 let bugs = sim::Options::of_known_bugs();
                 report.run("known bugs", &[], || sim::run(house, &bugs));
+            }
+            Self::Benchmarks => {
+                report.run("benchmarks", &[], || nextest::run(house, Group::Benchmarks));
             }
             Self::Fuzz => _ = report.run("fuzz", &[Need::Cxx], || fuzz::check_all(house, 30)),
         }

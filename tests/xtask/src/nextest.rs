@@ -19,6 +19,8 @@ pub(crate) enum Group {
     Released,
     /// Clients of SQS other than today's boto3.
     SqsClients,
+    /// The benchmarks at a small size. They keep all cores busy.
+    Benchmarks,
     /// Installing, compiling and linting what is not Rust.
     Languages,
     /// The client libraries' own tests, and their conformance.
@@ -30,10 +32,11 @@ pub(crate) enum Group {
 }
 
 /// A test belongs to the first group whose filter selects it, so that none is forgotten.
-const GROUPS: [(Group, &str); 7] = [
+const GROUPS: [(Group, &str); 8] = [
     (Group::Simulator, "package(millrace-sim)"),
     (Group::Released, "binary(suite) & test(/^released::/)"),
     (Group::SqsClients, "binary(suite) & test(/^sqs_clients::/)"),
+    (Group::Benchmarks, "kind(test) & package(millrace-bench)"),
     (Group::Languages, "binary(suite) & test(/^prepare::/)"),
     (
         Group::Clients,
@@ -41,7 +44,7 @@ const GROUPS: [(Group, &str); 7] = [
     ),
     (
         Group::Processes,
-        "kind(test) & package(/^millrace(-bench|-cluster-tests)?$/)",
+        "kind(test) & package(/^millrace(-cluster-tests)?$/)",
     ),
     (Group::Crates, "all()"),
 ];
@@ -78,7 +81,7 @@ impl Group {
     fn threads(self) -> &'static str {
         match self {
             // These install what they need, or start several unoptimised brokers under load.
-            Self::Released | Self::SqsClients => "1",
+            Self::Released | Self::SqsClients | Self::Benchmarks => "1",
             _ => "num-cpus",
         }
     }

@@ -127,10 +127,7 @@ impl Part {
             }
             Self::Rust | Self::Languages => (&[], &["."]),
             Self::Simulation | Self::Costs => (&["millrace-sim"], &[]),
-            Self::Processes => (
-                &["millrace", "millrace-bench", "millrace-cluster-tests"],
-                &[],
-            ),
+            Self::Processes => (&["millrace", "millrace-cluster-tests"], &[]),
             Self::Crashes | Self::Clients => (&["millrace-cluster-tests"], &[]),
             Self::Testbed | Self::Kubernetes => (
                 &[
