@@ -11,6 +11,9 @@ use anyhow::{Context as _, Result};
 use crate::failures;
 use crate::house::show;
 
+/// Beginning of the line with the totals of nextest.
+const SUMMARY: &str = "Summary [";
+
 /// Numbers of passed, failed and skipped checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
@@ -58,7 +61,7 @@ impl Tally {
 
     /// Parses a line of output; `None` if it has no totals.
     fn parse(line: &str) -> Option<Self> {
-        if let Some(summary) = line.trim_start().strip_prefix("Summary [") {
+        if let Some(summary) = line.trim_start().strip_prefix(SUMMARY) {
             // What nextest calls skipped belongs to other parts.
             let (run, counts) = summary.split_once(" run: ")?;
             let (run, passed) = (
@@ -139,7 +142,12 @@ impl Tally {
     /// Adds up the totals in the output of a command. Adds a check for the command itself, if it
     /// has reported no totals, or has failed without a failed check.
     fn of_ended(output: &str, status: ExitStatus) -> Self {
-        let totals = output.lines().fold(None, Self::add_totals);
+        // Nextest shows the output of a failed test, which has totals of its own.
+        let is_summary = |line: &&str| line.trim_start().starts_with(SUMMARY);
+        let totals = match output.lines().rfind(is_summary) {
+            Some(summary) => Self::parse(summary),
+            None => output.lines().fold(None, Self::add_totals),
+        };
         let mut sum = totals.unwrap_or_default();
         if totals.is_none() || (!status.success() && sum.failed == 0) {
             sum += Self::of(status.success());
@@ -205,6 +213,14 @@ mod tests {
             });
             assert_eq!(Tally::parse(line), expected, "{line}");
         }
+    }
+
+    #[test]
+    fn a_test_that_fails_under_nextest_counts_once() {
+        let script = "echo 'test result: FAILED. 0 passed; 1 failed; 0 ignored'; \
+                      echo ' Summary [ 1s] 3 tests run: 2 passed, 1 failed' >&2; exit 100";
+        let sum = Tally::count(Command::new("sh").args(["-c", script])).unwrap();
+        assert_eq!((sum.passed, sum.failed), (2, 1));
     }
 
     #[test]

@@ -91,7 +91,10 @@ async fn java_programs_pass_checkstyle() -> Result<()> {
         fs::create_dir_all(copy.parent().context("a file is in a directory")?)?;
         fs::copy(cache::source(&file), copy)?;
     }
-    java::maven(project.path(), "checkstyle:check").await
+    // A quiet Maven would count the violations without naming them.
+    let goal = "checkstyle:check \
+                -Dorg.slf4j.simpleLogger.log.org.apache.maven.plugins.checkstyle=warn";
+    java::maven(project.path(), goal).await
 }
 
 #[test]
