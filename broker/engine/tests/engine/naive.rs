@@ -142,14 +142,20 @@ impl Naive {
         assert!(!self.frozen, "an orphan delivers nothing");
         assert!(self.leased() < IN_FLIGHT_MAX, "too many in flight");
         let offset = usize::try_from(delivery.offset.get()).unwrap();
+        let session = self.sessions.iter().find(|session| session.id == owner);
+        // A real `Receive` call has an id of its own, but the model's calls share a few. Each call
+        // is checked for a lone suspect where it is made.
+        let is_call = session.is_none();
         if self.messages[offset].is_suspect {
             assert_eq!(self.front_suspect(), Some(offset));
-            assert_eq!(self.held_by(owner), 0, "a suspect has company");
+            assert!(is_call || self.held_by(owner) == 0, "a suspect has company");
         } else {
             assert!(self.ready_together() > 0, "there are too many suspects");
-            assert!(!self.has_suspect(owner), "a suspect gets company");
+            assert!(
+                is_call || !self.has_suspect(owner),
+                "a suspect gets company"
+            );
         }
-        let session = self.sessions.iter().find(|session| session.id == owner);
         let lease_ms = session.and_then(|session| session.lease_ms);
         assert_eq!(delivery.lease_ms, lease_ms.unwrap_or(LEASE_MS));
         let message = &mut self.messages[offset];
