@@ -141,11 +141,9 @@ async fn answer(
     mut answer: Value,
     published: Published,
 ) -> Result<Value, Fault> {
-    // Only a FIFO queue recognises a message that it has already.
-    let Acknowledged { taken, .. } = published.map_err(|refusal| match is_fifo(queue) {
-        true => Fault::from(refusal),
-        false => Fault::not_repeated_if_applied(refusal),
-    })?;
+    // A message that a lost leader may have stored is sent again, also to a standard queue. An SDK
+    // would do the same, but can use up its attempts before the election.
+    let Acknowledged { taken, .. } = published?;
     if let Taken::Repeated(offsets) = &taken
         && let Some(first) = call.message_at(&queue.address, offsets.start).await
         && !first.id.is_empty()
