@@ -59,6 +59,7 @@ impl Ahead {
             | Command::ConfigurePartition { .. }
             | Command::Freeze { .. }
             | Command::Remove { .. }
+            | Command::Upgrade { .. }
             | Command::Manage { .. } => Self {
                 changes: 1,
                 ..Self::default()

@@ -10,14 +10,15 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, Count, DedupKey, LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, SESSION_LEASE_LEVEL,
-    SUSPECTS_LEVEL, SessionId, Stamp, Wall,
+    Address, Count, DedupKey, LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL,
+    SESSION_LEASE_LEVEL, SUSPECTS_LEVEL, SessionId, Stamp, Wall,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::{Needs, Parts, numbered};
 use crate::codec::with::with_fields;
 use crate::marks::Marks;
+use crate::semantics::Semantics;
 use crate::spec::{DeadLetters, PartitionSpec, Paused, QueueSpec};
 
 /// A command and the time at which it was proposed; together they are the whole header of an entry.
@@ -267,6 +268,13 @@ pub enum Command {
         #[serde(skip)]
         at: Wall,
     },
+    /// Switches the shard to newer rules, for good. A leader proposes it once the cluster has the
+    /// feature level for them, before any command that relies on them.
+    Upgrade {
+        /// The rules for all later entries.
+        #[serde(skip)]
+        semantics: Semantics,
+    },
 }
 
 numbered! { enum Command {
@@ -280,6 +288,7 @@ numbered! { enum Command {
     NoteSent { 1: sent },
     Manage { 1: change since PATTERNS_LEVEL },
     BeginAnew { 1: at since RESTORE_LEVEL },
+    Upgrade { 1: semantics since RULES_LEVEL },
 } }
 with_fields!(Command);
 

@@ -24,6 +24,7 @@ mod queue;
 mod refusal;
 pub mod routing;
 mod rules;
+mod semantics;
 mod session;
 mod shard;
 mod spans;
@@ -41,4 +42,5 @@ pub use limits::{
 };
 pub use partition::Partition;
 pub use queue::Queue;
+pub use semantics::Semantics;
 pub use shard::{FrozenShard, Shard};

@@ -40,6 +40,7 @@ use crate::dedup::Seen;
 use crate::outcome::{BodyChange, Effect};
 use crate::pool::Pool;
 use crate::rules::Paused;
+use crate::semantics::Semantics;
 use crate::session::Sessions;
 use crate::shard::Changes;
 use crate::spec::{DeadLetters, QueueSpec};
@@ -101,6 +102,9 @@ pub struct Queue {
     /// delivered. Computed, not stored.
     #[serde(skip)]
     unfinished: bool,
+    /// The rules of the queue's shard. Stored with the shard.
+    #[serde(skip)]
+    semantics: Semantics,
     /// `None` most of the time, to save memory.
     #[serde(skip)]
     notes: Option<Box<Notes>>,
@@ -170,8 +174,19 @@ impl Queue {
             retrying: None,
             sending: Chunks::new(),
             unfinished: false,
+            semantics: Semantics::Legacy,
             notes: None,
         }
+    }
+
+    pub(crate) const fn set_semantics(&mut self, semantics: Semantics) {
+        self.semantics = semantics;
+    }
+
+    /// The rules by which the queue applies the next entry.
+    #[must_use]
+    pub const fn semantics(&self) -> Semantics {
+        self.semantics
     }
 
     /// Applies a configuration, unless the queue has a newer one. An orphan is in use again; its

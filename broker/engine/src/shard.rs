@@ -9,6 +9,7 @@ mod publishing;
 mod restored;
 mod schedule;
 mod snapshot;
+mod upgrade;
 mod views;
 
 use alloc::collections::BTreeMap;
@@ -25,6 +26,7 @@ use crate::partition::Partition;
 use crate::pool::Pool;
 use crate::queue::{AcquireLimits, Arrivals, Move, Queue};
 use crate::refusal;
+use crate::semantics::Semantics;
 use crate::spec::QueueSpec;
 
 use schedule::Schedule;
@@ -40,6 +42,7 @@ pub struct Shard {
     applied: LogIndex,
     stamp: Stamp,
     configured: u64,
+    semantics: Semantics,
     queues: Logs<Queue>,
     partitions: Logs<Partition>,
     /// Number of leaders so far. A queue with a lower number has not changed under the present
@@ -83,6 +86,7 @@ impl Shard {
                 elapsed: Elapsed::from_millis(0),
             },
             configured: 0,
+            semantics: Semantics::Legacy,
             queues: Chunks::new(),
             partitions: Chunks::new(),
             leaders: 0,
@@ -177,6 +181,7 @@ impl Shard {
                 self.begin_anew(*at, changes);
                 Outcome::Done
             }
+            Command::Upgrade { semantics } => self.upgrade(*semantics, changes),
             Command::Trim { partition, first } => self.trim(*partition, *first, changes),
             Command::Lead => {
                 self.leaders = self.leaders.saturating_add(1);

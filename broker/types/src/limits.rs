@@ -2,7 +2,7 @@
 
 /// Feature level that this build supports. A cluster uses the highest level that all of its nodes
 /// support.
-pub const FEATURE_LEVEL: u32 = 3;
+pub const FEATURE_LEVEL: u32 = 4;
 /// Feature level from which on a publish can be acknowledged as soon as a majority has it in
 /// memory. Nodes of an earlier level send no receipts. When they forward a publish, they take such
 /// an acknowledgement for a weaker one.
@@ -26,6 +26,11 @@ pub const PEER_CALLS_LEVEL: u32 = 3;
 /// queues can do more than hand out messages in their order: delay, expire, prefer, pause, park,
 /// and start bindings later.
 pub const PATTERNS_LEVEL: u32 = 3;
+/// Feature level from which on shards follow the rules of queues that `docs/queues.md` describes.
+/// Below it, they decide as version 0.2.0 does.
+pub const RULES_LEVEL: u32 = 4;
+/// Feature level from which on nodes take the private call for new operations on their peer port.
+pub const OPERATIONS_LEVEL: u32 = 4;
 /// Highest priority that queues tell apart. Ten levels, as in JMS and Celery.
 pub const PRIORITY_MAX: u8 = 9;
 /// Feature level from which on messages have binary and empty keys, no payload, nested headers, a

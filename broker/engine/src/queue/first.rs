@@ -56,6 +56,7 @@ impl From<QueueV1> for Queue {
             retrying: None,
             sending: Chunks::new(),
             unfinished: false,
+            semantics: crate::Semantics::Legacy,
             notes: None,
         }
     }

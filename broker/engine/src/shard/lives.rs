@@ -75,7 +75,8 @@ impl Shard {
                 // The command is a repetition, and the queue has been removed since.
                 return;
             }
-            let queue = Queue::new(log, &configuration);
+            let mut queue = Queue::new(log, &configuration);
+            queue.set_semantics(self.semantics);
             self.queues.insert(log, Arc::new(queue));
         }
         self.on_queue(log, changes, |queue, _| {

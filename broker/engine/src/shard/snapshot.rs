@@ -7,7 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::{LogId, LogIndex, SessionId, ShardId, Stamp};
+use millrace_types::{LogId, LogIndex, RULES_LEVEL, SessionId, ShardId, Stamp};
 use serde::{Deserialize, Serialize};
 
 use super::{Logs, Shard};
@@ -15,6 +15,7 @@ use crate::codec::fields::numbered;
 use crate::codec::{self, DecodeError};
 use crate::partition::Partition;
 use crate::queue::{Arrivals, Queue};
+use crate::semantics::Semantics;
 
 /// Format version of a shard's snapshot.
 const VERSION: u8 = 2;
@@ -32,9 +33,11 @@ pub struct FrozenShard {
     pub(super) queues: Logs<Queue>,
     pub(super) partitions: Logs<Partition>,
     pub(super) departed: BTreeMap<LogId, Arrivals>,
+    #[serde(skip)]
+    pub(super) semantics: Semantics,
 }
 
-numbered! { struct FrozenShard { 1: queues, 2: partitions } }
+numbered! { struct FrozenShard { 1: queues, 2: partitions, 3: semantics since RULES_LEVEL } }
 
 impl FrozenShard {
     /// Index of the last applied entry.
@@ -66,6 +69,7 @@ impl FrozenShard {
         shard.stamp = self.stamp;
         shard.configured = self.configured;
         (shard.leaders, shard.detaching) = (self.leaders, self.detaching);
+        shard.semantics = self.semantics;
         shard.departed = self.departed;
         let mut partitions = self.partitions;
         for (log, partition) in partitions.iter_mut() {
@@ -87,6 +91,7 @@ impl FrozenShard {
                 ));
             }
             let queue = Arc::make_mut(queue);
+            queue.set_semantics(shard.semantics);
             queue.restore(&mut shard.specs)?;
             for view in queue.sessions() {
                 if shard.sessions.insert(view.session, *log).is_some() {

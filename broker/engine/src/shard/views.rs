@@ -151,6 +151,7 @@ impl Shard {
             queues: self.queues.clone(),
             partitions: self.partitions.clone(),
             departed: self.departed.clone(),
+            semantics: self.semantics,
         }
     }
 

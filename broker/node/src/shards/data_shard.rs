@@ -8,6 +8,7 @@ mod leading;
 mod losses;
 mod proposing;
 mod sweep;
+mod upgrading;
 mod upkeep;
 mod waking;
 
@@ -52,6 +53,8 @@ pub(crate) struct DataWork {
     extents: BTreeMap<LogId, watch::Sender<Extent>>,
     /// Whether a `Tick` command is in flight; one is enough.
     tick: bool,
+    /// Whether this leader has proposed `Command::Upgrade`.
+    upgrading: bool,
     trims: usize,
     /// The partition that retention checked last; `None` at the end of a round.
     trimmed: Option<LogId>,
@@ -106,6 +109,7 @@ impl ShardWork for DataWork {
     }
 
     fn order(shard: &mut DataShard, proposal: Proposal, now: Instant) {
+        shard.upgrade(Some(&proposal.command), now);
         shard.note_sent(now);
         shard.put_on_its_way(proposal, now);
     }

@@ -38,6 +38,7 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
         queues: logs(old.queues),
         partitions: logs(old.partitions),
         departed: old.departed,
+        semantics: crate::Semantics::Legacy,
     };
     Ok((now, left))
 }

@@ -23,6 +23,7 @@ impl DataShard {
                  as fast until the clock has caught up");
         }
         self.work.tick = false;
+        self.work.upgrading = false;
         self.work.trims = 0;
         self.work.trimmed = None;
         self.work.sweep.begin(now);

@@ -13,13 +13,15 @@ use crate::marks;
 use crate::shards::shard_log::NotTaken;
 use crate::worker::input::{Proposal, Published};
 
-/// Whether a command comes from the catalogue, which has checked the feature level already. This
-/// node may learn of a new level later than the catalogue, and a shard must not miss any part of
-/// its configuration.
-const fn is_configuration(command: &Command) -> bool {
+/// Whether a command follows from the catalogue, which has checked the feature level already.
+/// This node may learn of a new level later than the catalogue, and a shard must not miss any part
+/// of its configuration.
+pub(super) const fn is_configuration(command: &Command) -> bool {
     matches!(
         command,
-        Command::ConfigureQueue { .. } | Command::ConfigurePartition { .. }
+        Command::ConfigureQueue { .. }
+            | Command::ConfigurePartition { .. }
+            | Command::Upgrade { .. }
     )
 }
 
@@ -93,6 +95,7 @@ impl DataShard {
         self.work.ahead.remove(&command);
         match command {
             Command::Tick => self.work.tick = false,
+            Command::Upgrade { .. } => self.work.upgrading = false,
             Command::Trim { .. } => self.work.trims = self.work.trims.saturating_sub(1),
             Command::NoteSent { .. } | Command::DetachSession { .. }
                 if refusal.retry_after_ms.is_some() =>

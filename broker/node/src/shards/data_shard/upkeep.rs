@@ -63,6 +63,7 @@ impl DataShard {
             return self.plan.covered() < applied || self.work.sweep.is_due(applied);
         }
         self.steering.needs_recheck()
+            || self.is_upgrade_due()
             || !self.work.connections.is_empty()
             || !self.work.unrecorded.is_empty()
             || self.work.sweep.is_due(applied)
@@ -80,6 +81,7 @@ impl DataShard {
             self.steering.mark_dirty();
         }
         Neighbours::look(&self.node);
+        self.upgrade(None, now);
         for command in std::mem::take(&mut self.work.unrecorded) {
             self.propose(Proposal::silent(self.id, command), now);
         }
