@@ -38,7 +38,7 @@ enum ClusterVerb {
     Redrive(redrive::Args),
     /// Remove all messages of a queue that no consumer holds
     #[command(after_help = EXIT_CODES)]
-    Purge(manage::QueueArgs),
+    Purge(manage::PurgeArgs),
     /// Stop a queue: its consumers get nothing, or its publishers are refused
     #[command(after_help = EXIT_CODES)]
     Pause(manage::PauseArgs),
@@ -252,9 +252,10 @@ impl ClusterCommand {
             ClusterVerb::Read(args) => clients(&mut args.connection, &mut args.target.namespace),
             ClusterVerb::Peek(args) => clients(&mut args.connection, &mut args.target.namespace),
             ClusterVerb::Redrive(args) => clients(&mut args.connection, &mut args.target.namespace),
-            ClusterVerb::Purge(args) | ClusterVerb::Resume(args) => {
-                clients(&mut args.connection, &mut args.target.namespace)
+            ClusterVerb::Purge(args) => {
+                clients(&mut args.queue.connection, &mut args.queue.target.namespace)
             }
+            ClusterVerb::Resume(args) => clients(&mut args.connection, &mut args.target.namespace),
             ClusterVerb::Pause(args) => {
                 clients(&mut args.queue.connection, &mut args.queue.target.namespace)
             }

@@ -106,6 +106,9 @@ fn stats(fields: &mut FieldTable, stats: Option<&Stats>) {
             }
             fields.add("Dying", stats.dying);
             fields.add("Dead-lettered", stats.dead_lettered);
+            if let Some(counts) = &stats.removed {
+                fields.add("Removed", removed(counts));
+            }
             fields.add("Bytes", bytes(stats.bytes));
             fields.add("Oldest", age(stats.oldest));
             fields.add("Consumers", stats.consumers);
@@ -117,6 +120,25 @@ fn stats(fields: &mut FieldTable, stats: Option<&Stats>) {
         }
         None => {}
     }
+}
+
+/// The ways in which messages have left a queue, with their numbers.
+fn removed(counts: &millrace_proto::v1::RemovedMessages) -> String {
+    let all = [
+        (counts.accepted, "accepted"),
+        (counts.dead, "dead"),
+        (counts.moved, "moved"),
+        (counts.expired, "expired"),
+        (counts.displaced, "displaced"),
+        (counts.purged, "purged"),
+        (counts.cancelled, "cancelled"),
+        (counts.dropped, "dropped"),
+    ];
+    let some = all.iter().filter(|(messages, _)| *messages > 0);
+    let some: Vec<_> = some
+        .map(|(messages, way)| format!("{messages} {way}"))
+        .collect();
+    some.join(", ")
 }
 
 /// Adds what is paused, and the numbers of messages that wait for their key or are suspects.

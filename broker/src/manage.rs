@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use millrace_client::{Client, Paused};
+use millrace_proto::v1::PurgeRequest;
 use millrace_types::Address;
 
 use crate::connection::Connection;
@@ -19,6 +20,22 @@ pub(crate) struct QueueArgs {
     pub(crate) target: Target,
     #[command(flatten)]
     pub(crate) connection: Connection,
+}
+
+/// Options of `millrace purge`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct PurgeArgs {
+    #[command(flatten)]
+    pub(crate) queue: QueueArgs,
+    /// Also remove the messages that consumers hold
+    #[arg(long)]
+    in_flight: bool,
+    /// Also forget dedup ids, so that the same messages can be published again
+    #[arg(long)]
+    dedup_ids: bool,
+    /// Also skip the messages of bound topics that have not been copied yet
+    #[arg(long)]
+    copies: bool,
 }
 
 /// Options of `millrace pause`.
@@ -73,11 +90,24 @@ impl QueueArgs {
 }
 
 /// Runs `millrace purge`, and prints how many messages were removed.
-pub(crate) async fn purge(args: QueueArgs) -> Result<(), Failure> {
-    let (client, address) = args.open().await?;
-    let purged = client.purge(&address.to_string()).await;
-    let removed = purged.map_err(|error| Failure::call(&address, client.url(), &error))?;
-    output::text(&removed.to_string())
+pub(crate) async fn purge(args: PurgeArgs) -> Result<(), Failure> {
+    let (client, address) = args.queue.open().await?;
+    let request = PurgeRequest {
+        address: address.to_string(),
+        in_flight: args.in_flight,
+        dedup_ids: args.dedup_ids,
+        copies: args.copies,
+    };
+    let purged = client.purge_with(request).await;
+    let purged = purged.map_err(|error| Failure::call(&address, client.url(), &error))?;
+    if purged.left_in_topics > 0 {
+        tell::line(format_args!(
+            "up to {} older messages still wait in the topics of {address} and will be copied; \
+             --copies skips them",
+            purged.left_in_topics
+        ));
+    }
+    output::text(&purged.removed.to_string())
 }
 
 /// Runs `millrace pause`.

@@ -15,6 +15,8 @@ use crate::routing::Route;
 /// Feature level from which on brokers know all fields of a message, and take a partition whatever
 /// the keys are.
 pub(crate) const MESSAGES: u32 = 3;
+/// Feature level from which on brokers know the options of a purge.
+pub(crate) const PURGE_OPTIONS: u32 = 4;
 
 impl Client {
     /// Returns when the cluster has a feature level. Asks at most once, because levels never fall.

@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use millrace_proto::v1::{
-    CancelRequest, PauseRequest, Paused, PurgeRequest, RetryRequest, SendRequest,
+    CancelRequest, PauseRequest, Paused, PurgeRequest, PurgeResponse, RetryRequest, SendRequest,
 };
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::feature_level::PURGE_OPTIONS;
 use crate::routing::Route;
 
 impl Client {
@@ -17,14 +18,28 @@ impl Client {
     /// # Errors
     /// When the queue does not exist, or no server can be reached.
     pub async fn purge(&self, address: &str) -> Result<u64, Error> {
-        let address = address.to_owned();
-        let request = PurgeRequest { address };
+        let request = PurgeRequest {
+            address: address.to_owned(),
+            ..PurgeRequest::default()
+        };
+        Ok(self.purge_with(request).await?.removed)
+    }
+
+    /// Purges a queue with the options of a request.
+    ///
+    /// # Errors
+    /// As [`Client::purge`]; `INVALID_ARGUMENT` for an option below feature level 4.
+    pub async fn purge_with(&self, request: PurgeRequest) -> Result<PurgeResponse, Error> {
+        if request.in_flight || request.dedup_ids || request.copies {
+            let patience = Some(Duration::ZERO);
+            self.require_level(PURGE_OPTIONS, "an option of purge", patience)
+                .await?;
+        }
         let ask = |route: Route| {
             let request = request.clone();
             async move { route.queues().purge(request).await }
         };
-        let answer = self.call(None, Duration::ZERO, ask).await?;
-        Ok(answer.removed)
+        self.call(None, Duration::ZERO, ask).await
     }
 
     /// Sets what is stopped in a queue; `Paused::NothingPaused` resumes it. What its declaration

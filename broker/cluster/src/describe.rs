@@ -61,6 +61,15 @@ impl Cluster {
         if !address.is_queue() {
             return self.broker().describe(address).await;
         }
+        self.describe_queue(caller, address).await
+    }
+
+    /// Describes a queue for a caller that was admitted.
+    pub(crate) async fn describe_queue(
+        &self,
+        caller: &Caller,
+        address: &Address,
+    ) -> Result<Description, Refusal> {
         let shard = self.broker().queue_shard(address).await?;
         self.at_leader(caller, shard, Describe(address)).await
     }

@@ -44,6 +44,7 @@ pub use declare::{ClientQuotas, QuotasError};
 pub use door::Lapse;
 pub use failed::{DETAIL_TYPE_URL, detail, refusal_in};
 pub use lookup::{QueueDeclaration, QueueSearch};
+pub use manage::Purged;
 pub use publish::{Acknowledge, Amount, Entries, Partitioning, Publish, Published};
 pub use publisher::{Decided, Decision, Publisher};
 pub use quotas::{NamespaceQuotas, NamespaceUse, OpenConnection, QuotaLimits};
@@ -66,3 +67,4 @@ pub use millrace_node::{
     Position, QueueCondition, QueueFacts, Read, ReadAnswer, Receive, Record, Resume, SettleResults,
     SettleTag, Summary, SummaryKind, Taken, TopicFacts, WAIT_MAX,
 };
+pub use millrace_node::{Exit, ExitCounts, PurgeOptions};

@@ -3,8 +3,8 @@
 use futures::future::join_all;
 use millrace_access::Verb;
 use millrace_engine::SENT_MAX;
-use millrace_node::{Broker, Change, Paused};
-use millrace_types::{Address, ErrorCode, Offset, Refusal};
+use millrace_node::{Broker, Change, Paused, PurgeOptions};
+use millrace_types::{Address, ErrorCode, Offset, RULES_LEVEL, Refusal};
 
 use crate::argument::{invalid, over};
 use crate::caller::Caller;
@@ -15,13 +15,42 @@ use crate::remote::Remote;
 /// Upper bound for the messages that one call cancels or retries.
 const CHANGED_MAX: usize = 1000;
 
+/// The result of a purge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Purged {
+    /// Messages that were removed from the queue.
+    pub removed: u64,
+    /// Messages of bound topics that the queue had not looked at, and will copy if they match.
+    pub left_in_topics: u64,
+}
+
 impl Cluster {
-    /// Removes all messages of a queue that no consumer holds, and returns how many.
+    /// Removes all messages of a queue that no consumer holds, and whatever the options add.
     ///
     /// # Errors
     /// The refusal. If it does not say whether the call was applied, the call can be repeated.
-    pub async fn purge(&self, caller: &Caller, address: &Address) -> Result<u64, Refusal> {
-        self.manage(caller, address, Change::Purge).await
+    pub async fn purge(
+        &self,
+        caller: &Caller,
+        address: &Address,
+        options: PurgeOptions,
+    ) -> Result<Purged, Refusal> {
+        let caller = &self.admit(caller, Verb::Manage, address).await?;
+        let bindings = self.describe_queue(caller, address).await?.bindings;
+        let lag = bindings.iter().map(|binding| binding.lag).sum();
+        let mut topics: Vec<Address> = bindings.into_iter().map(|it| it.topic).collect();
+        topics.dedup();
+        let order = Order::Purge { options, topics };
+        Ok(Purged {
+            removed: self.ordered(caller, address, order).await?,
+            left_in_topics: if options.copies { 0 } else { lag },
+        })
+    }
+
+    /// Whether the cluster has the feature level for `PurgeOptions`.
+    #[must_use]
+    pub fn has_purge_options(&self) -> bool {
+        self.broker().feature_level() >= RULES_LEVEL
     }
 
     /// Checks that a caller may manage a queue, for fronts that start or end such work apart from
@@ -173,6 +202,10 @@ struct Managing<'a> {
 
 enum Order<'a> {
     Change(Change),
+    Purge {
+        options: PurgeOptions,
+        topics: Vec<Address>,
+    },
     Send {
         to: &'a Address,
         offsets: Vec<Offset>,
@@ -183,6 +216,9 @@ impl Managing<'_> {
     async fn run(&self) -> Result<u64, Refusal> {
         match &self.order {
             Order::Change(change) => self.broker.manage(self.address, change.clone()).await,
+            Order::Purge { options, topics } => {
+                self.broker.purge(self.address, *options, topics).await
+            }
             Order::Send { to, offsets } => {
                 self.broker.send_on(self.address, to, offsets.clone()).await
             }

@@ -60,6 +60,7 @@ impl Ahead {
             | Command::Freeze { .. }
             | Command::Remove { .. }
             | Command::Upgrade { .. }
+            | Command::Purge { .. }
             | Command::Manage { .. } => Self {
                 changes: 1,
                 ..Self::default()

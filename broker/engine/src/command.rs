@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::{Needs, Parts, numbered};
 use crate::codec::with::with_fields;
-use crate::marks::Marks;
+use crate::marks::{Details, Marks};
 use crate::semantics::Semantics;
 use crate::spec::{DeadLetters, PartitionSpec, Paused, QueueSpec};
 
@@ -275,6 +275,14 @@ pub enum Command {
         #[serde(skip)]
         semantics: Semantics,
     },
+    /// Removes what `Change::Purge` removes, and more. The outcome says how many messages.
+    Purge {
+        /// Log id of the queue.
+        queue: LogId,
+        /// What else is removed; every broker of the cluster has to know this command.
+        #[serde(skip)]
+        also: Option<PurgeExtras>,
+    },
 }
 
 numbered! { enum Command {
@@ -289,6 +297,7 @@ numbered! { enum Command {
     Manage { 1: change since PATTERNS_LEVEL },
     BeginAnew { 1: at since RESTORE_LEVEL },
     Upgrade { 1: semantics since RULES_LEVEL },
+    Purge { 1: also since RULES_LEVEL },
 } }
 with_fields!(Command);
 
@@ -344,6 +353,17 @@ pub enum Change {
     },
 }
 
+/// The things that a plain purge spares, and that a `Command::Purge` removes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PurgeExtras {
+    /// The messages that consumers hold; their leases end.
+    pub in_flight: bool,
+    /// The dedup ids that publishers gave their messages.
+    pub dedup_ids: bool,
+    /// For bound partitions, the offset below which no more messages are copied.
+    pub copies_below: Vec<(LogId, Offset)>,
+}
+
 /// The source under which a queue numbers messages that it sends to other queues on request. Dead
 /// letters have another source. Log ids are counted up from 1, so the highest bit is free.
 #[must_use]
@@ -373,9 +393,12 @@ pub struct BatchHeader {
     /// a topic ignores this: the marks are computed again when a message moves into a queue.
     #[serde(skip)]
     pub marks: Marks,
+    /// More facts for a queue, such as the size of each message.
+    #[serde(skip)]
+    pub details: Details,
 }
 
-numbered! { struct BatchHeader { 1: marks since PATTERNS_LEVEL } }
+numbered! { struct BatchHeader { 1: marks since PATTERNS_LEVEL, 20: details since RULES_LEVEL } }
 
 /// Recognises the retries of a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

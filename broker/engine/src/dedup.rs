@@ -258,6 +258,23 @@ impl Seen {
         }
     }
 
+    /// Forgets the ids of single messages. The numbers of producers stay, because their clients
+    /// repeat batches by themselves.
+    pub(crate) fn forget_messages(&mut self) {
+        let Some(old) = self.0.take() else {
+            return;
+        };
+        let known = old.known.iter();
+        for (key, known) in known.filter(|(_, it)| matches!(it.what, What::Producer(_))) {
+            if let Some(used) = old.order.get(&known.number) {
+                let table = self.0.get_or_insert_default();
+                table.order.insert(known.number, *used);
+                table.known.insert(*key, known.clone());
+                table.batches += known.what.len();
+            }
+        }
+    }
+
     /// When `forget` next has something to drop. The time is rounded up, so that many queues and
     /// partitions share one wake-up.
     pub(crate) fn next_deadline(&self, window_ms: u64) -> Option<Elapsed> {

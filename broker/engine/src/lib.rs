@@ -22,6 +22,7 @@ mod partition;
 mod pool;
 mod queue;
 mod refusal;
+mod removed;
 pub mod routing;
 mod rules;
 mod semantics;
@@ -37,10 +38,13 @@ pub use codec::fields::Needs;
 pub use dedup::DedupReach;
 pub use limits::{
     ACQUIRE_MESSAGES_MAX, CONFIGURE_BYTES_MAX, DEDUP_IDS_MAX, DEDUP_IDS_OF_SHARD_MAX,
-    DELIVERIES_MAX, DETACHED_MAX, PRODUCER_BATCHES_MAX, SENT_MAX, SESSION_TTL_MS_MAX, SESSIONS_MAX,
-    SETTLEMENTS_MAX, SOURCES_MAX,
+    DELIVERIES_MAX, DETACHED_MAX, LEAVING_BYTES_MAX, LEAVING_MAX, PRODUCER_BATCHES_MAX, SENT_MAX,
+    SESSION_TTL_MS_MAX, SESSIONS_MAX, SETTLEMENTS_MAX, SOURCES_MAX,
 };
 pub use partition::Partition;
-pub use queue::Queue;
+pub use queue::{Queue, Way};
+pub use refusal::{QUEUE_FULL_RETRY_MS, priority_in_order};
+pub use removed::{Exit, ExitCounts};
 pub use semantics::Semantics;
 pub use shard::{FrozenShard, Shard};
+pub use spans::SIZE_FACTOR_MAX;

@@ -5,6 +5,7 @@
 //! | what grows | bounded by | at the limit |
 //! |---|---|---|
 //! | messages, delays, outbox of a queue | declared `messages` and `bytes` | `QUEUE_FULL` |
+//! | outbox of a full queue that displaces | `LEAVING_MAX`, `LEAVING_BYTES_MAX` | `QUEUE_FULL` |
 //! | leases of a queue | declared `in_flight_max` | deliveries stop |
 //! | leases of a session | its window, at most `IN_FLIGHT_MAX` | deliveries to the session stop |
 //! | sessions of a queue | `SESSIONS_MAX` | `LIMIT_REACHED` |
@@ -72,6 +73,19 @@ pub(crate) const BLOCKED_RUNS_MAX: usize = 1_000_000;
 pub(crate) const PURGED_MAX: usize = 10_000;
 /// Upper bound of parked messages that one entry retries. The next entry continues.
 pub(crate) const RETRIED_MAX: usize = 10_000;
+/// Number of messages on their way to other queues at which a full queue stops displacing, so that
+/// a full dead-letter queue cannot make it grow without end.
+pub const LEAVING_MAX: u64 = 20_000;
+/// Bytes of such messages at which a full queue stops displacing.
+pub const LEAVING_BYTES_MAX: u64 = 64 << 20;
+/// Number of messages up to which a queue without a limit of bytes keeps single sizes, at 4 bytes
+/// each. In a longer queue, the errors of averages cancel out.
+pub(crate) const SIZES_KEPT_MAX: u64 = 1_000_000;
+/// Upper bound of the keys of refused publishes that a queue remembers, about 1 MB; the oldest one
+/// is forgotten first.
+pub(crate) const REFUSED_KEYS_MAX: usize = 20_000;
+/// How long a queue remembers such a key: no publish is under way for longer.
+pub(crate) const REFUSED_KEY_MS: u64 = 60_000;
 /// Upper bound of messages that one `Change::Send` moves.
 pub const SENT_MAX: usize = 1_000;
 /// Longest time between two checks of the wall clock, while a queue has messages that become ready

@@ -59,8 +59,12 @@ pub(crate) trait Log {
     /// Refuses a batch if it is invalid, or if the log is frozen or full.
     fn check_publish(&self, batch: &BatchHeader) -> Result<(), Refusal>;
 
-    /// Whether there is room for a batch, even after the commands `ahead`.
-    fn has_room(&self, _batch: &BatchHeader, _ahead: &Ahead) -> bool {
+    /// Records that a publish was refused.
+    fn note_refusal(&mut self, _batch: &BatchHeader, _refusal: &Refusal, _stamp: Stamp) {}
+
+    /// Whether a batch that `check_publish` allows may be acknowledged before it is applied, which
+    /// happens after the commands `ahead`.
+    fn may_promise(&self, _batch: &BatchHeader, _ahead: &Ahead) -> bool {
         true
     }
 
@@ -92,6 +96,7 @@ pub(crate) trait Log {
             Some(Ok(None)) | None => {}
         }
         if let Err(refusal) = self.check_publish(publish.batch) {
+            self.note_refusal(publish.batch, &refusal, stamp);
             return Outcome::Refused(refusal);
         }
         let first = self.next();
@@ -107,7 +112,7 @@ pub(crate) trait Log {
         let (address, seen) = self.seen();
         let attempt = publish.attempt(address, self.dedup_time(stamp));
         self.check_publish(publish.batch).is_ok()
-            && self.has_room(publish.batch, ahead)
+            && self.may_promise(publish.batch, ahead)
             && attempt.is_none_or(|attempt| seen.will_take(&attempt, ahead.batches))
     }
 
@@ -155,7 +160,10 @@ pub(crate) fn check_batch(batch: &BatchHeader) -> Result<(), Refusal> {
             batch.bytes
         )));
     }
-    batch.marks.check(batch.count).map_err(refusal::invalid)
+    let details = batch.details.check(batch.count, batch.bytes);
+    details
+        .and(batch.marks.check(batch.count))
+        .map_err(refusal::invalid)
 }
 
 /// Records that messages were stored at these offsets, the last ones of a log.

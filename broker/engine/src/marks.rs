@@ -5,11 +5,15 @@
 //! If no message of a batch has such a property, the marks take no bytes in the command and no
 //! allocation. Neighbours with the same priority or time share one entry.
 
+mod details;
+
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use millrace_types::{Count, PRIORITY_MAX, Wall};
 use serde::{Deserialize, Serialize};
+
+pub use details::{Details, StreamId};
 
 /// The delivery properties that one message requests. The default requests none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -112,12 +116,17 @@ impl Marks {
         self.0.as_ref()?.keys.as_deref()
     }
 
-    /// Whether a message has a priority or a due time. A queue that orders messages by key
-    /// refuses publishes with either.
+    /// Whether a message has a priority.
     #[must_use]
-    pub fn leave_order(&self) -> bool {
+    pub fn has_priorities(&self) -> bool {
         let columns = self.0.as_ref();
-        columns.is_some_and(|marks| !marks.priorities.is_empty() || !marks.due.is_empty())
+        columns.is_some_and(|marks| !marks.priorities.is_empty())
+    }
+
+    /// Whether a message has a due time.
+    #[must_use]
+    pub fn has_due_times(&self) -> bool {
+        self.0.as_ref().is_some_and(|marks| !marks.due.is_empty())
     }
 
     /// The mark of the message at a position in the batch, from 0.

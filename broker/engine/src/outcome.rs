@@ -282,4 +282,7 @@ pub struct QueueStats {
     /// them.
     #[serde(skip)]
     pub parked: u64,
+    /// Messages that have left the queue, by the way in which they left.
+    #[serde(skip)]
+    pub removed: crate::ExitCounts,
 }

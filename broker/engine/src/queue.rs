@@ -6,6 +6,7 @@
 //! messages that are ready and turns the notes into body changes and effects, merged for the whole
 //! command.
 
+mod admission;
 mod append;
 mod arrivals;
 mod aside;
@@ -15,8 +16,10 @@ mod consume;
 mod ending;
 mod first;
 mod ledger;
+mod legacy;
 mod outbox;
 mod parked;
+mod refused;
 mod runs;
 mod sending;
 mod settle;
@@ -29,7 +32,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use millrace_types::{Address, Elapsed, LogId, Offset, PATTERNS_LEVEL, SessionId, Stamp, Wall};
+use millrace_types::{
+    Address, Elapsed, LogId, Offset, PATTERNS_LEVEL, RULES_LEVEL, SessionId, Stamp, Wall,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::chunks::Chunks;
@@ -39,6 +44,7 @@ use crate::command::LeaseId;
 use crate::dedup::Seen;
 use crate::outcome::{BodyChange, Effect};
 use crate::pool::Pool;
+use crate::removed::ExitCounts;
 use crate::rules::Paused;
 use crate::semantics::Semantics;
 use crate::session::Sessions;
@@ -46,7 +52,9 @@ use crate::shard::Changes;
 use crate::spec::{DeadLetters, QueueSpec};
 use ledger::Ledger;
 use outbox::Outbox;
+use refused::RefusedKeys;
 
+pub use admission::Way;
 pub(crate) use append::Move;
 pub(crate) use arrivals::Arrivals;
 pub(crate) use consume::AcquireLimits;
@@ -98,6 +106,10 @@ pub struct Queue {
     /// because it holds the next number.
     #[serde(skip)]
     sending: Chunks<LogId, Outbox>,
+    #[serde(skip)]
+    removed: ExitCounts,
+    #[serde(skip)]
+    refused: RefusedKeys,
     /// True if the latest operation reached its limit of deliveries, and more messages could be
     /// delivered. Computed, not stored.
     #[serde(skip)]
@@ -121,6 +133,8 @@ numbered! { struct Queue {
     8: sending since PATTERNS_LEVEL,
     9: starts since PATTERNS_LEVEL,
     10: retrying since PATTERNS_LEVEL,
+    20: removed since RULES_LEVEL,
+    21: refused since RULES_LEVEL,
 } }
 
 /// The declared state of a queue, as in `Command::ConfigureQueue`.
@@ -173,6 +187,8 @@ impl Queue {
             purging: None,
             retrying: None,
             sending: Chunks::new(),
+            removed: ExitCounts::default(),
+            refused: RefusedKeys::default(),
             unfinished: false,
             semantics: Semantics::Legacy,
             notes: None,
@@ -181,6 +197,12 @@ impl Queue {
 
     pub(crate) const fn set_semantics(&mut self, semantics: Semantics) {
         self.semantics = semantics;
+    }
+
+    /// Switches to newer rules, and converts the state for them.
+    pub(crate) fn upgrade(&mut self, semantics: Semantics) {
+        self.semantics = semantics;
+        self.ledger.line_up_delayed(self.spec.rules.delay_ms);
     }
 
     /// The rules by which the queue applies the next entry.
@@ -293,6 +315,12 @@ impl Queue {
         if notes.woken && self.available() > 0 {
             changes.effects.push(self.available_effect());
         }
+        // A queue that displaces also has room when a message stops being in flight.
+        let has_room = has_room
+            || (self.starved
+                && self.semantics == Semantics::Current
+                && self.displaces()
+                && (notes.woken || notes.died));
         if (has_room || notes.reopened) && core::mem::take(&mut self.starved) {
             changes.effects.push(Effect::TransferDue { queue });
         }
@@ -327,8 +355,16 @@ impl Queue {
 
     /// Whether messages that are not suspects may be delivered.
     fn may_deliver_together(&self) -> bool {
-        let in_flight_max = u64::from(self.spec.in_flight_max);
-        self.hands_out() && self.ledger.leased() < in_flight_max && self.has_few_suspects()
+        self.hands_out() && self.has_free_place() && self.has_few_suspects()
+    }
+
+    /// Whether one more message may be in flight. Where only one may, a message in backoff keeps
+    /// that place, so that no other overtakes it.
+    fn has_free_place(&self) -> bool {
+        match (self.spec.in_flight_max, self.semantics) {
+            (1, Semantics::Current) => self.ledger.leased() + self.ledger.in_backoff() == 0,
+            (max, _) => self.ledger.leased() < u64::from(max),
+        }
     }
 
     /// Whether the queue delivers messages at all: it is neither frozen nor paused.
@@ -368,7 +404,8 @@ impl Queue {
 
     /// The next time of day at which a message becomes ready or expires.
     pub(crate) fn next_wall(&self) -> Option<Wall> {
-        self.ledger.next_wall().filter(|_| !self.frozen)
+        let next = self.ledger.next_wall(self.spec.rules.delay_ms);
+        next.filter(|_| !self.frozen)
     }
 
     /// Checks a state read from disk and computes the fields that are not stored. Fails if the

@@ -8,7 +8,7 @@ use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, SessionId};
 use crate::command::{BatchHeader, LeaseId};
 
 /// When a client should try a full queue again. Settlements make room, and they are frequent.
-const QUEUE_FULL_RETRY_MS: u64 = 200;
+pub const QUEUE_FULL_RETRY_MS: u64 = 200;
 /// When a client should try a paused queue again. A person ends the pause.
 const PAUSED_RETRY_MS: u64 = 1_000;
 /// When to try again if a node did not know the latest declaration of a queue.
@@ -59,6 +59,37 @@ pub(crate) fn without_keys(address: &Address) -> Refusal {
     Refusal::new(ErrorCode::ShardUnavailable, message)
         .with("address", format!("{address}"))
         .retry_after_millis(UNTOLD_RETRY_MS)
+}
+
+/// The refusal of a message with a priority for a queue that orders messages by key.
+#[must_use]
+pub fn priority_in_order(address: &Address) -> Refusal {
+    let message = format!("{address} orders messages by key, and takes none with a priority");
+    invalid(message).with("address", format!("{address}"))
+}
+
+/// The refusal of a batch that would overtake a refused message with the same key.
+pub(crate) fn behind_refused(address: &Address, code: ErrorCode) -> Refusal {
+    let message = format!(
+        "{address} orders messages by key, and has refused an earlier message with the same key; \
+         send this one after it"
+    );
+    Refusal::new(code, message)
+        .with("address", format!("{address}"))
+        .retry_after_millis(QUEUE_FULL_RETRY_MS)
+}
+
+/// The refusal of a full queue that cannot displace more, because too much waits to leave it.
+pub(crate) fn too_many_leaving(address: &Address, actual: u64, limit: u64, unit: &str) -> Refusal {
+    let message = format!(
+        "{address} is full, and {actual} of at most {limit} {unit} wait for room in its \
+         dead-letter queue or in another queue"
+    );
+    Refusal::new(ErrorCode::QueueFull, message)
+        .with("address", format!("{address}"))
+        .with("limit", format!("{limit} {unit}"))
+        .with("actual", format!("{actual}"))
+        .retry_after_millis(QUEUE_FULL_RETRY_MS)
 }
 
 pub(crate) fn needs_session(address: &Address) -> Refusal {

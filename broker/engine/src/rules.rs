@@ -118,29 +118,38 @@ impl QueueRules {
         self.delay_ms > 0 || self.ttl_ms.is_some()
     }
 
-    /// Combines the mark that a message requests with the queue's rules. The result has a due time
-    /// only if that is after `now`.
-    pub(crate) fn mark(&self, asked: Mark, now: Wall) -> Mark {
-        let ordered = self.ordering == Ordering::Key;
-        let own_due = asked.due.filter(|_| !ordered);
-        let delayed = (self.delay_ms > 0).then(|| later(now, self.delay_ms));
-        let due = own_due.max(delayed).filter(|due| *due > now);
+    /// Combines the mark that a message requests with the queue's rules. The message enters `now`,
+    /// and was first stored at `stored`: earlier if it is a copy. The result has a due time only if
+    /// that is after `now`.
+    pub(crate) fn mark(&self, asked: Mark, stored: Wall, now: Wall) -> Mark {
+        let due = asked.due.max(self.delayed(now)).filter(|due| *due > now);
         let lived = self.ttl_ms.map(|ttl_ms| later(due.unwrap_or(now), ttl_ms));
-        let expires = match (asked.expires, lived) {
-            (Some(own), Some(lived)) => Some(own.min(lived)),
-            (own, lived) => own.or(lived),
-        };
+        // The message's own time to live was counted from this time. The queue's delay does not use
+        // it up.
+        let counted_from = asked.due.unwrap_or(stored);
+        let waited_ms = self
+            .delayed(stored)
+            .map_or(0, |it| it.millis_since(counted_from));
+        let own = asked.expires.map(|expires| expires.plus_millis(waited_ms));
         Mark {
-            priority: if ordered { 0 } else { asked.priority },
+            priority: match self.ordering {
+                Ordering::Key => 0,
+                Ordering::None => asked.priority,
+            },
             due,
-            expires,
+            expires: own.into_iter().chain(lived).min(),
             key: asked.key,
         }
+    }
+
+    /// When the queue's own delay ends for a message that enters at this time.
+    pub(crate) fn delayed(&self, entered: Wall) -> Option<Wall> {
+        (self.delay_ms > 0).then(|| later(entered, self.delay_ms))
     }
 }
 
 /// The time `millis` after `start` or slightly later, rounded so that neighbours get the same time.
-fn later(start: Wall, millis: u64) -> Wall {
+pub(crate) fn later(start: Wall, millis: u64) -> Wall {
     let step = (millis / ROUNDING_PARTS).clamp(1, ROUNDING_MS_MAX);
     let end = start.plus_millis(millis).as_millis();
     Wall::from_millis(end.div_ceil(step).saturating_mul(step))
@@ -163,20 +172,20 @@ mod tests {
             ttl_ms: Some(50),
             ..QueueRules::default()
         };
-        let plain = rules.mark(Mark::default(), NOW);
+        let plain = rules.mark(Mark::default(), NOW, NOW);
         assert_eq!((plain.due, plain.expires), (at(10), at(60)));
         let asked = Mark {
             due: at(30),
             expires: at(70),
             ..Mark::default()
         };
-        let mark = rules.mark(asked, NOW);
+        let mark = rules.mark(asked, NOW, NOW);
         assert_eq!((mark.due, mark.expires), (at(30), at(70)));
         let past = Mark {
             due: at(0),
             ..Mark::default()
         };
-        assert_eq!(QueueRules::default().mark(past, NOW), Mark::default());
+        assert_eq!(QueueRules::default().mark(past, NOW, NOW), Mark::default());
     }
 
     #[test]
@@ -191,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn order_by_key_leaves_out_what_would_break_it() {
+    fn order_by_key_leaves_out_the_priority() {
         let rules = QueueRules {
             ordering: Ordering::Key,
             ..QueueRules::default()
@@ -201,7 +210,8 @@ mod tests {
             due: at(5),
             ..Mark::default()
         };
-        assert_eq!(rules.mark(asked, NOW), Mark::default());
+        let priority = 0;
+        assert_eq!(rules.mark(asked, NOW, NOW), Mark { priority, ..asked });
     }
 
     #[test]

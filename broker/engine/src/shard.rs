@@ -181,6 +181,7 @@ impl Shard {
                 self.begin_anew(*at, changes);
                 Outcome::Done
             }
+            Command::Purge { queue, also } => self.purge(*queue, also.as_ref(), changes),
             Command::Upgrade { semantics } => self.upgrade(*semantics, changes),
             Command::Trim { partition, first } => self.trim(*partition, *first, changes),
             Command::Lead => {

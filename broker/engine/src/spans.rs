@@ -4,13 +4,13 @@
 //! span is gone once the span is empty.
 //!
 //! In a queue that orders messages by key, spans also have the hash of each message's key: 4 bytes
-//! for a message.
+//! for a message. Where sizes matter or differ much, they have each size, for another 4 bytes.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use millrace_types::{Offset, PATTERNS_LEVEL, Wall};
+use millrace_types::{Offset, PATTERNS_LEVEL, RULES_LEVEL, Wall};
 use serde::{Deserialize, Serialize};
 
 use crate::chunks::Chunks;
@@ -23,7 +23,7 @@ use crate::marks::OrderKey;
 const SPAN_MESSAGES_MAX: u64 = 4096;
 /// Upper bound of the ratio between message sizes in a span, so that windows in bytes stay
 /// meaningful.
-const SIZE_FACTOR_MAX: u64 = 2;
+pub const SIZE_FACTOR_MAX: u64 = 2;
 
 /// All spans of a queue or partition.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -53,21 +53,37 @@ pub(crate) struct Span {
     /// Hash of each message's order key, 0 without one. Messages beyond the list have none.
     #[serde(skip)]
     keys: Option<Arc<Vec<u32>>>,
+    /// Bytes of each message, also of removed ones; `None` if each counts as the average.
+    #[serde(skip)]
+    sizes: Option<Arc<Vec<u32>>>,
 }
 
-numbered! { struct Span { 1: keys since PATTERNS_LEVEL } }
+numbered! { struct Span { 1: keys since PATTERNS_LEVEL, 20: sizes since RULES_LEVEL } }
 
 impl Span {
     fn average(&self) -> u64 {
         self.bytes.checked_div(self.live).unwrap_or(0)
     }
 
-    fn takes(&self, batch: &BatchHeader, wall: Wall, age_ms_max: u64) -> bool {
+    /// Bytes of `count` neighbours that are left, the first of which is at `at` in the span.
+    fn share(&self, at: u64, count: u64) -> u64 {
+        let Some(sizes) = &self.sizes else {
+            return self.average().saturating_mul(count);
+        };
+        let index = |at| usize::try_from(at).unwrap_or(usize::MAX);
+        let sizes = sizes.get(index(at)..index(at.saturating_add(count)));
+        sizes.into_iter().flatten().copied().map(u64::from).sum()
+    }
+
+    fn has_room(&self, batch: &BatchHeader, wall: Wall, age_ms_max: u64) -> bool {
+        self.width.saturating_add(batch.count.max(1).into()) <= SPAN_MESSAGES_MAX
+            && wall.millis_since(self.wall_first) <= age_ms_max
+    }
+
+    fn may_share_average(&self, batch: &BatchHeader) -> bool {
         let count = u64::from(batch.count.max(1));
         let (old, new) = (self.average().max(1), (batch.bytes / count).max(1));
-        self.width.saturating_add(count) <= SPAN_MESSAGES_MAX
-            && wall.millis_since(self.wall_first) <= age_ms_max
-            && old.max(new) <= old.min(new).saturating_mul(SIZE_FACTOR_MAX)
+        self.sizes.is_none() && old.max(new) <= old.min(new).saturating_mul(SIZE_FACTOR_MAX)
     }
 }
 
@@ -80,24 +96,38 @@ impl Spans {
         wall: Wall,
         age_ms_max: u64,
     ) {
+        self.append_sized(first, batch, None, wall, age_ms_max);
+    }
+
+    /// As `append`, and keeps the size of each message if `sizes` has them.
+    pub(crate) fn append_sized(
+        &mut self,
+        first: Offset,
+        batch: &BatchHeader,
+        sizes: Option<&[u32]>,
+        wall: Wall,
+        age_ms_max: u64,
+    ) {
         let count = u64::from(batch.count);
         self.bytes = self.bytes.saturating_add(batch.bytes);
         if let Some((start, span)) = self.by_first.last_mut()
             && start.plus(span.width) == first
-            && span.takes(batch, wall, age_ms_max)
+            && span.has_room(batch, wall, age_ms_max)
+            && sizes.map_or_else(|| span.may_share_average(batch), |_| span.sizes.is_some())
         {
+            if let Some((all, sizes)) = span.sizes.as_mut().zip(sizes) {
+                Arc::make_mut(all).extend_from_slice(sizes);
+            }
             span.width = span.width.saturating_add(count);
             span.live = span.live.saturating_add(count);
             span.bytes = span.bytes.saturating_add(batch.bytes);
             span.wall_last = wall;
             return;
         }
-        if self.keyed > 0
-            && let Some((_, last)) = self.by_first.last_mut()
-            && let Some(keys) = last.keys.as_mut().and_then(Arc::get_mut)
-        {
-            // The list has grown by doubling, and gets no more keys.
-            keys.shrink_to_fit();
+        if let Some((_, last)) = self.by_first.last_mut() {
+            // The lists have grown by doubling, and get no more entries.
+            let lists = [&mut last.keys, &mut last.sizes].into_iter().flatten();
+            lists.filter_map(Arc::get_mut).for_each(Vec::shrink_to_fit);
         }
         let span = Span {
             width: count,
@@ -106,6 +136,7 @@ impl Spans {
             wall_first: wall,
             wall_last: wall,
             keys: None,
+            sizes: sizes.map(|sizes| Arc::new(sizes.to_vec())),
         };
         self.by_first.insert(first, span);
     }
@@ -150,9 +181,10 @@ impl Spans {
         self.keyed > 0
     }
 
-    /// Estimated size of a message in bytes: the average of its span.
+    /// Size of a message in bytes, or else the average of its span.
     pub(crate) fn weight(&self, offset: Offset) -> u64 {
-        self.span_of(offset).map_or(0, |(_, span)| span.average())
+        let span = self.span_of(offset);
+        span.map_or(0, |(first, span)| span.share(first.until(offset), 1))
     }
 
     /// Removes one message.
@@ -163,7 +195,7 @@ impl Spans {
         let Some(span) = self.by_first.get_mut(&first) else {
             return;
         };
-        let share = span.average();
+        let share = span.share(first.until(offset), 1);
         span.live = span.live.saturating_sub(1);
         span.bytes = span.bytes.saturating_sub(share);
         self.bytes = self.bytes.saturating_sub(share);
@@ -184,7 +216,7 @@ impl Spans {
             };
             let end = first.plus(span.width).min(messages.end);
             let gone = at.until(end);
-            let share = span.average().saturating_mul(gone);
+            let share = span.share(first.until(at), gone);
             span.live = span.live.saturating_sub(gone);
             span.bytes = span.bytes.saturating_sub(share);
             self.bytes = self.bytes.saturating_sub(share);
@@ -202,10 +234,16 @@ impl Spans {
             let end = first.plus(span.width);
             let (within, behind) = kept.split_at(kept.partition_point(|offset| *offset < end));
             let live = within.len() as u64;
-            let share = span
-                .average()
-                .saturating_mul(span.live.saturating_sub(live));
-            let bytes = span.bytes.saturating_sub(share);
+            let bytes = match span.sizes {
+                Some(_) => within
+                    .iter()
+                    .map(|it| span.share(first.until(*it), 1))
+                    .sum(),
+                None => {
+                    let gone = span.share(0, span.live.saturating_sub(live));
+                    span.bytes.saturating_sub(gone)
+                }
+            };
             let thinned = Span {
                 live,
                 bytes,
@@ -291,6 +329,10 @@ impl Spans {
         for (first, span) in self.iter() {
             if first < reached || span.live == 0 || span.live > span.width {
                 return Err(wrong("spans overlap or are empty"));
+            }
+            let sizes = span.sizes.as_ref().map(|sizes| sizes.len() as u64);
+            if sizes.is_some_and(|sizes| sizes != span.width) {
+                return Err(wrong("a span has more or fewer sizes than messages"));
             }
             reached = first.plus(span.width);
             live = live.saturating_add(span.live);

@@ -10,7 +10,7 @@ mod find;
 pub(crate) mod gate;
 mod inspect;
 pub(crate) mod log_facts;
-mod manage;
+pub(crate) mod manage;
 mod membership;
 mod nodes;
 pub(crate) mod partition;

@@ -47,6 +47,7 @@ pub use broker::facts::{
     Listed, Metadata, ObjectState, PartitionFacts, Paused, Problem, QueueCondition, QueueFacts,
     QueueStats, ShardFacts, Stats, Summary, SummaryKind, TopicFacts,
 };
+pub use broker::manage::PurgeOptions;
 pub use broker::partition::partition_for;
 pub use broker::pipeline::Pipeline;
 pub use broker::{
@@ -61,6 +62,7 @@ pub use consumer::{Consumer, ConsumerEvent, ConsumerEvents, SettleResults};
 pub use host::{Host, Join, SystemHost};
 pub use millrace_engine::catalogue::{Hosting, Leading, NODE_ADDRESSES_MAX, NodeAddress};
 pub use millrace_engine::command::Change;
+pub use millrace_engine::{Exit, ExitCounts};
 pub use millrace_replica::{Lane, Role, ShardMessage};
 pub use millrace_storage::{Area, Cluster, Times, TimesSeen};
 pub use node::leader_wait::is_elsewhere;

@@ -3,9 +3,10 @@
 //! messages. The payload is skipped, never decoded.
 
 use bytes::Bytes;
+use millrace_engine::SIZE_FACTOR_MAX;
 use millrace_engine::marks::{Mark, Marks, OrderKey};
 use millrace_engine::spec::Ordering;
-use millrace_storage::records;
+use millrace_storage::records::{self, framed_bytes};
 use millrace_types::{PRIORITY_MAX, Wall};
 use prost::Message as _;
 use prost::encoding::decode_varint;
@@ -36,10 +37,54 @@ struct Keyed {
     binary_key: Option<Bytes>,
 }
 
+/// The result of one quick pass over a batch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Survey {
+    /// True if no message asks for a priority or a time.
+    is_plain: bool,
+    smallest: usize,
+    largest: usize,
+}
+
+impl Survey {
+    pub(crate) fn of(batch: &[u8]) -> Self {
+        let mut survey = Self {
+            is_plain: true,
+            smallest: usize::MAX,
+            largest: 0,
+        };
+        for message in records::borrowed(batch) {
+            survey.is_plain = survey.is_plain && is_plain(message);
+            survey.smallest = survey.smallest.min(message.len());
+            survey.largest = survey.largest.max(message.len());
+        }
+        survey
+    }
+
+    /// Whether the sizes of the messages differ too much to share an average.
+    pub(crate) const fn has_mixed_sizes(self) -> bool {
+        self.largest as u64 > (self.smallest as u64).saturating_mul(SIZE_FACTOR_MAX)
+    }
+}
+
+/// The bytes of each record, with its length; `None` if a client has encoded a length with more
+/// bytes than needed, so that they do not add up.
+pub(crate) fn sizes(batch: &[u8]) -> Option<Vec<u32>> {
+    let sizes = records::borrowed(batch).map(|it| u32::try_from(framed_bytes(it.len())).ok());
+    let sizes: Vec<u32> = sizes.collect::<Option<_>>()?;
+    let sum: u64 = sizes.iter().copied().map(u64::from).sum();
+    (sum == batch.len() as u64).then_some(sizes)
+}
+
 /// The marks of a batch whose messages are stored for the first time, at `stored_at`, or are dead
 /// letters.
-pub(crate) fn of_batch(batch: &Bytes, stored_at: Wall, ordering: Ordering) -> Marks {
-    if ordering == Ordering::None && records::borrowed(batch).all(is_plain) {
+pub(crate) fn of_batch(
+    batch: &Bytes,
+    survey: Survey,
+    stored_at: Wall,
+    ordering: Ordering,
+) -> Marks {
+    if ordering == Ordering::None && survey.is_plain {
         return Marks::default();
     }
     let messages = records::split(batch.clone());
@@ -223,6 +268,20 @@ mod tests {
     }
 
     #[test]
+    fn sizes_are_mixed_beyond_a_factor_of_two_and_add_up() {
+        let batch = |lengths: &[usize]| {
+            let mut batch = Vec::new();
+            for length in lengths {
+                records::push_record(&mut batch, &vec![0; *length]);
+            }
+            batch
+        };
+        assert!(!Survey::of(&batch(&[100, 200, 150])).has_mixed_sizes());
+        assert!(Survey::of(&batch(&[100, 201])).has_mixed_sizes());
+        assert_eq!(sizes(&batch(&[100, 201])), Some(vec![101, 203]));
+    }
+
+    #[test]
     fn a_batch_of_plain_messages_has_no_marks() {
         let mut batch = Vec::new();
         for priority in [None, None, Some(3)] {
@@ -232,11 +291,12 @@ mod tests {
                 ..Message::default()
             };
             let before = Bytes::from(batch.clone());
-            assert!(of_batch(&before, STORED, Ordering::None).is_empty());
-            assert!(of_batch(&before, STORED, Ordering::Key).has_keys());
+            assert!(of_batch(&before, Survey::of(&before), STORED, Ordering::None).is_empty());
+            assert!(of_batch(&before, Survey::of(&before), STORED, Ordering::Key).has_keys());
             records::push_record(&mut batch, &message.encode_to_vec());
         }
-        let marks = of_batch(&batch.into(), STORED, Ordering::None);
+        let survey = Survey::of(&batch);
+        let marks = of_batch(&batch.into(), survey, STORED, Ordering::None);
         assert_eq!((marks.get(1).priority, marks.get(2).priority), (0, 3));
     }
 }

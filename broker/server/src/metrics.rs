@@ -27,12 +27,12 @@ use prometheus_client::registry::Registry;
 use crate::mesh::Mesh;
 use crate::state::{State, StateCell};
 use millrace_grpc::Refusals;
-use millrace_node::{Area, Broker, Stats, TimesSeen};
+use millrace_node::{Area, Broker, Exit, Stats, TimesSeen};
 
 use tables::{Kind, Metric, NODE, QUEUE, SHARD, TIMES, TOPIC, count};
 
 /// Upper bound for the queues, and for the topics, with series of their own. Each has fewer than
-/// ten series, and a Prometheus server of ordinary size can take them from one target.
+/// twenty series, and a Prometheus server of ordinary size can take them from one target.
 const OBJECTS_MAX: usize = 1_000;
 /// Prefix of every name.
 const PREFIX: &str = "millrace";
@@ -200,6 +200,7 @@ fn figures(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> fmt::Result {
     let topics: Vec<_> = topics.map(|(address, t)| (labels(address), t)).collect();
     family(encoder, &TOPIC, &topics)?;
     missed(encoder, stats)?;
+    removed(encoder, stats)?;
     let help = "Leases that ended, by outcome: accepted, retried, rejected, released or expired";
     counters(
         encoder,
@@ -238,6 +239,23 @@ fn missed(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> fmt::Result {
     for (queue, missed) in &stats.missed_by_queue {
         let missed = count(*missed).unwrap_or(0.0);
         value(&mut metric, &labels(queue), Kind::Counter, missed)?;
+    }
+    Ok(())
+}
+
+/// Writes the number of messages that have left each queue. A reason has a series from the start,
+/// so that `increase` sees its first message.
+fn removed(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> fmt::Result {
+    let help = "Messages that have left the queue, by reason: accepted, dead, moved, expired, \
+                displaced, purged, cancelled or dropped";
+    let mut metric = describe(encoder, "queue_removed_messages", help, Kind::Counter)?;
+    for (queue, figures) in &stats.queues {
+        for exit in Exit::ALL {
+            let mut labels = labels(queue);
+            labels.push(("reason", exit.name().to_owned()));
+            let removed = count(figures.removed.by(exit)).unwrap_or(0.0);
+            value(&mut metric, &labels, Kind::Counter, removed)?;
+        }
     }
     Ok(())
 }

@@ -1531,6 +1531,33 @@ pub struct QueueStats {
     /// Of the delayed ones: have failed, and hold back their keys until they are retried or cancelled.
     #[prost(uint64, tag = "9")]
     pub parked: u64,
+    /// Unset while no message has left the queue.
+    #[prost(message, optional, tag = "20")]
+    pub removed: ::core::option::Option<RemovedMessages>,
+}
+/// Messages that have left a queue since its cluster reached feature level 4. Each counts once.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemovedMessages {
+    #[prost(uint64, tag = "1")]
+    pub accepted: u64,
+    /// Have arrived in the dead-letter queue, whatever they died of.
+    #[prost(uint64, tag = "2")]
+    pub dead: u64,
+    /// Have arrived in the queue to which `Queues.Send` sent them.
+    #[prost(uint64, tag = "3")]
+    pub moved: u64,
+    #[prost(uint64, tag = "4")]
+    pub expired: u64,
+    /// Were dropped for newer ones, because the queue was full.
+    #[prost(uint64, tag = "5")]
+    pub displaced: u64,
+    #[prost(uint64, tag = "6")]
+    pub purged: u64,
+    #[prost(uint64, tag = "7")]
+    pub cancelled: u64,
+    /// Were rejected in a queue without a dead-letter queue.
+    #[prost(uint64, tag = "8")]
+    pub dropped: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopicStats {
@@ -1622,11 +1649,23 @@ pub struct PurgeRequest {
     /// `queue/NAMESPACE/NAME` or `queue/NAMESPACE/NAME/dead`.
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
+    /// Also removes the messages that consumers hold. This and the other options need feature level 4.
+    #[prost(bool, tag = "20")]
+    pub in_flight: bool,
+    /// Also forgets the dedup ids of messages, so that they can be published again.
+    #[prost(bool, tag = "21")]
+    pub dedup_ids: bool,
+    /// Also skips the messages of bound topics that have not been copied yet.
+    #[prost(bool, tag = "22")]
+    pub copies: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PurgeResponse {
     #[prost(uint64, tag = "1")]
     pub removed: u64,
+    /// Messages of bound topics that the queue had not looked at. Those that match will still arrive.
+    #[prost(uint64, tag = "20")]
+    pub left_in_topics: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PauseRequest {

@@ -7,8 +7,9 @@
 
 use std::ops::Range;
 
-use millrace_engine::Needs;
 use millrace_engine::command::Dedup;
+use millrace_engine::spec::Ordering;
+use millrace_engine::{Needs, priority_in_order};
 use millrace_node::{
     Acknowledged, Batch, Capacity, CatalogueView, ObjectKind, Taken, check_level, partition_for,
 };
@@ -52,6 +53,8 @@ struct AddressRules {
     /// Limits of the queue. A batch that is formed here stays below them, because a larger one
     /// would be refused as a whole.
     capacity: Capacity,
+    /// Whether a priority is refused, because the queue orders messages by key.
+    is_ordered: bool,
 }
 
 impl Plan {
@@ -64,7 +67,7 @@ impl Plan {
     ) -> Self {
         match target(view, address, partitioning) {
             Ok(target) if entries.batches().is_empty() => {
-                Self::of_messages(target, entries.messages())
+                Self::of_messages(address, target, entries.messages())
             }
             Ok(target) => Self::of_batches(target, entries.batches()),
             Err(refusal) => Self {
@@ -85,13 +88,17 @@ impl Plan {
         slots.map(|slot| result(slot, answers)).collect()
     }
 
-    fn of_messages(target: AddressRules, messages: &[v1::Message]) -> Self {
+    fn of_messages(address: &Address, target: AddressRules, messages: &[v1::Message]) -> Self {
         let mut plan = Self::default();
         let mut open: Vec<Open> = Vec::new();
         for (n, message) in messages.iter().enumerate() {
             let field = format!("messages[{n}]");
             let checked = content::message(&field, message, target.content);
             plan.slots.push(match checked {
+                // The queue would refuse the whole batch for this message.
+                Ok(()) if target.is_ordered && message.priority.is_some_and(|it| it > 0) => {
+                    Slot::Refused(priority_in_order(address))
+                }
                 Ok(()) => place(&mut open, &target, message),
                 Err(refusal) => Slot::Refused(refusal),
             });
@@ -151,6 +158,13 @@ fn target(
             message_bytes_max: object.message_bytes_max,
             feature_level,
         },
+        is_ordered: matches!(
+            object.kind,
+            ObjectKind::Queue {
+                ordering: Ordering::Key,
+                ..
+            }
+        ),
         capacity: match object.kind {
             ObjectKind::Queue { capacity, .. } => capacity,
             ObjectKind::Topic { .. } => Capacity::default(),

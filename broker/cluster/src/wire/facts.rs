@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use millrace_engine::catalogue::DeclaredBinding;
 use millrace_node::{
-    BindingFacts, ConsumerFacts, DeclaredBy, Description, QueueCondition, QueueFacts, QueueStats,
-    Summary, SummaryKind,
+    BindingFacts, ConsumerFacts, DeclaredBy, Description, Exit, ExitCounts, QueueCondition,
+    QueueFacts, QueueStats, Summary, SummaryKind,
 };
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
@@ -69,9 +69,23 @@ fn kind(stats: v1::summary::Stats) -> Result<SummaryKind, Refusal> {
             oldest: stats.oldest.map(|oldest| wall(Some(oldest))),
             consumers: stats.consumers,
             parked: stats.parked,
+            removed: removed(stats.removed.unwrap_or_default()),
         },
         dead_lettered: stats.dead_lettered,
     }))
+}
+
+fn removed(counts: v1::RemovedMessages) -> ExitCounts {
+    let mut removed = ExitCounts::default();
+    removed.add(Exit::Accepted, counts.accepted);
+    removed.add(Exit::Dead, counts.dead);
+    removed.add(Exit::Moved, counts.moved);
+    removed.add(Exit::Expired, counts.expired);
+    removed.add(Exit::Displaced, counts.displaced);
+    removed.add(Exit::Purged, counts.purged);
+    removed.add(Exit::Cancelled, counts.cancelled);
+    removed.add(Exit::Dropped, counts.dropped);
+    removed
 }
 
 fn condition(condition: v1::QueueCondition) -> QueueCondition {

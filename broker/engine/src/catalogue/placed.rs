@@ -15,6 +15,7 @@ use super::clients::Origin;
 use super::declared::{DeclaredBinding, DeclaredSpec};
 use super::starts::Starts;
 use crate::codec::fields::numbered;
+use crate::rules::Ordering;
 
 /// A declared object and where it lives.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -210,6 +211,10 @@ impl Placed {
                 log: queue.log,
                 in_flight_max: spec.in_flight_max(),
                 capacity: spec.capacity(),
+                ordering: match spec {
+                    DeclaredSpec::Queue(queue) => queue.rules.ordering,
+                    DeclaredSpec::Topic(_) => Ordering::None,
+                },
             },
             (Placement::Topic { partitions, .. }, _) => ObjectKind::Topic { partitions },
         };
@@ -243,6 +248,7 @@ impl Placed {
                 log: dead.log,
                 in_flight_max: queue.in_flight_max,
                 capacity: queue.dead_letter.limits.capacity(),
+                ordering: Ordering::None,
             },
             ..self.object()
         })
@@ -294,6 +300,8 @@ pub enum ObjectKind<'a> {
         in_flight_max: u32,
         /// Upper bounds of the queue's content.
         capacity: Capacity,
+        /// Which messages have to wait for each other.
+        ordering: Ordering,
     },
     /// A topic: its messages are in its partitions.
     Topic {

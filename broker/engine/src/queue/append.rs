@@ -3,16 +3,17 @@
 
 use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, Stamp};
 
+use super::admission::{Admission, Way};
 use super::arrivals::ArrivalRefusal;
+use super::ledger::Entering;
 use super::{Arrivals, Queue};
 use crate::ahead::Ahead;
 use crate::command::BatchHeader;
 use crate::dedup::Seen;
 use crate::limits::SOURCES_MAX;
-use crate::log::{self, Log, check_batch};
+use crate::log::{self, Log};
 use crate::outcome::Outcome;
-use crate::refusal::{self, Full};
-use crate::rules::Ordering;
+use crate::refusal;
 use crate::shard::Changes;
 
 /// An advance of a cursor, as in `Command::Transfer`.
@@ -53,8 +54,8 @@ impl Queue {
         let outcome = match step.batch {
             None if self.frozen => return Outcome::Refused(refusal::orphaned(&self.address)),
             None => Outcome::Done,
-            Some(batch) => match self.check_or_starve(batch) {
-                Ok(()) => self.append(batch, stamp, changes),
+            Some(batch) => match self.admit_moved(Way::Copy, batch) {
+                Ok(()) => self.enter(Way::Copy, batch, stamp, changes),
                 Err(refusal) => return Outcome::Refused(refusal),
             },
         };
@@ -86,12 +87,13 @@ impl Queue {
                 return Outcome::Refused(refusal::limit_reached(&self.address, what, limit));
             }
         }
-        if let Err(refusal) = self.check_or_starve(batch) {
+        let way = Way::of_source(source);
+        if let Err(refusal) = self.admit_moved(way, batch) {
             return Outcome::Refused(refusal);
         }
         let next = number.saturating_add(u64::from(batch.count));
         self.arrivals.take(source, next);
-        self.append(batch, stamp, changes)
+        self.enter(way, batch, stamp, changes)
     }
 
     pub(crate) fn recall_dead(&mut self, source: LogId, number: u64) -> Outcome {
@@ -111,22 +113,37 @@ impl Queue {
         self.arrivals.clone()
     }
 
-    /// Checks messages that the broker has accepted before: copies from a topic, and dead letters.
-    /// A single message that is larger than the queue's limit is accepted if the queue is empty; a
-    /// refusal would block all messages after it for ever.
-    fn check_or_starve(&mut self, batch: &BatchHeader) -> Result<(), Refusal> {
-        let mut checked = self.check_publish(batch);
-        if let Err(refusal) = &checked
-            && refusal.code == ErrorCode::QueueFull
-            && (batch.count, self.ledger.unsettled()) == (1, 0)
-        {
-            checked = Ok(());
+    /// Admits messages that the broker moves. If they have to wait, the queue will report its room.
+    fn admit_moved(&mut self, way: Way, batch: &BatchHeader) -> Result<(), Refusal> {
+        match self.admit(way, batch) {
+            Admission::Take => Ok(()),
+            Admission::Refuse(refusal) => Err(refusal),
+            Admission::Wait(refusal) => {
+                self.starved = true;
+                Err(refusal)
+            }
         }
-        if let Err(refusal) = &checked {
-            let waits = [ErrorCode::QueueFull, ErrorCode::Orphaned, ErrorCode::Paused];
-            self.starved |= waits.contains(&refusal.code);
-        }
-        checked
+    }
+
+    /// Stores a batch that was admitted.
+    fn enter(
+        &mut self,
+        way: Way,
+        batch: &BatchHeader,
+        stamp: Stamp,
+        changes: &mut Changes,
+    ) -> Outcome {
+        self.make_room(batch, stamp);
+        self.refused.forget(stamp.elapsed);
+        let first = self.ledger.append(&Entering {
+            batch,
+            way,
+            now: stamp.wall,
+            spec: &self.spec,
+            semantics: self.semantics,
+        });
+        self.notes().woken = true;
+        log::stored(self.log, first..self.ledger.end(), changes)
     }
 }
 
@@ -151,54 +168,29 @@ impl Log for Queue {
         self.ledger.end()
     }
 
-    fn has_room(&self, batch: &BatchHeader, ahead: &Ahead) -> bool {
+    fn may_promise(&self, batch: &BatchHeader, ahead: &Ahead) -> bool {
         // Whether older messages can make room is known only when the batch is stored.
-        let room = self.room_beside(&self.load_of(self.ledger.unsettled()));
+        let room = self.room_beside(&self.load());
+        // The publisher of a delayed message needs its offset to cancel it.
+        let is_delayed = self.spec.rules.delay_ms > 0 || batch.marks.has_due_times();
         room.messages >= ahead.messages.saturating_add(batch.count.into())
             && room.bytes >= ahead.bytes.saturating_add(batch.bytes)
+            && !is_delayed
+            && !self.refused.knows_stream(batch)
     }
 
     fn append(&mut self, batch: &BatchHeader, stamp: Stamp, changes: &mut Changes) -> Outcome {
-        self.make_room(batch, stamp);
-        let first = self.ledger.append(batch, stamp.wall, &self.spec.rules);
-        self.notes().woken = true;
-        log::stored(self.log, first..self.ledger.end(), changes)
+        self.enter(Way::Publish, batch, stamp, changes)
     }
 
     fn check_publish(&self, batch: &BatchHeader) -> Result<(), Refusal> {
-        check_batch(batch)?;
-        if self.frozen {
-            return Err(refusal::orphaned(&self.address));
+        match self.admit(Way::Publish, batch) {
+            Admission::Take => Ok(()),
+            Admission::Wait(refusal) | Admission::Refuse(refusal) => Err(refusal),
         }
-        if self.paused().stops_publishing() {
-            return Err(refusal::paused(&self.address));
-        }
-        if self.spec.rules.ordering == Ordering::Key && !batch.marks.has_keys() {
-            return Err(refusal::without_keys(&self.address));
-        }
-        let load = self.fixed_load();
-        let limits = [
-            (
-                "messages",
-                self.spec.messages_max,
-                load.messages,
-                u64::from(batch.count),
-            ),
-            ("bytes", self.spec.bytes_max, load.bytes, batch.bytes),
-        ];
-        for (unit, max, actual, more) in limits {
-            if let Some(limit) = max
-                && actual.saturating_add(more) > limit
-            {
-                return Err(refusal::queue_full(&Full {
-                    address: &self.address,
-                    unit,
-                    limit,
-                    actual,
-                    batch,
-                }));
-            }
-        }
-        Ok(())
+    }
+
+    fn note_refusal(&mut self, batch: &BatchHeader, refusal: &Refusal, stamp: Stamp) {
+        self.refused.note(batch, refusal, stamp.elapsed);
     }
 }

@@ -3,10 +3,12 @@
 
 use alloc::boxed::Box;
 
-use millrace_types::{Offset, PATTERNS_LEVEL, PRIORITY_MAX};
+use millrace_types::{Offset, PATTERNS_LEVEL, PRIORITY_MAX, RULES_LEVEL};
+use serde::{Deserialize, Serialize};
 
 use super::calendar::Calendar;
 use super::runs::Runs;
+use crate::chunks::Chunks;
 use crate::codec::DecodeError;
 use crate::codec::fields::{Numbered, Parts, numbered};
 use crate::marks::OrderKey;
@@ -21,8 +23,17 @@ pub(super) const fn rank(priority: u8) -> Rank {
     LAST.saturating_sub(priority)
 }
 
-/// The messages of one queue that are set aside. A message is in one of `waiting`, `delayed` and
-/// `blocked`, and may have an expiry besides.
+/// The place at which a message with a due time of its own has joined its key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Place {
+    /// The end of the queue at that time: the message comes after all lower offsets of its key.
+    pub(super) before: Offset,
+    /// Orders the messages of a key that joined at the same end.
+    pub(super) turn: u64,
+}
+
+/// The messages of one queue that are set aside. A message is in one of `waiting`, `delayed`,
+/// `blocked` and `joined`, and may have an expiry besides.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Aside {
     /// Offsets in the range of plain messages whose messages are not plain. They stay here after
@@ -36,6 +47,11 @@ pub(super) struct Aside {
     pub(super) expiries: Calendar,
     /// Messages that came while an earlier one with their key was not settled.
     pub(super) blocked: Runs<OrderKey>,
+    /// Messages with a key whose own due time has come, and that were not delivered yet.
+    pub(super) joined: Chunks<Offset, Place>,
+    /// Messages in `delayed` that have their place in their key and wait only for the delay of an
+    /// ordered queue, with the time at which they entered.
+    pub(super) in_line: Calendar,
 }
 
 numbered! { struct Aside {
@@ -44,6 +60,8 @@ numbered! { struct Aside {
     3: delayed since PATTERNS_LEVEL,
     4: expiries since PATTERNS_LEVEL,
     5: blocked since PATTERNS_LEVEL,
+    20: joined since RULES_LEVEL,
+    21: in_line since RULES_LEVEL,
 } }
 
 /// `None` while no message is set aside, so that most queues take only a pointer for this.
@@ -60,21 +78,21 @@ impl Numbered for Option<Box<Aside>> {
 }
 
 impl Aside {
-    pub(super) const fn is_empty(&self) -> bool {
-        let waiting = self.waiting.len() + self.delayed.len() + self.blocked.len();
-        self.skipped.len() + self.expiries.len() + waiting == 0
+    pub(super) fn is_empty(&self) -> bool {
+        self.skipped.len() + self.expiries.len() + self.len() == 0
     }
 
     /// Number of messages that are set aside: ready with a priority, not due yet, or blocked by
     /// their key.
-    pub(super) const fn len(&self) -> u64 {
-        self.waiting.len() + self.delayed.len() + self.blocked.len()
+    pub(super) fn len(&self) -> u64 {
+        self.waiting.len() + self.delayed.len() + self.blocked.len() + self.joined.len() as u64
     }
 
     /// Offsets of all messages that are set aside, ready or not.
     pub(super) fn offsets(&self) -> impl Iterator<Item = Offset> {
         let ready = self.waiting.offsets().chain(self.delayed.offsets());
-        ready.chain(self.blocked.offsets())
+        let keyed = self.blocked.offsets().chain(self.joined.keys().copied());
+        ready.chain(keyed)
     }
 
     /// Removes a message that is waiting, and returns its priority.
@@ -97,6 +115,7 @@ impl Aside {
         self.delayed.restore(end)?;
         self.expiries.restore(end)?;
         self.blocked.restore(end)?;
+        self.in_line.restore(end)?;
         let last = self.waiting.firsts().map(|(rank, _)| rank).max();
         if last.is_some_and(|rank| rank > LAST) {
             return Err(DecodeError::Inconsistent("a priority is too high"));

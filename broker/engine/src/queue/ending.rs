@@ -1,24 +1,42 @@
-//! How messages end that no consumer holds: they expire, are displaced by newer messages, or are
-//! purged or cancelled.
+//! How messages leave a queue. `free` and `free_run` alone remove them, and count why. Messages
+//! that no consumer holds can expire, be displaced by newer ones, or be purged or cancelled.
+
+use alloc::vec::Vec;
+use core::ops::Range;
 
 use millrace_types::{Offset, Refusal, Stamp};
 
 use super::Queue;
 use super::ledger::DeliveryState;
-use crate::command::{BatchHeader, Change};
+use crate::command::{Change, LeaseId, PurgeExtras};
 use crate::limits::PURGED_MAX;
 use crate::outcome::{DeathCause, Outcome};
 use crate::refusal;
+use crate::removed::Exit;
 use crate::rules::{Overflow, Paused};
+use crate::semantics::Semantics;
 use crate::spec::DeadLetters;
 
-/// How much of a queue's limits is used.
-pub(super) struct Load {
-    pub(super) messages: u64,
-    pub(super) bytes: u64,
-}
-
 impl Queue {
+    /// Removes a message for good: a touched one, or one that `Ledger::pull` has returned.
+    pub(super) fn free(&mut self, offset: Offset, exit: Exit) {
+        self.ledger.discard(offset);
+        self.notes().settled.push(offset);
+        self.count(exit, 1);
+    }
+
+    /// Frees the bodies of neighbours that the ledger has discarded together.
+    fn free_run(&mut self, offsets: Range<Offset>, exit: Exit) {
+        self.count(exit, offsets.start.until(offsets.end));
+        self.notes().removed.push(offsets);
+    }
+
+    fn count(&mut self, exit: Exit, messages: u64) {
+        if self.semantics == Semantics::Current {
+            self.removed.add(exit, messages);
+        }
+    }
+
     pub(crate) fn manage(&mut self, change: &Change, stamp: Stamp) -> Outcome {
         match change {
             Change::Send { to, offsets } => self.send(*to, offsets, stamp),
@@ -57,11 +75,37 @@ impl Queue {
     fn purge(&mut self) -> u64 {
         let stays = self.ledger.leased().saturating_add(self.ledger.dying());
         let gone = self.ledger.unsettled().saturating_sub(stays);
+        let before = self.ledger.unsettled();
+        // These ranges have gaps, so their lengths are not the number of messages.
         let mut untouched = self.ledger.discard_untouched();
+        self.count(Exit::Purged, before - self.ledger.unsettled());
         self.notes().removed.append(&mut untouched);
         self.purging = Some(self.ledger.end());
         self.go_on_purging();
         gone
+    }
+
+    /// Purges the queue, and removes the things that a plain purge spares.
+    pub(crate) fn purge_with(&mut self, also: &PurgeExtras) -> u64 {
+        let leases = self.ledger.leases().filter(|_| also.in_flight);
+        let leases: Vec<_> = leases
+            .map(|(at, e, lease)| (at, e.acquired, lease))
+            .collect();
+        for &(offset, acquired, lease) in &leases {
+            self.end_lease(offset, lease);
+            let lost = self.notes().lost.entry(lease.owner).or_default();
+            lost.push(LeaseId { offset, acquired });
+            self.free(offset, Exit::Purged);
+        }
+        if also.dedup_ids {
+            self.seen.forget_messages();
+        }
+        for (partition, end) in &also.copies_below {
+            if let Some(cursor) = self.cursors.get_mut(partition) {
+                *cursor = (*cursor).max(*end);
+            }
+        }
+        self.purge().saturating_add(leases.len() as u64)
     }
 
     /// Continues a purge, up to the limit of one entry.
@@ -75,7 +119,7 @@ impl Queue {
             if plain.is_empty() {
                 break;
             }
-            self.notes().removed.push(plain);
+            self.free_run(plain, Exit::Purged);
             budget -= 1;
         }
         let others = self.ledger.unheld(end, PURGED_MAX);
@@ -84,7 +128,7 @@ impl Queue {
         }
         for offset in others {
             if self.ledger.pull(offset).is_some() {
-                self.remove(offset);
+                self.free(offset, Exit::Purged);
             }
         }
     }
@@ -102,16 +146,10 @@ impl Queue {
         if is_touched || self.ledger.pull(offset).is_none() {
             return Err(refusal::delivered(&self.address, offset));
         }
-        self.remove(offset);
+        self.free(offset, Exit::Cancelled);
         // Later messages may have waited for this one.
         self.notes().woken = true;
         Ok(())
-    }
-
-    /// Removes a message for good, after `Ledger::pull` has returned it.
-    fn remove(&mut self, offset: Offset) {
-        self.ledger.discard(offset);
-        self.notes().settled.push(offset);
     }
 
     /// Ends messages that have expired, about `budget` of them.
@@ -123,7 +161,7 @@ impl Queue {
             if !self.buries(DeathCause::Expired) && expired.start == self.ledger.next() {
                 let plain = self.ledger.discard_plain(expired.end);
                 if !plain.is_empty() {
-                    self.notes().removed.push(plain);
+                    self.free_run(plain, Exit::Expired);
                     continue;
                 }
             }
@@ -148,11 +186,14 @@ impl Queue {
             self.ledger.cancel_expiry(offset);
             return;
         };
-        let is_purged = self.purging.is_some_and(|end| offset < end);
-        if self.buries(cause) && !is_purged {
-            self.die(offset, exception, cause, "", stamp);
-        } else {
-            self.remove(offset);
+        // Later messages may have waited for this one.
+        self.notes().woken |= self.semantics == Semantics::Current;
+        match cause {
+            _ if self.purging.is_some_and(|end| offset < end) => self.free(offset, Exit::Purged),
+            _ if self.buries(cause) => self.die(offset, exception, cause, "", stamp),
+            DeathCause::Expired => self.free(offset, Exit::Expired),
+            DeathCause::Displaced => self.free(offset, Exit::Displaced),
+            DeathCause::Failed | DeathCause::Rejected => self.free(offset, Exit::Dropped),
         }
     }
 
@@ -165,55 +206,5 @@ impl Queue {
             DeathCause::Failed | DeathCause::Rejected => true,
         };
         is_wanted && self.dead_letters != DeadLetters::Dropped
-    }
-
-    /// The part of the queue's content that new messages cannot displace: all of it, unless the
-    /// queue displaces old messages when it is full.
-    pub(super) fn fixed_load(&self) -> Load {
-        let messages = self.ledger.unsettled();
-        match self.spec.rules.overflow {
-            Overflow::Reject => self.load_of(messages),
-            Overflow::DropOldest | Overflow::DeadLetter => {
-                self.load_of(messages.saturating_sub(self.ledger.displaceable()))
-            }
-        }
-    }
-
-    /// The load of this many unsettled messages, with a proportional part of the bytes.
-    pub(super) fn load_of(&self, messages: u64) -> Load {
-        let (all, bytes) = (self.ledger.unsettled(), self.ledger.spans().bytes());
-        if messages == all {
-            return Load { messages, bytes };
-        }
-        let share = u128::from(bytes) * u128::from(messages) / u128::from(all.max(1));
-        let bytes = u64::try_from(share).unwrap_or(bytes);
-        Load { messages, bytes }
-    }
-
-    /// Ends the oldest messages that no consumer holds until a batch fits, if the queue's overflow
-    /// rule says so.
-    pub(super) fn make_room(&mut self, batch: &BatchHeader, stamp: Stamp) {
-        while self.spec.rules.overflow != Overflow::Reject && self.exceeds_limit(batch) {
-            let oldest = self.ledger.oldest();
-            let Some(oldest) = oldest.or_else(|| self.ledger.first_delayed()) else {
-                return;
-            };
-            self.end_unheld(oldest, DeathCause::Displaced, stamp);
-        }
-    }
-
-    /// Whether a batch exceeds a limit. If the queue turns displaced messages into dead letters,
-    /// those in its outbox do not count.
-    fn exceeds_limit(&self, batch: &BatchHeader) -> bool {
-        let leaving = match self.spec.rules.overflow {
-            Overflow::DeadLetter => self.ledger.dying(),
-            Overflow::Reject | Overflow::DropOldest => 0,
-        };
-        let load = self.load_of(self.ledger.unsettled().saturating_sub(leaving));
-        let is_over = |max: Option<u64>, used: u64| max.is_some_and(|max| used > max);
-        is_over(
-            self.spec.messages_max,
-            load.messages.saturating_add(batch.count.into()),
-        ) || is_over(self.spec.bytes_max, load.bytes.saturating_add(batch.bytes))
     }
 }

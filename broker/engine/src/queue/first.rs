@@ -55,6 +55,8 @@ impl From<QueueV1> for Queue {
             purging: None,
             retrying: None,
             sending: Chunks::new(),
+            removed: Default::default(),
+            refused: Default::default(),
             unfinished: false,
             semantics: crate::Semantics::Legacy,
             notes: None,

@@ -8,6 +8,7 @@
 //!
 //! A message that is none of these is settled, so no set of settled offsets is needed.
 
+mod entering;
 mod exception;
 mod index;
 mod keys;
@@ -18,25 +19,21 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use millrace_types::{Elapsed, Offset, Wall};
+use millrace_types::{Elapsed, Offset};
 use serde::{Deserialize, Serialize};
 
-use super::aside::{Aside, LAST, rank};
+use super::admission::Load;
+use super::aside::{Aside, LAST};
 use crate::chunks::Chunks;
 use crate::codec::DecodeError;
 use crate::codec::fields::numbered;
-use crate::command::{BatchHeader, Blame};
-use crate::marks::Mark;
+use crate::command::Blame;
 use crate::outcome::{MessageState, MessageView};
-use crate::rules::{Ordering, QueueRules};
 use crate::spans::Spans;
 use index::LedgerIndex;
 
+pub(super) use entering::Entering;
 pub(crate) use exception::{DeliveryState, Exception, Lease, Sent};
-
-/// Upper bound of the time between the first and last message of a span, and thus of the error of
-/// `Spans::oldest`.
-const SPAN_AGE_MS_MAX: u64 = 10_000;
 
 /// All messages of a queue.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -57,47 +54,6 @@ pub(crate) struct Ledger {
 numbered! { struct Ledger { 1: exceptions, 2: spans, 3: aside } }
 
 impl Ledger {
-    /// Adds a batch at the end and returns its first offset.
-    pub(crate) fn append(&mut self, batch: &BatchHeader, wall: Wall, rules: &QueueRules) -> Offset {
-        let first = self.end;
-        self.spans.append(first, batch, wall, SPAN_AGE_MS_MAX);
-        self.end = first.plus(u64::from(batch.count));
-        if batch.marks.is_empty() && !rules.set_times() {
-            return first;
-        }
-        if rules.ordering == Ordering::Key
-            && let Some(keys) = batch.marks.keys()
-        {
-            self.spans.add_keys(keys);
-        }
-        for at in 0..batch.count {
-            let mark = rules.mark(batch.marks.get(at), wall);
-            self.place(first.plus(u64::from(at)), &mark);
-        }
-        self.skip();
-        first
-    }
-
-    /// Sets a new message aside if its mark asks for that.
-    fn place(&mut self, offset: Offset, mark: &Mark) {
-        let (priority, is_plain) = (mark.priority, mark.due.is_none() && mark.priority == 0);
-        if is_plain && mark.expires.is_none() {
-            return;
-        }
-        let aside = self.aside.get_or_insert_default();
-        if let Some(expires) = mark.expires {
-            aside.expiries.add(offset, expires, 0);
-        }
-        if is_plain {
-            return;
-        }
-        aside.skipped.add((), offset, 1);
-        match mark.due {
-            Some(due) => aside.delayed.add(offset, due, priority),
-            None => aside.waiting.add(rank(priority), offset, 1),
-        }
-    }
-
     /// Moves the start of the plain messages past offsets whose messages are not plain.
     fn skip(&mut self) {
         if let Some(aside) = &mut self.aside {
@@ -115,7 +71,13 @@ impl Ledger {
             Some(aside) => {
                 let head = self.index.heads.first_key().map(|head| (LAST, head));
                 let all = [returned, plain, aside.waiting.first(), head];
-                all.into_iter().flatten().min()
+                let first = all.into_iter().flatten().min();
+                match self.front_joined() {
+                    Some((before, joined)) if first.is_none_or(|it| (LAST, before) <= it) => {
+                        Some((LAST, joined))
+                    }
+                    _ => first,
+                }
             }
         };
         first.map(|(_, offset)| offset)
@@ -134,8 +96,27 @@ impl Ledger {
             self.front_plain(),
             self.aside.as_ref().and_then(|aside| aside.oldest_waiting()),
             self.index.heads.first_key(),
+            self.front_joined().map(|(_, offset)| offset),
         ];
         returned.chain(others.into_iter().flatten()).min()
+    }
+
+    /// The oldest message that is neither in flight nor leaving; those that are not due come last.
+    pub(crate) fn next_to_displace(&self) -> Option<Offset> {
+        let (index, aside) = (&self.index, self.aside.as_ref());
+        // Only a queue that had order by key before has blocked messages. They have no index by
+        // age, so any key's first one stands for them.
+        let due = [
+            self.oldest(),
+            (self.next < self.end).then_some(self.next),
+            index.backoff.first_key(),
+            index.suspects.first_key(),
+            index.parked.first_key(),
+            aside.and_then(|aside| aside.blocked.first().map(|(_, first)| first)),
+            aside.and_then(|aside| aside.joined.first_key()),
+        ];
+        let oldest = due.into_iter().flatten().min();
+        oldest.or_else(|| self.first_delayed())
     }
 
     /// The first message that is not due yet.
@@ -209,8 +190,9 @@ impl Ledger {
         Some(0)
     }
 
-    /// Removes a message for good. `pull` must have taken it out of the set of its state before.
+    /// Removes a message for good: a touched one, or one that `pull` has returned.
     pub(crate) fn discard(&mut self, offset: Offset) {
+        self.remove(offset);
         self.spans.settle(offset);
         self.cancel_expiry(offset);
     }
@@ -254,23 +236,15 @@ impl Ledger {
         }
     }
 
-    /// Removes a touched message from the queue.
-    pub(crate) fn settle(&mut self, offset: Offset) {
-        if self.remove(offset) {
-            self.discard(offset);
-        }
-    }
-
-    /// Removes the entry of a message, and returns whether it had one.
-    fn remove(&mut self, offset: Offset) -> bool {
+    /// Removes the entry of a message, if it has one.
+    fn remove(&mut self, offset: Offset) {
         let Some(old) = self.exceptions.remove(&offset) else {
-            return false;
+            return;
         };
         self.index.take(offset, &old);
         if old.holds_key() {
             self.vacate(offset);
         }
-        true
     }
 
     /// The message whose lease or delay ended first, if one has ended.
@@ -367,7 +341,7 @@ impl Ledger {
     }
 
     /// Number of messages that `oldest` and `first_delayed` can find.
-    pub(crate) fn displaceable(&self) -> u64 {
+    pub(crate) fn legacy_displaceable(&self) -> u64 {
         let delayed = self.aside.as_ref().map_or(0, |aside| aside.delayed.len());
         self.ready_together().saturating_add(delayed)
     }
@@ -383,7 +357,7 @@ impl Ledger {
     pub(crate) fn ready_together(&self) -> u64 {
         let returned = self.index.returned.len() as u64;
         let waiting = self.aside.as_ref().map_or(0, |aside| aside.waiting.len());
-        let heads = self.index.heads.len() as u64;
+        let heads = self.heads();
         self.plain().saturating_add(returned + waiting + heads)
     }
 
@@ -395,8 +369,9 @@ impl Ledger {
 
     /// Number of messages that are known to wait for another one with their key.
     pub(crate) fn blocked(&self) -> u64 {
-        let blocked = self.aside.as_ref().map_or(0, |aside| aside.blocked.len());
-        blocked.saturating_sub(self.index.heads.len() as u64)
+        let keyed = |aside: &Aside| aside.blocked.len() + aside.joined.len() as u64;
+        let blocked = self.aside.as_deref().map_or(0, keyed);
+        blocked.saturating_sub(self.heads())
     }
 
     /// Number of suspects in any state.
@@ -413,9 +388,29 @@ impl Ledger {
         self.index.leased
     }
 
+    pub(super) const fn in_flight(&self) -> Load {
+        Load {
+            messages: self.index.leased,
+            bytes: self.index.leased_bytes,
+        }
+    }
+
+    /// The messages that are on their way to other queues.
+    pub(super) const fn leaving(&self) -> Load {
+        Load {
+            messages: self.index.dying,
+            bytes: self.index.dying_bytes,
+        }
+    }
+
+    /// Number of messages that were delivered before and wait for a time.
+    pub(crate) fn in_backoff(&self) -> u64 {
+        self.index.backoff.len() as u64
+    }
+
     pub(crate) fn delayed(&self) -> u64 {
         let aside = self.aside.as_ref().map_or(0, |aside| aside.delayed.len());
-        let waiting = self.index.delayed.saturating_add(aside);
+        let waiting = self.in_backoff().saturating_add(aside);
         waiting.saturating_add(self.parked())
     }
 
@@ -475,6 +470,14 @@ impl Ledger {
                     true => MessageState::Ready,
                     false => MessageState::Blocked,
                 });
+            }
+            if let Some(place) = aside.joined.get(&offset) {
+                return Some(
+                    match self.index.joined_heads.contains_key(&(*place, offset)) {
+                        true => MessageState::Ready,
+                        false => MessageState::Blocked,
+                    },
+                );
             }
             if aside.skipped.contains((), offset) {
                 return None;

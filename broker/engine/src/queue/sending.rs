@@ -13,6 +13,8 @@ use super::outbox::{Dead, Outbox};
 use crate::limits::{SENT_MAX, SOURCES_MAX};
 use crate::outcome::{DeadLetter, Outcome};
 use crate::refusal;
+use crate::removed::Exit;
+use crate::semantics::Semantics;
 
 impl Queue {
     /// Starts to move messages to another queue.
@@ -63,7 +65,7 @@ impl Queue {
         let gone = outbox.confirm(number, Some(to));
         let first = outbox.first();
         for dead in gone {
-            self.finish(dead.offset);
+            self.free(dead.offset, Exit::Moved);
         }
         Outcome::Numbered(first)
     }
@@ -86,7 +88,12 @@ impl Queue {
 
     /// Sets the state of a message that leaves this queue for another one.
     pub(super) fn leave(&mut self, offset: Offset, exception: Exception) {
+        let leaving_bytes = match self.semantics {
+            Semantics::Legacy => 0,
+            Semantics::Current => self.ledger.spans().weight(offset),
+        };
         let leaving = Exception {
+            leaving_bytes: u32::try_from(leaving_bytes).unwrap_or(u32::MAX),
             state: DeliveryState::Dying,
             blame: crate::command::Blame::default(),
             is_suspect: false,

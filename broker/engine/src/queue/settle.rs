@@ -12,6 +12,7 @@ use crate::command::{Blame, LeaseId, Settle, Settlement};
 use crate::limits::SETTLEMENTS_MAX;
 use crate::outcome::{DeathCause, Outcome};
 use crate::refusal;
+use crate::removed::Exit;
 use crate::spec::DeadLetters;
 
 /// A failed delivery.
@@ -66,7 +67,7 @@ impl Queue {
         match settle {
             Settle::Accept => {
                 self.end_lease(offset, lease);
-                self.finish(offset);
+                self.free(offset, Exit::Accepted);
             }
             Settle::Release { delay_ms } => {
                 self.end_lease(offset, lease);
@@ -108,7 +109,7 @@ impl Queue {
     /// consumer has handled it, so no other consumer has to.
     fn settle_late(&mut self, held: LeaseId, settle: &Settle, stamp: Stamp) -> Result<(), Refusal> {
         match (settle, self.ledger.exception(held.offset).copied()) {
-            (Settle::Accept, Some(_)) => self.finish(held.offset),
+            (Settle::Accept, Some(_)) => self.free(held.offset, Exit::Accepted),
             (Settle::Reject { note }, Some(exception)) => {
                 self.reject(held.offset, exception, note, stamp);
             }
@@ -142,7 +143,11 @@ impl Queue {
         if !self.frozen && !self.ledger.is_simple() {
             // Expired messages end first, so that none of them becomes ready when its delay ends.
             self.expire_messages(stamp, budget);
-            if self.ledger.ripen(stamp.wall, budget) {
+            let delay_ms = self.spec.rules.delay_ms;
+            if self
+                .ledger
+                .ripen(stamp.wall, delay_ms, self.semantics, budget)
+            {
                 self.notes().woken = true;
             }
         }
@@ -208,11 +213,6 @@ impl Queue {
         self.notes().woken = true;
     }
 
-    pub(super) fn finish(&mut self, offset: Offset) {
-        self.ledger.settle(offset);
-        self.notes().settled.push(offset);
-    }
-
     pub(super) fn put_back(
         &mut self,
         offset: Offset,
@@ -264,7 +264,7 @@ impl Queue {
 
     fn reject(&mut self, offset: Offset, exception: Exception, note: &str, stamp: Stamp) {
         if self.dead_letters == DeadLetters::Dropped {
-            self.finish(offset);
+            self.free(offset, Exit::Dropped);
             return;
         }
         let exception = Exception {
@@ -318,7 +318,7 @@ impl Queue {
             return Outcome::Refused(refusal);
         }
         for dead in self.outbox.confirm(number, self.dead_letters.target()) {
-            self.finish(dead.offset);
+            self.free(dead.offset, Exit::Dead);
         }
         Outcome::Numbered(self.outbox.first())
     }
@@ -331,7 +331,7 @@ impl Queue {
         }
         if self.outbox.target() == Some(from) && self.outbox.first() == first {
             for dead in self.outbox.confirm(arrived, Some(from)) {
-                self.finish(dead.offset);
+                self.free(dead.offset, Exit::Dead);
             }
             self.outbox.redirect(self.dead_letters.target());
             self.notes().died = self.outbox.len() > 0;

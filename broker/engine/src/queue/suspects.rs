@@ -145,7 +145,7 @@ impl Queue {
     /// The next suspect, if it may be delivered now.
     pub(super) fn next_suspect(&self) -> Option<Offset> {
         let suspect = self.ledger.front_suspect()?;
-        let is_full = self.ledger.leased() >= u64::from(self.spec.in_flight_max);
+        let is_full = !self.has_free_place();
         let sessions = u64::from(self.sessions.attached()) / SESSIONS_PARTS;
         let is_free = self.ledger.suspects_leased() < sessions.max(1);
         (is_free && !is_full && self.hands_out()).then_some(suspect)

@@ -6,11 +6,10 @@ use alloc::vec::Vec;
 
 use millrace_types::{Address, Elapsed, LogId, Offset, SessionId, Wall};
 
-use super::ending::Load;
 use super::outbox::Outbox;
 use super::{Queue, ledger};
 use crate::command::{LeaseId, Window};
-use crate::outcome::{DeadLetter, Delivery, DueLease, MessageView, QueueStats, Room, SessionView};
+use crate::outcome::{DeadLetter, Delivery, DueLease, MessageView, QueueStats, SessionView};
 use crate::rules::Paused;
 use crate::spec::QueueSpec;
 
@@ -81,6 +80,7 @@ impl Queue {
             oldest: self.ledger.spans().oldest(),
             consumers: self.sessions.attached(),
             parked: self.ledger.parked(),
+            removed: self.removed,
         }
     }
 
@@ -181,38 +181,6 @@ impl Queue {
     #[must_use]
     pub fn sources(&self, after: Option<LogId>, max: usize) -> Vec<LogId> {
         self.arrivals.sources(after, max)
-    }
-
-    /// How much the queue still accepts from bindings and as dead letters.
-    #[must_use]
-    pub fn room(&self) -> Room {
-        if self.frozen || self.paused().stops_publishing() {
-            let (messages, bytes) = (0, 0);
-            return Room {
-                messages,
-                bytes,
-                awaited: self.awaits_room(),
-            };
-        }
-        self.room_beside(&self.fixed_load())
-    }
-
-    /// How much the queue accepts in addition to a load.
-    pub(super) fn room_beside(&self, load: &Load) -> Room {
-        let left = |max: Option<u64>, used| max.map_or(u64::MAX, |max| max.saturating_sub(used));
-        Room {
-            awaited: self.awaits_room(),
-            messages: left(self.spec.messages_max, load.messages),
-            bytes: left(self.spec.bytes_max, load.bytes),
-        }
-    }
-
-    /// Whether the queue will report when it accepts messages again. An empty queue has no message
-    /// whose settlement could cause the report, so a proposer has to try; the end of a pause is
-    /// reported in any case.
-    pub(super) fn awaits_room(&self) -> bool {
-        let is_paused = self.paused().stops_publishing();
-        self.starved && (is_paused || self.ledger.unsettled() > 0)
     }
 
     /// The state of a message; `None` if it is settled or does not exist.

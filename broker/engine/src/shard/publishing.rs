@@ -4,7 +4,7 @@ use millrace_types::{LogId, Refusal, Stamp};
 
 use super::{Changes, Shard, own};
 use crate::ahead::Ahead;
-use crate::command::{BatchHeader, Command, Dedup};
+use crate::command::{BatchHeader, Command, Dedup, PurgeExtras};
 use crate::dedup::DedupReach;
 use crate::limits::FORGOTTEN_MAX;
 use crate::log::{Log, PublishRequest};
@@ -35,6 +35,21 @@ impl Shard {
         if dedup.is_some() {
             self.recount(log, before);
         }
+        outcome
+    }
+
+    /// Applies `Command::Purge`, which can remove dedup ids.
+    pub(super) fn purge(
+        &mut self,
+        log: LogId,
+        also: Option<&PurgeExtras>,
+        changes: &mut Changes,
+    ) -> Outcome {
+        let before = self.dedup_ids_of(log);
+        let outcome = self.on_queue(log, changes, |queue, _| {
+            Outcome::Numbered(also.map_or(0, |also| queue.purge_with(also)))
+        });
+        self.recount(log, before);
         outcome
     }
 

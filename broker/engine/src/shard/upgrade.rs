@@ -25,7 +25,7 @@ impl Shard {
         let logs: Vec<LogId> = self.queues.keys().copied().collect();
         for log in logs {
             self.on_queue(log, changes, |queue, _| {
-                queue.set_semantics(semantics);
+                queue.upgrade(semantics);
                 Outcome::Done
             });
         }

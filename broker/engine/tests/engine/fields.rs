@@ -2,11 +2,11 @@
 //! `MILLRACE_WRITE_GOLDEN=1 cargo test -p millrace-engine fields` writes if it is missing.
 
 use millrace_engine::command::{
-    BatchHeader, Blame, Change, Command, Entry, SentLeases, Settle, Settlement,
+    BatchHeader, Blame, Change, Command, Entry, PurgeExtras, SentLeases, Settle, Settlement,
 };
-use millrace_engine::marks::{Mark, Marks, OrderKey};
+use millrace_engine::marks::{Mark, Marks, OrderKey, StreamId};
 use millrace_engine::spec::{BoundTopic, Ordering, Overflow, Paused, QueueRules, QueueSpec};
-use millrace_engine::{DecodeError, Shard};
+use millrace_engine::{DecodeError, Semantics, Shard};
 use millrace_types::{LogId, SessionId, Stamp, Wall};
 
 use crate::formats::{framed, golden};
@@ -86,6 +86,52 @@ fn check_after(mut bench: Bench, field: &str, level: u32, command: &Command) {
     let decoded = Entry::decode(&entry(command.clone())).unwrap();
     assert_eq!(decoded.command, *command);
     assert_eq!(Shard::restore(&state.snapshot()), Ok(state));
+}
+
+#[test]
+fn ways_in_and_out_stay_what_they_are() {
+    let upgrade = Command::Upgrade {
+        semantics: Semantics::Current,
+    };
+    check("upgrade_semantics", 4, &upgrade);
+    let mut spec = queue_spec();
+    (spec.rules.ordering, spec.rules.delay_ms) = (Ordering::Key, 10);
+    spec.messages_max = Some(3);
+    let mut bench = Bench::new(spec);
+    bench.apply(upgrade.clone());
+    let key = Some(OrderKey::of(b"k"));
+    let marks = [Some(EPOCH + 20), Some(EPOCH + 90), None].map(|due| Mark {
+        due: due.map(Wall::from_millis),
+        key,
+        ..Mark::default()
+    });
+    let mut three = batch(3);
+    three.marks = Marks::with_keys(marks);
+    three.details.set_sizes(vec![10, 40, 250]);
+    three.details.set_stream(StreamId(5));
+    three
+        .details
+        .set_first_stored([Some(Wall::from_millis(EPOCH))]);
+    let (log, batch, dedup) = (QUEUE, three, None);
+    let publish = Command::Publish { log, batch, dedup };
+    bench.apply(publish.clone());
+    bench.now += 30;
+    // The state has sizes, a message that has joined its key, and a refused key.
+    check_after(bench, "details", 4, &publish);
+    let also = Some(PurgeExtras {
+        in_flight: true,
+        dedup_ids: true,
+        copies_below: vec![(PARTITION, at(4))],
+    });
+    let mut bench = Bench::new(queue_spec());
+    bench.apply(upgrade);
+    bench.publish(2);
+    check_after(
+        bench,
+        "purge_also",
+        4,
+        &Command::Purge { queue: QUEUE, also },
+    );
 }
 
 #[test]

@@ -428,6 +428,13 @@ fn the_golden_files_have_every_command_and_no_other_is_known() {
         Command::BeginAnew {
             at: Wall::default(),
         },
+        Command::Upgrade {
+            semantics: Default::default(),
+        },
+        Command::Purge {
+            queue: QUEUE,
+            also: None,
+        },
     ];
     let kinds = commands().into_iter().chain(newer).map(|command| {
         let entry = Entry { stamp, command };

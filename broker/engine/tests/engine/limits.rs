@@ -39,7 +39,7 @@ fn a_full_queue_names_itself_and_its_limit() {
             bytes: bytes_max.map_or(u64::MAX, |max| max - 200),
             awaited: false,
         };
-        assert_eq!(bench.queue().room(), room);
+        assert_eq!(bench.queue().room(millrace_engine::Way::Copy), room);
         let refusal = refusal(bench.publish(2));
         assert_eq!(refusal.code, ErrorCode::QueueFull);
         assert_eq!(refusal.metadata["address"], "queue/test/jobs");

@@ -32,3 +32,4 @@ mod support;
 mod suspects;
 mod topics;
 mod transfers;
+mod ways;

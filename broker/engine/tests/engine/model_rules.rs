@@ -312,6 +312,7 @@ impl Pair {
                 count: u32::try_from(asked.len()).unwrap(),
                 bytes: 100 * asked.len() as u64,
                 marks,
+                ..BatchHeader::default()
             },
             dedup: None,
         });

@@ -152,7 +152,7 @@ fn a_paused_queue_keeps_its_leases_and_goes_on_when_it_is_resumed() {
     let resumed = manage(&mut bench, Change::Pause(Paused::Publishing));
     assert_eq!(delivered(&resumed, 1), [(1, 1)]);
     assert_eq!(refused(&bench.publish(1)), ErrorCode::Paused);
-    assert_eq!(bench.queue().room().messages, 0);
+    assert_eq!(bench.queue().room(millrace_engine::Way::Copy).messages, 0);
     manage(&mut bench, Change::Pause(Paused::Nothing));
     assert_eq!(delivered(&bench.publish(1), 1), [(2, 1)]);
 }
@@ -168,7 +168,7 @@ fn dead_letters_that_met_a_paused_queue_move_on_after_the_pause() {
         batch: batch(1),
     };
     assert_eq!(refused(&bench.apply(accept.clone())), ErrorCode::Paused);
-    assert!(bench.queue().room().awaited);
+    assert!(bench.queue().room(millrace_engine::Way::Copy).awaited);
     let resumed = manage(&mut bench, Change::Pause(Paused::Nothing));
     let due = Effect::TransferDue { queue: QUEUE };
     assert!(resumed.effects.contains(&due), "{resumed:?}");

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use millrace_engine::Shard;
 use millrace_engine::outcome::QueueStats;
+use millrace_engine::{ExitCounts, Shard};
 use millrace_types::{ErrorCode, LogId, Refusal, ShardId};
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,9 @@ pub(crate) enum LogFacts {
     RestoredPartition(PartitionFacts, u64),
     /// A queue with parked messages, and their number.
     ParkingQueue(QueueStats, u64),
+    /// A queue at feature level 4, with the number of its parked messages and of those that have
+    /// left it.
+    CountingQueue(QueueStats, u64, ExitCounts),
 }
 
 impl LogFacts {
@@ -40,6 +43,11 @@ impl LogFacts {
                 parked: *parked,
                 ..*stats
             }),
+            Self::CountingQueue(stats, parked, removed) => Some(QueueStats {
+                parked: *parked,
+                removed: *removed,
+                ..*stats
+            }),
             Self::Partition(_) | Self::RestoredPartition(..) => None,
         }
     }
@@ -47,7 +55,7 @@ impl LogFacts {
     /// The figures of a partition; `None` for a queue.
     pub(crate) fn partition(&self) -> Option<PartitionFacts> {
         match self {
-            Self::Queue(_) | Self::ParkingQueue(..) => None,
+            Self::Queue(_) | Self::ParkingQueue(..) | Self::CountingQueue(..) => None,
             Self::Partition(facts) => Some(facts.clone()),
             Self::RestoredPartition(facts, skipped) => Some(PartitionFacts {
                 skipped: *skipped,
@@ -70,6 +78,9 @@ fn of_log(shard: &Shard, log: LogId) -> Option<LogFacts> {
     if let Some(queue) = shard.queue(log) {
         let stats = queue.stats();
         return Some(match stats.parked {
+            parked if stats.removed != ExitCounts::default() => {
+                LogFacts::CountingQueue(stats, parked, stats.removed)
+            }
             // As nodes of an earlier version know it.
             0 => LogFacts::Queue(stats),
             parked => LogFacts::ParkingQueue(stats, parked),

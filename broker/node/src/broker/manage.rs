@@ -1,12 +1,27 @@
 //! Changes of a queue that are not part of its declaration. The leader of the queue's shard applies
 //! them, on whichever node it is.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use millrace_engine::command::{Change, Command};
+use millrace_engine::command::{Change, Command, PurgeExtras};
 use millrace_engine::outcome::Outcome;
 use millrace_types::{Address, LogId, Offset, Refusal, ShardId};
 
 use super::Broker;
+use super::log_facts::LOGS_SLICE;
+use crate::catalogue::view::ObjectKind;
+
+/// The things that a plain purge spares. The default asks for none of them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PurgeOptions {
+    /// Also removes the messages that consumers hold.
+    pub in_flight: bool,
+    /// Also forgets the dedup ids of messages.
+    pub dedup_ids: bool,
+    /// Also skips the messages of bound topics that have not been copied yet.
+    pub copies: bool,
+}
 
 impl Broker {
     /// Applies a change to a queue. Returns how many messages it removed, if it removes any.
@@ -18,6 +33,56 @@ impl Broker {
     pub async fn manage(&self, address: &Address, change: Change) -> Result<u64, Refusal> {
         let (shard, queue) = self.queue_of(address).await?;
         self.apply_change(address, (shard, queue), change).await
+    }
+
+    /// Purges a queue that is bound to `topics`, and returns how many messages it held.
+    ///
+    /// # Errors
+    /// As `manage`. Any option needs feature level 4.
+    pub async fn purge(
+        &self,
+        address: &Address,
+        options: PurgeOptions,
+        topics: &[Address],
+    ) -> Result<u64, Refusal> {
+        if options == PurgeOptions::default() {
+            return self.manage(address, Change::Purge).await;
+        }
+        let (shard, queue) = self.queue_of(address).await?;
+        let also = Some(PurgeExtras {
+            in_flight: options.in_flight,
+            dedup_ids: options.dedup_ids,
+            copies_below: match options.copies {
+                true => self.ends_of(topics).await?,
+                false => Vec::new(),
+            },
+        });
+        self.count_of(address, shard, Command::Purge { queue, also })
+            .await
+    }
+
+    /// The ends of all partitions of some topics, behind every acknowledged message.
+    async fn ends_of(&self, topics: &[Address]) -> Result<Vec<(LogId, Offset)>, Refusal> {
+        let view = self.node.catalogue.view.borrow().clone();
+        let mut by_shard = BTreeMap::<ShardId, Vec<LogId>>::new();
+        for topic in topics.iter().filter_map(|topic| view.lookup(topic)) {
+            if let ObjectKind::Topic { partitions } = topic.kind {
+                for (shard, log) in partitions {
+                    by_shard.entry(*shard).or_default().push(*log);
+                }
+            }
+        }
+        let mut ends = Vec::new();
+        for (shard, logs) in by_shard {
+            for logs in logs.chunks(LOGS_SLICE) {
+                let facts = self.node.log_facts(shard, logs.to_vec()).await?;
+                let facts = facts.iter();
+                ends.extend(
+                    facts.filter_map(|(log, it)| Some((*log, it.partition()?.offsets.end))),
+                );
+            }
+        }
+        Ok(ends)
     }
 
     /// Moves messages of a queue to another queue, where they arrive exactly once. Returns how many
@@ -44,7 +109,17 @@ impl Broker {
         change: Change,
     ) -> Result<u64, Refusal> {
         let change = Some(change);
-        let command = Command::Manage { queue, change };
+        self.count_of(address, shard, Command::Manage { queue, change })
+            .await
+    }
+
+    /// Applies a command, and returns the number of messages that it concerned.
+    async fn count_of(
+        &self,
+        address: &Address,
+        shard: ShardId,
+        command: Command,
+    ) -> Result<u64, Refusal> {
         match self.node.order(shard, command, Bytes::new()).await {
             Ok(Outcome::Numbered(removed)) => Ok(removed),
             Ok(_) => Ok(0),

@@ -1,30 +1,75 @@
 //! Keeps the order of batches that a publisher sends without waiting for answers. If a batch is not
 //! stored and its publisher will send it again, all batches behind it are refused, too.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
+use millrace_engine::QUEUE_FULL_RETRY_MS;
+use millrace_engine::marks::StreamId;
 use millrace_types::{Applied, ErrorCode, Refusal, ShardId};
 
 use crate::node::options::RETRY_AFTER_MS;
 
 /// Tracks whether a publisher's stream of batches to one shard is broken. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Pipeline(Arc<AtomicBool>);
+pub struct Pipeline(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    is_broken: AtomicBool,
+    stream: Mutex<Option<Stream>>,
+}
+
+/// The id under which ordered queues know the batches of this pipeline. A queue that was full or
+/// paused for a key refuses that key for as long as the id stays.
+#[derive(Clone, Copy, Debug)]
+struct Stream {
+    id: StreamId,
+    /// Batches from this time on get a new id: their publisher has heard of the refusal.
+    ends: Option<Instant>,
+}
 
 impl Pipeline {
     /// Records that a batch was refused.
     pub fn refused(&self, refusal: &Refusal) {
         if Self::is_broken_by(refusal) {
-            self.0.store(true, Ordering::Release);
+            self.0.is_broken.store(true, Ordering::Release);
         }
+    }
+
+    /// The id for a batch that is proposed now.
+    pub(crate) fn stream(&self, now: Instant, new: impl FnOnce() -> StreamId) -> StreamId {
+        let mut stream = self.lock();
+        stream.take_if(|stream| stream.ends.is_some_and(|ends| ends <= now));
+        let new = || Stream {
+            id: new(),
+            ends: None,
+        };
+        stream.get_or_insert_with(new).id
+    }
+
+    /// Records that a queue has refused a batch. Later ones count as under way until the publisher
+    /// may try again.
+    pub(crate) fn declined(&self, refusal: &Refusal, now: Instant) {
+        if matches!(refusal.code, ErrorCode::QueueFull | ErrorCode::Paused)
+            && let Some(stream) = &mut *self.lock()
+        {
+            let ends = now + Duration::from_millis(QUEUE_FULL_RETRY_MS);
+            stream.ends.get_or_insert(ends);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Stream>> {
+        // No code panics while it holds this lock.
+        self.0.stream.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether an earlier batch was refused and will be sent again, so that a new one would
     /// overtake it.
     #[must_use]
     pub fn is_broken(&self) -> bool {
-        self.0.load(Ordering::Acquire)
+        self.0.is_broken.load(Ordering::Acquire)
     }
 
     /// Whether publishers automatically send a batch again after this refusal: the reason is
@@ -54,6 +99,18 @@ impl Pipeline {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stream_keeps_its_id_until_its_publisher_may_try_again() {
+        let (pipeline, start) = (Pipeline::default(), Instant::now());
+        let after = |millis| start + Duration::from_millis(millis);
+        let id = |millis| pipeline.stream(after(millis), || StreamId(millis)).0;
+        assert_eq!((id(1), id(5_000)), (1, 1));
+        let full = Refusal::new(ErrorCode::QueueFull, "no");
+        pipeline.declined(&full, after(6_000));
+        pipeline.declined(&full, after(6_150));
+        assert_eq!((id(6_199), id(6_200), id(9_000)), (1, 6_200, 6_200));
+    }
 
     #[test]
     fn nothing_overtakes_what_is_sent_again() {

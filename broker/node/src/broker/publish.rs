@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millrace_engine::command::{BatchHeader, Command, DedupId};
-use millrace_engine::marks::Marks;
 use millrace_storage::records;
 use millrace_types::{
     Address, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ErrorCode, LogId, MESSAGE_FRAMING_BYTES_MAX,
@@ -229,7 +228,7 @@ impl Broker {
             bytes: batch.records.len() as u64,
             // The shard adds the marks, because only it knows the queue's present rules and the
             // time.
-            marks: Marks::default(),
+            ..BatchHeader::default()
         };
         // Copy the records: they may be a slice of a large receive buffer, which would stay in
         // memory as long as one of the messages.

@@ -52,7 +52,7 @@ pub(crate) enum Question {
     Catalogue(CatalogueCommand),
     /// How much room a queue has. Answer: `Option<Room>`; `None` if the queue is not configured.
     Room {
-        /// The queue to which a queue sends its dead letters. Answer: `Sends`.
+        /// The shard of the queue.
         shard: ShardId,
         queue: LogId,
     },
@@ -139,6 +139,13 @@ pub(crate) enum Question {
     /// What namespaces use at the node. Answer: `NodeUsage`. Nodes below the feature level
     /// `CLIENT_OBJECTS_LEVEL` do not know this question.
     Usage,
+    /// As `Room`, for messages that a person sends, which displace none. Nodes below the feature
+    /// level `RULES_LEVEL` do not know this question.
+    RoomForRedrive {
+        /// The shard of the queue.
+        shard: ShardId,
+        queue: LogId,
+    },
 }
 
 impl Question {
@@ -149,6 +156,7 @@ impl Question {
             Self::Configure { commands, .. } => commands.iter().filter_map(Command::needs).max(),
             Self::Catalogue(command) => command.needs(),
             Self::Room { .. }
+            | Self::RoomForRedrive { .. }
             | Self::Sends { .. }
             | Self::Read { .. }
             | Self::Extents { .. }

@@ -13,8 +13,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_engine::Way;
 use millrace_engine::command::{BatchHeader, Change, Command, returning_source};
-use millrace_engine::marks::Marks;
 use millrace_engine::outcome::{DeadLetter, Outcome, Room};
 use millrace_storage::records::{framed_bytes, push_record};
 use millrace_storage::{ReadError, StoredRecord};
@@ -242,7 +242,8 @@ async fn send(node: &Node, place: (ShardId, LogId), outbox: &Outbox) -> Result<(
     let bodies = node.bodies(shard).map_err(refused)?;
     let offsets = outbox.letters.iter().map(|letter| letter.offset).collect();
     let bodies = bodies.each(queue, offsets, STEP_BYTES_MAX).await;
-    let Some(room) = node.room(home, target).await.map_err(refused)? else {
+    let way = Way::of_source(outbox.source);
+    let Some(room) = node.room(home, target, way).await.map_err(refused)? else {
         return Err(PumpEnd::CaughtUp);
     };
     let history = match node.has_level(MESSAGE_LEVEL) {
@@ -282,7 +283,7 @@ async fn accept(
         count,
         bytes: records.len() as u64,
         // The shard of the target adds the marks.
-        marks: Marks::default(),
+        ..BatchHeader::default()
     };
     let command = Command::AcceptDead {
         queue: outbox.target,

@@ -6,16 +6,17 @@ mod seek;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use millrace_engine::Way;
 use millrace_engine::command::{BatchHeader, Command};
-use millrace_engine::marks::{Mark, Marks};
+use millrace_engine::marks::{Details, Mark, Marks};
 use millrace_engine::outcome::{Outcome, Room};
 use millrace_engine::routing::Matcher;
 use millrace_engine::spec::{Ordering, QueueSpec};
 use millrace_storage::records::{framed_bytes, push_record};
 use millrace_storage::{Limits, ReadError, StoredRecord};
 use millrace_types::{
-    Address, BATCH_MESSAGES_MAX, Count, ErrorCode, LogId, Offset, PATTERNS_LEVEL, Refusal, ShardId,
-    Wall,
+    Address, BATCH_MESSAGES_MAX, Count, ErrorCode, LogId, Offset, PATTERNS_LEVEL, RULES_LEVEL,
+    Refusal, ShardId, Wall,
 };
 
 use super::message;
@@ -87,6 +88,8 @@ struct TransferStep {
     count: Count,
     /// The mark that each of the messages requests.
     asked: Vec<Mark>,
+    /// When the topic stored each of the messages that has a time to live.
+    stored: Vec<Option<Wall>>,
 }
 
 impl TransferStep {
@@ -97,6 +100,7 @@ impl TransferStep {
             records: Vec::new(),
             count: 0,
             asked: Vec::new(),
+            stored: Vec::new(),
         }
     }
 }
@@ -205,7 +209,7 @@ async fn ask(node: &Node, shard: ShardId, queue: LogId) -> Result<Option<Bound>,
             spec: Arc::clone(queue.spec()),
             cursors: queue.cursors().collect(),
             starts: queue.starts().clone(),
-            room: queue.room(),
+            room: queue.room(Way::Copy),
         })
     })
     .await
@@ -215,7 +219,7 @@ async fn ask(node: &Node, shard: ShardId, queue: LogId) -> Result<Option<Bound>,
 async fn look(node: &Node, shard: ShardId, queue: LogId) -> Result<Option<(u64, Room)>, Refusal> {
     node.ask(shard, move |shard| {
         let queue = shard.queue(queue).filter(|queue| !queue.is_frozen())?;
-        Some((queue.revision(), queue.room()))
+        Some((queue.revision(), queue.room(Way::Copy)))
     })
     .await
 }
@@ -391,8 +395,13 @@ impl Lane<'_> {
 
     async fn propose(&mut self, step: TransferStep) -> Stepped {
         let count = step.count;
+        let mut details = Details::default();
+        if self.node.has_level(RULES_LEVEL) {
+            details.set_first_stored(step.stored);
+        }
         let batch = (count > 0).then(|| BatchHeader {
             count,
+            details,
             bytes: step.records.len() as u64,
             // Brokers of an earlier version cannot read marks.
             marks: match self.node.has_level(PATTERNS_LEVEL) {
@@ -462,8 +471,9 @@ fn select(
                 break;
             }
             push_record(&mut step.records, message);
-            step.asked
-                .push(marks::of_message(message, *stored_at, ordering));
+            let mark = marks::of_message(message, *stored_at, ordering);
+            step.asked.push(mark);
+            step.stored.push(mark.expires.and(Some(*stored_at)));
             step.count += 1;
             if !fits {
                 step.to = offset.plus(1);

@@ -6,6 +6,7 @@ mod connections;
 mod dedup_ids;
 mod leading;
 mod losses;
+mod marking;
 mod proposing;
 mod sweep;
 mod upgrading;
@@ -55,6 +56,8 @@ pub(crate) struct DataWork {
     tick: bool,
     /// Whether this leader has proposed `Command::Upgrade`.
     upgrading: bool,
+    /// Counts the streams that have published to ordered queues; wraps around.
+    streams: u64,
     trims: usize,
     /// The partition that retention checked last; `None` at the end of a round.
     trimmed: Option<LogId>,
@@ -233,6 +236,7 @@ impl DataShard {
             Command::ConfigureQueue { log, .. }
             | Command::ConfigurePartition { log, .. }
             | Command::Freeze { log, .. }
+            | Command::Purge { queue: log, .. }
             | Command::Remove { log, .. } => self.publish_log(*log),
             Command::Configured { .. } => self.publish_configured(),
             Command::ForgetDead { queue, .. } => self.publish_departed(*queue),
@@ -254,7 +258,12 @@ impl DataShard {
         };
         match caller {
             Caller::Reply(reply) => reply.answer(answer),
-            Caller::Publisher(publishing) => publishing.decided(answer, self.log.voters()),
+            Caller::Publisher(publishing) => {
+                if let (Err(refusal), Some(pipeline)) = (&answer, &publishing.pipeline) {
+                    pipeline.declined(refusal, now);
+                }
+                publishing.decided(answer, self.log.voters());
+            }
             Caller::Connection(connection, reply) => {
                 if let Ok(Outcome::Session { epoch, lost }) = &answer {
                     let claimed = match command {

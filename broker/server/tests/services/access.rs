@@ -100,7 +100,13 @@ async fn a_user_may_do_what_the_file_says_and_sees_nothing_else() {
     let mut queues = v1::queues_client::QueuesClient::new(node.clients().await);
     let purge = |token| {
         let address = QUEUE.to_owned();
-        by(token, v1::PurgeRequest { address })
+        by(
+            token,
+            v1::PurgeRequest {
+                address,
+                ..Default::default()
+            },
+        )
     };
     let refused = queues.purge(purge("of-bob")).await;
     assert_refused(refused, Code::PermissionDenied, "FORBIDDEN");

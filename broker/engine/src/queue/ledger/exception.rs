@@ -1,6 +1,6 @@
 //! The entry of a touched message: one that was delivered and is not settled.
 
-use millrace_types::{Elapsed, PATTERNS_LEVEL, SUSPECTS_LEVEL, SessionId};
+use millrace_types::{Elapsed, PATTERNS_LEVEL, RULES_LEVEL, SUSPECTS_LEVEL, SessionId};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::numbered;
@@ -32,6 +32,9 @@ pub(crate) struct Exception {
     /// The message has failed and is not delivered until a person retries it.
     #[serde(skip)]
     pub(crate) is_parked: bool,
+    /// Size of the message when it began to leave the queue; counts only while it is `Dying`.
+    #[serde(skip)]
+    pub(crate) leaving_bytes: u32,
 }
 
 numbered! { struct Exception {
@@ -41,6 +44,7 @@ numbered! { struct Exception {
     4: priority since PATTERNS_LEVEL,
     5: is_expired since PATTERNS_LEVEL,
     6: is_parked since PATTERNS_LEVEL,
+    20: leaving_bytes since RULES_LEVEL,
 } }
 
 impl Exception {
@@ -56,6 +60,7 @@ impl Exception {
             priority,
             is_expired: false,
             is_parked: false,
+            leaving_bytes: 0,
         }
     }
 

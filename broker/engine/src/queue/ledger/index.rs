@@ -5,7 +5,7 @@ use millrace_types::{Elapsed, Offset};
 use super::exception::{DeliveryState, Exception};
 use crate::chunks::{ChunkSet, Chunks};
 use crate::marks::OrderKey;
-use crate::queue::aside::{Rank, rank};
+use crate::queue::aside::{Place, Rank, rank};
 
 /// The deadline of a lease that does not end by time.
 const NEVER: Elapsed = Elapsed::from_millis(u64::MAX);
@@ -26,12 +26,19 @@ pub(super) struct LedgerIndex {
     /// When each lease and each delay ends.
     pub(super) timers: ChunkSet<(Elapsed, Offset)>,
     pub(super) leased: u64,
-    pub(super) delayed: u64,
+    pub(super) leased_bytes: u64,
+    /// Messages that wait for their next delivery until a time.
+    pub(super) backoff: ChunkSet<Offset>,
     pub(super) dying: u64,
+    pub(super) dying_bytes: u64,
     /// For each order key: how many touched messages later ones have to wait for.
     pub(super) busy: Chunks<OrderKey, u32>,
     /// The first blocked message of each key that is not busy: it is ready.
     pub(super) heads: ChunkSet<Offset>,
+    /// The messages in `Aside::joined` by key, in their order.
+    pub(super) joined: Chunks<(OrderKey, Place), Offset>,
+    /// Joined messages that are first in a key that is not busy, by their place.
+    pub(super) joined_heads: ChunkSet<(Place, Offset)>,
 }
 
 impl LedgerIndex {
@@ -50,16 +57,22 @@ impl LedgerIndex {
             }
             DeliveryState::Delayed { until } => {
                 self.timers.add((until, offset));
-                self.delayed = self.delayed.saturating_add(1);
+                self.backoff.add(offset);
             }
             DeliveryState::Leased(lease) => {
                 if lease.deadline != NEVER {
                     self.timers.add((lease.deadline, offset));
                 }
                 self.leased = self.leased.saturating_add(1);
+                self.leased_bytes = self.leased_bytes.wrapping_add(lease.weight);
                 self.suspects_leased = self.suspects_leased.saturating_add(suspect);
             }
-            DeliveryState::Dying => self.dying = self.dying.saturating_add(1),
+            DeliveryState::Dying => {
+                self.dying = self.dying.saturating_add(1);
+                self.dying_bytes = self
+                    .dying_bytes
+                    .wrapping_add(exception.leaving_bytes.into());
+            }
         }
     }
 
@@ -76,14 +89,20 @@ impl LedgerIndex {
             }
             DeliveryState::Delayed { until } => {
                 self.timers.remove(&(until, offset));
-                self.delayed = self.delayed.saturating_sub(1);
+                self.backoff.remove(&offset);
             }
             DeliveryState::Leased(lease) => {
                 self.timers.remove(&(lease.deadline, offset));
                 self.leased = self.leased.saturating_sub(1);
+                self.leased_bytes = self.leased_bytes.wrapping_sub(lease.weight);
                 self.suspects_leased = self.suspects_leased.saturating_sub(suspect);
             }
-            DeliveryState::Dying => self.dying = self.dying.saturating_sub(1),
+            DeliveryState::Dying => {
+                self.dying = self.dying.saturating_sub(1);
+                self.dying_bytes = self
+                    .dying_bytes
+                    .wrapping_sub(exception.leaving_bytes.into());
+            }
         }
     }
 }

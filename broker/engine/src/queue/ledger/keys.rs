@@ -4,12 +4,18 @@
 //! The start of the plain messages passes each message once. If the message has to wait, it becomes
 //! *blocked*, and the next one is tried. So millions of waiting messages of one key do not hold up
 //! other keys.
+//!
+//! A message with a due time of its own holds up nothing until it is due. Then it *joins* its key,
+//! behind all messages that the queue has at that time.
+
+use alloc::vec::Vec;
 
 use millrace_types::Offset;
 
 use super::Ledger;
 use crate::limits::BLOCKED_RUNS_MAX;
 use crate::marks::OrderKey;
+use crate::queue::aside::Place;
 
 /// Number of neighbours whose keys are compared in the time that it takes to block one run.
 const NEIGHBOURS_PER_UNIT: u64 = 256;
@@ -23,7 +29,10 @@ impl Ledger {
         if millrace_types::mutant!(KeyIgnored) {
             return true;
         }
-        !self.index.busy.contains_key(&key) && self.first_blocked(key).is_none()
+        let joined = self.first_joined(key);
+        !self.index.busy.contains_key(&key)
+            && self.first_blocked(key).is_none()
+            && joined.is_none_or(|(place, _)| offset < place.before)
     }
 
     /// Blocks plain messages at the front that have to wait for others with their key. Each run of
@@ -69,6 +78,48 @@ impl Ledger {
         was_blocked
     }
 
+    /// Puts a message that has become due behind all present messages with its key.
+    pub(super) fn join(&mut self, key: OrderKey, offset: Offset) {
+        let (before, turn) = (self.end, u64::MAX);
+        let last = self.index.joined.last_upto(&(key, Place { before, turn }));
+        let last = last.filter(|((of, place), _)| (*of, place.before) == (key, before));
+        let turn = last.map_or(0, |((_, place), _)| place.turn.saturating_add(1));
+        let place = Place { before, turn };
+        self.change_key(key, |ledger| {
+            let aside = ledger.aside.get_or_insert_default();
+            aside.joined.insert(offset, place);
+            ledger.index.joined.insert((key, place), offset);
+        });
+    }
+
+    /// Removes a message from those that have joined their keys, and returns whether it was one.
+    pub(super) fn unjoin(&mut self, offset: Offset) -> bool {
+        let place = self.aside.as_mut().and_then(|it| it.joined.remove(&offset));
+        let Some((place, key)) = place.and_then(|place| Some((place, self.spans.key(offset)?)))
+        else {
+            return false;
+        };
+        self.change_key(key, |ledger| {
+            ledger.index.joined.remove(&(key, place));
+        });
+        true
+    }
+
+    /// The next message that has joined its key and may be delivered, after the offset that it
+    /// stands before. Plain messages and those in line are not indexed by key, so the message waits
+    /// until none of them is before it.
+    pub(super) fn front_joined(&self) -> Option<(Offset, Offset)> {
+        let (place, offset) = self.index.joined_heads.first_key()?;
+        let in_line = self.aside.as_ref()?.in_line.first();
+        let passed = in_line.map_or(self.next, |first| first.min(self.next));
+        (place.before <= passed).then_some((place.before, offset))
+    }
+
+    /// Number of blocked and joined messages that are first in a key that is not busy.
+    pub(super) fn heads(&self) -> u64 {
+        (self.index.heads.len() + self.index.joined_heads.len()) as u64
+    }
+
     /// Blocks a touched message behind earlier ones with its key, as if it had never been
     /// delivered. Returns whether the message has a key.
     pub(crate) fn line_up(&mut self, offset: Offset) -> bool {
@@ -107,12 +158,31 @@ impl Ledger {
         if let Some(head) = self.first_blocked(key) {
             self.index.heads.remove(&head);
         }
-        change(self);
-        if let Some(head) = self.first_blocked(key)
-            && !self.index.busy.contains_key(&key)
-        {
-            self.index.heads.add(head);
+        if let Some(head) = self.first_joined(key) {
+            self.index.joined_heads.remove(&head);
         }
+        change(self);
+        self.set_head(key);
+    }
+
+    /// Makes the first waiting message of a key ready, unless the key is busy.
+    fn set_head(&mut self, key: OrderKey) {
+        let (blocked, joined) = (self.first_blocked(key), self.first_joined(key));
+        if (blocked.is_none() && joined.is_none()) || self.index.busy.contains_key(&key) {
+            return;
+        }
+        match joined.filter(|(place, _)| blocked.is_none_or(|it| place.before <= it)) {
+            Some(head) => self.index.joined_heads.add(head),
+            None => blocked.is_some_and(|head| self.index.heads.add(head)),
+        };
+    }
+
+    fn first_joined(&self, key: OrderKey) -> Option<(Place, Offset)> {
+        if self.index.joined.is_empty() {
+            return None;
+        }
+        let ((of, place), offset) = self.index.joined.from((key, Place::default())).next()?;
+        (*of == key).then_some((*place, *offset))
     }
 
     fn first_blocked(&self, key: OrderKey) -> Option<Offset> {
@@ -133,13 +203,17 @@ impl Ledger {
                 self.index.busy.insert(key, count.saturating_add(1));
             }
         }
-        let aside = self.aside.as_ref();
-        let mut last = None;
-        for (key, first) in aside.iter().flat_map(|aside| aside.blocked.firsts()) {
-            if last != Some(key) && !self.index.busy.contains_key(&key) {
-                self.index.heads.add(first);
+        let Some(aside) = &self.aside else {
+            return;
+        };
+        let mut keys: Vec<OrderKey> = aside.blocked.firsts().map(|(key, _)| key).collect();
+        keys.dedup();
+        for (offset, place) in aside.joined.iter() {
+            if let Some(key) = self.spans.key(*offset) {
+                self.index.joined.insert((key, *place), *offset);
+                keys.push(key);
             }
-            last = Some(key);
         }
+        keys.into_iter().for_each(|key| self.set_head(key));
     }
 }

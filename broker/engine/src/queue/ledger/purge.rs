@@ -32,6 +32,7 @@ impl Ledger {
         self.spans.keep_only(&touched);
         self.next = self.end;
         self.index.heads = ChunkSet::new();
+        (self.index.joined, self.index.joined_heads) = Default::default();
         for offset in touched {
             if let Some(expiry) = aside.expiries.get(offset) {
                 let kept = self.aside.get_or_insert_default();

@@ -6,29 +6,43 @@ use millrace_types::{Offset, Wall};
 
 use super::{DeliveryState, Exception, Ledger};
 use crate::queue::aside::rank;
+use crate::queue::calendar::Appointment;
+use crate::semantics::Semantics;
 
 impl Ledger {
     /// Removes a message from those that are set aside, and returns its priority.
     pub(super) fn pull_aside(&mut self, offset: Offset) -> Option<u8> {
         let aside = self.aside.as_mut()?;
         if let Some(delayed) = aside.delayed.take(offset) {
+            aside.in_line.take(offset);
             return Some(delayed.priority);
         }
         if let Some(priority) = aside.take_waiting(offset) {
             return Some(priority);
         }
-        self.unblock(offset).then_some(0)
+        (self.unjoin(offset) || self.unblock(offset)).then_some(0)
     }
 
     /// Makes messages ready whose due time has come, at most about `budget` entries. Returns
     /// whether there were any.
-    pub(crate) fn ripen(&mut self, now: Wall, budget: &mut u32) -> bool {
+    pub(crate) fn ripen(
+        &mut self,
+        now: Wall,
+        delay_ms: u64,
+        semantics: Semantics,
+        budget: &mut u32,
+    ) -> bool {
         let mut any = false;
         while *budget > 0
-            && let Some(aside) = &mut self.aside
-            && let Some((first, run)) = aside.delayed.due(now)
+            && let Some((first, run)) = self.next_due(now, delay_ms)
         {
             any = true;
+            if semantics == Semantics::Current && self.spans.has_keys() {
+                *budget -= 1;
+                self.ripen_in_order(first);
+                continue;
+            }
+            let aside = self.aside.get_or_insert_default();
             aside.delayed.remove(first);
             if !self.spans.has_keys() {
                 *budget -= 1;
@@ -49,14 +63,50 @@ impl Ledger {
         any
     }
 
-    /// The next time of day at which a message becomes ready or expires.
-    pub(crate) fn next_wall(&self) -> Option<Wall> {
+    /// The messages that have been due for the longest time. Those in line are also due once they
+    /// have waited for the queue's present delay, which may be shorter than when they entered.
+    fn next_due(&self, now: Wall, delay_ms: u64) -> Option<(Offset, Appointment)> {
         let aside = self.aside.as_ref()?;
-        let (due, expires) = (aside.delayed.next(), aside.expiries.next());
-        match (due, expires) {
-            (Some(due), Some(expires)) => Some(due.min(expires)),
-            (one, other) => one.or(other),
+        aside.delayed.due(now).or_else(|| {
+            let entered = now.as_millis().checked_sub(delay_ms)?;
+            aside.in_line.due(Wall::from_millis(entered))
+        })
+    }
+
+    /// Makes one message of an ordered queue ready: `due`, or one that is in line before it.
+    fn ripen_in_order(&mut self, due: Offset) {
+        let aside = self.aside.get_or_insert_default();
+        let in_line = aside.in_line.get(due).and(aside.in_line.first());
+        let offset = in_line.unwrap_or(due);
+        aside.in_line.take(offset);
+        let priority = aside.delayed.take(offset).map_or(0, |it| it.priority);
+        match self.spans.key(offset) {
+            Some(key) if in_line.is_some() => self.block(key, offset, 1),
+            Some(key) => self.join(key, offset),
+            None => aside.waiting.add(rank(priority), offset, 1),
         }
+    }
+
+    /// Puts all delayed messages with a key in line. Before feature level 4, only the delay of
+    /// their queue could hold them back.
+    pub(crate) fn line_up_delayed(&mut self, delay_ms: u64) {
+        let Some(aside) = self.aside.as_deref_mut().filter(|_| self.spans.has_keys()) else {
+            return;
+        };
+        for offset in aside.delayed.offsets() {
+            if let Some(due) = self.spans.key(offset).and(aside.delayed.get(offset)) {
+                let entered = due.at.as_millis().saturating_sub(delay_ms);
+                aside.in_line.add(offset, Wall::from_millis(entered), 0);
+            }
+        }
+    }
+
+    /// The next time of day at which a message becomes ready or expires.
+    pub(crate) fn next_wall(&self, delay_ms: u64) -> Option<Wall> {
+        let aside = self.aside.as_ref()?;
+        let in_line = aside.in_line.next().map(|it| it.plus_millis(delay_ms));
+        let times = [aside.delayed.next(), in_line, aside.expiries.next()];
+        times.into_iter().flatten().min()
     }
 
     /// A range of messages that have expired.

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use millrace_cluster::{
-    BindingFacts, ConsumerFacts, DeclaredBy, Description, NamespaceUse, PartitionFacts, Paused,
-    QueueCondition, QueueFacts, Summary, SummaryKind, TopicFacts, topology,
+    BindingFacts, ConsumerFacts, DeclaredBy, Description, Exit, ExitCounts, NamespaceUse,
+    PartitionFacts, Paused, QueueCondition, QueueFacts, Summary, SummaryKind, TopicFacts, topology,
 };
 use millrace_proto::v1;
 use millrace_types::{ErrorCode, Refusal};
@@ -95,6 +95,20 @@ fn queue(facts: QueueFacts) -> v1::QueueStats {
         consumers: stats.consumers,
         dying: stats.dying,
         parked: stats.parked,
+        removed: (stats.removed != ExitCounts::default()).then(|| removed(&stats.removed)),
+    }
+}
+
+const fn removed(removed: &ExitCounts) -> v1::RemovedMessages {
+    v1::RemovedMessages {
+        accepted: removed.by(Exit::Accepted),
+        dead: removed.by(Exit::Dead),
+        moved: removed.by(Exit::Moved),
+        expired: removed.by(Exit::Expired),
+        displaced: removed.by(Exit::Displaced),
+        purged: removed.by(Exit::Purged),
+        cancelled: removed.by(Exit::Cancelled),
+        dropped: removed.by(Exit::Dropped),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The `Queues` service: changes the messages of a queue, and pauses it.
 
 use millrace_cluster::argument::{self, invalid};
-use millrace_cluster::paused;
+use millrace_cluster::{PurgeOptions, paused};
 use millrace_proto::v1;
 use millrace_proto::v1::queues_server::Queues;
 use millrace_types::{AddressError, Offset};
@@ -23,9 +23,18 @@ impl Queues for QueuesService {
         self.0.admit()?;
         let caller = caller(&request);
         let address = argument::address(&request.get_ref().address).map_err(status)?;
-        let removed = self.0.cluster.purge(&caller, &address).await;
-        let removed = removed.map_err(status)?;
-        Ok(Response::new(v1::PurgeResponse { removed }))
+        let asked = request.get_ref();
+        let options = PurgeOptions {
+            in_flight: asked.in_flight,
+            dedup_ids: asked.dedup_ids,
+            copies: asked.copies,
+        };
+        let purged = self.0.cluster.purge(&caller, &address, options).await;
+        let purged = purged.map_err(status)?;
+        Ok(Response::new(v1::PurgeResponse {
+            removed: purged.removed,
+            left_in_topics: purged.left_in_topics,
+        }))
     }
 
     async fn pause(

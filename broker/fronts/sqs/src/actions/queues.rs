@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use millrace_cluster::{QueueDeclaration, QueueSearch, SummaryKind};
+use millrace_cluster::{PurgeOptions, QueueDeclaration, QueueSearch, SummaryKind};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -238,10 +238,15 @@ async fn existing(call: &Call, name: &str, request: &Create) -> Result<QueueDecl
 
 pub(super) async fn purge(call: &Call, request: Named) -> Result<Value, Fault> {
     let queue = call.queue(request.queue_url.as_deref()).await?;
-    call.front
-        .cluster
-        .purge(&call.caller, &queue.address)
-        .await
-        .map_err(Fault::not_repeated_if_applied)?;
+    let cluster = &call.front.cluster;
+    // Until an upgrade is complete, a purge only removes the messages that nobody holds.
+    let is_full = cluster.has_purge_options();
+    let options = PurgeOptions {
+        in_flight: is_full,
+        dedup_ids: is_full,
+        copies: false,
+    };
+    let purged = cluster.purge(&call.caller, &queue.address, options).await;
+    purged.map_err(Fault::not_repeated_if_applied)?;
     Ok(Value::Null)
 }

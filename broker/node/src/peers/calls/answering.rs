@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use millrace_engine::Way;
 use millrace_engine::catalogue::{CatalogueCommand, Roster};
 use millrace_engine::command::Command;
 use millrace_engine::outcome::Outcome;
@@ -48,10 +49,10 @@ impl Node {
             Question::Standing => encoded(Ok(self.standing_here().await)),
             Question::HandOver { shard, to } => encoded(self.take_hand_over(shard, to).await),
             Question::Room { shard, queue } => {
-                let room = self.ask(shard, move |shard| {
-                    shard.queue(queue).map(millrace_engine::Queue::room)
-                });
-                encoded(room.await)
+                encoded(self.room_here(shard, queue, Way::DeadLetter).await)
+            }
+            Question::RoomForRedrive { shard, queue } => {
+                encoded(self.room_here(shard, queue, Way::Redrive).await)
             }
             Question::Sends { shard, queue } => {
                 let sends = self.ask(shard, move |shard| asking::sends(shard, queue));

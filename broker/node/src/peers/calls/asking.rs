@@ -1,10 +1,13 @@
 //! Asks other nodes questions, and proposes commands on the nodes that lead their shards.
 
 use bytes::Bytes;
+use millrace_engine::Way;
 use millrace_engine::catalogue::CatalogueCommand;
 use millrace_engine::command::Command;
 use millrace_engine::outcome::{Outcome, Room};
-use millrace_types::{ErrorCode, LogId, NodeId, Offset, PATTERNS_LEVEL, Refusal, ShardId, Wall};
+use millrace_types::{
+    ErrorCode, LogId, NodeId, Offset, PATTERNS_LEVEL, RULES_LEVEL, Refusal, ShardId, Wall,
+};
 use serde::de::DeserializeOwned;
 
 use super::{
@@ -98,16 +101,32 @@ impl Node {
     ///
     /// # Errors
     /// If no replica can be asked.
-    pub(crate) async fn room(&self, shard: ShardId, queue: LogId) -> Result<Option<Room>, Refusal> {
+    pub(crate) async fn room(
+        &self,
+        shard: ShardId,
+        queue: LogId,
+        way: Way,
+    ) -> Result<Option<Room>, Refusal> {
         if self.hosts(shard) {
-            let room = move |shard: &millrace_engine::Shard| {
-                shard.queue(queue).map(millrace_engine::Queue::room)
-            };
-            return self.ask(shard, room).await;
+            return self.room_here(shard, queue, way).await;
         }
         let node = self.leader_of(shard)?;
-        let question = Question::Room { shard, queue };
+        let question = match way == Way::Redrive && self.has_level(RULES_LEVEL) {
+            true => Question::RoomForRedrive { shard, queue },
+            false => Question::Room { shard, queue },
+        };
         self.ask_of(node, shard, &question, &[]).await
+    }
+
+    /// How much room a queue has according to this node's replica.
+    pub(super) async fn room_here(
+        &self,
+        shard: ShardId,
+        queue: LogId,
+        way: Way,
+    ) -> Result<Option<Room>, Refusal> {
+        let room = move |shard: &millrace_engine::Shard| Some(shard.queue(queue)?.room(way));
+        self.ask(shard, room).await
     }
 
     /// The queue to which a queue sends its dead letters, according to a replica of the queue's

@@ -137,7 +137,7 @@ fn figures() -> LogFactsOf {
         bytes: 5,
         oldest: Some(Wall::from_millis(6)),
         consumers: 7,
-        parked: 0,
+        ..QueueStats::default()
     };
     let partition = PartitionFacts {
         partition: 1,

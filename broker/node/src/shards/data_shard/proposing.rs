@@ -3,13 +3,11 @@
 use std::time::Instant;
 
 use millrace_engine::command::{Command, Entry};
-use millrace_engine::spec::Ordering;
-use millrace_types::{ErrorCode, PATTERNS_LEVEL, REPLICATED_LEVEL, Refusal, Stamp, Wall};
+use millrace_types::{REPLICATED_LEVEL, Refusal, Stamp};
 
 use super::DataShard;
 use crate::broker::api::{Acknowledge, Taken};
 use crate::broker::pipeline::Pipeline;
-use crate::marks;
 use crate::shards::shard_log::NotTaken;
 use crate::worker::input::{Proposal, Published};
 
@@ -32,7 +30,7 @@ impl DataShard {
             return proposal.caller.refuse(Pipeline::overtaking(self.id));
         }
         let stamp = self.clock.stamp(now, self.node.time_of_day());
-        if let Err(refusal) = self.mark(&mut proposal, stamp.wall) {
+        if let Err(refusal) = self.mark(&mut proposal, stamp, now) {
             return proposal.caller.refuse(refusal);
         }
         if !is_configuration(&proposal.command)
@@ -104,39 +102,6 @@ impl DataShard {
             }
             _ => {}
         }
-    }
-
-    /// Adds the marks of its messages to a batch for a queue. For messages from a topic, the pump
-    /// has done this, because it knows when the topic stored them. Refuses a publish whose messages
-    /// request something that the queue does not support.
-    fn mark(&self, proposal: &mut Proposal, stored_at: Wall) -> Result<(), Refusal> {
-        let is_publish = matches!(proposal.command, Command::Publish { .. });
-        let (log, batch) = match &mut proposal.command {
-            Command::Publish { log, batch, .. }
-            | Command::AcceptDead {
-                queue: log, batch, ..
-            } => (*log, batch),
-            _ => return Ok(()),
-        };
-        let Some(queue) = self.state.shard.queue(log) else {
-            return Ok(());
-        };
-        let ordering = queue.spec().rules.ordering;
-        let marks = marks::of_batch(&proposal.body, stored_at, ordering);
-        if is_publish && ordering == Ordering::Key && marks.leave_order() {
-            let address = queue.address();
-            let text = format!(
-                "{address} orders messages by key, and takes none with a priority or a due time"
-            );
-            let refusal = Refusal::new(ErrorCode::InvalidArgument, text);
-            return Err(refusal.with("address", address.to_string()));
-        }
-        // Brokers of an earlier version cannot read marks. In a cluster with such brokers, no
-        // message requests any.
-        if !marks.is_empty() && self.node.has_level(PATTERNS_LEVEL) {
-            batch.marks = marks;
-        }
-        Ok(())
     }
 
     /// Whether a publisher can be told that its messages will be stored as soon as a majority has

@@ -166,7 +166,7 @@ fn entry(kinds: &mut Kinds, entry: &JournalRecord) {
 
 fn data_command(kinds: &mut Kinds, command: &Command) {
     variants!(kinds, command,
-        4: [Command::Upgrade { .. }],
+        4: [Command::Upgrade { .. }, Command::Purge { .. }],
         3: [
             Command::OpenSession { lease_ms: Some(LEASE_UNTIMED), .. },
             Command::OpenSession { lease_ms: Some(_), .. },

@@ -211,6 +211,7 @@ fn stats(kind: &SummaryKind) -> summary::Stats {
             consumers: queue.stats.consumers,
             dying: queue.stats.dying,
             parked: queue.stats.parked,
+            ..v1::QueueStats::default()
         }),
         SummaryKind::Topic(topic) => summary::Stats::Topic(v1::TopicStats {
             partitions: topic.partitions,

@@ -886,7 +886,9 @@ type QueueStats struct {
 	// On their way to a dead-letter queue.
 	Dying uint64 `protobuf:"varint,8,opt,name=dying,proto3" json:"dying,omitempty"`
 	// Of the delayed ones: have failed, and hold back their keys until they are retried or cancelled.
-	Parked        uint64 `protobuf:"varint,9,opt,name=parked,proto3" json:"parked,omitempty"`
+	Parked uint64 `protobuf:"varint,9,opt,name=parked,proto3" json:"parked,omitempty"`
+	// Unset while no message has left the queue.
+	Removed       *RemovedMessages `protobuf:"bytes,20,opt,name=removed,proto3" json:"removed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -984,6 +986,118 @@ func (x *QueueStats) GetParked() uint64 {
 	return 0
 }
 
+func (x *QueueStats) GetRemoved() *RemovedMessages {
+	if x != nil {
+		return x.Removed
+	}
+	return nil
+}
+
+// Messages that have left a queue since its cluster reached feature level 4. Each counts once.
+type RemovedMessages struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Accepted uint64                 `protobuf:"varint,1,opt,name=accepted,proto3" json:"accepted,omitempty"`
+	// Have arrived in the dead-letter queue, whatever they died of.
+	Dead uint64 `protobuf:"varint,2,opt,name=dead,proto3" json:"dead,omitempty"`
+	// Have arrived in the queue to which `Queues.Send` sent them.
+	Moved   uint64 `protobuf:"varint,3,opt,name=moved,proto3" json:"moved,omitempty"`
+	Expired uint64 `protobuf:"varint,4,opt,name=expired,proto3" json:"expired,omitempty"`
+	// Were dropped for newer ones, because the queue was full.
+	Displaced uint64 `protobuf:"varint,5,opt,name=displaced,proto3" json:"displaced,omitempty"`
+	Purged    uint64 `protobuf:"varint,6,opt,name=purged,proto3" json:"purged,omitempty"`
+	Cancelled uint64 `protobuf:"varint,7,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	// Were rejected in a queue without a dead-letter queue.
+	Dropped       uint64 `protobuf:"varint,8,opt,name=dropped,proto3" json:"dropped,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemovedMessages) Reset() {
+	*x = RemovedMessages{}
+	mi := &file_millrace_v1_admin_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemovedMessages) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemovedMessages) ProtoMessage() {}
+
+func (x *RemovedMessages) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_admin_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemovedMessages.ProtoReflect.Descriptor instead.
+func (*RemovedMessages) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *RemovedMessages) GetAccepted() uint64 {
+	if x != nil {
+		return x.Accepted
+	}
+	return 0
+}
+
+func (x *RemovedMessages) GetDead() uint64 {
+	if x != nil {
+		return x.Dead
+	}
+	return 0
+}
+
+func (x *RemovedMessages) GetMoved() uint64 {
+	if x != nil {
+		return x.Moved
+	}
+	return 0
+}
+
+func (x *RemovedMessages) GetExpired() uint64 {
+	if x != nil {
+		return x.Expired
+	}
+	return 0
+}
+
+func (x *RemovedMessages) GetDisplaced() uint64 {
+	if x != nil {
+		return x.Displaced
+	}
+	return 0
+}
+
+func (x *RemovedMessages) GetPurged() uint64 {
+	if x != nil {
+		return x.Purged
+	}
+	return 0
+}
+
+func (x *RemovedMessages) GetCancelled() uint64 {
+	if x != nil {
+		return x.Cancelled
+	}
+	return 0
+}
+
+func (x *RemovedMessages) GetDropped() uint64 {
+	if x != nil {
+		return x.Dropped
+	}
+	return 0
+}
+
 type TopicStats struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Partitions    uint32                 `protobuf:"varint,1,opt,name=partitions,proto3" json:"partitions,omitempty"`
@@ -995,7 +1109,7 @@ type TopicStats struct {
 
 func (x *TopicStats) Reset() {
 	*x = TopicStats{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[15]
+	mi := &file_millrace_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1007,7 +1121,7 @@ func (x *TopicStats) String() string {
 func (*TopicStats) ProtoMessage() {}
 
 func (x *TopicStats) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[15]
+	mi := &file_millrace_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1020,7 +1134,7 @@ func (x *TopicStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicStats.ProtoReflect.Descriptor instead.
 func (*TopicStats) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TopicStats) GetPartitions() uint32 {
@@ -1053,7 +1167,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[16]
+	mi := &file_millrace_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1065,7 +1179,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[16]
+	mi := &file_millrace_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1078,7 +1192,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DescribeRequest) GetAddress() string {
@@ -1103,7 +1217,7 @@ type DescribeResponse struct {
 
 func (x *DescribeResponse) Reset() {
 	*x = DescribeResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[17]
+	mi := &file_millrace_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1115,7 +1229,7 @@ func (x *DescribeResponse) String() string {
 func (*DescribeResponse) ProtoMessage() {}
 
 func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[17]
+	mi := &file_millrace_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1128,7 +1242,7 @@ func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeResponse.ProtoReflect.Descriptor instead.
 func (*DescribeResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DescribeResponse) GetSummary() *Summary {
@@ -1188,7 +1302,7 @@ type QueueCondition struct {
 
 func (x *QueueCondition) Reset() {
 	*x = QueueCondition{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[18]
+	mi := &file_millrace_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1200,7 +1314,7 @@ func (x *QueueCondition) String() string {
 func (*QueueCondition) ProtoMessage() {}
 
 func (x *QueueCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[18]
+	mi := &file_millrace_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1213,7 +1327,7 @@ func (x *QueueCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueCondition.ProtoReflect.Descriptor instead.
 func (*QueueCondition) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *QueueCondition) GetPaused() Paused {
@@ -1250,7 +1364,7 @@ type ConsumerInfo struct {
 
 func (x *ConsumerInfo) Reset() {
 	*x = ConsumerInfo{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[19]
+	mi := &file_millrace_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1262,7 +1376,7 @@ func (x *ConsumerInfo) String() string {
 func (*ConsumerInfo) ProtoMessage() {}
 
 func (x *ConsumerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[19]
+	mi := &file_millrace_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1275,7 +1389,7 @@ func (x *ConsumerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerInfo.ProtoReflect.Descriptor instead.
 func (*ConsumerInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ConsumerInfo) GetName() string {
@@ -1323,7 +1437,7 @@ type BindingInfo struct {
 
 func (x *BindingInfo) Reset() {
 	*x = BindingInfo{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[20]
+	mi := &file_millrace_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1335,7 +1449,7 @@ func (x *BindingInfo) String() string {
 func (*BindingInfo) ProtoMessage() {}
 
 func (x *BindingInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[20]
+	mi := &file_millrace_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1348,7 +1462,7 @@ func (x *BindingInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindingInfo.ProtoReflect.Descriptor instead.
 func (*BindingInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BindingInfo) GetTopic() string {
@@ -1399,7 +1513,7 @@ type PartitionInfo struct {
 
 func (x *PartitionInfo) Reset() {
 	*x = PartitionInfo{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[21]
+	mi := &file_millrace_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1411,7 +1525,7 @@ func (x *PartitionInfo) String() string {
 func (*PartitionInfo) ProtoMessage() {}
 
 func (x *PartitionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[21]
+	mi := &file_millrace_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1424,7 +1538,7 @@ func (x *PartitionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionInfo.ProtoReflect.Descriptor instead.
 func (*PartitionInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PartitionInfo) GetPartition() uint32 {
@@ -1465,14 +1579,20 @@ func (x *PartitionInfo) GetOldest() *timestamppb.Timestamp {
 type PurgeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// `queue/NAMESPACE/NAME` or `queue/NAMESPACE/NAME/dead`.
-	Address       string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	// Also removes the messages that consumers hold. This and the other options need feature level 4.
+	InFlight bool `protobuf:"varint,20,opt,name=in_flight,json=inFlight,proto3" json:"in_flight,omitempty"`
+	// Also forgets the dedup ids of messages, so that they can be published again.
+	DedupIds bool `protobuf:"varint,21,opt,name=dedup_ids,json=dedupIds,proto3" json:"dedup_ids,omitempty"`
+	// Also skips the messages of bound topics that have not been copied yet.
+	Copies        bool `protobuf:"varint,22,opt,name=copies,proto3" json:"copies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PurgeRequest) Reset() {
 	*x = PurgeRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[22]
+	mi := &file_millrace_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1484,7 +1604,7 @@ func (x *PurgeRequest) String() string {
 func (*PurgeRequest) ProtoMessage() {}
 
 func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[22]
+	mi := &file_millrace_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1497,7 +1617,7 @@ func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PurgeRequest) GetAddress() string {
@@ -1507,16 +1627,39 @@ func (x *PurgeRequest) GetAddress() string {
 	return ""
 }
 
+func (x *PurgeRequest) GetInFlight() bool {
+	if x != nil {
+		return x.InFlight
+	}
+	return false
+}
+
+func (x *PurgeRequest) GetDedupIds() bool {
+	if x != nil {
+		return x.DedupIds
+	}
+	return false
+}
+
+func (x *PurgeRequest) GetCopies() bool {
+	if x != nil {
+		return x.Copies
+	}
+	return false
+}
+
 type PurgeResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Removed       uint64                 `protobuf:"varint,1,opt,name=removed,proto3" json:"removed,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Removed uint64                 `protobuf:"varint,1,opt,name=removed,proto3" json:"removed,omitempty"`
+	// Messages of bound topics that the queue had not looked at. Those that match will still arrive.
+	LeftInTopics  uint64 `protobuf:"varint,20,opt,name=left_in_topics,json=leftInTopics,proto3" json:"left_in_topics,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PurgeResponse) Reset() {
 	*x = PurgeResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[23]
+	mi := &file_millrace_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +1671,7 @@ func (x *PurgeResponse) String() string {
 func (*PurgeResponse) ProtoMessage() {}
 
 func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[23]
+	mi := &file_millrace_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,12 +1684,19 @@ func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeResponse.ProtoReflect.Descriptor instead.
 func (*PurgeResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PurgeResponse) GetRemoved() uint64 {
 	if x != nil {
 		return x.Removed
+	}
+	return 0
+}
+
+func (x *PurgeResponse) GetLeftInTopics() uint64 {
+	if x != nil {
+		return x.LeftInTopics
 	}
 	return 0
 }
@@ -1562,7 +1712,7 @@ type PauseRequest struct {
 
 func (x *PauseRequest) Reset() {
 	*x = PauseRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[24]
+	mi := &file_millrace_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1574,7 +1724,7 @@ func (x *PauseRequest) String() string {
 func (*PauseRequest) ProtoMessage() {}
 
 func (x *PauseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[24]
+	mi := &file_millrace_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1587,7 +1737,7 @@ func (x *PauseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRequest.ProtoReflect.Descriptor instead.
 func (*PauseRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PauseRequest) GetAddress() string {
@@ -1612,7 +1762,7 @@ type PauseResponse struct {
 
 func (x *PauseResponse) Reset() {
 	*x = PauseResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[25]
+	mi := &file_millrace_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1624,7 +1774,7 @@ func (x *PauseResponse) String() string {
 func (*PauseResponse) ProtoMessage() {}
 
 func (x *PauseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[25]
+	mi := &file_millrace_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1637,7 +1787,7 @@ func (x *PauseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseResponse.ProtoReflect.Descriptor instead.
 func (*PauseResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 type CancelRequest struct {
@@ -1651,7 +1801,7 @@ type CancelRequest struct {
 
 func (x *CancelRequest) Reset() {
 	*x = CancelRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[26]
+	mi := &file_millrace_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1663,7 +1813,7 @@ func (x *CancelRequest) String() string {
 func (*CancelRequest) ProtoMessage() {}
 
 func (x *CancelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[26]
+	mi := &file_millrace_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1676,7 +1826,7 @@ func (x *CancelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRequest.ProtoReflect.Descriptor instead.
 func (*CancelRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CancelRequest) GetAddress() string {
@@ -1703,7 +1853,7 @@ type CancelResponse struct {
 
 func (x *CancelResponse) Reset() {
 	*x = CancelResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[27]
+	mi := &file_millrace_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1715,7 +1865,7 @@ func (x *CancelResponse) String() string {
 func (*CancelResponse) ProtoMessage() {}
 
 func (x *CancelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[27]
+	mi := &file_millrace_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1728,7 +1878,7 @@ func (x *CancelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResponse.ProtoReflect.Descriptor instead.
 func (*CancelResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CancelResponse) GetMissed() []uint64 {
@@ -1749,7 +1899,7 @@ type RetryRequest struct {
 
 func (x *RetryRequest) Reset() {
 	*x = RetryRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[28]
+	mi := &file_millrace_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1761,7 +1911,7 @@ func (x *RetryRequest) String() string {
 func (*RetryRequest) ProtoMessage() {}
 
 func (x *RetryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[28]
+	mi := &file_millrace_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1774,7 +1924,7 @@ func (x *RetryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
 func (*RetryRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RetryRequest) GetAddress() string {
@@ -1802,7 +1952,7 @@ type RetryResponse struct {
 
 func (x *RetryResponse) Reset() {
 	*x = RetryResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[29]
+	mi := &file_millrace_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1814,7 +1964,7 @@ func (x *RetryResponse) String() string {
 func (*RetryResponse) ProtoMessage() {}
 
 func (x *RetryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[29]
+	mi := &file_millrace_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1827,7 +1977,7 @@ func (x *RetryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResponse.ProtoReflect.Descriptor instead.
 func (*RetryResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RetryResponse) GetRetried() uint64 {
@@ -1857,7 +2007,7 @@ type SendRequest struct {
 
 func (x *SendRequest) Reset() {
 	*x = SendRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[30]
+	mi := &file_millrace_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1869,7 +2019,7 @@ func (x *SendRequest) String() string {
 func (*SendRequest) ProtoMessage() {}
 
 func (x *SendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[30]
+	mi := &file_millrace_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1882,7 +2032,7 @@ func (x *SendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendRequest.ProtoReflect.Descriptor instead.
 func (*SendRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SendRequest) GetAddress() string {
@@ -1916,7 +2066,7 @@ type SendResponse struct {
 
 func (x *SendResponse) Reset() {
 	*x = SendResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[31]
+	mi := &file_millrace_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1928,7 +2078,7 @@ func (x *SendResponse) String() string {
 func (*SendResponse) ProtoMessage() {}
 
 func (x *SendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[31]
+	mi := &file_millrace_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1941,7 +2091,7 @@ func (x *SendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendResponse.ProtoReflect.Descriptor instead.
 func (*SendResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SendResponse) GetSent() uint64 {
@@ -2010,7 +2160,7 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"declaredBy\x12=\n" +
 	"\x0fclient_bindings\x18\x06 \x03(\v2\x14.millrace.v1.BindingR\x0eclientBindings\x127\n" +
 	"\bdeclared\x18\a \x01(\v2\x1b.millrace.v1.TopologyObjectR\bdeclaredB\a\n" +
-	"\x05stats\"\x94\x02\n" +
+	"\x05stats\"\xcc\x02\n" +
 	"\n" +
 	"QueueStats\x12\x14\n" +
 	"\x05ready\x18\x01 \x01(\x04R\x05ready\x12\x1b\n" +
@@ -2021,7 +2171,17 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\x06oldest\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x12\x1c\n" +
 	"\tconsumers\x18\a \x01(\rR\tconsumers\x12\x14\n" +
 	"\x05dying\x18\b \x01(\x04R\x05dying\x12\x16\n" +
-	"\x06parked\x18\t \x01(\x04R\x06parked\"^\n" +
+	"\x06parked\x18\t \x01(\x04R\x06parked\x126\n" +
+	"\aremoved\x18\x14 \x01(\v2\x1c.millrace.v1.RemovedMessagesR\aremoved\"\xdf\x01\n" +
+	"\x0fRemovedMessages\x12\x1a\n" +
+	"\baccepted\x18\x01 \x01(\x04R\baccepted\x12\x12\n" +
+	"\x04dead\x18\x02 \x01(\x04R\x04dead\x12\x14\n" +
+	"\x05moved\x18\x03 \x01(\x04R\x05moved\x12\x18\n" +
+	"\aexpired\x18\x04 \x01(\x04R\aexpired\x12\x1c\n" +
+	"\tdisplaced\x18\x05 \x01(\x04R\tdisplaced\x12\x16\n" +
+	"\x06purged\x18\x06 \x01(\x04R\x06purged\x12\x1c\n" +
+	"\tcancelled\x18\a \x01(\x04R\tcancelled\x12\x18\n" +
+	"\adropped\x18\b \x01(\x04R\adropped\"^\n" +
 	"\n" +
 	"TopicStats\x12\x1e\n" +
 	"\n" +
@@ -2061,11 +2221,15 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x122\n" +
 	"\aoffsets\x18\x03 \x01(\v2\x18.millrace.v1.OffsetRangeR\aoffsets\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x122\n" +
-	"\x06oldest\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\"(\n" +
+	"\x06oldest\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\"z\n" +
 	"\fPurgeRequest\x12\x18\n" +
-	"\aaddress\x18\x01 \x01(\tR\aaddress\")\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1b\n" +
+	"\tin_flight\x18\x14 \x01(\bR\binFlight\x12\x1b\n" +
+	"\tdedup_ids\x18\x15 \x01(\bR\bdedupIds\x12\x16\n" +
+	"\x06copies\x18\x16 \x01(\bR\x06copies\"O\n" +
 	"\rPurgeResponse\x12\x18\n" +
-	"\aremoved\x18\x01 \x01(\x04R\aremoved\"U\n" +
+	"\aremoved\x18\x01 \x01(\x04R\aremoved\x12$\n" +
+	"\x0eleft_in_topics\x18\x14 \x01(\x04R\fleftInTopics\"U\n" +
 	"\fPauseRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12+\n" +
 	"\x06paused\x18\x02 \x01(\x0e2\x13.millrace.v1.PausedR\x06paused\"\x0f\n" +
@@ -2114,7 +2278,7 @@ func file_millrace_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_millrace_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_millrace_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_millrace_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_millrace_v1_admin_proto_goTypes = []any{
 	(ListRequest_Kind)(0),         // 0: millrace.v1.ListRequest.Kind
 	(*DeclareRequest)(nil),        // 1: millrace.v1.DeclareRequest
@@ -2132,35 +2296,36 @@ var file_millrace_v1_admin_proto_goTypes = []any{
 	(*ListResponse)(nil),          // 13: millrace.v1.ListResponse
 	(*Summary)(nil),               // 14: millrace.v1.Summary
 	(*QueueStats)(nil),            // 15: millrace.v1.QueueStats
-	(*TopicStats)(nil),            // 16: millrace.v1.TopicStats
-	(*DescribeRequest)(nil),       // 17: millrace.v1.DescribeRequest
-	(*DescribeResponse)(nil),      // 18: millrace.v1.DescribeResponse
-	(*QueueCondition)(nil),        // 19: millrace.v1.QueueCondition
-	(*ConsumerInfo)(nil),          // 20: millrace.v1.ConsumerInfo
-	(*BindingInfo)(nil),           // 21: millrace.v1.BindingInfo
-	(*PartitionInfo)(nil),         // 22: millrace.v1.PartitionInfo
-	(*PurgeRequest)(nil),          // 23: millrace.v1.PurgeRequest
-	(*PurgeResponse)(nil),         // 24: millrace.v1.PurgeResponse
-	(*PauseRequest)(nil),          // 25: millrace.v1.PauseRequest
-	(*PauseResponse)(nil),         // 26: millrace.v1.PauseResponse
-	(*CancelRequest)(nil),         // 27: millrace.v1.CancelRequest
-	(*CancelResponse)(nil),        // 28: millrace.v1.CancelResponse
-	(*RetryRequest)(nil),          // 29: millrace.v1.RetryRequest
-	(*RetryResponse)(nil),         // 30: millrace.v1.RetryResponse
-	(*SendRequest)(nil),           // 31: millrace.v1.SendRequest
-	(*SendResponse)(nil),          // 32: millrace.v1.SendResponse
-	(*TopologyObject)(nil),        // 33: millrace.v1.TopologyObject
-	(*Binding)(nil),               // 34: millrace.v1.Binding
-	(DeclaredBy)(0),               // 35: millrace.v1.DeclaredBy
-	(*timestamppb.Timestamp)(nil), // 36: google.protobuf.Timestamp
-	(Paused)(0),                   // 37: millrace.v1.Paused
-	(*OffsetRange)(nil),           // 38: millrace.v1.OffsetRange
+	(*RemovedMessages)(nil),       // 16: millrace.v1.RemovedMessages
+	(*TopicStats)(nil),            // 17: millrace.v1.TopicStats
+	(*DescribeRequest)(nil),       // 18: millrace.v1.DescribeRequest
+	(*DescribeResponse)(nil),      // 19: millrace.v1.DescribeResponse
+	(*QueueCondition)(nil),        // 20: millrace.v1.QueueCondition
+	(*ConsumerInfo)(nil),          // 21: millrace.v1.ConsumerInfo
+	(*BindingInfo)(nil),           // 22: millrace.v1.BindingInfo
+	(*PartitionInfo)(nil),         // 23: millrace.v1.PartitionInfo
+	(*PurgeRequest)(nil),          // 24: millrace.v1.PurgeRequest
+	(*PurgeResponse)(nil),         // 25: millrace.v1.PurgeResponse
+	(*PauseRequest)(nil),          // 26: millrace.v1.PauseRequest
+	(*PauseResponse)(nil),         // 27: millrace.v1.PauseResponse
+	(*CancelRequest)(nil),         // 28: millrace.v1.CancelRequest
+	(*CancelResponse)(nil),        // 29: millrace.v1.CancelResponse
+	(*RetryRequest)(nil),          // 30: millrace.v1.RetryRequest
+	(*RetryResponse)(nil),         // 31: millrace.v1.RetryResponse
+	(*SendRequest)(nil),           // 32: millrace.v1.SendRequest
+	(*SendResponse)(nil),          // 33: millrace.v1.SendResponse
+	(*TopologyObject)(nil),        // 34: millrace.v1.TopologyObject
+	(*Binding)(nil),               // 35: millrace.v1.Binding
+	(DeclaredBy)(0),               // 36: millrace.v1.DeclaredBy
+	(*timestamppb.Timestamp)(nil), // 37: google.protobuf.Timestamp
+	(Paused)(0),                   // 38: millrace.v1.Paused
+	(*OffsetRange)(nil),           // 39: millrace.v1.OffsetRange
 }
 var file_millrace_v1_admin_proto_depIdxs = []int32{
-	33, // 0: millrace.v1.DeclareRequest.objects:type_name -> millrace.v1.TopologyObject
+	34, // 0: millrace.v1.DeclareRequest.objects:type_name -> millrace.v1.TopologyObject
 	6,  // 1: millrace.v1.BindRequest.bindings:type_name -> millrace.v1.QueueBinding
 	6,  // 2: millrace.v1.BindRequest.removed:type_name -> millrace.v1.QueueBinding
-	34, // 3: millrace.v1.QueueBinding.binding:type_name -> millrace.v1.Binding
+	35, // 3: millrace.v1.QueueBinding.binding:type_name -> millrace.v1.Binding
 	10, // 4: millrace.v1.QuotasResponse.namespaces:type_name -> millrace.v1.NamespaceQuotas
 	11, // 5: millrace.v1.NamespaceQuotas.bytes:type_name -> millrace.v1.QuotaLevel
 	11, // 6: millrace.v1.NamespaceQuotas.messages_per_second:type_name -> millrace.v1.QuotaLevel
@@ -2168,48 +2333,49 @@ var file_millrace_v1_admin_proto_depIdxs = []int32{
 	0,  // 8: millrace.v1.ListRequest.kind:type_name -> millrace.v1.ListRequest.Kind
 	14, // 9: millrace.v1.ListResponse.items:type_name -> millrace.v1.Summary
 	15, // 10: millrace.v1.Summary.queue:type_name -> millrace.v1.QueueStats
-	16, // 11: millrace.v1.Summary.topic:type_name -> millrace.v1.TopicStats
-	35, // 12: millrace.v1.Summary.declared_by:type_name -> millrace.v1.DeclaredBy
-	34, // 13: millrace.v1.Summary.client_bindings:type_name -> millrace.v1.Binding
-	33, // 14: millrace.v1.Summary.declared:type_name -> millrace.v1.TopologyObject
-	36, // 15: millrace.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
-	14, // 16: millrace.v1.DescribeResponse.summary:type_name -> millrace.v1.Summary
-	33, // 17: millrace.v1.DescribeResponse.declared:type_name -> millrace.v1.TopologyObject
-	20, // 18: millrace.v1.DescribeResponse.consumers:type_name -> millrace.v1.ConsumerInfo
-	21, // 19: millrace.v1.DescribeResponse.bindings:type_name -> millrace.v1.BindingInfo
-	22, // 20: millrace.v1.DescribeResponse.partitions:type_name -> millrace.v1.PartitionInfo
-	19, // 21: millrace.v1.DescribeResponse.condition:type_name -> millrace.v1.QueueCondition
-	37, // 22: millrace.v1.QueueCondition.paused:type_name -> millrace.v1.Paused
-	38, // 23: millrace.v1.PartitionInfo.offsets:type_name -> millrace.v1.OffsetRange
-	36, // 24: millrace.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
-	37, // 25: millrace.v1.PauseRequest.paused:type_name -> millrace.v1.Paused
-	12, // 26: millrace.v1.Admin.List:input_type -> millrace.v1.ListRequest
-	17, // 27: millrace.v1.Admin.Describe:input_type -> millrace.v1.DescribeRequest
-	1,  // 28: millrace.v1.Admin.Declare:input_type -> millrace.v1.DeclareRequest
-	3,  // 29: millrace.v1.Admin.Delete:input_type -> millrace.v1.DeleteRequest
-	5,  // 30: millrace.v1.Admin.Bind:input_type -> millrace.v1.BindRequest
-	8,  // 31: millrace.v1.Admin.Quotas:input_type -> millrace.v1.QuotasRequest
-	23, // 32: millrace.v1.Queues.Purge:input_type -> millrace.v1.PurgeRequest
-	25, // 33: millrace.v1.Queues.Pause:input_type -> millrace.v1.PauseRequest
-	27, // 34: millrace.v1.Queues.Cancel:input_type -> millrace.v1.CancelRequest
-	29, // 35: millrace.v1.Queues.Retry:input_type -> millrace.v1.RetryRequest
-	31, // 36: millrace.v1.Queues.Send:input_type -> millrace.v1.SendRequest
-	13, // 37: millrace.v1.Admin.List:output_type -> millrace.v1.ListResponse
-	18, // 38: millrace.v1.Admin.Describe:output_type -> millrace.v1.DescribeResponse
-	2,  // 39: millrace.v1.Admin.Declare:output_type -> millrace.v1.DeclareResponse
-	4,  // 40: millrace.v1.Admin.Delete:output_type -> millrace.v1.DeleteResponse
-	7,  // 41: millrace.v1.Admin.Bind:output_type -> millrace.v1.BindResponse
-	9,  // 42: millrace.v1.Admin.Quotas:output_type -> millrace.v1.QuotasResponse
-	24, // 43: millrace.v1.Queues.Purge:output_type -> millrace.v1.PurgeResponse
-	26, // 44: millrace.v1.Queues.Pause:output_type -> millrace.v1.PauseResponse
-	28, // 45: millrace.v1.Queues.Cancel:output_type -> millrace.v1.CancelResponse
-	30, // 46: millrace.v1.Queues.Retry:output_type -> millrace.v1.RetryResponse
-	32, // 47: millrace.v1.Queues.Send:output_type -> millrace.v1.SendResponse
-	37, // [37:48] is the sub-list for method output_type
-	26, // [26:37] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	17, // 11: millrace.v1.Summary.topic:type_name -> millrace.v1.TopicStats
+	36, // 12: millrace.v1.Summary.declared_by:type_name -> millrace.v1.DeclaredBy
+	35, // 13: millrace.v1.Summary.client_bindings:type_name -> millrace.v1.Binding
+	34, // 14: millrace.v1.Summary.declared:type_name -> millrace.v1.TopologyObject
+	37, // 15: millrace.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
+	16, // 16: millrace.v1.QueueStats.removed:type_name -> millrace.v1.RemovedMessages
+	14, // 17: millrace.v1.DescribeResponse.summary:type_name -> millrace.v1.Summary
+	34, // 18: millrace.v1.DescribeResponse.declared:type_name -> millrace.v1.TopologyObject
+	21, // 19: millrace.v1.DescribeResponse.consumers:type_name -> millrace.v1.ConsumerInfo
+	22, // 20: millrace.v1.DescribeResponse.bindings:type_name -> millrace.v1.BindingInfo
+	23, // 21: millrace.v1.DescribeResponse.partitions:type_name -> millrace.v1.PartitionInfo
+	20, // 22: millrace.v1.DescribeResponse.condition:type_name -> millrace.v1.QueueCondition
+	38, // 23: millrace.v1.QueueCondition.paused:type_name -> millrace.v1.Paused
+	39, // 24: millrace.v1.PartitionInfo.offsets:type_name -> millrace.v1.OffsetRange
+	37, // 25: millrace.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
+	38, // 26: millrace.v1.PauseRequest.paused:type_name -> millrace.v1.Paused
+	12, // 27: millrace.v1.Admin.List:input_type -> millrace.v1.ListRequest
+	18, // 28: millrace.v1.Admin.Describe:input_type -> millrace.v1.DescribeRequest
+	1,  // 29: millrace.v1.Admin.Declare:input_type -> millrace.v1.DeclareRequest
+	3,  // 30: millrace.v1.Admin.Delete:input_type -> millrace.v1.DeleteRequest
+	5,  // 31: millrace.v1.Admin.Bind:input_type -> millrace.v1.BindRequest
+	8,  // 32: millrace.v1.Admin.Quotas:input_type -> millrace.v1.QuotasRequest
+	24, // 33: millrace.v1.Queues.Purge:input_type -> millrace.v1.PurgeRequest
+	26, // 34: millrace.v1.Queues.Pause:input_type -> millrace.v1.PauseRequest
+	28, // 35: millrace.v1.Queues.Cancel:input_type -> millrace.v1.CancelRequest
+	30, // 36: millrace.v1.Queues.Retry:input_type -> millrace.v1.RetryRequest
+	32, // 37: millrace.v1.Queues.Send:input_type -> millrace.v1.SendRequest
+	13, // 38: millrace.v1.Admin.List:output_type -> millrace.v1.ListResponse
+	19, // 39: millrace.v1.Admin.Describe:output_type -> millrace.v1.DescribeResponse
+	2,  // 40: millrace.v1.Admin.Declare:output_type -> millrace.v1.DeclareResponse
+	4,  // 41: millrace.v1.Admin.Delete:output_type -> millrace.v1.DeleteResponse
+	7,  // 42: millrace.v1.Admin.Bind:output_type -> millrace.v1.BindResponse
+	9,  // 43: millrace.v1.Admin.Quotas:output_type -> millrace.v1.QuotasResponse
+	25, // 44: millrace.v1.Queues.Purge:output_type -> millrace.v1.PurgeResponse
+	27, // 45: millrace.v1.Queues.Pause:output_type -> millrace.v1.PauseResponse
+	29, // 46: millrace.v1.Queues.Cancel:output_type -> millrace.v1.CancelResponse
+	31, // 47: millrace.v1.Queues.Retry:output_type -> millrace.v1.RetryResponse
+	33, // 48: millrace.v1.Queues.Send:output_type -> millrace.v1.SendResponse
+	38, // [38:49] is the sub-list for method output_type
+	27, // [27:38] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_millrace_v1_admin_proto_init() }
@@ -2230,7 +2396,7 @@ func file_millrace_v1_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_admin_proto_rawDesc), len(file_millrace_v1_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -1,0 +1,270 @@
+//! Decides whether a queue takes a batch, by the way on which the batch comes, and makes room for
+//! it. Only a publish can be refused: messages that the broker moves have been acknowledged, and
+//! wait at their source.
+
+use millrace_types::{LogId, Refusal, Stamp};
+
+use super::Queue;
+use crate::command::{BatchHeader, queue_of_source};
+use crate::limits::{LEAVING_BYTES_MAX, LEAVING_MAX};
+use crate::log::check_batch;
+use crate::outcome::{DeathCause, Room};
+use crate::refusal::{self, Full};
+use crate::rules::{Ordering, Overflow};
+use crate::semantics::Semantics;
+
+/// The way on which messages enter a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Way {
+    /// A client publishes them to the queue.
+    Publish,
+    /// A binding copies them from a topic.
+    Copy,
+    /// They died in another queue.
+    DeadLetter,
+    /// A person sends them from another queue.
+    Redrive,
+}
+
+impl Way {
+    /// The way of the messages of a `Command::AcceptDead`.
+    #[must_use]
+    pub fn of_source(source: LogId) -> Self {
+        match queue_of_source(source) == source {
+            true => Self::DeadLetter,
+            false => Self::Redrive,
+        }
+    }
+
+    /// Whether the messages wait at their source when the queue cannot take them.
+    const fn waits(self) -> bool {
+        match self {
+            Self::Publish => false,
+            Self::Copy | Self::DeadLetter | Self::Redrive => true,
+        }
+    }
+
+    /// Whether the messages push older ones out of a full queue, if its overflow rule allows that.
+    /// A redrive exists to save messages, so it must not cost others.
+    const fn displaces(self) -> bool {
+        match self {
+            Self::Publish | Self::Copy | Self::DeadLetter => true,
+            Self::Redrive => false,
+        }
+    }
+
+    /// Whether a message's own due time and time to live count. They end with its first death.
+    pub(super) const fn keeps_times(self) -> bool {
+        match self {
+            Self::Publish | Self::Copy => true,
+            Self::DeadLetter | Self::Redrive => false,
+        }
+    }
+}
+
+/// The answer of a queue to a batch.
+pub(super) enum Admission {
+    Take,
+    /// The batch stays at its source, and the queue reports when it may try again.
+    Wait(Refusal),
+    Refuse(Refusal),
+}
+
+/// A number of messages, and their bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Load {
+    pub(super) messages: u64,
+    pub(super) bytes: u64,
+}
+
+impl Queue {
+    pub(super) fn admit(&self, way: Way, batch: &BatchHeader) -> Admission {
+        if let Err(refusal) = check_batch(batch) {
+            return Admission::Refuse(refusal);
+        }
+        let not_now = |refusal| match way.waits() {
+            true => Admission::Wait(refusal),
+            false => Admission::Refuse(refusal),
+        };
+        if self.frozen {
+            return not_now(refusal::orphaned(&self.address));
+        }
+        if self.paused().stops_publishing() {
+            return not_now(refusal::paused(&self.address));
+        }
+        if self.spec.rules.ordering == Ordering::Key
+            && let Err(refusal) = self.check_order(way, batch)
+        {
+            return Admission::Refuse(refusal);
+        }
+        match self.check_room(way, batch) {
+            Ok(()) => Admission::Take,
+            Err(refusal) => not_now(refusal),
+        }
+    }
+
+    /// Refuses a batch that would break the order of a key.
+    fn check_order(&self, way: Way, batch: &BatchHeader) -> Result<(), Refusal> {
+        if !batch.marks.has_keys() {
+            return Err(refusal::without_keys(&self.address));
+        }
+        if way != Way::Publish || self.semantics == Semantics::Legacy {
+            return Ok(());
+        }
+        if batch.marks.has_priorities() {
+            return Err(refusal::priority_in_order(&self.address));
+        }
+        match self.refused.code_for(batch) {
+            Some(code) => Err(refusal::behind_refused(&self.address, code)),
+            None => Ok(()),
+        }
+    }
+
+    fn check_room(&self, way: Way, batch: &BatchHeader) -> Result<(), Refusal> {
+        if self.fits(&self.load(), batch) {
+            return Ok(());
+        }
+        // A message that is larger than the limit would hold up all behind it for ever.
+        let is_alone = way.waits() && batch.count == 1;
+        if self.semantics == Semantics::Legacy {
+            return self.legacy_check_room(batch, is_alone);
+        }
+        self.check_leaving()?;
+        let fixed = self.fixed_load(way);
+        match is_alone && fixed.messages == 0 {
+            true => Ok(()),
+            false => self.check_fits(&fixed, batch),
+        }
+    }
+
+    /// Refuses if too many messages wait to leave a queue in which they do not count.
+    fn check_leaving(&self) -> Result<(), Refusal> {
+        let Load { messages, bytes } = self.ledger.leaving();
+        let refuse = |actual, limit, unit| {
+            Err(refusal::too_many_leaving(
+                &self.address,
+                actual,
+                limit,
+                unit,
+            ))
+        };
+        match self.displaces() {
+            true if messages >= LEAVING_MAX => refuse(messages, LEAVING_MAX, "messages"),
+            true if bytes >= LEAVING_BYTES_MAX => refuse(bytes, LEAVING_BYTES_MAX, "bytes"),
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses a batch that exceeds a limit together with a load.
+    pub(super) fn check_fits(&self, load: &Load, batch: &BatchHeader) -> Result<(), Refusal> {
+        match self.excess(load, batch) {
+            Some(full) => Err(refusal::queue_full(&full)),
+            None => Ok(()),
+        }
+    }
+
+    fn fits(&self, load: &Load, batch: &BatchHeader) -> bool {
+        self.excess(load, batch).is_none()
+    }
+
+    /// The first limit that a batch exceeds together with a load.
+    fn excess<'a>(&'a self, load: &Load, batch: &'a BatchHeader) -> Option<Full<'a>> {
+        let over = |unit, max: Option<u64>, actual: u64, more: u64| {
+            let limit = max.filter(|limit| actual.saturating_add(more) > *limit)?;
+            Some(Full {
+                address: &self.address,
+                unit,
+                limit,
+                actual,
+                batch,
+            })
+        };
+        let count = batch.count.into();
+        over("messages", self.spec.messages_max, load.messages, count)
+            .or_else(|| over("bytes", self.spec.bytes_max, load.bytes, batch.bytes))
+    }
+
+    /// Whether the queue ends old messages for new ones when it is full.
+    pub(super) fn displaces(&self) -> bool {
+        self.spec.rules.overflow != Overflow::Reject
+    }
+
+    /// All messages that the queue holds.
+    pub(super) fn load(&self) -> Load {
+        Load {
+            messages: self.ledger.unsettled(),
+            bytes: self.ledger.spans().bytes(),
+        }
+    }
+
+    /// The messages that count against the limits. In a queue that displaces, those that are
+    /// leaving count apart: otherwise a new dead letter would make no room.
+    fn counted_load(&self) -> Load {
+        let (all, leaving) = (self.load(), self.ledger.leaving());
+        match self.displaces() {
+            true => Load {
+                messages: all.messages.saturating_sub(leaving.messages),
+                bytes: all.bytes.saturating_sub(leaving.bytes),
+            },
+            false => all,
+        }
+    }
+
+    /// The part of the counted load that messages on this way cannot displace.
+    fn fixed_load(&self, way: Way) -> Load {
+        match self.displaces() && way.displaces() {
+            true => self.ledger.in_flight(),
+            false => self.counted_load(),
+        }
+    }
+
+    /// Displaces the oldest messages until an admitted batch fits.
+    pub(super) fn make_room(&mut self, batch: &BatchHeader, stamp: Stamp) {
+        if !self.displaces() {
+            return;
+        }
+        if self.semantics == Semantics::Legacy {
+            return self.legacy_make_room(batch, stamp);
+        }
+        while !self.fits(&self.counted_load(), batch)
+            && let Some(oldest) = self.ledger.next_to_displace()
+        {
+            self.end_unheld(oldest, DeathCause::Displaced, stamp);
+        }
+    }
+
+    /// How much the queue still accepts on a way.
+    #[must_use]
+    pub fn room(&self, way: Way) -> Room {
+        if self.frozen || self.paused().stops_publishing() {
+            return Room {
+                messages: 0,
+                bytes: 0,
+                awaited: self.awaits_room(),
+            };
+        }
+        self.room_beside(&match self.semantics {
+            Semantics::Legacy => self.legacy_fixed_load(),
+            Semantics::Current if self.check_leaving().is_err() => self.load(),
+            Semantics::Current => self.fixed_load(way),
+        })
+    }
+
+    /// How much the queue accepts in addition to a load.
+    pub(super) fn room_beside(&self, load: &Load) -> Room {
+        let left = |max: Option<u64>, used| max.map_or(u64::MAX, |max| max.saturating_sub(used));
+        Room {
+            awaited: self.awaits_room(),
+            messages: left(self.spec.messages_max, load.messages),
+            bytes: left(self.spec.bytes_max, load.bytes),
+        }
+    }
+
+    /// Whether the queue will report when it accepts messages again. An empty queue has no message
+    /// whose settlement could cause the report, so a proposer has to try; the end of a pause is
+    /// reported in any case.
+    fn awaits_room(&self) -> bool {
+        let is_paused = self.paused().stops_publishing();
+        self.starved && (is_paused || self.ledger.unsettled() > 0)
+    }
+}

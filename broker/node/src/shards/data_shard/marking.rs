@@ -1,0 +1,93 @@
+//! Tells the engine the facts about the messages of a batch for a queue, since the engine never
+//! sees the messages.
+
+use std::time::Instant;
+
+use millrace_engine::Semantics;
+use millrace_engine::command::Command;
+use millrace_engine::marks::{Details, StreamId};
+use millrace_engine::spec::Ordering;
+use millrace_types::{ErrorCode, PATTERNS_LEVEL, RULES_LEVEL, Refusal, Stamp};
+
+use super::DataShard;
+use crate::marks::{self, Survey};
+use crate::worker::input::{Caller, Proposal, Publishing};
+
+/// The bits of a stream's id that count streams. The others hold the shard's time, so that the next
+/// leader chooses other ids.
+const STREAM_COUNT_BITS: u32 = 20;
+
+impl DataShard {
+    /// Adds marks and details to a batch for a queue. For copies from a topic, the pump has added
+    /// the marks, because it knows when the topic stored them.
+    pub(super) fn mark(
+        &mut self,
+        proposal: &mut Proposal,
+        stamp: Stamp,
+        now: Instant,
+    ) -> Result<(), Refusal> {
+        let is_publish = matches!(proposal.command, Command::Publish { .. });
+        let (log, batch, is_marked) = match &mut proposal.command {
+            Command::Publish { log, batch, .. }
+            | Command::AcceptDead {
+                queue: log, batch, ..
+            } => (*log, batch, false),
+            Command::Transfer {
+                queue,
+                batch: Some(batch),
+                ..
+            } => (*queue, batch, true),
+            _ => return Ok(()),
+        };
+        let Some(queue) = self.state.shard.queue(log) else {
+            return Ok(());
+        };
+        let (ordering, survey) = (queue.spec().rules.ordering, Survey::of(&proposal.body));
+        if !is_marked {
+            let marks = marks::of_batch(&proposal.body, survey, stamp.wall, ordering);
+            // Brokers of an earlier version cannot read marks. In a cluster with such brokers, no
+            // message requests any.
+            if !marks.is_empty() && self.node.has_level(PATTERNS_LEVEL) {
+                batch.marks = marks;
+            }
+        }
+        let is_ordered_publish = is_publish && ordering == Ordering::Key;
+        if self.semantics() == Semantics::Legacy {
+            batch.details = Details::default();
+            if is_ordered_publish && (batch.marks.has_priorities() || batch.marks.has_due_times()) {
+                let address = queue.address();
+                let text = format!(
+                    "{address} orders messages by key, and takes none with a priority, nor one \
+                     with a due time below feature level {RULES_LEVEL}"
+                );
+                let refusal = Refusal::new(ErrorCode::InvalidArgument, text);
+                return Err(refusal.with("address", address.to_string()));
+            }
+            return Ok(());
+        }
+        let needs_sizes = survey.has_mixed_sizes() || queue.spec().bytes_max.is_some();
+        let needs_sizes = needs_sizes && batch.count > 1;
+        // A node that has just started may know the shard's rules before the cluster's level.
+        if !(needs_sizes || is_ordered_publish) || !self.node.has_level(RULES_LEVEL) {
+            return Ok(());
+        }
+        if needs_sizes && let Some(sizes) = marks::sizes(&proposal.body) {
+            batch.details.set_sizes(sizes);
+        }
+        if is_ordered_publish
+            && let Caller::Publisher(Publishing {
+                pipeline: Some(pipeline),
+                ..
+            }) = &proposal.caller
+        {
+            let stream = pipeline.stream(now, || self.new_stream(stamp));
+            batch.details.set_stream(stream);
+        }
+        Ok(())
+    }
+
+    fn new_stream(&mut self, stamp: Stamp) -> StreamId {
+        self.work.streams = (self.work.streams + 1) % (1 << STREAM_COUNT_BITS);
+        StreamId(stamp.elapsed.as_millis() << STREAM_COUNT_BITS | self.work.streams)
+    }
+}
