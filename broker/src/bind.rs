@@ -40,8 +40,8 @@ pub(crate) struct Args {
 pub(crate) struct BindArgs {
     #[command(flatten)]
     pub(crate) binding: Args,
-    /// First message to copy: earliest, now, or a time such as 2030-01-31T09:00:00Z. Only counts
-    /// for the first binding to a topic; later ones go on where that one is
+    /// First message to copy: earliest, now, or a time such as 2030-01-31T09:00:00Z. If the
+    /// queue is bound to the topic already, anything but now means where the queue is
     #[arg(long, value_name = "START", default_value = "earliest", value_parser = start)]
     start: Start,
 }
@@ -145,12 +145,23 @@ async fn change(args: Args, change: Change) -> Result<(), Failure> {
             removed: bindings,
         },
     };
-    let bound = client.admin().bind(request).await;
-    bound.map_err(|error| Failure::call("cannot change the binding", client.url(), &error))?;
+    let bound = client.admin().bind_with_warnings(request).await;
+    let bound =
+        bound.map_err(|error| Failure::call("cannot change the binding", client.url(), &error))?;
     match change {
         Change::Make(_) => tell::line(format_args!("{queue} gets copies of {topic}")),
         Change::Remove => tell::line(format_args!("the binding of {queue} to {topic} is gone")),
     }
+    for replay in &bound.replays {
+        let kept = replay
+            .messages
+            .map_or("all".to_owned(), |it| format!("the {it}"));
+        tell::line(format_args!(
+            "it starts with the earliest of {kept} messages that the topic keeps, also if it has \
+             had them before; --start now leaves them out"
+        ));
+    }
+    tell::warnings(&bound.warnings);
     Ok(())
 }
 

@@ -75,11 +75,12 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.connection.client()?;
     let request = DeclareRequest { objects };
     let admin = client.admin();
-    let declare = || admin.declare(request.clone());
-    call::repeat(&client, "cannot declare", args.timeout, declare).await?;
+    let declare = || admin.declare_with_warnings(request.clone());
+    let declared = call::repeat(&client, "cannot declare", args.timeout, declare).await?;
     for object in &request.objects {
         tell::line(format_args!("{} is declared", object.address));
     }
+    tell::warnings(&declared.warnings);
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! `millrace describe`: shows the declaration and state of one queue or topic.
 
+mod bindings;
 pub(crate) mod spec;
 
 use std::fmt::Write as _;
@@ -9,8 +10,7 @@ use millrace_crds::{ExpiryAction, OnFailure, Ordering, Overflow, Paused, Size, S
 use millrace_proto::v1::summary::Stats;
 use millrace_proto::v1::topology_object::Spec;
 use millrace_proto::v1::{
-    Binding, DeletionPolicy, DescribeResponse, Durability, QueueCondition, QueueLimits, QueueSpec,
-    TopicSpec, binding,
+    DeletionPolicy, DescribeResponse, Durability, QueueCondition, QueueLimits, QueueSpec, TopicSpec,
 };
 use serde_json::{Value, json};
 
@@ -91,6 +91,9 @@ fn text(described: &DescribeResponse) -> String {
         None => fields.add("Declared", "<no resource of its own>"),
     }
     parts(&mut fields, described);
+    let warnings = described.warnings.iter();
+    let warnings = warnings.map(|warning| format!("{}: {}\n", warning.reason, warning.message));
+    fields.section("Warnings", &warnings.collect::<String>());
     fields.0
 }
 
@@ -232,10 +235,6 @@ fn queue(fields: &mut FieldTable, spec: &QueueSpec) {
     }
     fields.add("Durability", durability(spec.durability()));
     deletion(fields, spec.deletion_policy(), spec.orphan_ttl.as_ref());
-    let rows: Vec<_> = spec.bindings.iter().map(binding_row).collect();
-    if !rows.is_empty() {
-        fields.section("Bindings", &table(&["TOPIC", "PATTERN", "HEADERS"], &rows));
-    }
 }
 
 fn topic(fields: &mut FieldTable, spec: &TopicSpec) {
@@ -275,15 +274,7 @@ fn deletion(
 }
 
 fn parts(fields: &mut FieldTable, described: &DescribeResponse) {
-    let summary = described.summary.iter();
-    let rows: Vec<_> = summary
-        .flat_map(|summary| &summary.client_bindings)
-        .map(binding_row)
-        .collect();
-    if !rows.is_empty() {
-        let head = ["TOPIC", "PATTERN", "HEADERS"];
-        fields.section("Bindings by clients", &table(&head, &rows));
-    }
+    bindings::add(fields, described);
     let rows = described.partitions.iter().map(|partition| {
         let offsets = partition.offsets.unwrap_or_default();
         vec![
@@ -332,23 +323,6 @@ fn parts(fields: &mut FieldTable, described: &DescribeResponse) {
             &table(&["NAME", "IN-FLIGHT", "CONNECTED"], &rows),
         );
     }
-}
-
-fn binding_row(binding: &Binding) -> Vec<String> {
-    let conditions = binding.headers.iter().map(|header| match &header.value {
-        Some(value) => format!("{}={value}", header.name),
-        None => header.name.clone(),
-    });
-    let joint = match binding.r#match() {
-        binding::Match::Any => " or ",
-        binding::Match::All | binding::Match::Unspecified => " and ",
-    };
-    let conditions = conditions.collect::<Vec<_>>().join(joint);
-    vec![
-        binding.topic.clone(),
-        binding.pattern.clone(),
-        or_none(&conditions),
-    ]
 }
 
 fn limit_text(limits: &QueueLimits) -> String {
@@ -443,6 +417,10 @@ fn value(described: &DescribeResponse) -> Value {
         })
     });
     value["bindings"] = bindings.collect();
+    value["binding_starts"] = bindings::starts(described);
+    let warnings = described.warnings.iter();
+    let warnings = warnings.map(|it| json!({"reason": it.reason, "message": it.message}));
+    value["warnings"] = warnings.collect();
     let consumers = described.consumers.iter().map(|consumer| {
         json!({
             "name": consumer.name,

@@ -43,7 +43,7 @@ pub(crate) struct PurgeArgs {
 pub(crate) struct PauseArgs {
     #[command(flatten)]
     pub(crate) queue: QueueArgs,
-    /// What is stopped
+    /// What is stopped from now on; this replaces an earlier pause
     #[arg(long, value_enum, default_value = "delivery")]
     stop: Part,
 }
@@ -110,7 +110,7 @@ pub(crate) async fn purge(args: PurgeArgs) -> Result<(), Failure> {
     output::text(&purged.removed.to_string())
 }
 
-/// Runs `millrace pause`.
+/// Runs `millrace pause`, and says what is stopped now: a pause replaces the one before.
 pub(crate) async fn pause(args: PauseArgs) -> Result<(), Failure> {
     let (client, address) = args.queue.open().await?;
     let stopped = match args.stop {
@@ -119,7 +119,18 @@ pub(crate) async fn pause(args: PauseArgs) -> Result<(), Failure> {
         Part::Everything => Paused::EverythingPaused,
     };
     let paused = client.pause_queue(&address.to_string(), stopped).await;
-    paused.map_err(|error| Failure::call(&address, client.url(), &error))
+    paused.map_err(|error| Failure::call(&address, client.url(), &error))?;
+    // The declaration may pause more. A caller without the right to browse does not learn that.
+    let described = client.admin().describe(&address.to_string()).await;
+    let condition = described.ok().and_then(|described| described.condition);
+    let result = match condition.map_or(stopped, |condition| condition.paused()) {
+        Paused::NothingPaused => "nothing is paused",
+        Paused::DeliveryPaused => "delivery is paused; publishing goes on",
+        Paused::PublishingPaused => "publishing is paused; delivery goes on",
+        Paused::EverythingPaused => "publishing and delivery are paused",
+    };
+    tell::line(format_args!("{address}: {result}"));
+    Ok(())
 }
 
 /// Runs `millrace resume`, and says if the declaration still pauses the queue.

@@ -232,7 +232,8 @@ pub(crate) fn run(args: Args) -> ExitCode {
 }
 
 async fn serve(config: Config, mut settings: Settings) -> u8 {
-    let mut signals = match Signals::listen() {
+    let listening = Signals::listen().and_then(|it| Ok((it, signal(SignalKind::hangup())?)));
+    let (mut signals, hangup) = match listening {
         Ok(signals) => signals,
         Err(error) => {
             tell::line(format_args!("error: cannot listen for signals: {error}"));
@@ -269,7 +270,16 @@ async fn serve(config: Config, mut settings: Settings) -> u8 {
         _ = signals.next() => drain(running, signals).await,
         never = settings.follow(|settings| take_over(settings, &running)) => match never {},
         never = greeting => match never {},
+        never = reload(&running, hangup) => match never {},
     }
+}
+
+/// Reads the topology file again at each SIGHUP.
+async fn reload(running: &Running, mut hangup: Signal) -> Infallible {
+    while hangup.recv().await.is_some() {
+        running.reload_topology().await;
+    }
+    std::future::pending().await
 }
 
 /// Drains the node. A second signal ends the process at once. Acknowledged messages are on disk in

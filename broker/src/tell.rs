@@ -7,3 +7,13 @@ use std::io::{self, Write as _};
 pub fn line(text: impl Display) {
     writeln!(io::stderr().lock(), "millrace: {text}").ok();
 }
+
+/// Writes the warnings of a broker about declarations.
+pub(crate) fn warnings(warnings: &[millrace_proto::v1::Warning]) {
+    for warning in warnings {
+        line(format_args!(
+            "warning: {}: {}",
+            warning.address, warning.message
+        ));
+    }
+}

@@ -12,6 +12,7 @@ mod metadata;
 mod references;
 mod report;
 mod rules;
+mod text;
 mod unknown;
 mod values;
 mod violation;
@@ -89,7 +90,10 @@ impl Checker {
             }
         }
         report.errors.extend(limits::exceeded(&accepted));
-        report.warnings = references::warnings(&accepted);
+        report.text_warnings = text::warnings(&accepted);
+        report.warnings = report.text_warnings.clone();
+        report.warnings.extend(references::warnings(&accepted));
+        report.warnings.sort_by_key(|warning| warning.line);
         report.objects = references::last_of_each(accepted);
         report
     }

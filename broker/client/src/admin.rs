@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use millrace_proto::v1::{
-    BindRequest, DeclareRequest, DeleteRequest, DescribeRequest, DescribeResponse, ListRequest,
-    NamespaceQuotas, QuotasRequest, Summary, list_request::Kind,
+    BindRequest, BindResponse, DeclareRequest, DeclareResponse, DeleteRequest, DescribeRequest,
+    DescribeResponse, ListRequest, NamespaceQuotas, QuotasRequest, Summary, list_request::Kind,
 };
 
 use tonic::Request;
@@ -118,11 +118,22 @@ impl Admin {
     /// `NOT_ALLOWED`, `DECLARED_DIFFERENTLY`, or another refusal of the server; when no server can
     /// be reached.
     pub async fn declare(&self, request: DeclareRequest) -> Result<(), Error> {
+        self.declare_with_warnings(request).await.map(drop)
+    }
+
+    /// Like [`Self::declare`], and returns the warnings about the queues and topics.
+    ///
+    /// # Errors
+    /// As for `declare`.
+    pub async fn declare_with_warnings(
+        &self,
+        request: DeclareRequest,
+    ) -> Result<DeclareResponse, Error> {
         let ask = |route: Route| {
             let request = self.request(request.clone());
             async move { route.admin().declare(request).await }
         };
-        self.client.call(None, CHANGE_WAIT, ask).await.map(drop)
+        self.client.call(None, CHANGE_WAIT, ask).await
     }
 
     /// Deletes queues and topics that clients have declared. Returns the addresses of those that
@@ -145,11 +156,20 @@ impl Admin {
     /// `NOT_ALLOWED`, `NO_SUCH_QUEUE`, `NO_SUCH_TOPIC`, or another refusal of the server; when no
     /// server can be reached.
     pub async fn bind(&self, request: BindRequest) -> Result<(), Error> {
+        self.bind_with_warnings(request).await.map(drop)
+    }
+
+    /// Like [`Self::bind`], and returns the warnings about the queues, and which of them read a
+    /// topic from its earliest message.
+    ///
+    /// # Errors
+    /// As for `bind`.
+    pub async fn bind_with_warnings(&self, request: BindRequest) -> Result<BindResponse, Error> {
         let ask = |route: Route| {
             let request = self.request(request.clone());
             async move { route.admin().bind(request).await }
         };
-        self.client.call(None, CHANGE_WAIT, ask).await.map(drop)
+        self.client.call(None, CHANGE_WAIT, ask).await
     }
 
     /// Shows the quotas of a namespace, or of all namespaces if `namespace` is empty, and what is

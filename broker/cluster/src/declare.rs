@@ -5,14 +5,14 @@ pub(crate) mod defaults;
 mod overlay;
 mod quotas;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_access::Verb;
-use millrace_engine::catalogue::{Declared, DeclaredSpec, QueueBinding};
-use millrace_node::{Deletion, MESSAGES_MAX, Wanted};
+use millrace_engine::catalogue::{Declared, QueueBinding, Reference};
+use millrace_node::{Deletion, MESSAGES_MAX, Replay, Wanted, Warning};
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
 use millrace_types::{Address, ErrorCode, Refusal};
@@ -31,10 +31,19 @@ pub use quotas::{ClientQuotas, QuotasError};
 /// A pattern that matches every subject.
 const EVERYTHING: &str = "#";
 
+/// What a client should know about the bindings that it has made.
+#[derive(Clone, Debug, Default)]
+pub struct BindReport {
+    /// About the queues that were bound.
+    pub warnings: Vec<Warning>,
+    /// The queues that begin to read a topic from its earliest message.
+    pub replays: Vec<Replay>,
+}
+
 impl Cluster {
     /// Creates queues and topics for a client, and compares those that exist with what it declares.
     /// Fields that the client has not set are not compared, and get defaults in new ones. Either
-    /// all of them exist afterwards as declared, or nothing is created.
+    /// all of them exist afterwards as declared, or nothing is created. Returns their warnings.
     ///
     /// # Errors
     /// `NOT_ALLOWED`, `DECLARED_DIFFERENTLY`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, `ORPHANED`; a
@@ -43,14 +52,14 @@ impl Cluster {
         &self,
         caller: &Caller,
         objects: Vec<v1::TopologyObject>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Vec<Warning>, Refusal> {
         check_count("objects", objects.len())?;
         let (mut wanted, mut quotas) = (Vec::with_capacity(objects.len()), BTreeMap::new());
+        let mut warnings = Vec::new();
         for asked in objects {
             let object = topology::declared_by_client(&asked)?;
             self.admit_owner(caller, &object.address).await?;
-            self.admit_dead_letters(caller, dead_letter_queue(&object))
-                .await?;
+            warnings.extend(self.admit_references(caller, &object).await?);
             let namespace = object.address.namespace();
             quotas.insert(namespace.to_owned(), self.quota(namespace)?);
             let compare = move |existing: &Bytes| defaults::compare(&asked, existing);
@@ -59,7 +68,10 @@ impl Cluster {
                 compare: Arc::new(compare),
             });
         }
-        self.broker().declare(&wanted, &quotas).await
+        self.broker().declare(&wanted, &quotas).await?;
+        warnings.iter().for_each(Warning::log);
+        warnings.extend(self.warn(wanted.iter().map(|one| &one.object.address)));
+        Ok(warnings)
     }
 
     /// Changes the settings of a queue that a client has declared. `change` may be called several
@@ -81,7 +93,10 @@ impl Cluster {
         let mut blank = v1::QueueSpec::default();
         change(&mut blank);
         let admitted = blank.dead_letter.and_then(|it| it.queue.parse().ok());
-        self.admit_dead_letters(caller, admitted.as_ref()).await?;
+        let admitted = admitted.as_ref().map(Reference::DeadLetters);
+        if let Some(reference) = admitted {
+            self.admit_reference(caller, reference).await?;
+        }
         let changed = |existing: &Bytes| {
             let object = v1::TopologyObject::decode(existing.clone());
             let mut object = object.map_err(defaults::unreadable)?;
@@ -90,14 +105,18 @@ impl Cluster {
                 change(spec);
             }
             let after = topology::declared_by_client(&object)?;
-            let allowed = [None, admitted.as_ref(), dead_letter_queue(&before)];
-            if !allowed.contains(&dead_letter_queue(&after)) {
-                let text = "the right to the new dead-letter queue was not checked";
+            let mut allowed = before.spec.references(&[]);
+            allowed.extend(admitted);
+            let references = after.spec.references(&[]);
+            if let Some(new) = references.iter().find(|it| !allowed.contains(it)) {
+                let text = format!("the right to {} was not checked", new.address());
                 return Err(Refusal::new(ErrorCode::Internal, text));
             }
             Ok(after)
         };
-        self.broker().redeclare(&address, &changed).await
+        self.broker().redeclare(&address, &changed).await?;
+        self.warn([&address]);
+        Ok(())
     }
 
     /// Deletes queues and topics that clients have declared: all of them, or none. Returns the
@@ -130,7 +149,8 @@ impl Cluster {
     }
 
     /// Makes and removes bindings for a client: all of them, or none. A binding that exists
-    /// already, or does not exist any more, is left as it is.
+    /// already, or does not exist any more, is left as it is. A client's binding can be removed
+    /// also where clients may no longer make any.
     ///
     /// # Errors
     /// `NOT_ALLOWED`, `NO_SUCH_QUEUE`, `NO_SUCH_TOPIC`, `INVALID_ARGUMENT`, `LIMIT_REACHED`; a
@@ -140,7 +160,7 @@ impl Cluster {
         caller: &Caller,
         made: Vec<v1::QueueBinding>,
         removed: Vec<v1::QueueBinding>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<BindReport, Refusal> {
         check_count("bindings", made.len() + removed.len())?;
         let decoded = |name: &str, bindings: Vec<v1::QueueBinding>| {
             let numbered = bindings.into_iter().enumerate();
@@ -150,26 +170,70 @@ impl Cluster {
         let (made, removed) = (decoded("bindings", made)?, decoded("removed", removed)?);
         for one in made.iter().chain(&removed) {
             self.admit_owner(caller, &one.queue).await?;
-            self.quota(one.queue.namespace())?;
         }
         for one in &made {
-            // A binding copies the topic's messages to the queue, so the client needs the right to
-            // read the topic.
-            self.admit_by(caller, &READING, &one.binding.topic).await?;
-        }
-        self.broker().bind(made, removed).await
-    }
-
-    /// Checks that a client may put messages into the queue that it names for its dead letters.
-    async fn admit_dead_letters(
-        &self,
-        caller: &Caller,
-        target: Option<&Address>,
-    ) -> Result<(), Refusal> {
-        if let Some(target) = target {
-            self.admit_by(caller, &[Verb::Publish, Verb::Manage], target)
+            self.quota(one.queue.namespace())?;
+            self.admit_reference(caller, one.binding.reference())
                 .await?;
         }
+        let queues: BTreeSet<Address> = made.iter().map(|one| one.queue.clone()).collect();
+        let replays = self.broker().replays(&made).await;
+        self.broker().bind(made, removed).await?;
+        let warnings = self.warn(&queues);
+        Ok(BindReport { warnings, replays })
+    }
+
+    /// Logs and returns the warnings of queues and topics that a client has declared or bound.
+    fn warn<'a>(&self, addresses: impl IntoIterator<Item = &'a Address>) -> Vec<Warning> {
+        let view = self.broker().catalogue().borrow().clone();
+        let warnings = view.warnings(addresses);
+        warnings.iter().for_each(Warning::log);
+        warnings
+    }
+
+    /// Checks the rights to everything that a declaration refers to. A reference that the stored
+    /// declaration has already stays without the right, and gets a warning: declaring it again
+    /// changes nothing, and programs do that at each start.
+    async fn admit_references(
+        &self,
+        caller: &Caller,
+        object: &Declared,
+    ) -> Result<Vec<Warning>, Refusal> {
+        let mut warnings = Vec::new();
+        for reference in object.spec.references(&[]) {
+            let Err(refusal) = self.admit_reference(caller, reference).await else {
+                continue;
+            };
+            let view = self.broker().catalogue().borrow().clone();
+            let is_stored = view.topology()?.refers(&object.address, reference);
+            // A caller that may not know of the object is told that there is none.
+            let is_denied = matches!(refusal.code, ErrorCode::Forbidden | ErrorCode::NoSuchQueue);
+            if !is_stored || !is_denied {
+                return Err(refusal);
+            }
+            warnings.push(Warning {
+                address: object.address.clone(),
+                reason: "RightMissing".into(),
+                message: format!(
+                    "the stored declaration stays, but this client could not make it: {}",
+                    refusal.message
+                ),
+            });
+        }
+        Ok(warnings)
+    }
+
+    /// Checks that a client may do by itself what the broker does for a reference.
+    async fn admit_reference(
+        &self,
+        caller: &Caller,
+        reference: Reference<'_>,
+    ) -> Result<(), Refusal> {
+        let verbs: &[Verb] = match reference {
+            Reference::Source(_) => &READING,
+            Reference::DeadLetters(_) => &[Verb::Publish, Verb::Manage],
+        };
+        self.admit_by(caller, verbs, reference.address()).await?;
         Ok(())
     }
 
@@ -189,14 +253,6 @@ impl Cluster {
             }
             quota => Ok(quota),
         }
-    }
-}
-
-/// The dead-letter queue that a declaration names, if it is not the queue's own.
-const fn dead_letter_queue(declared: &Declared) -> Option<&Address> {
-    match &declared.spec {
-        DeclaredSpec::Queue(queue) => queue.dead_letter.queue.as_ref(),
-        DeclaredSpec::Topic(_) => None,
     }
 }
 

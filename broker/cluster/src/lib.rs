@@ -40,7 +40,7 @@ pub use caller::{Caller, Recipient, Trace, headers, time_left};
 pub use cluster::Cluster;
 pub use consumer::{Consumer, LeaderChange};
 pub use content::check_message;
-pub use declare::{ClientQuotas, QuotasError};
+pub use declare::{BindReport, ClientQuotas, QuotasError};
 pub use door::Lapse;
 pub use failed::{DETAIL_TYPE_URL, detail, refusal_in};
 pub use lookup::{QueueDeclaration, QueueSearch};
@@ -65,6 +65,6 @@ pub use millrace_node::{
     Delivered, Description, FailurePolicy, Handover, List, Listed, MESSAGES_MAX, Map, MapChanges,
     NodeAddress, OpenConsumer, PartitionFacts, Paused, Peek, PeekAnswer, Peeked, PeekedState,
     Position, QueueCondition, QueueFacts, Read, ReadAnswer, Receive, Record, Resume, SettleResults,
-    SettleTag, Summary, SummaryKind, Taken, TopicFacts, WAIT_MAX,
+    SettleTag, Summary, SummaryKind, Taken, TopicFacts, WAIT_MAX, Warning,
 };
 pub use millrace_node::{Exit, ExitCounts, PurgeOptions};

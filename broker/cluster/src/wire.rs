@@ -53,6 +53,7 @@ pub(crate) fn delivered(delivery: encoded::Delivery) -> Delivered {
         attempts: delivery.attempts,
         acquired: delivery.acquired,
         lease: delivery.lease.map_or(Duration::MAX, duration_of),
+        time_left: delivery.time_left.map(duration_of),
         stored_at: wall(delivery.enqueued_at),
         message: delivery.message.unwrap_or_default(),
     }

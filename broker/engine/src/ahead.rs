@@ -66,6 +66,7 @@ impl Ahead {
                 ..Self::default()
             },
             Command::Transfer { batch: None, .. }
+            | Command::FinishPeriod { .. }
             | Command::Tick
             | Command::Configured { .. }
             | Command::ConfirmDead { .. }

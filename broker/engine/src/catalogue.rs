@@ -11,10 +11,12 @@ mod class;
 mod clients;
 mod compile;
 mod declared;
+mod history;
 mod index;
 mod objects;
 mod placed;
 mod problem;
+mod references;
 mod room;
 mod roster;
 mod snapshot;
@@ -32,7 +34,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use millrace_types::{
     Address, CLIENT_OBJECTS_LEVEL, DIRECTORY_LEVEL, ErrorCode, LogId, LogIndex, RESTORE_LEVEL,
-    Refusal, ShardId, Stamp, Wall,
+    RULES_LEVEL, Refusal, ShardId, Stamp, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -41,6 +43,7 @@ use crate::codec::fields::{Needs, Parts, numbered};
 use crate::codec::with::with_fields;
 use crate::pool::Pool;
 use crate::refusal;
+use crate::semantics::Semantics;
 use change::{Changed, Transaction};
 use index::TopologyIndex;
 
@@ -53,15 +56,17 @@ pub use declared::{
     BindingStart, Declared, DeclaredBinding, DeclaredDeadLetter, DeclaredLimits, DeclaredQueue,
     DeclaredSpec, DeclaredTopic, DeletionPolicy, Removed,
 };
+pub use history::REMOVED_BINDINGS_MAX;
 pub use placed::{Capacity, Object, ObjectKind};
 pub use problem::{DEAD_LETTER_HOPS_MAX, Problem, ProblemKind};
+pub use references::Reference;
 pub use roster::{
     Assigned, Founded, Hosting, KnownNode, Leading, NODE_ADDRESSES_MAX, NODES_MAX, NodeAddress,
     NodeFacts, REPLICAS_MAX, REPLICATION_MAX, Registration, Replicas, Report, Role, Roster,
     RosterCommand, Target, WantedReplica,
 };
 pub use snapshot::FrozenCatalogue;
-pub use topology::Topology;
+pub use topology::{FileDigest, Topology};
 pub use untold::Untold;
 
 /// Upper bound of objects and removals in one delta; it bounds the size of an entry.
@@ -152,6 +157,12 @@ pub enum CatalogueCommand {
         /// object has another one by now.
         before: Bytes,
     },
+    /// Records that the topology is now that of a file, which has replaced all earlier files.
+    FileApplied {
+        /// SHA-256 of the file.
+        #[serde(skip)]
+        digest: FileDigest,
+    },
 }
 
 numbered! { enum CatalogueCommand {
@@ -160,6 +171,7 @@ numbered! { enum CatalogueCommand {
     Declare { 1: objects },
     Bind { 1: made },
     Redeclare { 1: object },
+    FileApplied { 40: digest since RULES_LEVEL },
 } }
 with_fields!(CatalogueCommand);
 
@@ -263,6 +275,7 @@ impl Catalogue {
             CatalogueCommand::ShardConfigured { shard, revision } => {
                 self.shard_configured(*shard, *revision)
             }
+            CatalogueCommand::FileApplied { digest } => Ok(self.topology.note_file(*digest)),
             CatalogueCommand::Init { data_shards } => self.init(*data_shards),
             CatalogueCommand::BeginAnew { at } => {
                 self.begin_anew(*at);
@@ -348,6 +361,15 @@ impl Catalogue {
             self.topology.resources = None;
         }
         changed
+    }
+
+    /// The rules by which the next entry is applied. The feature level is a part of the state, and
+    /// reaches 4 only when every node knows these rules.
+    fn semantics(&self) -> Semantics {
+        match self.roster.feature_level() >= RULES_LEVEL {
+            true => Semantics::Current,
+            false => Semantics::Legacy,
+        }
     }
 
     fn check_founded(&self) -> Result<(), Refusal> {

@@ -283,6 +283,18 @@ pub enum Command {
         #[serde(skip)]
         also: Option<PurgeExtras>,
     },
+    /// Records that a queue has all messages of a partition that its removed bindings select. The
+    /// queue drops its cursor there, or begins the next period. Ignored unless the cursor belongs
+    /// to this period.
+    FinishPeriod {
+        /// The bound queue.
+        queue: LogId,
+        /// Log id of the bound partition.
+        partition: LogId,
+        /// The number in `BoundTopic::period`.
+        #[serde(skip)]
+        period: Option<u64>,
+    },
 }
 
 numbered! { enum Command {
@@ -298,6 +310,7 @@ numbered! { enum Command {
     BeginAnew { 1: at since RESTORE_LEVEL },
     Upgrade { 1: semantics since RULES_LEVEL },
     Purge { 1: also since RULES_LEVEL },
+    FinishPeriod { 40: period since RULES_LEVEL },
 } }
 with_fields!(Command);
 

@@ -11,6 +11,7 @@
 //! | sessions of a queue | `SESSIONS_MAX` | `LIMIT_REACHED` |
 //! | sources of a dead-letter queue | `SOURCES_MAX` | `LIMIT_REACHED`; dead letters wait |
 //! | cursors of a queue | 2 * `BINDINGS_MAX` topics, `PARTITIONS_MAX` each | refused when bound |
+//! | removed bindings of a queue | `REMOVED_BINDINGS_MAX` | the oldest ends |
 //! | messages of a partition | declared retention, twice that while a queue lags | trimmed |
 //! | arrival numbers of a removed queue | `SOURCES_MAX`, until `ForgetDead` | |
 //! | dedup ids of a queue or partition | `DEDUP_IDS_MAX` | `LIMIT_REACHED` |
@@ -24,6 +25,8 @@ use millrace_types::{
     BINDINGS_MAX, CONDITION_VALUE_BYTES_MAX, CONDITIONS_MAX, Count, HEADER_NAME_BYTES_MAX,
     NAME_BYTES_MAX, NAMESPACE_BYTES_MAX, PARTITIONS_MAX, SUBJECT_BYTES_MAX,
 };
+
+use crate::catalogue::REMOVED_BINDINGS_MAX;
 
 /// Upper bound of sessions of one queue. Each session costs memory on every replica, and choosing a
 /// session for a message may look at all sessions that have room.
@@ -57,12 +60,13 @@ const FILTER_BYTES_MAX: usize = 3 * NUMBER_BYTES_MAX
     + CONDITIONS_MAX * (3 * NUMBER_BYTES_MAX + HEADER_NAME_BYTES_MAX + CONDITION_VALUE_BYTES_MAX);
 /// Upper bound of an encoded `ConfigureQueue`, the largest command without message bodies. It has
 /// each filter once, one number for each partition of each bound topic, and about twenty other
-/// numbers. Clients can make as many bindings as the declaration of the queue has.
+/// numbers. Clients can make as many bindings as the declaration of the queue has, and removed
+/// bindings are remembered.
 pub const CONFIGURE_BYTES_MAX: usize = 2 * ADDRESS_BYTES_MAX
     + 32 * NUMBER_BYTES_MAX
-    + 2 * BINDINGS_MAX
+    + (2 * BINDINGS_MAX + REMOVED_BINDINGS_MAX)
         * (ADDRESS_BYTES_MAX
-            + 2 * NUMBER_BYTES_MAX
+            + 8 * NUMBER_BYTES_MAX
             + FILTER_BYTES_MAX
             + PARTITIONS_MAX as usize * NUMBER_BYTES_MAX);
 /// Upper bound, in one queue, of the runs of messages that wait for others with their key: about 24

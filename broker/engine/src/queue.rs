@@ -11,6 +11,7 @@ mod append;
 mod arrivals;
 mod aside;
 mod backoff;
+mod bindings;
 mod calendar;
 mod consume;
 mod ending;
@@ -78,6 +79,10 @@ pub struct Queue {
     /// that the queue gets was stored at the earliest.
     #[serde(skip)]
     starts: BTreeMap<LogId, Wall>,
+    /// By bound partition: all periods below this number are finished. A cursor belongs to the
+    /// period with this number. Zeros are left out.
+    #[serde(skip)]
+    periods: BTreeMap<LogId, u64>,
     /// Which dead letters of other queues have arrived here.
     arrivals: Arrivals,
     /// Batches published recently, by dedup id.
@@ -135,6 +140,7 @@ numbered! { struct Queue {
     10: retrying since PATTERNS_LEVEL,
     20: removed since RULES_LEVEL,
     21: refused since RULES_LEVEL,
+    40: periods since RULES_LEVEL,
 } }
 
 /// The declared state of a queue, as in `Command::ConfigureQueue`.
@@ -178,6 +184,7 @@ impl Queue {
             outbox: Outbox::default(),
             cursors: BTreeMap::new(),
             starts: BTreeMap::new(),
+            periods: BTreeMap::new(),
             arrivals: Arrivals::default(),
             seen: Seen::default(),
             leaders: 0,
@@ -241,30 +248,6 @@ impl Queue {
                 outbox.begin_anew(number);
             }
         }
-    }
-
-    /// Gives each bound partition a cursor. New cursors start at 0 and thus at the earliest message
-    /// kept: when a topic and its queues are declared together, the queues miss no message that is
-    /// published before they are bound. If the binding starts later, its pump moves the cursors on.
-    fn bind(&mut self, now: Wall) {
-        let old = core::mem::take(&mut self.cursors);
-        let spec = Arc::clone(&self.spec);
-        for topic in &spec.bindings {
-            let is_new = !topic.partitions.iter().any(|it| old.contains_key(it));
-            // A start that has passed does not apply to partitions that the topic gets later: they
-            // are newer than the start, so the queue copies them from the beginning.
-            let start = topic.start.filter(|start| is_new || *start > now);
-            for partition in &topic.partitions {
-                let cursor = old.get(partition).copied();
-                if let (None, Some(start)) = (cursor, start) {
-                    self.starts.insert(*partition, start);
-                }
-                self.cursors.insert(*partition, cursor.unwrap_or_default());
-            }
-        }
-        let cursors = &self.cursors;
-        self.starts
-            .retain(|partition, _| cursors.contains_key(partition));
     }
 
     fn notes(&mut self) -> &mut Notes {

@@ -145,6 +145,7 @@ impl Shard {
                 self.publish(*log, batch, dedup.as_ref(), changes)
             }
             Command::Transfer { .. } => self.transfer(command, changes),
+            Command::FinishPeriod { .. } => self.finish_period(command, changes),
             Command::AcceptDead { .. }
             | Command::ConfirmDead { .. }
             | Command::RecallDead { .. }

@@ -4,7 +4,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use millrace_types::{Address, LogId, PATTERNS_LEVEL, Wall};
+use millrace_types::{Address, LogId, PATTERNS_LEVEL, RULES_LEVEL, Wall};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::numbered;
@@ -15,7 +15,8 @@ pub use crate::rules::{Ordering, Overflow, Paused, QueueRules};
 /// the catalogue reports it as a problem.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct QueueSpec {
-    /// The bound topics. If a partition is no longer listed here, its cursor is dropped.
+    /// The bound topics, once for each period and in their order. If a partition is no longer
+    /// listed here, its cursor is dropped.
     pub bindings: Vec<BoundTopic>,
     /// Length of a lease.
     pub lease_ms: u64,
@@ -104,9 +105,55 @@ pub struct BoundTopic {
     /// keeps. Only counts for a topic that the queue was not bound to before.
     #[serde(skip)]
     pub start: Option<Wall>,
+    /// Number of the period, which lasts from the first binding to the topic until the last one is
+    /// removed. In each partition, the queue finishes a period before it begins a later one.
+    #[serde(skip)]
+    pub period: u64,
+    /// The times of each filter; empty if all filters apply at all times.
+    #[serde(skip)]
+    pub times: Vec<FilterTimes>,
 }
 
-numbered! { struct BoundTopic { 1: start since PATTERNS_LEVEL } }
+numbered! { struct BoundTopic {
+    1: start since PATTERNS_LEVEL,
+    40: period since RULES_LEVEL,
+    41: times since RULES_LEVEL,
+} }
+
+impl BoundTopic {
+    /// The filters, each with its times.
+    pub fn timed_filters(&self) -> impl Iterator<Item = (&Filter, FilterTimes)> {
+        let always = core::iter::repeat(FilterTimes::default());
+        let times = self.times.iter().copied().chain(always);
+        self.filters.iter().zip(times)
+    }
+
+    /// When the last binding of the period was removed; `None` while the queue has one.
+    #[must_use]
+    pub fn end(&self) -> Option<Wall> {
+        let mut ends = self.times.iter().map(|times| times.until);
+        let first = ends.next()??;
+        ends.try_fold(first, |last, until| Some(last.max(until?)))
+    }
+}
+
+/// The stored times of the messages that a filter applies to. Both bounds are included, because a
+/// message of the same millisecond may have been stored while the binding was declared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct FilterTimes {
+    /// `None`: wherever the cursor is.
+    pub since: Option<Wall>,
+    /// When the binding was removed; `None` while it is declared.
+    pub until: Option<Wall>,
+}
+
+impl FilterTimes {
+    /// Whether the filter applies to a message that its topic stored at this time.
+    #[must_use]
+    pub fn contains(self, stored_at: Wall) -> bool {
+        self.since <= Some(stored_at) && self.until.is_none_or(|until| stored_at <= until)
+    }
+}
 
 /// The messages that one binding selects: by subject and by headers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

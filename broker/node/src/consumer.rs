@@ -339,6 +339,7 @@ pub(super) fn delivered(tag: Tag, delivery: &Delivery, record: StoredRecord) -> 
         attempts: delivery.attempts,
         acquired: delivery.acquired,
         lease: Duration::from_millis(delivery.lease_ms),
+        time_left: None,
         stored_at: record.stored_at,
         message: record.message,
     }

@@ -45,7 +45,7 @@ pub use broker::api::{
 pub use broker::facts::{
     Admission, BindingFacts, ConsumerFacts, DeclaredBy, Description, DiskFacts, JournalFacts, List,
     Listed, Metadata, ObjectState, PartitionFacts, Paused, Problem, QueueCondition, QueueFacts,
-    QueueStats, ShardFacts, Stats, Summary, SummaryKind, TopicFacts,
+    QueueStats, Replay, ShardFacts, Stats, Summary, SummaryKind, TopicFacts, Warning,
 };
 pub use broker::manage::PurgeOptions;
 pub use broker::partition::partition_for;

@@ -67,8 +67,8 @@ pub(super) enum Job {
 enum PumpEnd {
     /// All messages have been moved.
     CaughtUp,
-    /// The target queue has no room. The pump is started again when there is some. The text is for
-    /// people.
+    /// The target queue has no room, or is paused. The pump is started again when that changes. The
+    /// text is for people.
     Full(String),
     /// The target queue still has no room. It will report when there is some.
     StillFull,
@@ -327,7 +327,7 @@ impl Pumps {
                 state.blocked.insert(job, problem("TargetFull", message));
             }
             PumpEnd::StillFull => {
-                let still = || problem("TargetFull", "the queue it goes to is full");
+                let still = || problem("TargetFull", "the queue it goes to is full or paused");
                 state.blocked.entry(job).or_insert_with(still);
             }
             PumpEnd::Away(message) => {

@@ -37,7 +37,10 @@ impl Cluster for ClusterService {
             return Err(status(draining()));
         }
         let delta = topology::delta(request.into_inner()).map_err(status)?;
-        let revision = self.broker.apply_topology(delta).await.map_err(status)?;
+        let declared: Vec<_> = delta.upserts.iter().map(|it| it.address.clone()).collect();
+        let applied = crate::topology_log::apply(&self.broker, delta).await;
+        let revision = applied.map_err(status)?;
+        crate::topology_log::warn_about(&self.broker, revision, &declared).await;
         Ok(Response::new(v1::ApplyTopologyResponse { revision }))
     }
 

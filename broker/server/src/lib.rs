@@ -31,6 +31,7 @@ mod state;
 mod tls;
 mod token;
 mod topology_file;
+mod topology_log;
 mod vouching;
 
 pub use access_file::AccessFileError;

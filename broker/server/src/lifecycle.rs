@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tonic::transport::server::{Connected, Router};
 use tonic_health::ServingStatus;
 use tonic_health::server::{HealthReporter, health_reporter};
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use crate::access_file::AccessWatch;
 use crate::access_keys::AccessKeyStore;
@@ -48,7 +48,7 @@ use crate::peer_calls::PeerCalls;
 use crate::start_error::StartError;
 use crate::state::{State, StateCell};
 use crate::token::{Guard, TokenFile};
-use crate::topology_file::TopologyFile;
+use crate::topology_file::{TopologyFile, TopologySource};
 use crate::vouching;
 use millrace_node::{Broker, NodeOptions};
 use readiness::Readiness;
@@ -98,6 +98,7 @@ pub struct Running {
     /// The cluster API, with the tasks that serve clients.
     cluster: Cluster,
     readiness: Readiness,
+    topology: Option<TopologySource>,
     drain_timeout: Duration,
     deregistration_delay: Duration,
     mesh: Mesh,
@@ -164,7 +165,7 @@ impl Server {
             state,
             health: serve_clients(&front, sockets, (place, credentials), addresses.into())?,
             addresses,
-            ready_file: config.ready_file,
+            ready_file: config.ready_file.clone(),
         };
         if seat.is_none() {
             readiness.begin().await?;
@@ -180,6 +181,7 @@ impl Server {
             guard,
             cluster,
             readiness,
+            topology: TopologySource::of(&config),
             drain_timeout: config.drain_timeout,
             deregistration_delay: config.deregistration_delay,
             mesh,
@@ -212,6 +214,21 @@ impl Running {
     /// Sets whether messages and calls of other nodes need an encrypted connection.
     pub fn require_node_tls(&self, is_required: bool) {
         self.guard.node_tls().require(is_required);
+    }
+
+    /// Reads the topology file again and applies it, as soon as the node is ready. A wrong file is
+    /// an error in the log, and the node goes on with the topology that it has.
+    pub async fn reload_topology(&self) {
+        let Some(source) = &self.topology else {
+            return info!("there is no topology file to read again");
+        };
+        self.ready().await;
+        info!("the topology file is read again");
+        let stop = self.cluster.tasks().stop().clone();
+        if let Err(error) = source.reload(self.broker.clone(), stop).await {
+            let error = crate::report(&error);
+            error!(error, "the topology file is ignored");
+        }
     }
 
     /// Waits until the node has failed, and returns the reason. Cancel-safe.

@@ -6,27 +6,37 @@
 //! Objects keep the uid that the data directory has for them, and with it their messages. A new
 //! object gets a uid that is derived from its address.
 //!
-//! Changes are sent to the catalogue in deltas of limited size. Removals come first, because they
-//! free space. If the node crashes after some of them, it sends the rest at its next start.
+//! Changes that fit into one delta are applied as a whole or not at all. Of several deltas, those
+//! with removals come first, because they free space. If the node crashes after some of them, it
+//! sends the rest at its next start.
+//!
+//! A node of a cluster may skip its file, see `record.rs`.
+
+mod record;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use millrace_proto::v1::TopologyObject;
-use millrace_proto::v1::topology_object::Spec;
-use millrace_types::{ErrorCode, Refusal, TEXT_BYTES_MAX};
+use millrace_types::{Address, ErrorCode, Refusal, TEXT_BYTES_MAX};
 use prost::Message as _;
+use sha2::{Digest as _, Sha256};
 use tokio::time::{sleep, timeout};
-use tracing::{debug, error, info, warn};
+use tracing::{error, info, warn};
 
 use millrace_cluster::{Stop, argument, topology};
-use millrace_crds::FILE_BYTES_MAX;
-use millrace_engine::catalogue::{DELTA_BYTES_MAX, DELTA_OBJECTS_MAX, Declared, Origin, Removed};
+use millrace_crds::{DEFAULT_NAMESPACE, FILE_BYTES_MAX};
+use millrace_engine::catalogue::{
+    DELTA_BYTES_MAX, DELTA_OBJECTS_MAX, Declared, DeclaredSpec, FileDigest, Origin, Removed,
+    check_size,
+};
 use millrace_node::{Broker, CatalogueView, TopologyDelta};
 
 use crate::config::{Config, EmptyTopology};
+use crate::topology_log;
+use record::Record;
 
 /// Time limit for the shards to apply a new topology. After that, the node serves anyway.
 const APPLIED_WITHIN: Duration = Duration::from_secs(10);
@@ -37,9 +47,18 @@ const AGAIN_AFTER: Duration = Duration::from_millis(500);
 /// The queues and topics that a file declares.
 #[derive(Clone, Debug)]
 pub(crate) struct TopologyFile {
-    path: PathBuf,
+    source: TopologySource,
+    digest: FileDigest,
     objects: Vec<TopologyObject>,
+}
+
+/// Where a node finds its topology file, and how it treats the file.
+#[derive(Clone, Debug)]
+pub(crate) struct TopologySource {
+    path: PathBuf,
     empty: EmptyTopology,
+    /// `None` for a node that is alone, whose file always counts.
+    record: Option<Record>,
 }
 
 /// The reason why a topology file cannot be used.
@@ -81,17 +100,43 @@ pub enum TopologyError {
     },
 }
 
+impl TopologySource {
+    /// `None` if the configuration names no file.
+    pub(crate) fn of(config: &Config) -> Option<Self> {
+        let peering = config.peering.as_ref();
+        Some(Self {
+            path: config.topology.clone()?,
+            empty: config.empty_topology,
+            record: peering.map(|_| Record::in_dir(&config.data_dir)),
+        })
+    }
+
+    /// Reads the file again and applies it while the node serves.
+    ///
+    /// # Errors
+    /// If the file cannot be read, is invalid, or is refused.
+    pub(crate) async fn reload(&self, broker: Broker, stop: Stop) -> Result<(), TopologyError> {
+        let source = self.clone();
+        let read = tokio::task::spawn_blocking(move || TopologyFile::read(source)).await;
+        let file = read.map_err(|error| TopologyError::Read {
+            path: self.path.clone(),
+            source: io::Error::other(error),
+        })?;
+        file?.apply_in_time(broker, stop).await
+    }
+}
+
 impl TopologyFile {
     /// Reads and checks the file that the configuration names, if any.
     ///
     /// # Errors
     /// If the file cannot be read or is invalid. The error names every invalid field with its line.
     pub(crate) fn of(config: &Config) -> Result<Option<Self>, TopologyError> {
-        let read = |path| Self::read(path, config.empty_topology);
-        config.topology.as_deref().map(read).transpose()
+        TopologySource::of(config).map(Self::read).transpose()
     }
 
-    fn read(path: &Path, empty: EmptyTopology) -> Result<Self, TopologyError> {
+    fn read(source: TopologySource) -> Result<Self, TopologyError> {
+        let path = &source.path;
         let fail = |source| TopologyError::Read {
             path: path.to_owned(),
             source,
@@ -103,14 +148,19 @@ impl TopologyFile {
         }
         let yaml = millrace_crds::decode(std::fs::read(path).map_err(fail)?)
             .map_err(|error| fail(std::io::Error::new(std::io::ErrorKind::InvalidData, error)))?;
-        let objects = millrace_crds::load(&yaml).map_err(|report| TopologyError::Wrong {
+        let report = millrace_crds::check(&yaml, DEFAULT_NAMESPACE);
+        // The other warnings come from the catalogue, which also knows what clients have declared.
+        for why in &report.text_warnings {
+            warn!(path = %path.display(), %why, "the topology file may not mean what it says");
+        }
+        let objects = millrace_crds::compiled(report).map_err(|report| TopologyError::Wrong {
             path: path.to_owned(),
             problems: report.to_string(),
         })?;
         Ok(Self {
-            path: path.to_owned(),
+            source,
+            digest: Sha256::digest(&yaml).into(),
             objects,
-            empty,
         })
     }
 
@@ -132,15 +182,15 @@ impl TopologyFile {
             let is_another = refusal.code == ErrorCode::RevisionConflict;
             let may_wait = was_full || is_full();
             if !may_wait || !(refusal.code.is_retryable() || is_another) {
-                let (path, source) = (self.path, refusal);
+                let (path, source) = (self.source.path, refusal);
                 return Err(TopologyError::Refused { path, source });
             }
             sleep(AGAIN_AFTER).await;
         }
     }
 
-    /// Applies the file at a node that is one of several. Tries until this node or another one has
-    /// applied it.
+    /// Applies the file at a node that serves or is one of several. Tries until this node or
+    /// another one has applied it.
     ///
     /// # Errors
     /// If the broker refuses the topology permanently.
@@ -160,7 +210,7 @@ impl TopologyFile {
             };
             let is_another = refusal.code == ErrorCode::RevisionConflict;
             if !refusal.code.is_retryable() && !is_another {
-                let path = self.path.clone();
+                let path = self.source.path.clone();
                 let source = refusal;
                 return Err(TopologyError::Refused { path, source });
             }
@@ -173,58 +223,84 @@ impl TopologyFile {
     }
 
     async fn bring(self, broker: &Broker) -> Result<(), Refusal> {
-        let view = broker.catalogue().borrow().clone();
-        let may_remove = !self.objects.is_empty() || self.empty == EmptyTopology::Apply;
+        let TopologySource {
+            path,
+            empty,
+            record,
+        } = &self.source;
+        let path = path.display();
+        let view = match record {
+            Some(_) => broker.current_catalogue().await?,
+            None => broker.catalogue().borrow().clone(),
+        };
+        let applied = view.topology()?.files();
+        let skips = record
+            .as_ref()
+            .and_then(|it| it.skips(&self.digest, applied));
+        let may_remove = !self.objects.is_empty() || *empty == EmptyTopology::Apply;
+        let addresses = self.objects.iter().filter_map(|it| it.address.parse().ok());
+        let addresses: Vec<Address> = addresses.collect();
         let (upserts, removals) = changes(&view, self.objects)?;
-        if !may_remove && !removals.is_empty() {
+        let differences = upserts.len() + removals.len();
+        if !may_remove && differences > 0 {
             error!(
-                path = %self.path.display(),
+                %path,
                 kept = removals.len(),
                 "the topology file declares nothing and is ignored; with --allow-empty-topology it \
                  removes all of its queues and topics"
             );
             return Ok(());
         }
-        if !upserts.is_empty() || !removals.is_empty() {
-            debug!(
-                upserts = upserts.len(),
-                removals = removals.len(),
-                "the topology file differs from the catalogue"
+        let mut revision = view.resources_revision();
+        if let Some(why) = skips.filter(|_| differences > 0) {
+            warn!(
+                %path,
+                why,
+                differences,
+                "the topology file differs from the cluster's topology and is skipped; to go back \
+                 to it, put it on a node that has the cluster's file"
             );
+        } else {
+            check_partitions(&view, &upserts)?;
+            // This comes first, so that a node that sees the changes also knows their file.
+            if record.is_some() && applied.last() != Some(&self.digest) {
+                broker.note_topology_file(self.digest).await?;
+            }
+            for delta in deltas(upserts, removals) {
+                let base_revision = revision;
+                let delta = TopologyDelta {
+                    base_revision,
+                    ..delta
+                };
+                revision = topology_log::apply(broker, delta).await?;
+            }
+            if differences > 0 {
+                info!(revision, "the topology file is applied");
+            }
         }
-        let before = view.resources_revision();
-        let mut revision = before;
-        for delta in deltas(upserts, removals) {
-            let base_revision = revision;
-            let delta = TopologyDelta {
-                base_revision,
-                ..delta
-            };
-            let removed = delta.removals.clone();
-            revision = broker.apply_topology(delta).await?;
-            removed.iter().for_each(|one| warn_of_removal(&view, one));
-        }
-        if revision > before {
-            info!(revision, "the topology file is applied");
+        if let Some(record) = record {
+            record.write(self.digest).await;
         }
         wait_applied(broker, revision).await;
+        topology_log::warn_about(broker, revision, &addresses).await;
         Ok(())
     }
 }
 
-/// `view` is the catalogue before the removal.
-fn warn_of_removal(view: &CatalogueView, removed: &Removed) {
-    let known = view.lookup(&removed.address);
-    let spec = known.and_then(|known| TopologyObject::decode(&known.wire[..]).ok()?.spec);
-    let deletion_policy = spec.map(|spec| match spec {
-        Spec::Queue(queue) => queue.deletion_policy(),
-        Spec::Topic(topic) => topic.deletion_policy(),
-    });
-    warn!(
-        address = %removed.address,
-        deletion_policy = ?deletion_policy.unwrap_or_default(),
-        "removed, because the topology file no longer declares it"
-    );
+/// Refuses a topic that would shrink. The catalogue does that too, but for a large file only after
+/// it has applied the deltas before.
+fn check_partitions(view: &CatalogueView, upserts: &[Declared]) -> Result<(), Refusal> {
+    for Declared { address, spec, .. } in upserts {
+        let has = view.lookup(address).and_then(|it| it.partition_count());
+        if let (DeclaredSpec::Topic(topic), Some(has)) = (spec, has)
+            && topic.partitions < has
+        {
+            let wanted = topic.partitions;
+            let text = format!("{address}: partitions cannot shrink from {has} to {wanted}");
+            return Err(Refusal::new(ErrorCode::InvalidArgument, text));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the differences between the catalogue and the file.
@@ -282,6 +358,10 @@ fn deltas(upserts: Vec<Declared>, removals: Vec<Removed>) -> Vec<TopologyDelta> 
         upserts,
         removals,
     };
+    let is_empty = upserts.is_empty() && removals.is_empty();
+    if !is_empty && check_size(&upserts, &removals).is_ok() {
+        return vec![delta(upserts, removals)];
+    }
     let pages = removals.chunks(DELTA_OBJECTS_MAX);
     let mut deltas: Vec<TopologyDelta> =
         pages.map(|page| delta(Vec::new(), page.to_vec())).collect();
@@ -314,8 +394,6 @@ async fn wait_applied(broker: &Broker, revision: u64) {
 
 #[cfg(test)]
 mod tests {
-    use millrace_engine::catalogue;
-
     use super::*;
 
     fn declared(text: &str) -> Vec<Declared> {
@@ -339,7 +417,7 @@ mod tests {
     fn pages(upserts: Vec<Declared>, removals: Vec<Removed>) -> Vec<usize> {
         let deltas = deltas(upserts, removals).into_iter();
         let len = |delta: TopologyDelta| {
-            catalogue::check_size(&delta.upserts, &delta.removals).unwrap();
+            check_size(&delta.upserts, &delta.removals).unwrap();
             delta.upserts.len() + delta.removals.len()
         };
         deltas.map(len).collect()
@@ -386,7 +464,11 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let bytes = FILE_BYTES_MAX as u64 + 1;
         file.as_file().set_len(bytes).unwrap();
-        let error = TopologyFile::read(file.path(), EmptyTopology::Ignore);
+        let error = TopologyFile::read(TopologySource {
+            path: file.path().to_owned(),
+            empty: EmptyTopology::Ignore,
+            record: None,
+        });
         let error = error.unwrap_err().to_string();
         assert!(error.contains(&bytes.to_string()), "{error}");
         assert!(error.contains(&FILE_BYTES_MAX.to_string()), "{error}");

@@ -13,27 +13,20 @@ use crate::path::Path;
 
 /// Longest cycle of dead-letter queues that is detected. It limits the work for each queue.
 const CIRCLE_MAX: usize = 32;
+/// Longest chain of dead-letter queues that brokers follow, including the implicit one at its end.
+const CHAIN_MAX: usize = 16;
 
 /// Kind and namespace of a resource, and the name by which clients and other resources refer to it.
 pub(super) type Name = (String, String, String);
 
 /// Warns about references to topics and queues that the text does not contain, bindings that no
-/// subject can match, cycles of dead-letter queues, and resources that appear twice.
+/// subject can match, and cycles and long chains of dead-letter queues.
 pub(super) fn warnings(accepted: &[(Document, Value)]) -> Vec<Problem> {
     let names: BTreeSet<Name> = accepted.iter().map(|(_, object)| name(object)).collect();
     let targets = targets(accepted);
-    let mut seen = BTreeSet::new();
     let mut warnings = Vec::new();
     for (document, object) in accepted {
         let mut warn = |violation| warnings.push(Problem::new(document, violation));
-        if !seen.insert(name(object)) {
-            let at = match object["spec"]["name"] {
-                Value::String(_) => Path::root().field("spec").field("name"),
-                _ => Path::root().field("metadata").field("name"),
-            };
-            let message = "stands in the text already; the last one counts";
-            warn(Violation::invalid(at, message));
-        }
         missing(object, &names).into_iter().for_each(&mut warn);
         unmatchable(object).into_iter().for_each(&mut warn);
         circle(object, &targets).into_iter().for_each(&mut warn);
@@ -124,18 +117,18 @@ fn circle(object: &Value, targets: &BTreeMap<Name, Name>) -> Option<Violation> {
     let start = name(object);
     let mut way = vec![start.2.clone()];
     let mut at = &start;
-    for _ in 0..CIRCLE_MAX {
-        at = targets.get(at)?;
+    let field = Path::root().field("spec").field("deadLetter");
+    let field = field.field("queueRef").field("name");
+    while let Some(next) = targets.get(at).filter(|_| way.len() <= CIRCLE_MAX) {
+        at = next;
         way.push(at.2.clone());
         if *at == start {
-            let field = Path::root()
-                .field("spec")
-                .field("deadLetter")
-                .field("queueRef")
-                .field("name");
             let message = format!("dead letters go round: {}", way.join(" -> "));
             return Some(Violation::invalid(field, message));
         }
     }
-    None
+    let message = format!(
+        "begins a chain of more than {CHAIN_MAX} dead-letter queues, or leads into a cycle"
+    );
+    (way.len() > CHAIN_MAX).then(|| Violation::invalid(field, message))
 }

@@ -16,8 +16,11 @@ pub struct Report {
     pub objects: Vec<Value>,
     /// Reasons for which the API server would refuse the text.
     pub errors: Vec<Problem>,
-    /// Problems that another resource, created later, can solve.
+    /// Probable mistakes that the API server would accept, such as problems that another resource,
+    /// created later, can solve.
     pub warnings: Vec<Problem>,
+    /// The part of `warnings` that only the text shows, and not the resources made of it.
+    pub text_warnings: Vec<Problem>,
 }
 
 /// An error or warning about one place in the text.

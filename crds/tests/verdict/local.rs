@@ -280,3 +280,33 @@ spec: {}
         .collect();
     assert_eq!(namespaces, ["shop", "team"]);
 }
+
+#[test]
+fn a_condition_that_yaml_reads_as_a_comment_is_a_warning() {
+    let text = "apiVersion: millrace.dev/v1alpha1\nkind: Queue\nmetadata: {name: q}\nspec:\n  \
+                bindings:\n  - topic: {name: t}\n    subject: #.created\n    match: All\n    \
+                headers:\n    - name: colour\n      value: #fff\n    - name: any\n";
+    let report = millrace_crds::check(text, "default");
+    assert!(report.is_accepted(), "{report}");
+    let fields: Vec<_> = report.text_warnings.iter().map(|it| &it.field).collect();
+    let binding = "spec.bindings[0]";
+    let expected = ["subject", "headers[0].value"].map(|it| format!("{binding}.{it}"));
+    assert_eq!(fields, expected.each_ref());
+}
+
+#[test]
+fn a_chain_of_dead_letter_queues_that_brokers_do_not_follow_is_a_warning() {
+    let queue = |n: usize| {
+        let spec = match n {
+            0 => "{}".to_owned(),
+            _ => format!("{{deadLetter: {{queueRef: {{name: q{}}}}}}}", n - 1),
+        };
+        format!(
+            "apiVersion: millrace.dev/v1alpha1\nkind: Queue\nmetadata: {{name: q{n}}}\n\
+             spec: {spec}\n---\n"
+        )
+    };
+    let report = millrace_crds::check(&(0..=16).map(queue).collect::<String>(), "default");
+    let objects: Vec<_> = report.warnings.iter().map(|it| &it.object).collect();
+    assert_eq!(objects, ["Queue q16"]);
+}

@@ -351,6 +351,10 @@ pub struct Delivery {
     /// limit.
     #[prost(message, optional, tag = "7")]
     pub lease: ::core::option::Option<::prost_types::Duration>,
+    /// Time from the sending of this frame until the message expires; unset if it never does. A client
+    /// that has not begun to handle the message by then releases it.
+    #[prost(message, optional, tag = "40")]
+    pub time_left: ::core::option::Option<::prost_types::Duration>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConsumeReply {

@@ -1337,8 +1337,24 @@ pub struct DeclareRequest {
     #[prost(message, repeated, tag = "1")]
     pub objects: ::prost::alloc::vec::Vec<TopologyObject>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DeclareResponse {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeclareResponse {
+    /// About the queues and topics of the request, which are declared nevertheless.
+    #[prost(message, repeated, tag = "40")]
+    pub warnings: ::prost::alloc::vec::Vec<Warning>,
+}
+/// A reason why a queue or topic may not work as its owner expects.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Warning {
+    /// The queue or topic.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// Stable, CamelCase: `TopicNotFound`, `SubjectNeverMatches`, `DeadLetterCycle`, `StartIgnored`.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteRequest {
     /// 1..=1000.
@@ -1372,8 +1388,26 @@ pub struct QueueBinding {
     #[prost(message, optional, tag = "2")]
     pub binding: ::core::option::Option<Binding>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BindResponse {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BindResponse {
+    /// About the queues that the request binds; the bindings are made nevertheless.
+    #[prost(message, repeated, tag = "40")]
+    pub warnings: ::prost::alloc::vec::Vec<Warning>,
+    /// The first bindings of a queue to a topic that start with its earliest message.
+    #[prost(message, repeated, tag = "41")]
+    pub replays: ::prost::alloc::vec::Vec<Replay>,
+}
+/// A queue begins to read a topic from its earliest message, also if it has read the topic before.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Replay {
+    #[prost(string, tag = "1")]
+    pub queue: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub topic: ::prost::alloc::string::String,
+    /// Messages that the topic keeps, whether or not they match. Unset: a shard did not answer.
+    #[prost(uint64, optional, tag = "3")]
+    pub messages: ::core::option::Option<u64>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct QuotasRequest {
     /// Empty shows all namespaces.
@@ -1486,7 +1520,8 @@ pub struct Summary {
     pub orphaned: bool,
     #[prost(enumeration = "DeclaredBy", tag = "5")]
     pub declared_by: i32,
-    /// Bindings of a queue that clients have made, beside those of its declaration.
+    /// Bindings of a queue that clients have made, beside those of its declaration. Each has the start
+    /// that counts, as in `DescribeResponse.declared_bindings`.
     #[prost(message, repeated, tag = "6")]
     pub client_bindings: ::prost::alloc::vec::Vec<Binding>,
     /// Only if the request asks for it.
@@ -1588,6 +1623,12 @@ pub struct DescribeResponse {
     /// Of a queue.
     #[prost(message, optional, tag = "10")]
     pub condition: ::core::option::Option<QueueCondition>,
+    /// The bindings of the declaration, with the start that counts: `START_NOW` has become the time
+    /// that it stood for, and a start that was ignored is left out.
+    #[prost(message, repeated, tag = "40")]
+    pub declared_bindings: ::prost::alloc::vec::Vec<Binding>,
+    #[prost(message, repeated, tag = "41")]
+    pub warnings: ::prost::alloc::vec::Vec<Warning>,
 }
 /// What a queue does at the moment, besides its figures.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5883,6 +5924,10 @@ pub struct Delivery {
     /// limit.
     #[prost(message, optional, tag = "7")]
     pub lease: ::core::option::Option<::prost_types::Duration>,
+    /// Time from the sending of this frame until the message expires; unset if it never does. A client
+    /// that has not begun to handle the message by then releases it.
+    #[prost(message, optional, tag = "40")]
+    pub time_left: ::core::option::Option<::prost_types::Duration>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConsumeFrame {

@@ -194,6 +194,7 @@ mod tests {
 
     fn delivery(tag: &'static str, bytes: usize) -> Delivered {
         Delivered {
+            time_left: None,
             tag: Bytes::from_static(tag.as_bytes()),
             offset: Offset::new(0),
             attempts: 0,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use millrace_engine::catalogue::DeclaredBinding;
 use millrace_node::{
     BindingFacts, ConsumerFacts, DeclaredBy, Description, Exit, ExitCounts, QueueCondition,
-    QueueFacts, QueueStats, Summary, SummaryKind,
+    QueueFacts, QueueStats, Summary, SummaryKind, Warning,
 };
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
@@ -24,6 +24,11 @@ pub(crate) fn description(
 ) -> Result<Description, Refusal> {
     let summary = described.summary.unwrap_or_default();
     let bindings = described.bindings.into_iter().map(binding);
+    let warning = |warning: v1::Warning| Warning {
+        address: address.clone(),
+        reason: warning.reason,
+        message: warning.message,
+    };
     Ok(Description {
         summary: Summary {
             address: address.clone(),
@@ -35,7 +40,7 @@ pub(crate) fn description(
                 // clients declared.
                 v1::DeclaredBy::Unspecified | v1::DeclaredBy::Resource => DeclaredBy::Resource,
             },
-            client_bindings: client_bindings(&summary.client_bindings)?,
+            client_bindings: bindings_of(&summary.client_bindings)?,
             kind: summary.stats.map(kind).transpose()?,
             wire: Bytes::new(),
         },
@@ -46,12 +51,14 @@ pub(crate) fn description(
         bindings: bindings.collect::<Result<_, _>>()?,
         partitions: Vec::new(),
         condition: described.condition.map(condition).unwrap_or_default(),
+        declared_bindings: bindings_of(&described.declared_bindings)?,
+        warnings: described.warnings.into_iter().map(warning).collect(),
     })
 }
 
-fn client_bindings(bindings: &[v1::Binding]) -> Result<Vec<DeclaredBinding>, Refusal> {
+fn bindings_of(bindings: &[v1::Binding]) -> Result<Vec<DeclaredBinding>, Refusal> {
     let decoded = bindings.iter();
-    let decoded = decoded.map(|one| topology::binding("client_bindings", one));
+    let decoded = decoded.map(|one| topology::binding("bindings", one));
     decoded.collect()
 }
 

@@ -18,13 +18,14 @@ use millrace_types::{Address, LogId, SHARDS_MAX, ShardId, Wall};
 use super::class::{CLASS_SHARDS_MAX, ShardClass};
 use super::clients::Origin;
 use super::compile;
-use super::declared::{Declared, DeclaredSpec, DeletionPolicy, Removed};
+use super::declared::{Declared, DeclaredBinding, DeclaredSpec, DeletionPolicy, Removed};
 use super::placed::{Lane, Placed, PlacedState, Placement, QueueLog};
 use super::problem::{self, DEAD_LETTER_HOPS_MAX};
 use super::roster::REPLICATION_MAX;
-use super::starts::starts;
+use super::starts::times;
 use super::topology::{Before, Scene};
 use super::{Catalogue, DELTA_OBJECTS_MAX};
+use crate::semantics::Semantics;
 
 /// A delta that is being applied.
 pub(super) struct Transaction<'a> {
@@ -102,12 +103,13 @@ impl<'a> Transaction<'a> {
         // An object that is placed already stays on its shards, whatever class it asks for now.
         let class = old.as_ref().map(|old| old.class);
         let class = class.unwrap_or_else(|| declared.spec.class());
+        let semantics = self.catalogue.semantics();
         let bindings = old
             .as_ref()
-            .map(|old| &old.bindings[..])
-            .unwrap_or_default();
-        let all = declared.spec.bindings().iter().chain(bindings);
-        let starts = starts(old.as_deref(), all, self.now);
+            .map(|old| left_to_clients(old, declared, semantics));
+        let bindings = bindings.unwrap_or_default();
+        let all = declared.spec.bindings().iter().chain(&bindings);
+        let (starts, history) = times(semantics, old.as_deref(), all, self.now);
         let placed = Placed {
             address: Arc::new(address.clone()),
             uid: declared.uid.clone(),
@@ -118,8 +120,9 @@ impl<'a> Transaction<'a> {
             state: PlacedState::Active,
             wire: declared.wire.clone(),
             origin,
-            bindings: bindings.to_vec(),
+            bindings,
             starts,
+            history,
         };
         if old.as_deref() != Some(&placed) {
             self.put(address, Some(Arc::new(placed)));
@@ -264,6 +267,22 @@ impl<'a> Transaction<'a> {
             objects_looked_at: affected.len(),
         }
     }
+}
+
+/// The bindings of a queue that still belong to clients after it is declared anew. A declaration
+/// takes over those that it names.
+fn left_to_clients(old: &Placed, new: &Declared, semantics: Semantics) -> Vec<DeclaredBinding> {
+    let mut bindings = old.bindings.clone();
+    if semantics == Semantics::Current {
+        // An adoption below feature level 4 has left the clients their copy of each binding.
+        let adopted = match old.origin {
+            Origin::Adopted { .. } => old.spec.bindings(),
+            Origin::Resource | Origin::Client => &[],
+        };
+        let named = || new.spec.bindings().iter().chain(adopted);
+        bindings.retain(|binding| !named().any(|it| it.is_like(binding)));
+    }
+    bindings
 }
 
 /// The configuration changes of one object that its shards must get.

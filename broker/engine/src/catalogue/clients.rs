@@ -20,13 +20,14 @@ use super::change::Transaction;
 use super::check;
 use super::placed::{Placed, PlacedState};
 use super::room::within;
-use super::starts::starts;
+use super::starts::times;
 use super::{
     BindingStart, Catalogue, DELTA_BYTES_MAX, DELTA_OBJECTS_MAX, Declared, DeclaredBinding,
 };
 use crate::codec::fields::numbered;
 use crate::refusal;
 use crate::routing::Matcher;
+use crate::semantics::Semantics;
 
 /// The origin of a queue or topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -233,7 +234,11 @@ impl Catalogue {
             let queue = self.check_binding(one)?;
             let list = lists.entry(&one.queue);
             let list = list.or_insert_with(|| queue.bindings.clone());
-            if !list.iter().any(|binding| binding.is_like(&one.binding)) {
+            let is_same = |binding: &DeclaredBinding| binding.is_like(&one.binding);
+            // A binding has one owner, so a client gets no copy of one that is declared.
+            let is_declared =
+                self.semantics() == Semantics::Current && queue.spec.bindings().iter().any(is_same);
+            if !is_declared && !list.iter().any(is_same) {
                 list.push(one.binding.clone());
             }
         }
@@ -244,15 +249,16 @@ impl Catalogue {
                 continue;
             };
             let all = old.spec.bindings().iter().chain(&bindings);
-            let starts = starts(Some(old), all, now);
+            let (starts, history) = times(self.semantics(), Some(old), all, now);
             for binding in &mut bindings {
-                // The starts of all bindings are kept in `starts`.
+                // The starts of all bindings are kept in `starts` or `history`.
                 binding.start = BindingStart::default();
             }
             if old.bindings != bindings {
                 let new = Placed {
                     bindings,
                     starts,
+                    history,
                     ..(**old).clone()
                 };
                 changes.push((address, Some(Arc::new(new))));

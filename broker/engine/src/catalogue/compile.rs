@@ -7,11 +7,14 @@ use alloc::vec::Vec;
 use millrace_types::Address;
 
 use super::declared::{DeclaredQueue, DeclaredSpec};
+use super::history::Dated;
 use super::placed::{Lane, Part, Placed, PlacedState};
 use super::problem;
 use super::topology::Scene;
 use crate::command::Command;
-use crate::spec::{BoundTopic, DeadLetters, Filter, PartitionSpec, QueueRules, QueueSpec};
+use crate::spec::{
+    BoundTopic, DeadLetters, Filter, FilterTimes, PartitionSpec, QueueRules, QueueSpec,
+};
 
 /// The state of an active log, as its shard should have it.
 #[derive(Clone, Debug, PartialEq)]
@@ -116,6 +119,9 @@ fn dead_letter_spec(queue: &DeclaredQueue) -> QueueSpec {
 /// The bound topics, each with all filters on it. An orphaned topic stays bound, so that the queue
 /// still has its cursors when the topic returns.
 fn bindings(scene: &Scene<'_>, placed: &Placed) -> Vec<BoundTopic> {
+    if !placed.history.is_empty() {
+        return periods(scene, placed);
+    }
     let mut topics: BTreeMap<&Address, Vec<Filter>> = BTreeMap::new();
     for binding in placed.all_bindings() {
         let filters = topics.entry(&binding.topic).or_default();
@@ -128,6 +134,34 @@ fn bindings(scene: &Scene<'_>, placed: &Placed) -> Vec<BoundTopic> {
             partitions: partitions.map(|(_, log)| *log).collect(),
             filters,
             start: placed.starts.get(topic).copied(),
+            period: 0,
+            times: Vec::new(),
+        })
+    });
+    bound.collect()
+}
+
+/// The bound topics of a queue with a history, once for each period and in their order.
+fn periods(scene: &Scene<'_>, placed: &Placed) -> Vec<BoundTopic> {
+    let mut periods: BTreeMap<(&Address, u64), Vec<&Dated>> = BTreeMap::new();
+    for dated in placed.history.iter() {
+        let period = (&dated.binding.topic, dated.period);
+        periods.entry(period).or_default().push(dated);
+    }
+    let bound = periods.into_iter().filter_map(|((topic, period), all)| {
+        let partitions = scene.declared(topic)?.partitions().iter();
+        let mut times: Vec<FilterTimes> = all.iter().map(|dated| dated.times()).collect();
+        let start = times.iter().map(|times| times.since).min().flatten();
+        if times.iter().all(|times| *times == FilterTimes::default()) {
+            times.clear();
+        }
+        Some(BoundTopic {
+            topic: topic.clone(),
+            partitions: partitions.map(|(_, log)| *log).collect(),
+            filters: all.iter().map(|it| it.binding.filter.clone()).collect(),
+            start,
+            period,
+            times,
         })
     });
     bound.collect()

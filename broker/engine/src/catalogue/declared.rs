@@ -10,8 +10,8 @@ use millrace_types::{Address, EXPIRY_LEVEL, NAMES_LEVEL, PATTERNS_LEVEL, Wall};
 use serde::{Deserialize, Serialize};
 
 use super::class::ShardClass;
-use super::index::references;
 use super::placed::Capacity;
+use super::references::Reference;
 use crate::codec::DecodeError;
 use crate::codec::fields::{Needs, Numbered, Parts, numbered};
 use crate::spec::{Filter, PartitionSpec, QueueRules};
@@ -42,8 +42,8 @@ impl Declared {
             level: EXPIRY_LEVEL,
             field: "orphan_ttl",
         });
-        let references = references(&self.spec, &[]).into_iter();
-        let mut names = references.chain([&self.address]);
+        let references = self.spec.references(&[]).into_iter();
+        let mut names = references.map(Reference::address).chain([&self.address]);
         let name = names.any(|address| !address.has_plain_name());
         let name = name.then_some(Needs {
             level: NAMES_LEVEL,
@@ -131,7 +131,7 @@ pub struct DeclaredBinding {
     pub topic: Address,
     /// Selects the messages to copy.
     pub filter: Filter,
-    /// Only counts if the queue has no binding to the topic yet.
+    /// A time only counts if the queue has no binding to the topic yet.
     #[serde(skip)]
     pub start: BindingStart,
 }

@@ -5,13 +5,11 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::ops::Bound;
 
 use millrace_types::{Address, LogId, ShardId, Wall};
 
 use super::clients::Origin;
-use super::declared::{DeclaredBinding, DeclaredSpec};
 use super::placed::{Lane, Placed};
 use super::topology::Topology;
 
@@ -61,8 +59,8 @@ impl TopologyIndex {
             let namespace = placed.address.namespace().to_string();
             *self.by_clients.entry(namespace).or_default() += 1;
         }
-        for to in references(&placed.spec, &placed.bindings) {
-            let from = self.referrers.entry(to.clone()).or_default();
+        for to in placed.references() {
+            let from = self.referrers.entry(to.address().clone()).or_default();
             from.insert(Address::clone(&placed.address));
         }
         for lane in placed.lanes() {
@@ -83,7 +81,8 @@ impl TopologyIndex {
                 self.by_clients.remove(namespace);
             }
         }
-        for to in references(&placed.spec, &placed.bindings) {
+        for to in placed.references() {
+            let to = to.address();
             if let Some(from) = self.referrers.get_mut(to) {
                 from.remove(&placed.address);
                 if from.is_empty() {
@@ -185,21 +184,4 @@ impl TopologyIndex {
         let untold = untold.flat_map(move |untold| untold.range(from));
         untold.map(|(log, change)| (*log, change))
     }
-}
-
-/// The addresses that an object refers to, without duplicates. `by_clients` has the bindings that
-/// clients have made.
-pub(super) fn references<'a>(
-    spec: &'a DeclaredSpec,
-    by_clients: &'a [DeclaredBinding],
-) -> Vec<&'a Address> {
-    let DeclaredSpec::Queue(queue) = spec else {
-        return Vec::new();
-    };
-    let bindings = queue.bindings.iter().chain(by_clients);
-    let topics = bindings.map(|binding| &binding.topic);
-    let mut named: Vec<&Address> = topics.chain(&queue.dead_letter.queue).collect();
-    named.sort_unstable();
-    named.dedup();
-    named
 }

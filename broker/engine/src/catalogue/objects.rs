@@ -236,6 +236,7 @@ mod tests {
             origin: Default::default(),
             bindings: Vec::new(),
             starts: Default::default(),
+            history: Default::default(),
         })
     }
 

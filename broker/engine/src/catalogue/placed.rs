@@ -7,12 +7,16 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use millrace_types::{Address, CLIENT_OBJECTS_LEVEL, LogId, PATTERNS_LEVEL, ShardId, Wall};
+use millrace_types::{
+    Address, CLIENT_OBJECTS_LEVEL, LogId, PATTERNS_LEVEL, RULES_LEVEL, ShardId, Wall,
+};
 use serde::{Deserialize, Serialize};
 
 use super::class::ShardClass;
 use super::clients::Origin;
-use super::declared::{DeclaredBinding, DeclaredSpec};
+use super::declared::{BindingStart, DeclaredBinding, DeclaredSpec};
+use super::history::History;
+use super::references::Reference;
 use super::starts::Starts;
 use crate::codec::fields::numbered;
 use crate::rules::Ordering;
@@ -36,13 +40,16 @@ pub(super) struct Placed {
     pub(super) wire: Bytes,
     #[serde(skip)]
     pub(super) origin: Origin,
-    /// Bindings of a queue that clients have made. They are not part of its declaration, which may
-    /// have the same ones.
+    /// Bindings of a queue that clients have made. They are not part of its declaration. Below
+    /// feature level 4, that may have the same ones.
     #[serde(skip)]
     pub(super) bindings: Vec<DeclaredBinding>,
     /// When the bindings of a queue to a topic began, unless they began with the earliest message.
+    /// Empty once the queue has a history.
     #[serde(skip)]
     pub(super) starts: Starts,
+    #[serde(skip)]
+    pub(super) history: History,
 }
 
 numbered! { struct Placed {
@@ -50,6 +57,7 @@ numbered! { struct Placed {
     2: origin since CLIENT_OBJECTS_LEVEL,
     3: bindings since CLIENT_OBJECTS_LEVEL,
     4: starts since PATTERNS_LEVEL,
+    40: history since RULES_LEVEL,
 } }
 
 /// The shards and logs of an object.
@@ -201,6 +209,23 @@ impl Placed {
     /// The topics that a queue is bound to; none for a topic.
     pub(super) fn topics(&self) -> impl Iterator<Item = &Address> {
         self.all_bindings().map(|binding| &binding.topic)
+    }
+
+    /// The objects that this one refers to.
+    pub(super) fn references(&self) -> Vec<Reference<'_>> {
+        self.spec.references(&self.bindings)
+    }
+
+    /// A binding of this queue with the start that counts for it.
+    pub(super) fn started(&self, binding: &DeclaredBinding) -> DeclaredBinding {
+        let since = match self.history.present(binding) {
+            Some(dated) => dated.since,
+            None => self.starts.get(&binding.topic).copied(),
+        };
+        DeclaredBinding {
+            start: since.map_or(BindingStart::Earliest, BindingStart::At),
+            ..binding.clone()
+        }
     }
 
     /// The object as queries for its own address return it.

@@ -8,8 +8,9 @@ use alloc::vec::Vec;
 
 use millrace_types::{Address, LogId, never_matches};
 
-use super::declared::{DeclaredQueue, DeclaredSpec};
+use super::declared::{BindingStart, DeclaredQueue, DeclaredSpec};
 use super::placed::{Placed, PlacedState};
+use super::references::Reference;
 use super::topology::Scene;
 
 /// Upper bound of the length of a chain of dead-letter queues. A longer chain counts as a cycle,
@@ -38,6 +39,8 @@ pub enum ProblemKind {
     SubjectNeverMatches,
     /// The object was placed with another replication than it requires now. It stays on its shards.
     ReplicationUnchanged,
+    /// A binding with a start time was added to others. Only a warning: the queue works.
+    StartIgnored,
 }
 
 impl ProblemKind {
@@ -50,6 +53,7 @@ impl ProblemKind {
             Self::DeadLetterCycle => "DeadLetterCycle",
             Self::SubjectNeverMatches => "SubjectNeverMatches",
             Self::ReplicationUnchanged => "ReplicationUnchanged",
+            Self::StartIgnored => "StartIgnored",
         }
     }
 }
@@ -61,15 +65,30 @@ pub(super) fn problems(scene: &Scene<'_>, address: &Address) -> Vec<Problem> {
     if placed.state != PlacedState::Active {
         return Vec::new();
     }
-    let mut found = match &*placed.spec {
-        DeclaredSpec::Queue(queue) => {
-            let mut found = dangling(scene, placed, queue);
-            found.extend(unmatchable(placed));
-            found
-        }
-        DeclaredSpec::Topic(_) => Vec::new(),
-    };
-    found.extend(misplaced(placed));
+    let references = placed.references().into_iter();
+    let dangling = references.filter_map(|reference| dangling(scene, address, reference));
+    let found = dangling.chain(unmatchable(placed));
+    found.chain(misplaced(placed)).collect()
+}
+
+pub(super) fn warnings(scene: &Scene<'_>, address: &Address) -> Vec<Problem> {
+    let mut found = problems(scene, address);
+    let placed = scene.declared(address);
+    if let Some(placed) = placed.filter(|placed| placed.state == PlacedState::Active) {
+        // The start of a client's binding is only known from the history.
+        let declared = placed.spec.bindings().iter();
+        let timed = declared.filter(|binding| matches!(binding.start, BindingStart::At(_)));
+        let bindings = timed.chain(&placed.bindings);
+        let dated = bindings.filter_map(|binding| placed.history.present(binding));
+        found.extend(dated.filter(|it| it.is_start_ignored).map(|it| Problem {
+            kind: ProblemKind::StartIgnored,
+            message: format!(
+                "the start time of the binding {:?} is ignored: the queue was bound to {} already, \
+                 and the binding began where the queue was",
+                it.binding.filter.pattern, it.binding.topic
+            ),
+        }));
+    }
     found
 }
 
@@ -104,34 +123,35 @@ fn unmatchable(placed: &Placed) -> impl Iterator<Item = Problem> {
         })
 }
 
-/// References to objects that do not exist or are orphans, and cycles of dead-letter queues.
-fn dangling(scene: &Scene<'_>, placed: &Placed, queue: &DeclaredQueue) -> Vec<Problem> {
-    let address = &*placed.address;
-    let is_there = |address: &Address| scene.object(address).is_some_and(|o| !o.orphaned);
-    let mut topics: Vec<&Address> = placed.topics().collect();
-    topics.sort_unstable();
-    topics.dedup();
-    let missing = topics.into_iter().filter(|topic| !is_there(topic));
-    let mut found: Vec<Problem> = missing
-        .map(|topic| Problem {
-            kind: ProblemKind::TopicNotFound,
-            message: format!("{topic} is not declared; nothing is copied from it"),
-        })
-        .collect();
-    if let Some(target) = dead_letter_target(address, queue) {
-        if !is_there(&target) {
-            found.push(Problem {
-                kind: ProblemKind::DeadLetterQueueNotFound,
-                message: format!("{target} is not declared; dead letters wait"),
-            });
-        } else if is_cycle(scene, address, &target) {
-            found.push(Problem {
-                kind: ProblemKind::DeadLetterCycle,
-                message: format!("dead letters sent to {target} would come back; they wait"),
-            });
+/// What is wrong with a reference of the object at `address`.
+fn dangling(scene: &Scene<'_>, address: &Address, reference: Reference<'_>) -> Option<Problem> {
+    let object = scene.object(reference.address());
+    let is_there = object.is_some_and(|object| !object.orphaned);
+    let (kind, message) = match reference {
+        Reference::Source(_) if is_there => return None,
+        Reference::Source(topic) => (
+            ProblemKind::TopicNotFound,
+            format!("{topic} is not declared; nothing is copied from it"),
+        ),
+        Reference::DeadLetters(target) if !is_there => (
+            ProblemKind::DeadLetterQueueNotFound,
+            format!("{target} is not declared; dead letters wait"),
+        ),
+        Reference::DeadLetters(target) => {
+            let message = match chain(scene, address, target) {
+                Chain::Ends => return None,
+                Chain::Returns => {
+                    format!("dead letters sent to {target} would come back in a cycle; they wait")
+                }
+                Chain::TooLong => format!(
+                    "{target} begins a chain of more than {DEAD_LETTER_HOPS_MAX} dead-letter \
+                     queues, or leads into a cycle; dead letters wait"
+                ),
+            };
+            (ProblemKind::DeadLetterCycle, message)
         }
-    }
-    found
+    };
+    Some(Problem { kind, message })
 }
 
 /// The address to which a queue sends its dead letters; `None` for an implicit dead-letter queue.
@@ -148,15 +168,23 @@ pub(super) fn dead_letter_log(
     target: &Address,
 ) -> Option<LogId> {
     let log = scene.queue(target)?;
-    (!is_cycle(scene, address, target)).then_some(log)
+    (chain(scene, address, target) == Chain::Ends).then_some(log)
 }
 
-/// Whether dead letters that are sent to `target` would come back, or pass through too many queues.
-fn is_cycle(scene: &Scene<'_>, address: &Address, target: &Address) -> bool {
+/// Where a chain of dead-letter queues leads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Chain {
+    Ends,
+    Returns,
+    TooLong,
+}
+
+/// Follows the dead letters that the queue at `address` sends to `target`.
+fn chain(scene: &Scene<'_>, address: &Address, target: &Address) -> Chain {
     let mut at = target.clone();
     for _ in 0..DEAD_LETTER_HOPS_MAX {
         if at == *address {
-            return true;
+            return Chain::Returns;
         }
         // No declaration exists for an implicit dead-letter queue, so a chain ends there.
         let next = match scene.declared(&at).map(|placed| &*placed.spec) {
@@ -165,8 +193,8 @@ fn is_cycle(scene: &Scene<'_>, address: &Address, target: &Address) -> bool {
         };
         match next {
             Some(next) => at = next,
-            None => return false,
+            None => return Chain::Ends,
         }
     }
-    true
+    Chain::TooLong
 }

@@ -10,8 +10,8 @@ use millrace_types::{
 
 use super::Catalogue;
 use super::declared::{Declared, DeclaredSpec, DeletionPolicy};
-use super::index::references;
 use super::placed::Placed;
+use super::references::Reference;
 
 /// The size that the catalogue would have after the delta.
 #[derive(Default)]
@@ -54,7 +54,11 @@ pub(super) fn check(
             logs(&declared.spec),
         );
         sums.logs += has.saturating_sub(had);
-        let topics = references(&declared.spec, &[]).into_iter();
+        let topics = declared
+            .spec
+            .references(&[])
+            .into_iter()
+            .map(Reference::address);
         for topic in topics.filter(|address| !address.is_queue()) {
             if !catalogue.index.refers(&declared.address, topic) {
                 *sums.bound.entry(topic).or_default() += 1;

@@ -7,15 +7,23 @@ use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::{Address, CLIENT_OBJECTS_LEVEL, LogId, ShardId};
+use millrace_types::{Address, CLIENT_OBJECTS_LEVEL, LogId, RULES_LEVEL, ShardId};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::clients::Origin;
+use super::declared::DeclaredBinding;
 use super::objects::Objects;
 use super::placed::{Object, Part, Placed, PlacedState};
 use super::problem::{self, Problem};
+use super::references::Reference;
 use crate::codec::fields::numbered;
+
+/// SHA-256 of the text of a topology file.
+pub type FileDigest = [u8; 32];
+
+/// Upper bound of the topology files that a cluster remembers.
+const FILES_MAX: usize = 16;
 
 /// All declared objects at one revision.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -29,9 +37,16 @@ pub struct Topology {
     /// topology since then; `None`: the present revision.
     #[serde(skip)]
     pub(super) resources: Option<u64>,
+    /// The topology files that were applied last; the present one is at the end.
+    #[serde(skip)]
+    pub(super) files: Vec<FileDigest>,
 }
 
-numbered! { struct Topology { 1: objects, 2: resources since CLIENT_OBJECTS_LEVEL } }
+numbered! { struct Topology {
+    1: objects,
+    2: resources since CLIENT_OBJECTS_LEVEL,
+    40: files since RULES_LEVEL,
+} }
 
 impl Topology {
     /// Number of data shards; 0 before `Init`.
@@ -52,6 +67,24 @@ impl Topology {
     #[must_use]
     pub fn resources_revision(&self) -> u64 {
         self.resources.unwrap_or(self.revision)
+    }
+
+    /// The topology files that were applied last, up to 16. The last one has replaced the others.
+    #[must_use]
+    pub fn files(&self) -> &[FileDigest] {
+        &self.files
+    }
+
+    /// Makes a file the present one. Returns false if it was that already.
+    pub(super) fn note_file(&mut self, digest: FileDigest) -> bool {
+        if self.files.last() == Some(&digest) {
+            return false;
+        }
+        self.files.retain(|known| *known != digest);
+        self.files.push(digest);
+        self.files
+            .drain(..self.files.len().saturating_sub(FILES_MAX));
+        true
     }
 
     /// The revision up to which every data shard has applied all changes.
@@ -127,11 +160,13 @@ impl Topology {
         self.objects.iter().any(|placed| placed.lane(log).is_some())
     }
 
-    /// The topics that queues are bound to, each with the shard of the queue. Searches all objects.
+    /// The topics that queues are bound to, each with the shard of the queue. Includes those of
+    /// removed bindings, which may still have messages to copy. Searches all objects.
     pub fn bound(&self) -> impl Iterator<Item = (ShardId, &Address)> {
         let queues = self.objects.iter().filter_map(|placed| {
             let (shard, _) = placed.object().queue()?;
-            Some((shard, placed.topics()))
+            let remembered = placed.history.iter().map(|dated| &dated.binding.topic);
+            Some((shard, placed.topics().chain(remembered)))
         });
         queues.flat_map(|(shard, topics)| topics.map(move |topic| (shard, topic)))
     }
@@ -148,6 +183,45 @@ impl Topology {
     #[must_use]
     pub fn problems(&self, address: &Address) -> Vec<Problem> {
         problem::problems(&Scene::now(&self.objects), address)
+    }
+
+    /// The problems of an object, and the parts of its declaration that have no effect although the
+    /// object works.
+    #[must_use]
+    pub fn warnings(&self, address: &Address) -> Vec<Problem> {
+        problem::warnings(&Scene::now(&self.objects), address)
+    }
+
+    /// The bindings in the declaration of a queue, each with the start that counts for it.
+    #[must_use]
+    pub fn declared_bindings(&self, address: &Address) -> Vec<DeclaredBinding> {
+        self.started(address, |placed| placed.spec.bindings())
+    }
+
+    /// The bindings that clients have made for a queue, each with the start that counts for it.
+    #[must_use]
+    pub fn client_bindings(&self, address: &Address) -> Vec<DeclaredBinding> {
+        self.started(address, |placed| &placed.bindings)
+    }
+
+    fn started(
+        &self,
+        address: &Address,
+        bindings: fn(&Placed) -> &[DeclaredBinding],
+    ) -> Vec<DeclaredBinding> {
+        let Some(placed) = self.objects.get(address) else {
+            return Vec::new();
+        };
+        let bindings = bindings(placed).iter();
+        bindings.map(|binding| placed.started(binding)).collect()
+    }
+
+    /// Whether an object that is in use has a reference.
+    #[must_use]
+    pub fn refers(&self, address: &Address, reference: Reference<'_>) -> bool {
+        let placed = self.objects.get(address);
+        let active = placed.filter(|placed| placed.state == PlacedState::Active);
+        active.is_some_and(|placed| placed.references().contains(&reference))
     }
 
     /// SHA-256 over the encodings of all objects that resources or topology files declare, without

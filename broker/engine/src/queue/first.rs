@@ -46,6 +46,7 @@ impl From<QueueV1> for Queue {
             outbox: old.outbox,
             cursors: old.cursors,
             starts: BTreeMap::new(),
+            periods: BTreeMap::new(),
             arrivals: old.arrivals,
             seen: Seen::default(),
             leaders: old.leaders,

@@ -90,6 +90,22 @@ impl Shard {
         }
     }
 
+    /// Applies `Command::FinishPeriod`, which ends removed bindings in one partition.
+    pub(super) fn finish_period(&mut self, command: &Command, changes: &mut Changes) -> Outcome {
+        let Command::FinishPeriod {
+            queue,
+            partition,
+            period,
+        } = command
+        else {
+            return Outcome::Done;
+        };
+        let now = self.stamp.wall;
+        self.on_queue(*queue, changes, |queue, changes| {
+            queue.finish_period(*partition, *period, now, changes)
+        })
+    }
+
     fn configure_partition(
         &mut self,
         log: LogId,

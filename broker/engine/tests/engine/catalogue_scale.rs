@@ -267,7 +267,8 @@ fn the_largest_queue_that_can_be_declared_fits_an_entry() {
         });
         let longest = entries.map(|entry| entry.encode().len()).max().unwrap();
         assert!(longest <= CONFIGURE_BYTES_MAX, "{longest} bytes");
-        assert!(longest > CONFIGURE_BYTES_MAX / 2, "{longest} bytes");
+        // The other half is for removed bindings.
+        assert!(longest > CONFIGURE_BYTES_MAX / 4, "{longest} bytes");
     }
 }
 

@@ -5,7 +5,9 @@ use millrace_engine::command::{
     BatchHeader, Blame, Change, Command, Entry, PurgeExtras, SentLeases, Settle, Settlement,
 };
 use millrace_engine::marks::{Mark, Marks, OrderKey, StreamId};
-use millrace_engine::spec::{BoundTopic, Ordering, Overflow, Paused, QueueRules, QueueSpec};
+use millrace_engine::spec::{
+    BoundTopic, FilterTimes, Ordering, Overflow, Paused, QueueRules, QueueSpec,
+};
 use millrace_engine::{DecodeError, Semantics, Shard};
 use millrace_types::{LogId, SessionId, Stamp, Wall};
 
@@ -265,6 +267,30 @@ fn a_parked_message_and_the_start_of_a_binding_stay_what_they_are() {
         ..queue_spec()
     };
     check("start", 3, &configure(QUEUE, "queue/test/jobs", 2, spec));
+}
+
+#[test]
+fn the_times_of_bindings_stay_what_they_are() {
+    let times = FilterTimes {
+        since: Some(Wall::from_millis(EPOCH)),
+        until: Some(Wall::from_millis(EPOCH + 5)),
+    };
+    let spec = QueueSpec {
+        bindings: vec![BoundTopic {
+            period: 2,
+            times: vec![times],
+            ..bound(&[PARTITION])
+        }],
+        ..queue_spec()
+    };
+    let configured = configure(QUEUE, "queue/test/jobs", 2, spec.clone());
+    check("binding_times", 4, &configured);
+    let finish = Command::FinishPeriod {
+        queue: QUEUE,
+        partition: PARTITION,
+        period: Some(2),
+    };
+    check_after(Bench::new(spec), "finish_period", 4, &finish);
 }
 
 #[test]

@@ -435,6 +435,11 @@ fn the_golden_files_have_every_command_and_no_other_is_known() {
             queue: QUEUE,
             also: None,
         },
+        Command::FinishPeriod {
+            queue: QUEUE,
+            partition: PARTITION,
+            period: None,
+        },
     ];
     let kinds = commands().into_iter().chain(newer).map(|command| {
         let entry = Entry { stamp, command };

@@ -45,7 +45,7 @@ pub(crate) fn commands() -> Vec<RosterCommand> {
 }
 
 /// The metadata shard and a data shard on node A, and two nodes without replicas.
-fn founded() -> Founded {
+pub(crate) fn founded() -> Founded {
     let nodes = [(A, "a:7073"), (B, "b:7073"), (C, "c:7073")];
     Founded {
         replication: 1,
@@ -54,7 +54,7 @@ fn founded() -> Founded {
     }
 }
 
-fn registration(node: NodeId, peer_address: &str, feature_level: u32) -> RosterCommand {
+pub(crate) fn registration(node: NodeId, peer_address: &str, feature_level: u32) -> RosterCommand {
     RosterCommand::RegisterNode(Registration {
         node,
         facts: NodeFacts {

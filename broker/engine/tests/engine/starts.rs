@@ -15,14 +15,14 @@ const fn wall(millis: u64) -> Wall {
     Wall::from_millis(millis)
 }
 
-fn starting(topic: &str, pattern: &str, start: BindingStart) -> DeclaredBinding {
+pub(crate) fn starting(topic: &str, pattern: &str, start: BindingStart) -> DeclaredBinding {
     DeclaredBinding {
         start,
         ..binding(topic, pattern)
     }
 }
 
-fn bound_queue(bindings: Vec<DeclaredBinding>) -> Declared {
+pub(crate) fn bound_queue(bindings: Vec<DeclaredBinding>) -> Declared {
     queue_with("queue/t/q", |queue| queue.bindings = bindings)
 }
 
@@ -39,7 +39,11 @@ impl Desk {
         bindings.map(|bound| bound.start).collect()
     }
 
-    fn change_bindings(&mut self, made: Vec<DeclaredBinding>, removed: Vec<DeclaredBinding>) {
+    pub(crate) fn change_bindings(
+        &mut self,
+        made: Vec<DeclaredBinding>,
+        removed: Vec<DeclaredBinding>,
+    ) {
         let of = |bindings: Vec<DeclaredBinding>| {
             let queue = address("queue/t/q");
             let bindings = bindings.into_iter();

@@ -67,6 +67,8 @@ pub(crate) fn bound(partitions: &[LogId]) -> BoundTopic {
             any: false,
         }],
         start: None,
+        period: 0,
+        times: Vec::new(),
     }
 }
 

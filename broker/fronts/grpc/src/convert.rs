@@ -95,6 +95,7 @@ pub(crate) fn delivery(delivered: Delivered) -> encoded::Delivery {
         acquired: delivered.acquired,
         enqueued_at: Some(timestamp(delivered.stored_at)),
         lease: ends.then(|| duration(delivered.lease)),
+        time_left: delivered.time_left.map(duration),
     }
 }
 

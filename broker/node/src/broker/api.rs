@@ -119,6 +119,8 @@ pub struct Delivered {
     pub acquired: u32,
     /// Length of the lease.
     pub lease: Duration,
+    /// Time until the message expires; `None` if it never does.
+    pub time_left: Option<Duration>,
     /// When the message was stored in this queue.
     pub stored_at: Wall,
     /// An encoded `millrace.v1.Message`.

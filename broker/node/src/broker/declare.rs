@@ -2,20 +2,21 @@
 //! on while the catalogue gets a new leader. It returns when every node that serves clients knows
 //! the change, and the shards of the queues and topics have applied it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::future::join;
+use futures::future::{join, join_all};
 use millrace_engine::catalogue::{
-    CatalogueCommand, Declared, DeletionStep, Origin, QueueBinding, check_bindings, check_size,
-    of_resource,
+    BindingStart, CatalogueCommand, Declared, DeletionStep, Origin, QueueBinding, check_bindings,
+    check_size, of_resource,
 };
 use millrace_types::{Address, ErrorCode, Refusal};
 
 use super::Broker;
+use super::facts::Replay;
 use crate::catalogue::view::CatalogueView;
 use crate::node::Node;
 use crate::node::options::RETRY_AFTER_MS;
@@ -203,6 +204,28 @@ impl Broker {
         let revision = attempts.order_surely(command).await?;
         self.known_everywhere(revision, queues.iter().collect())
             .await
+    }
+
+    /// The queues that these bindings would make read a topic from its earliest message, as far as
+    /// this node knows.
+    pub async fn replays(&self, made: &[QueueBinding]) -> Vec<Replay> {
+        let view = self.node.catalogue.view.borrow().clone();
+        let is_first = |one: &&QueueBinding| {
+            let topology = view.topology();
+            one.binding.start == BindingStart::Earliest
+                && !topology.is_ok_and(|it| it.refers(&one.queue, one.binding.reference()))
+        };
+        let first = made.iter().filter(is_first);
+        let pairs: BTreeSet<_> = first.map(|one| (&one.queue, &one.binding.topic)).collect();
+        let topics: BTreeSet<&Address> = pairs.iter().map(|(_, topic)| *topic).collect();
+        let counts = join_all(topics.iter().map(|topic| self.messages_in(topic))).await;
+        let counts: BTreeMap<_, _> = topics.into_iter().zip(counts).collect();
+        let replay = |(queue, topic): (&Address, &Address)| Replay {
+            queue: queue.clone(),
+            topic: topic.clone(),
+            messages: counts.get(topic).and_then(|count| count.clone().ok()),
+        };
+        pairs.into_iter().map(replay).collect()
     }
 
     /// Refuses if a queue or topic holds messages.

@@ -13,6 +13,7 @@ use millrace_types::{
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
+pub use crate::catalogue::view::Warning;
 pub use millrace_engine::outcome::QueueStats;
 pub use millrace_engine::spec::Paused;
 
@@ -122,6 +123,10 @@ pub struct Description {
     pub partitions: Vec<PartitionFacts>,
     /// Pauses and special messages of a queue; the default for a topic.
     pub condition: QueueCondition,
+    /// The bindings in the declaration of a queue, each with the start that counts for it.
+    pub declared_bindings: Vec<DeclaredBinding>,
+    /// What is wrong with the declaration.
+    pub warnings: Vec<Warning>,
 }
 
 /// Pauses of a queue, and messages that are not simply delivered in order.
@@ -240,6 +245,17 @@ pub struct Problem {
     pub reason: String,
     /// Explanation for people.
     pub message: String,
+}
+
+/// A queue that begins to read a topic from its earliest message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Replay {
+    /// Address of the queue.
+    pub queue: Address,
+    /// Address of the topic.
+    pub topic: Address,
+    /// Number of messages that the topic keeps; `None` if one of its shards did not answer.
+    pub messages: Option<u64>,
 }
 
 /// Upper bounds of the publishes in flight in one shard.

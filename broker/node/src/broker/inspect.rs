@@ -160,7 +160,7 @@ impl Broker {
     ///
     /// # Errors
     /// `SHARD_UNAVAILABLE`, `NOT_LEADER` if one of its shards does not answer.
-    pub(super) async fn messages_in(&self, address: &Address) -> Result<u64, Refusal> {
+    pub async fn messages_in(&self, address: &Address) -> Result<u64, Refusal> {
         let view = self.node.catalogue.view.borrow().clone();
         let Some(object) = view.topology()?.lookup(address) else {
             return Ok(0);
@@ -209,6 +209,8 @@ impl Broker {
             bindings: Vec::new(),
             partitions: Vec::new(),
             condition: QueueCondition::default(),
+            declared_bindings: view.topology()?.declared_bindings(address),
+            warnings: view.warnings([address]),
         };
         match object.kind {
             ObjectKind::Topic { partitions } => {
@@ -233,7 +235,8 @@ impl Broker {
         let found = self.node.ask_current(shard, move |shard| {
             let queue = shard.queue(log)?;
             let sessions: Vec<SessionView> = queue.sessions().collect();
-            let cursors: BTreeMap<LogId, Offset> = queue.cursors().collect();
+            let topics = queue.spec().bindings.iter();
+            let cursors: Vec<_> = topics.map(|topic| queue.cursors_in(topic)).collect();
             let condition = QueueCondition {
                 paused: queue.paused(),
                 blocked: queue.blocked(),
@@ -257,13 +260,19 @@ impl Broker {
             .collect();
         let stalled = self.node.pumps.blocked(Job::Transfer { shard, queue: log });
         let stalled = stalled.map(|problem| problem.message).unwrap_or_default();
-        let bound = spec.bindings.iter().flat_map(|bound| &bound.partitions);
-        let bound = bound.map(|log| (*log, cursors.get(log).copied().unwrap_or_default()));
-        let lags = self.lags(bound).await?;
-        for bound in &spec.bindings {
+        let all = cursors
+            .iter()
+            .flatten()
+            .map(|(log, cursor)| (*log, *cursor));
+        let lags = self.lags(all.collect()).await?;
+        for (bound, cursors) in spec.bindings.iter().zip(&cursors) {
             for (log, partition) in bound.partitions.iter().zip(0..) {
-                let cursor = cursors.get(log).copied().unwrap_or_default();
                 let lag = lags.get(log).copied().unwrap_or(0);
+                // Removed bindings are shown while they may have messages to copy.
+                let is_shown = bound.end().is_none() || lag > 0;
+                let Some(&cursor) = cursors.get(log).filter(|_| is_shown) else {
+                    continue;
+                };
                 description.bindings.push(BindingFacts {
                     topic: bound.topic.clone(),
                     partition,
@@ -282,10 +291,7 @@ impl Broker {
 
     /// Number of messages that follow a cursor in each partition. If this node has a replica, that
     /// includes every acknowledged message; otherwise it is what another node reported last.
-    async fn lags(
-        &self,
-        cursors: impl Iterator<Item = (LogId, Offset)>,
-    ) -> Result<BTreeMap<LogId, u64>, Refusal> {
+    async fn lags(&self, cursors: Vec<(LogId, Offset)>) -> Result<BTreeMap<LogId, u64>, Refusal> {
         type Cursors = Vec<(LogId, Offset)>;
         let (mut lags, mut asked) = (BTreeMap::new(), BTreeMap::<ShardId, Cursors>::new());
         for (log, cursor) in cursors {
@@ -540,12 +546,15 @@ fn summary(
             })
         }),
     };
+    let topology = view.topology();
     Summary {
         address: address.clone(),
         orphaned: object.orphaned,
         kind,
         declared_by: DeclaredBy::of(object),
         wire: object.wire.clone(),
-        client_bindings: object.bindings.to_vec(),
+        client_bindings: topology
+            .map(|it| it.client_bindings(address))
+            .unwrap_or_default(),
     }
 }

@@ -1,14 +1,16 @@
 //! Changes the topology, and shows how far changes have been applied.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_engine::catalogue::{
-    self, CatalogueCommand, Declared, Object, Origin, Removed, Topology,
+    self, CatalogueCommand, Declared, FileDigest, Object, Origin, Removed, Topology,
 };
 use millrace_types::{Address, ErrorCode, Refusal};
 
 use super::Broker;
 use super::facts::{DeclaredBy, Metadata, ObjectState, Problem};
+use crate::catalogue::view::CatalogueView;
 
 /// A change of the topology.
 #[derive(Clone, Debug)]
@@ -56,6 +58,29 @@ impl Broker {
         let order = || self.node.order_catalogue(command.clone());
         let ordered = self.node.awaiting_leader(order);
         self.node.in_time(Duration::ZERO, ordered).await
+    }
+
+    /// The catalogue, including everything that was declared before this call.
+    ///
+    /// # Errors
+    /// A retryable refusal while the catalogue has no leader.
+    pub async fn current_catalogue(&self) -> Result<Arc<CatalogueView>, Refusal> {
+        self.node.current_view().await
+    }
+
+    /// Lets the cluster remember that its topology is now that of a file. Does nothing below
+    /// feature level 4.
+    ///
+    /// # Errors
+    /// `SHARD_UNAVAILABLE`, `NOT_LEADER`, `DRAINING`.
+    pub async fn note_topology_file(&self, digest: FileDigest) -> Result<(), Refusal> {
+        let command = CatalogueCommand::FileApplied { digest };
+        if self.node.await_level(command.needs()).await.is_err() {
+            return Ok(());
+        }
+        let order = || self.node.order_catalogue(command.clone());
+        let ordered = self.node.awaiting_leader(order);
+        self.node.in_time(Duration::ZERO, ordered).await.map(drop)
     }
 
     /// The identity of the cluster and the state of its topology.

@@ -19,6 +19,25 @@ pub struct CatalogueView {
     unavailable: Option<Refusal>,
 }
 
+/// A reason why a queue or topic may not work as its owner expects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Warning {
+    /// Address of the queue or topic.
+    pub address: Address,
+    /// Stable identifier in CamelCase.
+    pub reason: String,
+    /// Explanation for people.
+    pub message: String,
+}
+
+impl Warning {
+    /// Writes the warning to the log.
+    pub fn log(&self) {
+        let (address, reason, why) = (&self.address, &self.reason, &self.message);
+        tracing::warn!(%address, %reason, %why, "a declaration may not work as intended");
+    }
+}
+
 impl CatalogueView {
     /// The view of a node without a usable catalogue.
     pub(crate) fn unavailable(why: Refusal) -> Self {
@@ -106,6 +125,19 @@ impl CatalogueView {
     #[must_use]
     pub fn applied_revision(&self) -> u64 {
         self.topology.applied_revision()
+    }
+
+    /// The warnings about the declarations of these queues and topics, whoever owns them.
+    pub fn warnings<'a>(&self, addresses: impl IntoIterator<Item = &'a Address>) -> Vec<Warning> {
+        let of = |address: &'a Address| {
+            let found = self.topology.warnings(address).into_iter();
+            found.map(|problem| Warning {
+                address: address.clone(),
+                reason: problem.kind.reason().into(),
+                message: problem.message,
+            })
+        };
+        addresses.into_iter().flat_map(of).collect()
     }
 
     /// The queue or topic with an address.

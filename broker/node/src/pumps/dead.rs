@@ -302,9 +302,10 @@ async fn accept(
             Ok(number + u64::from(count))
         }
         Err(refusal) => Err(match refusal.code {
-            ErrorCode::QueueFull | ErrorCode::Orphaned | ErrorCode::NoSuchQueue => {
-                PumpEnd::Full(refusal.message)
-            }
+            ErrorCode::QueueFull
+            | ErrorCode::Paused
+            | ErrorCode::Orphaned
+            | ErrorCode::NoSuchQueue => PumpEnd::Full(refusal.message),
             _ => PumpEnd::refused(&refusal),
         }),
     }

@@ -54,9 +54,12 @@ pub(crate) struct Unreadable(String);
 ///
 /// A header's value is compared as text: text as it is, integers in decimal, booleans as `true` and
 /// `false`. Other types match only a condition without a value.
-pub(crate) fn is_wanted(filters: &[Matcher], message: &[u8]) -> Result<bool, Unreadable> {
+pub(crate) fn is_wanted<'a>(
+    filters: impl IntoIterator<Item = &'a Matcher>,
+    message: &[u8],
+) -> Result<bool, Unreadable> {
     let routed = Routed::decode(message).map_err(|error| Unreadable(error.to_string()))?;
-    Ok(filters.iter().any(|filter| {
+    Ok(filters.into_iter().any(|filter| {
         filter.matches(&routed.subject, |name, value| {
             routed.headers.iter().any(|header| {
                 header.name == name && value.is_none_or(|value| text_is(header, value))

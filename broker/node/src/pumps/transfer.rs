@@ -1,6 +1,7 @@
 //! Moves messages from topics into a bound queue: reads on from the cursor, selects the messages
 //! that the filters match, and proposes them together with the new cursor as one command.
 
+mod finish;
 mod seek;
 
 use std::collections::BTreeMap;
@@ -10,8 +11,8 @@ use millrace_engine::Way;
 use millrace_engine::command::{BatchHeader, Command};
 use millrace_engine::marks::{Details, Mark, Marks};
 use millrace_engine::outcome::{Outcome, Room};
-use millrace_engine::routing::Matcher;
-use millrace_engine::spec::{Ordering, QueueSpec};
+use millrace_engine::routing::{FilterError, Matcher};
+use millrace_engine::spec::{BoundTopic, FilterTimes, Ordering, QueueSpec};
 use millrace_storage::records::{framed_bytes, push_record};
 use millrace_storage::{Limits, ReadError, StoredRecord};
 use millrace_types::{
@@ -36,8 +37,8 @@ struct Bound {
     address: Address,
     revision: u64,
     spec: Arc<QueueSpec>,
-    /// By partition: the cursor of the queue.
-    cursors: BTreeMap<LogId, Offset>,
+    /// For each bound topic of the spec, by partition: the cursors that belong to its period.
+    cursors: Vec<BTreeMap<LogId, Offset>>,
     /// New bindings that have not reached their start, by partition.
     starts: BTreeMap<LogId, Wall>,
     room: Room,
@@ -51,11 +52,11 @@ struct Lane<'a> {
     ordering: Ordering,
     address: &'a Address,
     revision: u64,
-    topic: &'a Address,
+    bound: &'a BoundTopic,
     partition: LogId,
     source: Source,
     /// The partitions of a topic share their filters.
-    filters: Arc<Vec<Matcher>>,
+    filters: Arc<Vec<(Matcher, FilterTimes)>>,
     cursor: Offset,
     /// The binding is new: the queue gets no message that was stored before this time.
     start: Option<Wall>,
@@ -137,19 +138,21 @@ async fn run_revision(node: &Node, shard: ShardId, queue: LogId, bound: Bound) -
     let mut lanes = Vec::new();
     let mut stuck = None;
     let view = node.catalogue.view.borrow().clone();
-    for topic in &bound.spec.bindings {
-        let filters: Result<_, _> = topic.filters.iter().map(Matcher::new).collect();
-        let filters = match filters {
+    let topics = bound.spec.bindings.iter().zip(&bound.cursors);
+    for (topic, cursors) in topics.filter(|(_, cursors)| !cursors.is_empty()) {
+        let filters = match matchers(topic) {
             Ok(filters) => Arc::new(filters),
             Err(error) => {
                 stuck = Some(PumpEnd::Stuck(error.to_string()));
                 continue;
             }
         };
-        for partition in &topic.partitions {
-            let Some(cursor) = bound.cursors.get(partition) else {
+        for (partition, cursor) in cursors {
+            if finish::is_deleted(&view, revision, topic, *partition) {
+                let ended = finish::propose(node, shard, queue, topic, *partition).await;
+                stuck = ended.err().or(stuck);
                 continue;
-            };
+            }
             let source = match source(node, &view, &topic.topic, *partition) {
                 Ok(Some(source)) => source,
                 // The partition is not configured yet. Its configuration wakes this pump again.
@@ -166,7 +169,7 @@ async fn run_revision(node: &Node, shard: ShardId, queue: LogId, bound: Bound) -
                 ordering: bound.spec.rules.ordering,
                 address: &bound.address,
                 revision,
-                topic: &topic.topic,
+                bound: topic,
                 partition: *partition,
                 source,
                 filters: Arc::clone(&filters),
@@ -200,14 +203,21 @@ async fn run_revision(node: &Node, shard: ShardId, queue: LogId, bound: Bound) -
     Some(stuck.unwrap_or(PumpEnd::CaughtUp))
 }
 
+/// The filters of a bound topic, ready to match messages.
+fn matchers(topic: &BoundTopic) -> Result<Vec<(Matcher, FilterTimes)>, FilterError> {
+    let timed = |(filter, times)| Ok((Matcher::new(filter)?, times));
+    topic.timed_filters().map(timed).collect()
+}
+
 async fn ask(node: &Node, shard: ShardId, queue: LogId) -> Result<Option<Bound>, Refusal> {
     node.ask(shard, move |shard| {
         let queue = shard.queue(queue).filter(|queue| !queue.is_frozen())?;
+        let topics = queue.spec().bindings.iter();
         Some(Bound {
             address: queue.address().clone(),
             revision: queue.revision(),
             spec: Arc::clone(queue.spec()),
-            cursors: queue.cursors().collect(),
+            cursors: topics.map(|topic| queue.cursors_in(topic)).collect(),
             starts: queue.starts().clone(),
             room: queue.room(Way::Copy),
         })
@@ -252,10 +262,17 @@ fn source(
 impl Lane<'_> {
     async fn step(&mut self, room: Room) -> Stepped {
         if let Some(start) = self.start {
-            return self.seek(start).await;
+            // Bindings that were removed before their start have nothing to copy.
+            if self.bound.end().is_some_and(|end| end < start) {
+                return self.finish().await;
+            }
+            return match self.seek(start).await {
+                Stepped::AtEnd => self.at_end().await,
+                stepped => stepped,
+            };
         }
         let (first, messages) = match self.read(self.cursor).await {
-            Ok(PartitionRead::Nothing) => return Stepped::AtEnd,
+            Ok(PartitionRead::Nothing) => return self.at_end().await,
             Ok(PartitionRead::Messages {
                 first, messages, ..
             }) => (first, messages),
@@ -266,6 +283,8 @@ impl Lane<'_> {
         } else if messages.is_empty() {
             // The messages were trimmed after the extent was read, so the extent is read again.
             return self.look_again(first);
+        } else if self.is_past_end(&messages) {
+            return self.finish().await;
         } else {
             match select(&self.filters, &messages, room, self.ordering) {
                 Ok(step) if step.to == self.cursor => {
@@ -347,7 +366,9 @@ impl Lane<'_> {
             let (figures, missed) = (&self.node.figures, self.count(first).await);
             figures.missed_messages.add(missed);
             let now = self.node.host.now();
-            figures.missed.add(self.address, self.topic, missed, now);
+            figures
+                .missed
+                .add(self.address, &self.bound.topic, missed, now);
         }
         TransferStep::skip(first)
     }
@@ -431,7 +452,7 @@ impl Lane<'_> {
             }
             Err(refusal) => {
                 return Stepped::Ended(match refusal.code {
-                    ErrorCode::QueueFull => PumpEnd::Full(refusal.message),
+                    ErrorCode::QueueFull | ErrorCode::Paused => PumpEnd::Full(refusal.message),
                     ErrorCode::Orphaned | ErrorCode::NoSuchQueue | ErrorCode::NoSuchPartition => {
                         PumpEnd::CaughtUp
                     }
@@ -447,7 +468,7 @@ impl Lane<'_> {
 /// the queue has no room, a single message is tried anyway, unless the queue will report when it
 /// has room.
 fn select(
-    filters: &[Matcher],
+    filters: &[(Matcher, FilterTimes)],
     records: &[StoredRecord],
     room: Room,
     ordering: Ordering,
@@ -461,7 +482,8 @@ fn select(
         message,
     } in records
     {
-        let wanted = message::is_wanted(filters, message)
+        let applying = filters.iter().filter(|(_, it)| it.contains(*stored_at));
+        let wanted = message::is_wanted(applying.map(|(matcher, _)| matcher), message)
             .map_err(|error| format!("offset {offset}: {error}"))?;
         if wanted {
             let bytes = step.records.len() + framed_bytes(message.len());

@@ -39,7 +39,7 @@ async fn a_lease_of_its_own_is_refused_until_every_broker_can_read_it() {
     // Without the new option, the same call succeeds.
     running.open(QUEUE, plenty()).await;
 
-    running.broker.offer_feature_level(u32::MAX);
+    running.broker.offer_feature_level(SESSION_LEASE_LEVEL);
     has_come_to(&running, SESSION_LEASE_LEVEL).await;
     in_time(running.broker.consumer_shard(&with_lease()))
         .await

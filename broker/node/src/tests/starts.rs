@@ -1,6 +1,6 @@
 //! Where new bindings start, with a clock that stands still unless a test waits.
 
-use millrace_types::{Offset, PATTERNS_LEVEL, Wall};
+use millrace_types::{Offset, RULES_LEVEL, Wall};
 
 use super::host::TestHost;
 use super::simulated::World;
@@ -25,7 +25,7 @@ async fn change(broker: &Broker, upserts: Vec<Declared>) {
 
 /// Declares the topic, once the node knows starts.
 async fn declare_topic(host: &TestHost, broker: &Broker) {
-    while broker.feature_level() < PATTERNS_LEVEL {
+    while broker.feature_level() < RULES_LEVEL {
         host.sleep(Duration::from_millis(10)).await;
     }
     change(broker, vec![topic(TOPIC, 1)]).await;
@@ -137,4 +137,39 @@ fn a_binding_of_an_empty_topic_gets_the_first_message() {
         taken(&host, &broker, "queue/test/q").await
     });
     assert_eq!(got, (vec!["first".to_owned()], 1));
+}
+
+#[test]
+fn a_queue_that_is_behind_gets_what_was_stored_while_it_was_bound() {
+    const QUEUE: &str = "queue/test/q";
+    let small = |start: Option<BindingStart>| {
+        let queue = queue_with(QUEUE, |queue| {
+            queue.limits.messages_max = Some(2);
+            queue.bindings.extend(start.map(|start| DeclaredBinding {
+                start,
+                ..binding(TOPIC, "#")
+            }));
+        });
+        vec![queue]
+    };
+    let mut world = World::new(44);
+    let got = world.live(|host: TestHost, broker| async move {
+        declare_topic(&host, &broker).await;
+        let now = Some(BindingStart::Now);
+        let steps = [(None, "before"), (now, "first"), (None, "between")];
+        for (start, text) in steps.into_iter().chain([(now, "second"), (None, "after")]) {
+            change(&broker, small(start)).await;
+            host.sleep(Duration::from_millis(10)).await;
+            publish(&host, &broker, text, 5).await;
+        }
+        let (mut all, mut count) = (Vec::new(), 0);
+        while let (some, more @ 1..) = taken(&host, &broker, QUEUE).await {
+            all.extend(some);
+            count += more;
+        }
+        all.dedup();
+        let described = broker.describe(&address(QUEUE)).await.unwrap();
+        (all, count, described.bindings.len())
+    });
+    assert_eq!(got, (["first", "second"].map(str::to_owned).into(), 10, 0));
 }

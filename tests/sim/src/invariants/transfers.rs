@@ -10,7 +10,7 @@ use super::Invariant;
 use crate::event::{Answer, Body, Event};
 use crate::facts::{Batch, Facts, Log, wants};
 use crate::message;
-use crate::plan::{Shape, TopicShape};
+use crate::plan::{QueueShape, Shape, TopicShape};
 
 /// A partition may exceed its limits by this factor before it deletes messages that a bound queue
 /// has not received yet.
@@ -229,24 +229,22 @@ fn is_due(facts: &Facts, batch: &Batch, topic: usize, queue: usize, number: u64)
     let Some((message, _)) = facts.messages.get(&number) else {
         return false;
     };
+    let matches = |shape: &QueueShape| {
+        let mut bindings = shape.bindings.iter();
+        bindings.any(|bound| bound.topic == topic && wants(bound, message))
+    };
     let mut shapes = facts.queues(queue, batch.sent_ms).peekable();
-    shapes.peek().is_some()
-        && shapes.all(|shape| {
-            let mut bindings = shape.bindings.iter();
-            bindings.any(|bound| bound.topic == topic && wants(bound, message))
-        })
-        && has_started(facts, batch, topic, queue)
-}
-
-/// Whether a message was certainly sent after the start of a queue's bindings to a topic.
-fn has_started(facts: &Facts, batch: &Batch, topic: usize, queue: usize) -> bool {
+    if shapes.peek().is_none() || !shapes.all(matches) {
+        return false;
+    }
+    // The message must also have been sent after the start of the binding, for certain.
     let slack_ms = clocks_differ_ms(facts);
     match start(facts, queue, topic) {
         BindingStart::Earliest => true,
         BindingStart::At(start) => batch.sent_wall >= start.as_millis() + slack_ms,
         BindingStart::Now => {
             let mut shapes = facts.shapes(queue, batch.sent_ms.saturating_sub(slack_ms));
-            shapes.all(|shape| binds(shape, topic))
+            shapes.all(|shape| matches!(shape, Some(Shape::Queue(it)) if matches(it)))
         }
     }
 }

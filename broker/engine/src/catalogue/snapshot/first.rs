@@ -63,6 +63,7 @@ impl From<FirstPlaced> for Placed {
             origin: Origin::default(),
             bindings: Vec::new(),
             starts: Starts::default(),
+            history: Default::default(),
         }
     }
 }
@@ -79,6 +80,7 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenCatalogue, &[u8])>
             objects: old.topology.objects,
             configured: old.topology.configured,
             resources: None,
+            files: Vec::new(),
         },
         removed: old.removed,
         roster: Arc::new(Roster::default()),

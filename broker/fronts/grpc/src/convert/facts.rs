@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use millrace_cluster::{
-    BindingFacts, ConsumerFacts, DeclaredBy, Description, Exit, ExitCounts, NamespaceUse,
-    PartitionFacts, Paused, QueueCondition, QueueFacts, Summary, SummaryKind, TopicFacts, topology,
+    BindReport, BindingFacts, ConsumerFacts, DeclaredBy, Description, Exit, ExitCounts,
+    NamespaceUse, PartitionFacts, Paused, QueueCondition, QueueFacts, Summary, SummaryKind,
+    TopicFacts, Warning, topology,
 };
 use millrace_proto::v1;
 use millrace_types::{ErrorCode, Refusal};
@@ -125,6 +126,7 @@ fn topic(facts: TopicFacts) -> v1::TopicStats {
 /// # Errors
 /// `INTERNAL` if its stored declaration cannot be decoded.
 pub(crate) fn description(described: Description) -> Result<v1::DescribeResponse, Refusal> {
+    let declared_bindings = described.declared_bindings.iter();
     Ok(v1::DescribeResponse {
         summary: Some(summary(described.summary)),
         declared: declaration(described.wire)?,
@@ -132,6 +134,8 @@ pub(crate) fn description(described: Description) -> Result<v1::DescribeResponse
         bindings: described.bindings.into_iter().map(binding).collect(),
         partitions: described.partitions.iter().map(partition).collect(),
         condition: condition(described.condition),
+        declared_bindings: declared_bindings.map(topology::encoded_binding).collect(),
+        warnings: warnings(described.warnings),
     })
 }
 
@@ -149,6 +153,29 @@ fn condition(condition: QueueCondition) -> Option<v1::QueueCondition> {
         blocked: condition.blocked,
         suspects: condition.suspects,
     })
+}
+
+/// Encodes the warnings about declarations.
+pub(crate) fn warnings(warnings: Vec<Warning>) -> Vec<v1::Warning> {
+    let encoded = warnings.into_iter().map(|warning| v1::Warning {
+        address: warning.address.to_string(),
+        reason: warning.reason,
+        message: warning.message,
+    });
+    encoded.collect()
+}
+
+/// Encodes the answer to `Bind`.
+pub(crate) fn bound(report: BindReport) -> v1::BindResponse {
+    let replays = report.replays.into_iter().map(|replay| v1::Replay {
+        queue: replay.queue.to_string(),
+        topic: replay.topic.to_string(),
+        messages: replay.messages,
+    });
+    v1::BindResponse {
+        warnings: warnings(report.warnings),
+        replays: replays.collect(),
+    }
 }
 
 fn consumer(facts: ConsumerFacts) -> v1::ConsumerInfo {

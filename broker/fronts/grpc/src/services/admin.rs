@@ -60,8 +60,8 @@ impl Admin for AdminService {
         let caller = caller(&request);
         let objects = request.into_inner().objects;
         let declared = self.0.cluster.declare(&caller, objects).await;
-        declared.map_err(status)?;
-        Ok(Response::new(v1::DeclareResponse {}))
+        let warnings = facts::warnings(declared.map_err(status)?);
+        Ok(Response::new(v1::DeclareResponse { warnings }))
     }
 
     async fn delete(
@@ -88,8 +88,7 @@ impl Admin for AdminService {
         let caller = caller(&request);
         let v1::BindRequest { bindings, removed } = request.into_inner();
         let bound = self.0.cluster.bind(&caller, bindings, removed).await;
-        bound.map_err(status)?;
-        Ok(Response::new(v1::BindResponse {}))
+        Ok(Response::new(facts::bound(bound.map_err(status)?)))
     }
 
     async fn quotas(

@@ -19,6 +19,7 @@ pub(super) const fn is_configuration(command: &Command) -> bool {
         command,
         Command::ConfigureQueue { .. }
             | Command::ConfigurePartition { .. }
+            | Command::FinishPeriod { .. }
             | Command::Upgrade { .. }
     )
 }

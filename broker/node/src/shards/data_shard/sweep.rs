@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use millrace_engine::Queue;
 use millrace_engine::command::Command;
 use millrace_engine::outcome::Effect;
 use millrace_types::{Address, LogId, LogIndex};
@@ -132,7 +133,9 @@ impl DataShard {
                 waited_for
             }
             Effect::TransferDue { queue } => {
-                let behind = self.node.catalogue.logs.is_behind(queue);
+                let state = self.shard().queue(queue);
+                let behind = self.node.catalogue.logs.is_behind(queue)
+                    || state.is_some_and(Queue::has_period_to_finish);
                 if behind {
                     Pumps::retry(&self.node, Job::Transfer { shard, queue });
                 }

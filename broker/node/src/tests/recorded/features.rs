@@ -166,7 +166,7 @@ fn entry(kinds: &mut Kinds, entry: &JournalRecord) {
 
 fn data_command(kinds: &mut Kinds, command: &Command) {
     variants!(kinds, command,
-        4: [Command::Upgrade { .. }, Command::Purge { .. }],
+        4: [Command::Upgrade { .. }, Command::Purge { .. }, Command::FinishPeriod { .. }],
         3: [
             Command::OpenSession { lease_ms: Some(LEASE_UNTIMED), .. },
             Command::OpenSession { lease_ms: Some(_), .. },
@@ -274,7 +274,9 @@ fn queue_spec(kinds: &mut Kinds, spec: &QueueSpec) {
     variants!(kinds, overflow, 3: [Overflow::Reject, Overflow::DropOldest, Overflow::DeadLetter]);
     variants!(kinds, ordering, 3: [Ordering::None, Ordering::Key]);
     for bound in bindings {
-        settings!(kinds, BoundTopic = bound, 1: [topic, partitions, filters], 3: [start]);
+        settings!(kinds, BoundTopic = bound,
+            1: [topic, partitions, filters], 3: [start], 4: [period, times],
+        );
         for filter in filters {
             settings!(kinds, Filter = filter, 1: [pattern, headers, any]);
             for condition in headers {
@@ -291,6 +293,7 @@ fn catalogue_command(kinds: &mut Kinds, command: &CatalogueCommand) {
             CatalogueCommand::Init { .. }, CatalogueCommand::Roster(_),
         ],
         2: [CatalogueCommand::ExpireOrphans],
+        4: [CatalogueCommand::FileApplied { .. }],
         3: [
             CatalogueCommand::BeginAnew { .. }, CatalogueCommand::Declare { .. },
             CatalogueCommand::Delete { .. }, CatalogueCommand::Bind { .. },

@@ -68,7 +68,7 @@ func (x ListRequest_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ListRequest_Kind.Descriptor instead.
 func (ListRequest_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{11, 0}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{13, 0}
 }
 
 type DeclareRequest struct {
@@ -118,7 +118,9 @@ func (x *DeclareRequest) GetObjects() []*TopologyObject {
 }
 
 type DeclareResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// About the queues and topics of the request, which are declared nevertheless.
+	Warnings      []*Warning `protobuf:"bytes,40,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -153,6 +155,76 @@ func (*DeclareResponse) Descriptor() ([]byte, []int) {
 	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{1}
 }
 
+func (x *DeclareResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+// A reason why a queue or topic may not work as its owner expects.
+type Warning struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The queue or topic.
+	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	// Stable, CamelCase: `TopicNotFound`, `SubjectNeverMatches`, `DeadLetterCycle`, `StartIgnored`.
+	Reason        string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	Message       string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Warning) Reset() {
+	*x = Warning{}
+	mi := &file_millrace_v1_admin_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Warning) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Warning) ProtoMessage() {}
+
+func (x *Warning) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_admin_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Warning.ProtoReflect.Descriptor instead.
+func (*Warning) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Warning) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *Warning) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Warning) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
 type DeleteRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1..=1000.
@@ -165,7 +237,7 @@ type DeleteRequest struct {
 
 func (x *DeleteRequest) Reset() {
 	*x = DeleteRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[2]
+	mi := &file_millrace_v1_admin_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -177,7 +249,7 @@ func (x *DeleteRequest) String() string {
 func (*DeleteRequest) ProtoMessage() {}
 
 func (x *DeleteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[2]
+	mi := &file_millrace_v1_admin_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -190,7 +262,7 @@ func (x *DeleteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{2}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *DeleteRequest) GetAddresses() []string {
@@ -217,7 +289,7 @@ type DeleteResponse struct {
 
 func (x *DeleteResponse) Reset() {
 	*x = DeleteResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[3]
+	mi := &file_millrace_v1_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -229,7 +301,7 @@ func (x *DeleteResponse) String() string {
 func (*DeleteResponse) ProtoMessage() {}
 
 func (x *DeleteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[3]
+	mi := &file_millrace_v1_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -242,7 +314,7 @@ func (x *DeleteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteResponse.ProtoReflect.Descriptor instead.
 func (*DeleteResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{3}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *DeleteResponse) GetDeleted() []string {
@@ -264,7 +336,7 @@ type BindRequest struct {
 
 func (x *BindRequest) Reset() {
 	*x = BindRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[4]
+	mi := &file_millrace_v1_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -276,7 +348,7 @@ func (x *BindRequest) String() string {
 func (*BindRequest) ProtoMessage() {}
 
 func (x *BindRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[4]
+	mi := &file_millrace_v1_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -289,7 +361,7 @@ func (x *BindRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindRequest.ProtoReflect.Descriptor instead.
 func (*BindRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{4}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *BindRequest) GetBindings() []*QueueBinding {
@@ -318,7 +390,7 @@ type QueueBinding struct {
 
 func (x *QueueBinding) Reset() {
 	*x = QueueBinding{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[5]
+	mi := &file_millrace_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -330,7 +402,7 @@ func (x *QueueBinding) String() string {
 func (*QueueBinding) ProtoMessage() {}
 
 func (x *QueueBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[5]
+	mi := &file_millrace_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -343,7 +415,7 @@ func (x *QueueBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueBinding.ProtoReflect.Descriptor instead.
 func (*QueueBinding) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{5}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *QueueBinding) GetQueue() string {
@@ -361,14 +433,18 @@ func (x *QueueBinding) GetBinding() *Binding {
 }
 
 type BindResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// About the queues that the request binds; the bindings are made nevertheless.
+	Warnings []*Warning `protobuf:"bytes,40,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The first bindings of a queue to a topic that start with its earliest message.
+	Replays       []*Replay `protobuf:"bytes,41,rep,name=replays,proto3" json:"replays,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BindResponse) Reset() {
 	*x = BindResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[6]
+	mi := &file_millrace_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -380,7 +456,7 @@ func (x *BindResponse) String() string {
 func (*BindResponse) ProtoMessage() {}
 
 func (x *BindResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[6]
+	mi := &file_millrace_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -393,7 +469,83 @@ func (x *BindResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindResponse.ProtoReflect.Descriptor instead.
 func (*BindResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *BindResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+func (x *BindResponse) GetReplays() []*Replay {
+	if x != nil {
+		return x.Replays
+	}
+	return nil
+}
+
+// A queue begins to read a topic from its earliest message, also if it has read the topic before.
+type Replay struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Queue string                 `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	Topic string                 `protobuf:"bytes,2,opt,name=topic,proto3" json:"topic,omitempty"`
+	// Messages that the topic keeps, whether or not they match. Unset: a shard did not answer.
+	Messages      *uint64 `protobuf:"varint,3,opt,name=messages,proto3,oneof" json:"messages,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Replay) Reset() {
+	*x = Replay{}
+	mi := &file_millrace_v1_admin_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Replay) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Replay) ProtoMessage() {}
+
+func (x *Replay) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_admin_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Replay.ProtoReflect.Descriptor instead.
+func (*Replay) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Replay) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *Replay) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *Replay) GetMessages() uint64 {
+	if x != nil && x.Messages != nil {
+		return *x.Messages
+	}
+	return 0
 }
 
 type QuotasRequest struct {
@@ -406,7 +558,7 @@ type QuotasRequest struct {
 
 func (x *QuotasRequest) Reset() {
 	*x = QuotasRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[7]
+	mi := &file_millrace_v1_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -418,7 +570,7 @@ func (x *QuotasRequest) String() string {
 func (*QuotasRequest) ProtoMessage() {}
 
 func (x *QuotasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[7]
+	mi := &file_millrace_v1_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -431,7 +583,7 @@ func (x *QuotasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotasRequest.ProtoReflect.Descriptor instead.
 func (*QuotasRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *QuotasRequest) GetNamespace() string {
@@ -451,7 +603,7 @@ type QuotasResponse struct {
 
 func (x *QuotasResponse) Reset() {
 	*x = QuotasResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[8]
+	mi := &file_millrace_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -463,7 +615,7 @@ func (x *QuotasResponse) String() string {
 func (*QuotasResponse) ProtoMessage() {}
 
 func (x *QuotasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[8]
+	mi := &file_millrace_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -476,7 +628,7 @@ func (x *QuotasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotasResponse.ProtoReflect.Descriptor instead.
 func (*QuotasResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *QuotasResponse) GetNamespaces() []*NamespaceQuotas {
@@ -502,7 +654,7 @@ type NamespaceQuotas struct {
 
 func (x *NamespaceQuotas) Reset() {
 	*x = NamespaceQuotas{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[9]
+	mi := &file_millrace_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -514,7 +666,7 @@ func (x *NamespaceQuotas) String() string {
 func (*NamespaceQuotas) ProtoMessage() {}
 
 func (x *NamespaceQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[9]
+	mi := &file_millrace_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -527,7 +679,7 @@ func (x *NamespaceQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceQuotas.ProtoReflect.Descriptor instead.
 func (*NamespaceQuotas) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *NamespaceQuotas) GetNamespace() string {
@@ -569,7 +721,7 @@ type QuotaLevel struct {
 
 func (x *QuotaLevel) Reset() {
 	*x = QuotaLevel{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[10]
+	mi := &file_millrace_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -581,7 +733,7 @@ func (x *QuotaLevel) String() string {
 func (*QuotaLevel) ProtoMessage() {}
 
 func (x *QuotaLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[10]
+	mi := &file_millrace_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -594,7 +746,7 @@ func (x *QuotaLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLevel.ProtoReflect.Descriptor instead.
 func (*QuotaLevel) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *QuotaLevel) GetUsed() uint64 {
@@ -629,7 +781,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[11]
+	mi := &file_millrace_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -641,7 +793,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[11]
+	mi := &file_millrace_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -654,7 +806,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListRequest) GetKind() ListRequest_Kind {
@@ -704,7 +856,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[12]
+	mi := &file_millrace_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -716,7 +868,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[12]
+	mi := &file_millrace_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -729,7 +881,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListResponse) GetItems() []*Summary {
@@ -756,7 +908,8 @@ type Summary struct {
 	//	*Summary_Topic
 	Stats      isSummary_Stats `protobuf_oneof:"stats"`
 	DeclaredBy DeclaredBy      `protobuf:"varint,5,opt,name=declared_by,json=declaredBy,proto3,enum=millrace.v1.DeclaredBy" json:"declared_by,omitempty"`
-	// Bindings of a queue that clients have made, beside those of its declaration.
+	// Bindings of a queue that clients have made, beside those of its declaration. Each has the start
+	// that counts, as in `DescribeResponse.declared_bindings`.
 	ClientBindings []*Binding `protobuf:"bytes,6,rep,name=client_bindings,json=clientBindings,proto3" json:"client_bindings,omitempty"`
 	// Only if the request asks for it.
 	Declared      *TopologyObject `protobuf:"bytes,7,opt,name=declared,proto3" json:"declared,omitempty"`
@@ -766,7 +919,7 @@ type Summary struct {
 
 func (x *Summary) Reset() {
 	*x = Summary{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[13]
+	mi := &file_millrace_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -778,7 +931,7 @@ func (x *Summary) String() string {
 func (*Summary) ProtoMessage() {}
 
 func (x *Summary) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[13]
+	mi := &file_millrace_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -791,7 +944,7 @@ func (x *Summary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Summary.ProtoReflect.Descriptor instead.
 func (*Summary) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Summary) GetAddress() string {
@@ -895,7 +1048,7 @@ type QueueStats struct {
 
 func (x *QueueStats) Reset() {
 	*x = QueueStats{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[14]
+	mi := &file_millrace_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -907,7 +1060,7 @@ func (x *QueueStats) String() string {
 func (*QueueStats) ProtoMessage() {}
 
 func (x *QueueStats) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[14]
+	mi := &file_millrace_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -920,7 +1073,7 @@ func (x *QueueStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueStats.ProtoReflect.Descriptor instead.
 func (*QueueStats) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *QueueStats) GetReady() uint64 {
@@ -1014,7 +1167,7 @@ type RemovedMessages struct {
 
 func (x *RemovedMessages) Reset() {
 	*x = RemovedMessages{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[15]
+	mi := &file_millrace_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1026,7 +1179,7 @@ func (x *RemovedMessages) String() string {
 func (*RemovedMessages) ProtoMessage() {}
 
 func (x *RemovedMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[15]
+	mi := &file_millrace_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1039,7 +1192,7 @@ func (x *RemovedMessages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovedMessages.ProtoReflect.Descriptor instead.
 func (*RemovedMessages) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RemovedMessages) GetAccepted() uint64 {
@@ -1109,7 +1262,7 @@ type TopicStats struct {
 
 func (x *TopicStats) Reset() {
 	*x = TopicStats{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[16]
+	mi := &file_millrace_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1121,7 +1274,7 @@ func (x *TopicStats) String() string {
 func (*TopicStats) ProtoMessage() {}
 
 func (x *TopicStats) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[16]
+	mi := &file_millrace_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1134,7 +1287,7 @@ func (x *TopicStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicStats.ProtoReflect.Descriptor instead.
 func (*TopicStats) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TopicStats) GetPartitions() uint32 {
@@ -1167,7 +1320,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[17]
+	mi := &file_millrace_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1179,7 +1332,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[17]
+	mi := &file_millrace_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1192,7 +1345,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DescribeRequest) GetAddress() string {
@@ -1210,14 +1363,18 @@ type DescribeResponse struct {
 	Bindings   []*BindingInfo         `protobuf:"bytes,4,rep,name=bindings,proto3" json:"bindings,omitempty"`
 	Partitions []*PartitionInfo       `protobuf:"bytes,5,rep,name=partitions,proto3" json:"partitions,omitempty"`
 	// Of a queue.
-	Condition     *QueueCondition `protobuf:"bytes,10,opt,name=condition,proto3" json:"condition,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Condition *QueueCondition `protobuf:"bytes,10,opt,name=condition,proto3" json:"condition,omitempty"`
+	// The bindings of the declaration, with the start that counts: `START_NOW` has become the time
+	// that it stood for, and a start that was ignored is left out.
+	DeclaredBindings []*Binding `protobuf:"bytes,40,rep,name=declared_bindings,json=declaredBindings,proto3" json:"declared_bindings,omitempty"`
+	Warnings         []*Warning `protobuf:"bytes,41,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *DescribeResponse) Reset() {
 	*x = DescribeResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[18]
+	mi := &file_millrace_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1229,7 +1386,7 @@ func (x *DescribeResponse) String() string {
 func (*DescribeResponse) ProtoMessage() {}
 
 func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[18]
+	mi := &file_millrace_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1242,7 +1399,7 @@ func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeResponse.ProtoReflect.Descriptor instead.
 func (*DescribeResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DescribeResponse) GetSummary() *Summary {
@@ -1287,6 +1444,20 @@ func (x *DescribeResponse) GetCondition() *QueueCondition {
 	return nil
 }
 
+func (x *DescribeResponse) GetDeclaredBindings() []*Binding {
+	if x != nil {
+		return x.DeclaredBindings
+	}
+	return nil
+}
+
+func (x *DescribeResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 // What a queue does at the moment, besides its figures.
 type QueueCondition struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1302,7 +1473,7 @@ type QueueCondition struct {
 
 func (x *QueueCondition) Reset() {
 	*x = QueueCondition{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[19]
+	mi := &file_millrace_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1314,7 +1485,7 @@ func (x *QueueCondition) String() string {
 func (*QueueCondition) ProtoMessage() {}
 
 func (x *QueueCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[19]
+	mi := &file_millrace_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1327,7 +1498,7 @@ func (x *QueueCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueCondition.ProtoReflect.Descriptor instead.
 func (*QueueCondition) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *QueueCondition) GetPaused() Paused {
@@ -1364,7 +1535,7 @@ type ConsumerInfo struct {
 
 func (x *ConsumerInfo) Reset() {
 	*x = ConsumerInfo{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[20]
+	mi := &file_millrace_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1376,7 +1547,7 @@ func (x *ConsumerInfo) String() string {
 func (*ConsumerInfo) ProtoMessage() {}
 
 func (x *ConsumerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[20]
+	mi := &file_millrace_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1389,7 +1560,7 @@ func (x *ConsumerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerInfo.ProtoReflect.Descriptor instead.
 func (*ConsumerInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ConsumerInfo) GetName() string {
@@ -1437,7 +1608,7 @@ type BindingInfo struct {
 
 func (x *BindingInfo) Reset() {
 	*x = BindingInfo{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[21]
+	mi := &file_millrace_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1449,7 +1620,7 @@ func (x *BindingInfo) String() string {
 func (*BindingInfo) ProtoMessage() {}
 
 func (x *BindingInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[21]
+	mi := &file_millrace_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1462,7 +1633,7 @@ func (x *BindingInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindingInfo.ProtoReflect.Descriptor instead.
 func (*BindingInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *BindingInfo) GetTopic() string {
@@ -1513,7 +1684,7 @@ type PartitionInfo struct {
 
 func (x *PartitionInfo) Reset() {
 	*x = PartitionInfo{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[22]
+	mi := &file_millrace_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1525,7 +1696,7 @@ func (x *PartitionInfo) String() string {
 func (*PartitionInfo) ProtoMessage() {}
 
 func (x *PartitionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[22]
+	mi := &file_millrace_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1538,7 +1709,7 @@ func (x *PartitionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionInfo.ProtoReflect.Descriptor instead.
 func (*PartitionInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PartitionInfo) GetPartition() uint32 {
@@ -1592,7 +1763,7 @@ type PurgeRequest struct {
 
 func (x *PurgeRequest) Reset() {
 	*x = PurgeRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[23]
+	mi := &file_millrace_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1604,7 +1775,7 @@ func (x *PurgeRequest) String() string {
 func (*PurgeRequest) ProtoMessage() {}
 
 func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[23]
+	mi := &file_millrace_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1617,7 +1788,7 @@ func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PurgeRequest) GetAddress() string {
@@ -1659,7 +1830,7 @@ type PurgeResponse struct {
 
 func (x *PurgeResponse) Reset() {
 	*x = PurgeResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[24]
+	mi := &file_millrace_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1671,7 +1842,7 @@ func (x *PurgeResponse) String() string {
 func (*PurgeResponse) ProtoMessage() {}
 
 func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[24]
+	mi := &file_millrace_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1684,7 +1855,7 @@ func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeResponse.ProtoReflect.Descriptor instead.
 func (*PurgeResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PurgeResponse) GetRemoved() uint64 {
@@ -1712,7 +1883,7 @@ type PauseRequest struct {
 
 func (x *PauseRequest) Reset() {
 	*x = PauseRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[25]
+	mi := &file_millrace_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1724,7 +1895,7 @@ func (x *PauseRequest) String() string {
 func (*PauseRequest) ProtoMessage() {}
 
 func (x *PauseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[25]
+	mi := &file_millrace_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1737,7 +1908,7 @@ func (x *PauseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRequest.ProtoReflect.Descriptor instead.
 func (*PauseRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PauseRequest) GetAddress() string {
@@ -1762,7 +1933,7 @@ type PauseResponse struct {
 
 func (x *PauseResponse) Reset() {
 	*x = PauseResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[26]
+	mi := &file_millrace_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1774,7 +1945,7 @@ func (x *PauseResponse) String() string {
 func (*PauseResponse) ProtoMessage() {}
 
 func (x *PauseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[26]
+	mi := &file_millrace_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1787,7 +1958,7 @@ func (x *PauseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseResponse.ProtoReflect.Descriptor instead.
 func (*PauseResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 type CancelRequest struct {
@@ -1801,7 +1972,7 @@ type CancelRequest struct {
 
 func (x *CancelRequest) Reset() {
 	*x = CancelRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[27]
+	mi := &file_millrace_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1813,7 +1984,7 @@ func (x *CancelRequest) String() string {
 func (*CancelRequest) ProtoMessage() {}
 
 func (x *CancelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[27]
+	mi := &file_millrace_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,7 +1997,7 @@ func (x *CancelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRequest.ProtoReflect.Descriptor instead.
 func (*CancelRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CancelRequest) GetAddress() string {
@@ -1853,7 +2024,7 @@ type CancelResponse struct {
 
 func (x *CancelResponse) Reset() {
 	*x = CancelResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[28]
+	mi := &file_millrace_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1865,7 +2036,7 @@ func (x *CancelResponse) String() string {
 func (*CancelResponse) ProtoMessage() {}
 
 func (x *CancelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[28]
+	mi := &file_millrace_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1878,7 +2049,7 @@ func (x *CancelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResponse.ProtoReflect.Descriptor instead.
 func (*CancelResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CancelResponse) GetMissed() []uint64 {
@@ -1899,7 +2070,7 @@ type RetryRequest struct {
 
 func (x *RetryRequest) Reset() {
 	*x = RetryRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[29]
+	mi := &file_millrace_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1911,7 +2082,7 @@ func (x *RetryRequest) String() string {
 func (*RetryRequest) ProtoMessage() {}
 
 func (x *RetryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[29]
+	mi := &file_millrace_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1924,7 +2095,7 @@ func (x *RetryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
 func (*RetryRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RetryRequest) GetAddress() string {
@@ -1952,7 +2123,7 @@ type RetryResponse struct {
 
 func (x *RetryResponse) Reset() {
 	*x = RetryResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[30]
+	mi := &file_millrace_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1964,7 +2135,7 @@ func (x *RetryResponse) String() string {
 func (*RetryResponse) ProtoMessage() {}
 
 func (x *RetryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[30]
+	mi := &file_millrace_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1977,7 +2148,7 @@ func (x *RetryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResponse.ProtoReflect.Descriptor instead.
 func (*RetryResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RetryResponse) GetRetried() uint64 {
@@ -2007,7 +2178,7 @@ type SendRequest struct {
 
 func (x *SendRequest) Reset() {
 	*x = SendRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[31]
+	mi := &file_millrace_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2019,7 +2190,7 @@ func (x *SendRequest) String() string {
 func (*SendRequest) ProtoMessage() {}
 
 func (x *SendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[31]
+	mi := &file_millrace_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2032,7 +2203,7 @@ func (x *SendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendRequest.ProtoReflect.Descriptor instead.
 func (*SendRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SendRequest) GetAddress() string {
@@ -2066,7 +2237,7 @@ type SendResponse struct {
 
 func (x *SendResponse) Reset() {
 	*x = SendResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[32]
+	mi := &file_millrace_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2078,7 +2249,7 @@ func (x *SendResponse) String() string {
 func (*SendResponse) ProtoMessage() {}
 
 func (x *SendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[32]
+	mi := &file_millrace_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2091,7 +2262,7 @@ func (x *SendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendResponse.ProtoReflect.Descriptor instead.
 func (*SendResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SendResponse) GetSent() uint64 {
@@ -2107,8 +2278,13 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"\x17millrace/v1/admin.proto\x12\vmillrace.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19millrace/v1/message.proto\x1a\x1amillrace/v1/topology.proto\"G\n" +
 	"\x0eDeclareRequest\x125\n" +
-	"\aobjects\x18\x01 \x03(\v2\x1b.millrace.v1.TopologyObjectR\aobjects\"\x11\n" +
-	"\x0fDeclareResponse\"C\n" +
+	"\aobjects\x18\x01 \x03(\v2\x1b.millrace.v1.TopologyObjectR\aobjects\"C\n" +
+	"\x0fDeclareResponse\x120\n" +
+	"\bwarnings\x18( \x03(\v2\x14.millrace.v1.WarningR\bwarnings\"U\n" +
+	"\aWarning\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\"C\n" +
 	"\rDeleteRequest\x12\x1c\n" +
 	"\taddresses\x18\x01 \x03(\tR\taddresses\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\"*\n" +
@@ -2119,8 +2295,15 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\aremoved\x18\x02 \x03(\v2\x19.millrace.v1.QueueBindingR\aremoved\"T\n" +
 	"\fQueueBinding\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12.\n" +
-	"\abinding\x18\x02 \x01(\v2\x14.millrace.v1.BindingR\abinding\"\x0e\n" +
-	"\fBindResponse\"-\n" +
+	"\abinding\x18\x02 \x01(\v2\x14.millrace.v1.BindingR\abinding\"o\n" +
+	"\fBindResponse\x120\n" +
+	"\bwarnings\x18( \x03(\v2\x14.millrace.v1.WarningR\bwarnings\x12-\n" +
+	"\areplays\x18) \x03(\v2\x13.millrace.v1.ReplayR\areplays\"b\n" +
+	"\x06Replay\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x14\n" +
+	"\x05topic\x18\x02 \x01(\tR\x05topic\x12\x1f\n" +
+	"\bmessages\x18\x03 \x01(\x04H\x00R\bmessages\x88\x01\x01B\v\n" +
+	"\t_messages\"-\n" +
 	"\rQuotasRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"N\n" +
 	"\x0eQuotasResponse\x12<\n" +
@@ -2190,7 +2373,7 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\bmessages\x18\x02 \x01(\x04R\bmessages\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\"+\n" +
 	"\x0fDescribeRequest\x12\x18\n" +
-	"\aaddress\x18\x01 \x01(\tR\aaddress\"\xe1\x02\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\"\xd6\x03\n" +
 	"\x10DescribeResponse\x12.\n" +
 	"\asummary\x18\x01 \x01(\v2\x14.millrace.v1.SummaryR\asummary\x127\n" +
 	"\bdeclared\x18\x02 \x01(\v2\x1b.millrace.v1.TopologyObjectR\bdeclared\x127\n" +
@@ -2200,7 +2383,9 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"partitions\x18\x05 \x03(\v2\x1a.millrace.v1.PartitionInfoR\n" +
 	"partitions\x129\n" +
 	"\tcondition\x18\n" +
-	" \x01(\v2\x1b.millrace.v1.QueueConditionR\tcondition\"s\n" +
+	" \x01(\v2\x1b.millrace.v1.QueueConditionR\tcondition\x12A\n" +
+	"\x11declared_bindings\x18( \x03(\v2\x14.millrace.v1.BindingR\x10declaredBindings\x120\n" +
+	"\bwarnings\x18) \x03(\v2\x14.millrace.v1.WarningR\bwarnings\"s\n" +
 	"\x0eQueueCondition\x12+\n" +
 	"\x06paused\x18\x01 \x01(\x0e2\x13.millrace.v1.PausedR\x06paused\x12\x18\n" +
 	"\ablocked\x18\x02 \x01(\x04R\ablocked\x12\x1a\n" +
@@ -2278,104 +2463,111 @@ func file_millrace_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_millrace_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_millrace_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_millrace_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_millrace_v1_admin_proto_goTypes = []any{
 	(ListRequest_Kind)(0),         // 0: millrace.v1.ListRequest.Kind
 	(*DeclareRequest)(nil),        // 1: millrace.v1.DeclareRequest
 	(*DeclareResponse)(nil),       // 2: millrace.v1.DeclareResponse
-	(*DeleteRequest)(nil),         // 3: millrace.v1.DeleteRequest
-	(*DeleteResponse)(nil),        // 4: millrace.v1.DeleteResponse
-	(*BindRequest)(nil),           // 5: millrace.v1.BindRequest
-	(*QueueBinding)(nil),          // 6: millrace.v1.QueueBinding
-	(*BindResponse)(nil),          // 7: millrace.v1.BindResponse
-	(*QuotasRequest)(nil),         // 8: millrace.v1.QuotasRequest
-	(*QuotasResponse)(nil),        // 9: millrace.v1.QuotasResponse
-	(*NamespaceQuotas)(nil),       // 10: millrace.v1.NamespaceQuotas
-	(*QuotaLevel)(nil),            // 11: millrace.v1.QuotaLevel
-	(*ListRequest)(nil),           // 12: millrace.v1.ListRequest
-	(*ListResponse)(nil),          // 13: millrace.v1.ListResponse
-	(*Summary)(nil),               // 14: millrace.v1.Summary
-	(*QueueStats)(nil),            // 15: millrace.v1.QueueStats
-	(*RemovedMessages)(nil),       // 16: millrace.v1.RemovedMessages
-	(*TopicStats)(nil),            // 17: millrace.v1.TopicStats
-	(*DescribeRequest)(nil),       // 18: millrace.v1.DescribeRequest
-	(*DescribeResponse)(nil),      // 19: millrace.v1.DescribeResponse
-	(*QueueCondition)(nil),        // 20: millrace.v1.QueueCondition
-	(*ConsumerInfo)(nil),          // 21: millrace.v1.ConsumerInfo
-	(*BindingInfo)(nil),           // 22: millrace.v1.BindingInfo
-	(*PartitionInfo)(nil),         // 23: millrace.v1.PartitionInfo
-	(*PurgeRequest)(nil),          // 24: millrace.v1.PurgeRequest
-	(*PurgeResponse)(nil),         // 25: millrace.v1.PurgeResponse
-	(*PauseRequest)(nil),          // 26: millrace.v1.PauseRequest
-	(*PauseResponse)(nil),         // 27: millrace.v1.PauseResponse
-	(*CancelRequest)(nil),         // 28: millrace.v1.CancelRequest
-	(*CancelResponse)(nil),        // 29: millrace.v1.CancelResponse
-	(*RetryRequest)(nil),          // 30: millrace.v1.RetryRequest
-	(*RetryResponse)(nil),         // 31: millrace.v1.RetryResponse
-	(*SendRequest)(nil),           // 32: millrace.v1.SendRequest
-	(*SendResponse)(nil),          // 33: millrace.v1.SendResponse
-	(*TopologyObject)(nil),        // 34: millrace.v1.TopologyObject
-	(*Binding)(nil),               // 35: millrace.v1.Binding
-	(DeclaredBy)(0),               // 36: millrace.v1.DeclaredBy
-	(*timestamppb.Timestamp)(nil), // 37: google.protobuf.Timestamp
-	(Paused)(0),                   // 38: millrace.v1.Paused
-	(*OffsetRange)(nil),           // 39: millrace.v1.OffsetRange
+	(*Warning)(nil),               // 3: millrace.v1.Warning
+	(*DeleteRequest)(nil),         // 4: millrace.v1.DeleteRequest
+	(*DeleteResponse)(nil),        // 5: millrace.v1.DeleteResponse
+	(*BindRequest)(nil),           // 6: millrace.v1.BindRequest
+	(*QueueBinding)(nil),          // 7: millrace.v1.QueueBinding
+	(*BindResponse)(nil),          // 8: millrace.v1.BindResponse
+	(*Replay)(nil),                // 9: millrace.v1.Replay
+	(*QuotasRequest)(nil),         // 10: millrace.v1.QuotasRequest
+	(*QuotasResponse)(nil),        // 11: millrace.v1.QuotasResponse
+	(*NamespaceQuotas)(nil),       // 12: millrace.v1.NamespaceQuotas
+	(*QuotaLevel)(nil),            // 13: millrace.v1.QuotaLevel
+	(*ListRequest)(nil),           // 14: millrace.v1.ListRequest
+	(*ListResponse)(nil),          // 15: millrace.v1.ListResponse
+	(*Summary)(nil),               // 16: millrace.v1.Summary
+	(*QueueStats)(nil),            // 17: millrace.v1.QueueStats
+	(*RemovedMessages)(nil),       // 18: millrace.v1.RemovedMessages
+	(*TopicStats)(nil),            // 19: millrace.v1.TopicStats
+	(*DescribeRequest)(nil),       // 20: millrace.v1.DescribeRequest
+	(*DescribeResponse)(nil),      // 21: millrace.v1.DescribeResponse
+	(*QueueCondition)(nil),        // 22: millrace.v1.QueueCondition
+	(*ConsumerInfo)(nil),          // 23: millrace.v1.ConsumerInfo
+	(*BindingInfo)(nil),           // 24: millrace.v1.BindingInfo
+	(*PartitionInfo)(nil),         // 25: millrace.v1.PartitionInfo
+	(*PurgeRequest)(nil),          // 26: millrace.v1.PurgeRequest
+	(*PurgeResponse)(nil),         // 27: millrace.v1.PurgeResponse
+	(*PauseRequest)(nil),          // 28: millrace.v1.PauseRequest
+	(*PauseResponse)(nil),         // 29: millrace.v1.PauseResponse
+	(*CancelRequest)(nil),         // 30: millrace.v1.CancelRequest
+	(*CancelResponse)(nil),        // 31: millrace.v1.CancelResponse
+	(*RetryRequest)(nil),          // 32: millrace.v1.RetryRequest
+	(*RetryResponse)(nil),         // 33: millrace.v1.RetryResponse
+	(*SendRequest)(nil),           // 34: millrace.v1.SendRequest
+	(*SendResponse)(nil),          // 35: millrace.v1.SendResponse
+	(*TopologyObject)(nil),        // 36: millrace.v1.TopologyObject
+	(*Binding)(nil),               // 37: millrace.v1.Binding
+	(DeclaredBy)(0),               // 38: millrace.v1.DeclaredBy
+	(*timestamppb.Timestamp)(nil), // 39: google.protobuf.Timestamp
+	(Paused)(0),                   // 40: millrace.v1.Paused
+	(*OffsetRange)(nil),           // 41: millrace.v1.OffsetRange
 }
 var file_millrace_v1_admin_proto_depIdxs = []int32{
-	34, // 0: millrace.v1.DeclareRequest.objects:type_name -> millrace.v1.TopologyObject
-	6,  // 1: millrace.v1.BindRequest.bindings:type_name -> millrace.v1.QueueBinding
-	6,  // 2: millrace.v1.BindRequest.removed:type_name -> millrace.v1.QueueBinding
-	35, // 3: millrace.v1.QueueBinding.binding:type_name -> millrace.v1.Binding
-	10, // 4: millrace.v1.QuotasResponse.namespaces:type_name -> millrace.v1.NamespaceQuotas
-	11, // 5: millrace.v1.NamespaceQuotas.bytes:type_name -> millrace.v1.QuotaLevel
-	11, // 6: millrace.v1.NamespaceQuotas.messages_per_second:type_name -> millrace.v1.QuotaLevel
-	11, // 7: millrace.v1.NamespaceQuotas.connections:type_name -> millrace.v1.QuotaLevel
-	0,  // 8: millrace.v1.ListRequest.kind:type_name -> millrace.v1.ListRequest.Kind
-	14, // 9: millrace.v1.ListResponse.items:type_name -> millrace.v1.Summary
-	15, // 10: millrace.v1.Summary.queue:type_name -> millrace.v1.QueueStats
-	17, // 11: millrace.v1.Summary.topic:type_name -> millrace.v1.TopicStats
-	36, // 12: millrace.v1.Summary.declared_by:type_name -> millrace.v1.DeclaredBy
-	35, // 13: millrace.v1.Summary.client_bindings:type_name -> millrace.v1.Binding
-	34, // 14: millrace.v1.Summary.declared:type_name -> millrace.v1.TopologyObject
-	37, // 15: millrace.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
-	16, // 16: millrace.v1.QueueStats.removed:type_name -> millrace.v1.RemovedMessages
-	14, // 17: millrace.v1.DescribeResponse.summary:type_name -> millrace.v1.Summary
-	34, // 18: millrace.v1.DescribeResponse.declared:type_name -> millrace.v1.TopologyObject
-	21, // 19: millrace.v1.DescribeResponse.consumers:type_name -> millrace.v1.ConsumerInfo
-	22, // 20: millrace.v1.DescribeResponse.bindings:type_name -> millrace.v1.BindingInfo
-	23, // 21: millrace.v1.DescribeResponse.partitions:type_name -> millrace.v1.PartitionInfo
-	20, // 22: millrace.v1.DescribeResponse.condition:type_name -> millrace.v1.QueueCondition
-	38, // 23: millrace.v1.QueueCondition.paused:type_name -> millrace.v1.Paused
-	39, // 24: millrace.v1.PartitionInfo.offsets:type_name -> millrace.v1.OffsetRange
-	37, // 25: millrace.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
-	38, // 26: millrace.v1.PauseRequest.paused:type_name -> millrace.v1.Paused
-	12, // 27: millrace.v1.Admin.List:input_type -> millrace.v1.ListRequest
-	18, // 28: millrace.v1.Admin.Describe:input_type -> millrace.v1.DescribeRequest
-	1,  // 29: millrace.v1.Admin.Declare:input_type -> millrace.v1.DeclareRequest
-	3,  // 30: millrace.v1.Admin.Delete:input_type -> millrace.v1.DeleteRequest
-	5,  // 31: millrace.v1.Admin.Bind:input_type -> millrace.v1.BindRequest
-	8,  // 32: millrace.v1.Admin.Quotas:input_type -> millrace.v1.QuotasRequest
-	24, // 33: millrace.v1.Queues.Purge:input_type -> millrace.v1.PurgeRequest
-	26, // 34: millrace.v1.Queues.Pause:input_type -> millrace.v1.PauseRequest
-	28, // 35: millrace.v1.Queues.Cancel:input_type -> millrace.v1.CancelRequest
-	30, // 36: millrace.v1.Queues.Retry:input_type -> millrace.v1.RetryRequest
-	32, // 37: millrace.v1.Queues.Send:input_type -> millrace.v1.SendRequest
-	13, // 38: millrace.v1.Admin.List:output_type -> millrace.v1.ListResponse
-	19, // 39: millrace.v1.Admin.Describe:output_type -> millrace.v1.DescribeResponse
-	2,  // 40: millrace.v1.Admin.Declare:output_type -> millrace.v1.DeclareResponse
-	4,  // 41: millrace.v1.Admin.Delete:output_type -> millrace.v1.DeleteResponse
-	7,  // 42: millrace.v1.Admin.Bind:output_type -> millrace.v1.BindResponse
-	9,  // 43: millrace.v1.Admin.Quotas:output_type -> millrace.v1.QuotasResponse
-	25, // 44: millrace.v1.Queues.Purge:output_type -> millrace.v1.PurgeResponse
-	27, // 45: millrace.v1.Queues.Pause:output_type -> millrace.v1.PauseResponse
-	29, // 46: millrace.v1.Queues.Cancel:output_type -> millrace.v1.CancelResponse
-	31, // 47: millrace.v1.Queues.Retry:output_type -> millrace.v1.RetryResponse
-	33, // 48: millrace.v1.Queues.Send:output_type -> millrace.v1.SendResponse
-	38, // [38:49] is the sub-list for method output_type
-	27, // [27:38] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	36, // 0: millrace.v1.DeclareRequest.objects:type_name -> millrace.v1.TopologyObject
+	3,  // 1: millrace.v1.DeclareResponse.warnings:type_name -> millrace.v1.Warning
+	7,  // 2: millrace.v1.BindRequest.bindings:type_name -> millrace.v1.QueueBinding
+	7,  // 3: millrace.v1.BindRequest.removed:type_name -> millrace.v1.QueueBinding
+	37, // 4: millrace.v1.QueueBinding.binding:type_name -> millrace.v1.Binding
+	3,  // 5: millrace.v1.BindResponse.warnings:type_name -> millrace.v1.Warning
+	9,  // 6: millrace.v1.BindResponse.replays:type_name -> millrace.v1.Replay
+	12, // 7: millrace.v1.QuotasResponse.namespaces:type_name -> millrace.v1.NamespaceQuotas
+	13, // 8: millrace.v1.NamespaceQuotas.bytes:type_name -> millrace.v1.QuotaLevel
+	13, // 9: millrace.v1.NamespaceQuotas.messages_per_second:type_name -> millrace.v1.QuotaLevel
+	13, // 10: millrace.v1.NamespaceQuotas.connections:type_name -> millrace.v1.QuotaLevel
+	0,  // 11: millrace.v1.ListRequest.kind:type_name -> millrace.v1.ListRequest.Kind
+	16, // 12: millrace.v1.ListResponse.items:type_name -> millrace.v1.Summary
+	17, // 13: millrace.v1.Summary.queue:type_name -> millrace.v1.QueueStats
+	19, // 14: millrace.v1.Summary.topic:type_name -> millrace.v1.TopicStats
+	38, // 15: millrace.v1.Summary.declared_by:type_name -> millrace.v1.DeclaredBy
+	37, // 16: millrace.v1.Summary.client_bindings:type_name -> millrace.v1.Binding
+	36, // 17: millrace.v1.Summary.declared:type_name -> millrace.v1.TopologyObject
+	39, // 18: millrace.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
+	18, // 19: millrace.v1.QueueStats.removed:type_name -> millrace.v1.RemovedMessages
+	16, // 20: millrace.v1.DescribeResponse.summary:type_name -> millrace.v1.Summary
+	36, // 21: millrace.v1.DescribeResponse.declared:type_name -> millrace.v1.TopologyObject
+	23, // 22: millrace.v1.DescribeResponse.consumers:type_name -> millrace.v1.ConsumerInfo
+	24, // 23: millrace.v1.DescribeResponse.bindings:type_name -> millrace.v1.BindingInfo
+	25, // 24: millrace.v1.DescribeResponse.partitions:type_name -> millrace.v1.PartitionInfo
+	22, // 25: millrace.v1.DescribeResponse.condition:type_name -> millrace.v1.QueueCondition
+	37, // 26: millrace.v1.DescribeResponse.declared_bindings:type_name -> millrace.v1.Binding
+	3,  // 27: millrace.v1.DescribeResponse.warnings:type_name -> millrace.v1.Warning
+	40, // 28: millrace.v1.QueueCondition.paused:type_name -> millrace.v1.Paused
+	41, // 29: millrace.v1.PartitionInfo.offsets:type_name -> millrace.v1.OffsetRange
+	39, // 30: millrace.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
+	40, // 31: millrace.v1.PauseRequest.paused:type_name -> millrace.v1.Paused
+	14, // 32: millrace.v1.Admin.List:input_type -> millrace.v1.ListRequest
+	20, // 33: millrace.v1.Admin.Describe:input_type -> millrace.v1.DescribeRequest
+	1,  // 34: millrace.v1.Admin.Declare:input_type -> millrace.v1.DeclareRequest
+	4,  // 35: millrace.v1.Admin.Delete:input_type -> millrace.v1.DeleteRequest
+	6,  // 36: millrace.v1.Admin.Bind:input_type -> millrace.v1.BindRequest
+	10, // 37: millrace.v1.Admin.Quotas:input_type -> millrace.v1.QuotasRequest
+	26, // 38: millrace.v1.Queues.Purge:input_type -> millrace.v1.PurgeRequest
+	28, // 39: millrace.v1.Queues.Pause:input_type -> millrace.v1.PauseRequest
+	30, // 40: millrace.v1.Queues.Cancel:input_type -> millrace.v1.CancelRequest
+	32, // 41: millrace.v1.Queues.Retry:input_type -> millrace.v1.RetryRequest
+	34, // 42: millrace.v1.Queues.Send:input_type -> millrace.v1.SendRequest
+	15, // 43: millrace.v1.Admin.List:output_type -> millrace.v1.ListResponse
+	21, // 44: millrace.v1.Admin.Describe:output_type -> millrace.v1.DescribeResponse
+	2,  // 45: millrace.v1.Admin.Declare:output_type -> millrace.v1.DeclareResponse
+	5,  // 46: millrace.v1.Admin.Delete:output_type -> millrace.v1.DeleteResponse
+	8,  // 47: millrace.v1.Admin.Bind:output_type -> millrace.v1.BindResponse
+	11, // 48: millrace.v1.Admin.Quotas:output_type -> millrace.v1.QuotasResponse
+	27, // 49: millrace.v1.Queues.Purge:output_type -> millrace.v1.PurgeResponse
+	29, // 50: millrace.v1.Queues.Pause:output_type -> millrace.v1.PauseResponse
+	31, // 51: millrace.v1.Queues.Cancel:output_type -> millrace.v1.CancelResponse
+	33, // 52: millrace.v1.Queues.Retry:output_type -> millrace.v1.RetryResponse
+	35, // 53: millrace.v1.Queues.Send:output_type -> millrace.v1.SendResponse
+	43, // [43:54] is the sub-list for method output_type
+	32, // [32:43] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_millrace_v1_admin_proto_init() }
@@ -2385,8 +2577,9 @@ func file_millrace_v1_admin_proto_init() {
 	}
 	file_millrace_v1_message_proto_init()
 	file_millrace_v1_topology_proto_init()
-	file_millrace_v1_admin_proto_msgTypes[10].OneofWrappers = []any{}
-	file_millrace_v1_admin_proto_msgTypes[13].OneofWrappers = []any{
+	file_millrace_v1_admin_proto_msgTypes[8].OneofWrappers = []any{}
+	file_millrace_v1_admin_proto_msgTypes[12].OneofWrappers = []any{}
+	file_millrace_v1_admin_proto_msgTypes[15].OneofWrappers = []any{
 		(*Summary_Queue)(nil),
 		(*Summary_Topic)(nil),
 	}
@@ -2396,7 +2589,7 @@ func file_millrace_v1_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_admin_proto_rawDesc), len(file_millrace_v1_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   33,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -220,7 +220,10 @@ type Delivery struct {
 	EnqueuedAt *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=enqueued_at,json=enqueuedAt,proto3" json:"enqueued_at,omitempty"`
 	// Time from the sending of this frame to the end of the lease; unset if the lease has no time
 	// limit.
-	Lease         *durationpb.Duration `protobuf:"bytes,7,opt,name=lease,proto3" json:"lease,omitempty"`
+	Lease *durationpb.Duration `protobuf:"bytes,7,opt,name=lease,proto3" json:"lease,omitempty"`
+	// Time from the sending of this frame until the message expires; unset if it never does. A client
+	// that has not begun to handle the message by then releases it.
+	TimeLeft      *durationpb.Duration `protobuf:"bytes,40,opt,name=time_left,json=timeLeft,proto3" json:"time_left,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -300,6 +303,13 @@ func (x *Delivery) GetEnqueuedAt() *timestamppb.Timestamp {
 func (x *Delivery) GetLease() *durationpb.Duration {
 	if x != nil {
 		return x.Lease
+	}
+	return nil
+}
+
+func (x *Delivery) GetTimeLeft() *durationpb.Duration {
+	if x != nil {
+		return x.TimeLeft
 	}
 	return nil
 }
@@ -1743,7 +1753,7 @@ var File_millrace_v1_consumer_proto protoreflect.FileDescriptor
 
 const file_millrace_v1_consumer_proto_rawDesc = "" +
 	"\n" +
-	"\x1amillrace/v1/consumer.proto\x12\vmillrace.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17millrace/v1/error.proto\x1a\x19millrace/v1/message.proto\x1a\x1bmillrace/v1/publisher.proto\"\x8a\x02\n" +
+	"\x1amillrace/v1/consumer.proto\x12\vmillrace.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17millrace/v1/error.proto\x1a\x19millrace/v1/message.proto\x1a\x1bmillrace/v1/publisher.proto\"\xc2\x02\n" +
 	"\bDelivery\x12.\n" +
 	"\amessage\x18\x01 \x01(\v2\x14.millrace.v1.MessageR\amessage\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x16\n" +
@@ -1752,7 +1762,8 @@ const file_millrace_v1_consumer_proto_rawDesc = "" +
 	"\bacquired\x18\x05 \x01(\rR\bacquired\x12;\n" +
 	"\venqueued_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"enqueuedAt\x12/\n" +
-	"\x05lease\x18\a \x01(\v2\x19.google.protobuf.DurationR\x05lease\"\xc4\x02\n" +
+	"\x05lease\x18\a \x01(\v2\x19.google.protobuf.DurationR\x05lease\x126\n" +
+	"\ttime_left\x18( \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\"\xc4\x02\n" +
 	"\fConsumeFrame\x12.\n" +
 	"\x04open\x18\x01 \x01(\v2\x18.millrace.v1.ConsumeOpenH\x00R\x04open\x124\n" +
 	"\x06credit\x18\x02 \x01(\v2\x1a.millrace.v1.ConsumeCreditH\x00R\x06credit\x122\n" +
@@ -1932,50 +1943,51 @@ var file_millrace_v1_consumer_proto_depIdxs = []int32{
 	25, // 0: millrace.v1.Delivery.message:type_name -> millrace.v1.Message
 	26, // 1: millrace.v1.Delivery.enqueued_at:type_name -> google.protobuf.Timestamp
 	27, // 2: millrace.v1.Delivery.lease:type_name -> google.protobuf.Duration
-	5,  // 3: millrace.v1.ConsumeFrame.open:type_name -> millrace.v1.ConsumeOpen
-	6,  // 4: millrace.v1.ConsumeFrame.credit:type_name -> millrace.v1.ConsumeCredit
-	8,  // 5: millrace.v1.ConsumeFrame.settle:type_name -> millrace.v1.SettleBatch
-	11, // 6: millrace.v1.ConsumeFrame.pong:type_name -> millrace.v1.Pong
-	12, // 7: millrace.v1.ConsumeFrame.close:type_name -> millrace.v1.ConsumeClose
-	6,  // 8: millrace.v1.ConsumeOpen.credit:type_name -> millrace.v1.ConsumeCredit
-	27, // 9: millrace.v1.ConsumeOpen.lease:type_name -> google.protobuf.Duration
-	1,  // 10: millrace.v1.Settlement.outcome:type_name -> millrace.v1.Settlement.Outcome
-	27, // 11: millrace.v1.Settlement.delay:type_name -> google.protobuf.Duration
-	27, // 12: millrace.v1.Settlement.lease:type_name -> google.protobuf.Duration
-	7,  // 13: millrace.v1.SettleBatch.settlements:type_name -> millrace.v1.Settlement
-	10, // 14: millrace.v1.SettleResults.refused:type_name -> millrace.v1.SettleRefusal
-	28, // 15: millrace.v1.SettleRefusal.error:type_name -> millrace.v1.Error
-	14, // 16: millrace.v1.ConsumeReply.opened:type_name -> millrace.v1.ConsumeOpened
-	15, // 17: millrace.v1.ConsumeReply.deliveries:type_name -> millrace.v1.Deliveries
-	9,  // 18: millrace.v1.ConsumeReply.results:type_name -> millrace.v1.SettleResults
-	16, // 19: millrace.v1.ConsumeReply.ping:type_name -> millrace.v1.Ping
-	17, // 20: millrace.v1.ConsumeReply.lost:type_name -> millrace.v1.LeasesLost
-	29, // 21: millrace.v1.ConsumeReply.drain:type_name -> millrace.v1.Drain
-	27, // 22: millrace.v1.ConsumeOpened.session_ttl:type_name -> google.protobuf.Duration
-	3,  // 23: millrace.v1.Deliveries.deliveries:type_name -> millrace.v1.Delivery
-	27, // 24: millrace.v1.ReceiveRequest.wait:type_name -> google.protobuf.Duration
-	27, // 25: millrace.v1.ReceiveRequest.lease:type_name -> google.protobuf.Duration
-	0,  // 26: millrace.v1.ReceiveRequest.failure_policy:type_name -> millrace.v1.FailurePolicy
-	3,  // 27: millrace.v1.ReceiveResponse.deliveries:type_name -> millrace.v1.Delivery
-	7,  // 28: millrace.v1.SettleRequest.settlements:type_name -> millrace.v1.Settlement
-	10, // 29: millrace.v1.SettleResponse.refused:type_name -> millrace.v1.SettleRefusal
-	24, // 30: millrace.v1.PeekResponse.messages:type_name -> millrace.v1.PeekedMessage
-	25, // 31: millrace.v1.PeekedMessage.message:type_name -> millrace.v1.Message
-	2,  // 32: millrace.v1.PeekedMessage.state:type_name -> millrace.v1.PeekedMessage.State
-	26, // 33: millrace.v1.PeekedMessage.enqueued_at:type_name -> google.protobuf.Timestamp
-	4,  // 34: millrace.v1.Consumer.Consume:input_type -> millrace.v1.ConsumeFrame
-	18, // 35: millrace.v1.Consumer.Receive:input_type -> millrace.v1.ReceiveRequest
-	20, // 36: millrace.v1.Consumer.Settle:input_type -> millrace.v1.SettleRequest
-	22, // 37: millrace.v1.Consumer.Peek:input_type -> millrace.v1.PeekRequest
-	13, // 38: millrace.v1.Consumer.Consume:output_type -> millrace.v1.ConsumeReply
-	19, // 39: millrace.v1.Consumer.Receive:output_type -> millrace.v1.ReceiveResponse
-	21, // 40: millrace.v1.Consumer.Settle:output_type -> millrace.v1.SettleResponse
-	23, // 41: millrace.v1.Consumer.Peek:output_type -> millrace.v1.PeekResponse
-	38, // [38:42] is the sub-list for method output_type
-	34, // [34:38] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	27, // 3: millrace.v1.Delivery.time_left:type_name -> google.protobuf.Duration
+	5,  // 4: millrace.v1.ConsumeFrame.open:type_name -> millrace.v1.ConsumeOpen
+	6,  // 5: millrace.v1.ConsumeFrame.credit:type_name -> millrace.v1.ConsumeCredit
+	8,  // 6: millrace.v1.ConsumeFrame.settle:type_name -> millrace.v1.SettleBatch
+	11, // 7: millrace.v1.ConsumeFrame.pong:type_name -> millrace.v1.Pong
+	12, // 8: millrace.v1.ConsumeFrame.close:type_name -> millrace.v1.ConsumeClose
+	6,  // 9: millrace.v1.ConsumeOpen.credit:type_name -> millrace.v1.ConsumeCredit
+	27, // 10: millrace.v1.ConsumeOpen.lease:type_name -> google.protobuf.Duration
+	1,  // 11: millrace.v1.Settlement.outcome:type_name -> millrace.v1.Settlement.Outcome
+	27, // 12: millrace.v1.Settlement.delay:type_name -> google.protobuf.Duration
+	27, // 13: millrace.v1.Settlement.lease:type_name -> google.protobuf.Duration
+	7,  // 14: millrace.v1.SettleBatch.settlements:type_name -> millrace.v1.Settlement
+	10, // 15: millrace.v1.SettleResults.refused:type_name -> millrace.v1.SettleRefusal
+	28, // 16: millrace.v1.SettleRefusal.error:type_name -> millrace.v1.Error
+	14, // 17: millrace.v1.ConsumeReply.opened:type_name -> millrace.v1.ConsumeOpened
+	15, // 18: millrace.v1.ConsumeReply.deliveries:type_name -> millrace.v1.Deliveries
+	9,  // 19: millrace.v1.ConsumeReply.results:type_name -> millrace.v1.SettleResults
+	16, // 20: millrace.v1.ConsumeReply.ping:type_name -> millrace.v1.Ping
+	17, // 21: millrace.v1.ConsumeReply.lost:type_name -> millrace.v1.LeasesLost
+	29, // 22: millrace.v1.ConsumeReply.drain:type_name -> millrace.v1.Drain
+	27, // 23: millrace.v1.ConsumeOpened.session_ttl:type_name -> google.protobuf.Duration
+	3,  // 24: millrace.v1.Deliveries.deliveries:type_name -> millrace.v1.Delivery
+	27, // 25: millrace.v1.ReceiveRequest.wait:type_name -> google.protobuf.Duration
+	27, // 26: millrace.v1.ReceiveRequest.lease:type_name -> google.protobuf.Duration
+	0,  // 27: millrace.v1.ReceiveRequest.failure_policy:type_name -> millrace.v1.FailurePolicy
+	3,  // 28: millrace.v1.ReceiveResponse.deliveries:type_name -> millrace.v1.Delivery
+	7,  // 29: millrace.v1.SettleRequest.settlements:type_name -> millrace.v1.Settlement
+	10, // 30: millrace.v1.SettleResponse.refused:type_name -> millrace.v1.SettleRefusal
+	24, // 31: millrace.v1.PeekResponse.messages:type_name -> millrace.v1.PeekedMessage
+	25, // 32: millrace.v1.PeekedMessage.message:type_name -> millrace.v1.Message
+	2,  // 33: millrace.v1.PeekedMessage.state:type_name -> millrace.v1.PeekedMessage.State
+	26, // 34: millrace.v1.PeekedMessage.enqueued_at:type_name -> google.protobuf.Timestamp
+	4,  // 35: millrace.v1.Consumer.Consume:input_type -> millrace.v1.ConsumeFrame
+	18, // 36: millrace.v1.Consumer.Receive:input_type -> millrace.v1.ReceiveRequest
+	20, // 37: millrace.v1.Consumer.Settle:input_type -> millrace.v1.SettleRequest
+	22, // 38: millrace.v1.Consumer.Peek:input_type -> millrace.v1.PeekRequest
+	13, // 39: millrace.v1.Consumer.Consume:output_type -> millrace.v1.ConsumeReply
+	19, // 40: millrace.v1.Consumer.Receive:output_type -> millrace.v1.ReceiveResponse
+	21, // 41: millrace.v1.Consumer.Settle:output_type -> millrace.v1.SettleResponse
+	23, // 42: millrace.v1.Consumer.Peek:output_type -> millrace.v1.PeekResponse
+	39, // [39:43] is the sub-list for method output_type
+	35, // [35:39] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_millrace_v1_consumer_proto_init() }

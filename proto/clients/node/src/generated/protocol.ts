@@ -772,6 +772,7 @@ export interface Delivery {
   acquired: number;
   enqueuedAt: Timestamp | undefined;
   lease: Duration | undefined;
+  timeLeft: Duration | undefined;
 }
 
 export function readDelivery(from: Reader, end: number): Delivery {
@@ -783,6 +784,7 @@ export function readDelivery(from: Reader, end: number): Delivery {
     acquired: 0,
     enqueuedAt: undefined,
     lease: undefined,
+    timeLeft: undefined,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -808,6 +810,9 @@ export function readDelivery(from: Reader, end: number): Delivery {
       case 58:
         made.lease = readDuration(from, from.end());
         break;
+      case 322:
+        made.timeLeft = readDuration(from, from.end());
+        break;
       default:
         from.skip(tag);
     }
@@ -817,6 +822,11 @@ export function readDelivery(from: Reader, end: number): Delivery {
 }
 
 export function writeDelivery(to: Writer, message: Draft<Delivery>): void {
+  if (message.timeLeft !== undefined) {
+    const before = to.length;
+    writeDuration(to, message.timeLeft);
+    to.nest(322, before);
+  }
   if (message.lease !== undefined) {
     const before = to.length;
     writeDuration(to, message.lease);

@@ -513,6 +513,7 @@ final class Protocol {
     int acquired;
     Instant enqueuedAt;
     Duration lease;
+    Duration timeLeft;
 
     static Delivery read(WireReader from, int end) {
       Delivery made = new Delivery();
@@ -526,6 +527,7 @@ final class Protocol {
           case 40 -> made.acquired = from.integer();
           case 50 -> made.enqueuedAt = from.instant();
           case 58 -> made.lease = from.duration();
+          case 322 -> made.timeLeft = from.duration();
           default -> from.skip(tag);
         }
       }
@@ -535,6 +537,9 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (timeLeft != null) {
+        to.duration(322, timeLeft);
+      }
       if (lease != null) {
         to.duration(58, lease);
       }

@@ -1,0 +1,53 @@
+//! Lists what a declaration refers to. The rights of a client, the warnings and the index of the
+//! catalogue all walk this list, so none of them can overlook a kind of reference.
+
+use alloc::vec::Vec;
+
+use millrace_types::Address;
+
+use super::declared::{DeclaredBinding, DeclaredSpec};
+
+/// Another object that a declaration names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reference<'a> {
+    /// The queue gets copies of the messages of this topic.
+    Source(&'a Address),
+    /// The queue sends its dead letters to this queue, and not to its implicit one.
+    DeadLetters(&'a Address),
+}
+
+impl<'a> Reference<'a> {
+    /// Address of the object that is referred to.
+    #[must_use]
+    pub const fn address(self) -> &'a Address {
+        match self {
+            Self::Source(address) | Self::DeadLetters(address) => address,
+        }
+    }
+}
+
+impl DeclaredBinding {
+    /// The object that the binding refers to.
+    #[must_use]
+    pub const fn reference(&self) -> Reference<'_> {
+        Reference::Source(&self.topic)
+    }
+}
+
+impl DeclaredSpec {
+    /// The objects that the declaration refers to, in order and without duplicates. `by_clients`
+    /// has the bindings that clients have added to it.
+    #[must_use]
+    pub fn references<'a>(&'a self, by_clients: &'a [DeclaredBinding]) -> Vec<Reference<'a>> {
+        let Self::Queue(queue) = self else {
+            return Vec::new();
+        };
+        let bindings = queue.bindings.iter().chain(by_clients);
+        let dead_letters = queue.dead_letter.queue.iter().map(Reference::DeadLetters);
+        let named = bindings.map(DeclaredBinding::reference).chain(dead_letters);
+        let mut named: Vec<_> = named.collect();
+        named.sort_unstable();
+        named.dedup();
+        named
+    }
+}

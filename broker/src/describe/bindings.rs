@@ -1,0 +1,66 @@
+//! Shows the bindings of a queue by owner, each with the start that counts for it.
+
+use millrace_proto::v1::topology_object::Spec;
+use millrace_proto::v1::{Binding, DescribeResponse, binding};
+use serde_json::{Value, json};
+
+use super::{FieldTable, or_none};
+use crate::table::table;
+
+/// Adds a table for the bindings of each owner.
+pub(super) fn add(fields: &mut FieldTable, described: &DescribeResponse) {
+    let (declared, by_clients) = (declared(described), by_clients(described));
+    for (name, bindings) in [("Bindings", declared), ("Bindings by clients", by_clients)] {
+        let rows: Vec<_> = bindings.iter().map(row).collect();
+        if !rows.is_empty() {
+            let head = ["TOPIC", "PATTERN", "HEADERS", "START"];
+            fields.section(name, &table(&head, &rows));
+        }
+    }
+}
+
+/// The starts of all bindings, for the JSON output.
+pub(super) fn starts(described: &DescribeResponse) -> Value {
+    let all = declared(described).iter().chain(by_clients(described));
+    all.map(|it| json!({"topic": it.topic, "subject": it.pattern, "start": start(it)}))
+        .collect()
+}
+
+fn declared(described: &DescribeResponse) -> &[Binding] {
+    match described.declared.as_ref().and_then(|it| it.spec.as_ref()) {
+        // Brokers of version 0.2.0 only send the declaration.
+        Some(Spec::Queue(spec)) if described.declared_bindings.is_empty() => &spec.bindings,
+        _ => &described.declared_bindings,
+    }
+}
+
+fn by_clients(described: &DescribeResponse) -> &[Binding] {
+    let summary = described.summary.as_ref();
+    summary.map_or(&[], |summary| &summary.client_bindings)
+}
+
+fn row(binding: &Binding) -> Vec<String> {
+    let conditions = binding.headers.iter().map(|header| match &header.value {
+        Some(value) => format!("{}={value}", header.name),
+        None => header.name.clone(),
+    });
+    let joint = match binding.r#match() {
+        binding::Match::Any => " or ",
+        binding::Match::All | binding::Match::Unspecified => " and ",
+    };
+    let conditions = conditions.collect::<Vec<_>>().join(joint);
+    vec![
+        binding.topic.clone(),
+        binding.pattern.clone(),
+        or_none(&conditions),
+        start(binding),
+    ]
+}
+
+fn start(binding: &Binding) -> String {
+    match binding.start() {
+        binding::Start::Earliest => "Earliest".to_owned(),
+        binding::Start::Now => "Now".to_owned(),
+        binding::Start::At => binding.start_at.unwrap_or_default().to_string(),
+    }
+}
