@@ -42,8 +42,8 @@ struct QueueSettings {
     /// Time that a consumer has for a message before it is delivered again [default: 30s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     ack_deadline: Option<Duration>,
-    /// Failed deliveries after which a message becomes a dead letter [default: 20]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    /// Failed deliveries after which a message becomes a dead letter; 0: no limit [default: 20]
+    #[arg(long, value_name = "N")]
     max_deliveries: Option<u32>,
     /// Refuse new messages when the queue holds this many [default: no limit]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -115,7 +115,11 @@ impl Args {
         } = &self.queue;
         let delivery = queue_spec::Delivery {
             ack_deadline: ack_deadline.map(span),
-            max_deliveries: max_deliveries.unwrap_or(0),
+            max_deliveries: match max_deliveries {
+                None => 0,
+                Some(0) => millrace_proto::DELIVERIES_UNLIMITED,
+                Some(limit) => *limit,
+            },
             ..queue_spec::Delivery::default()
         };
         let limits = QueueLimits {

@@ -199,7 +199,10 @@ fn queue(fields: &mut FieldTable, spec: &QueueSpec) {
     if let Some(delivery) = &spec.delivery {
         fields.add("Ack deadline", wire_span(delivery.ack_deadline.as_ref()));
         fields.add("Max in flight", delivery.max_in_flight);
-        fields.add("Max deliveries", delivery.max_deliveries);
+        match delivery.max_deliveries {
+            millrace_proto::DELIVERIES_UNLIMITED => fields.add("Max deliveries", "no limit"),
+            limit => fields.add("Max deliveries", limit),
+        }
         if let Some(backoff) = &delivery.backoff {
             let (initial, max) = (backoff.initial.as_ref(), backoff.max.as_ref());
             let (whole, milli) = (backoff.factor_milli / 1000, backoff.factor_milli % 1000);

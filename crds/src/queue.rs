@@ -251,8 +251,9 @@ pub struct Delivery {
     pub max_in_flight: u32,
     /// Number of failed deliveries after which a message becomes a dead letter. 1 to 1000, default
     /// 20: with the default backoff, messages survive an outage of their consumers of one hour.
+    /// With 0, there is no limit.
     #[serde(default = "max_deliveries")]
-    #[schemars(range(min = 1, max = 1000))]
+    #[schemars(range(min = 0, max = 1000))]
     pub max_deliveries: u32,
     /// How long a failed message waits before it is delivered again.
     #[serde(default)]

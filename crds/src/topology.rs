@@ -281,7 +281,10 @@ fn delivery(delivery: &Delivery) -> Result<queue_spec::Delivery, CompileError> {
     Ok(queue_spec::Delivery {
         ack_deadline: duration("spec.delivery.ackDeadline", Some(&delivery.ack_deadline))?,
         max_in_flight: delivery.max_in_flight,
-        max_deliveries: delivery.max_deliveries,
+        max_deliveries: match delivery.max_deliveries {
+            0 => millrace_proto::DELIVERIES_UNLIMITED,
+            limit => limit,
+        },
         backoff: Some(backoff(&delivery.backoff)?),
     })
 }

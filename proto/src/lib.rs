@@ -25,3 +25,7 @@ pub mod peer;
 
 /// The encoded `FileDescriptorSet` of the public protocol, for gRPC reflection and tests.
 pub const DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptor.bin");
+
+/// The value of `QueueSpec.Delivery.max_deliveries` for a queue whose messages may fail any number
+/// of times. YAML and the command line say 0.
+pub const DELIVERIES_UNLIMITED: u32 = u32::MAX;

@@ -237,6 +237,14 @@ impl Consumer {
         }
     }
 
+    /// Reports that the client's connection is lost. With `FailurePolicy::Requeue`, the session
+    /// ends now: the messages that the client had are ready again at once, and each has failed.
+    /// With other policies, and while the queue has no leader or this node stops, the session ends
+    /// when its time to live is over.
+    pub fn vanished(self) {
+        self.client_gone();
+    }
+
     /// Ends the session. Its messages are released, which does not count as a failure.
     ///
     /// # Errors

@@ -64,7 +64,7 @@ pub use millrace_node::{
     Acknowledged, BindingFacts, ConsumerEvent, ConsumerFacts, Credit, DeclaredBy, Deletion,
     Delivered, Description, FailurePolicy, Handover, List, Listed, MESSAGES_MAX, Map, MapChanges,
     NodeAddress, OpenConsumer, PartitionFacts, Paused, Peek, PeekAnswer, Peeked, PeekedState,
-    Position, QueueCondition, QueueFacts, Read, ReadAnswer, Receive, Record, Resume, SettleResults,
-    SettleTag, Summary, SummaryKind, Taken, TopicFacts, WAIT_MAX, Warning,
+    Position, QueueCondition, QueueFacts, RETRY_DELAY_MS_MAX, Read, ReadAnswer, Receive, Record,
+    Resume, SettleResults, SettleTag, Summary, SummaryKind, Taken, TopicFacts, WAIT_MAX, Warning,
 };
 pub use millrace_node::{Exit, ExitCounts, PurgeOptions};

@@ -4,9 +4,7 @@
 use std::time::{Duration, Instant};
 
 use millrace_access::Verb;
-use millrace_node::{
-    Broker, Delivered, FailurePolicy, Handover, Peek, PeekAnswer, Receive, SettleTag, WAIT_MAX,
-};
+use millrace_node::{Broker, Delivered, Handover, Peek, PeekAnswer, Receive, SettleTag, WAIT_MAX};
 use millrace_proto::v1;
 use millrace_types::{Address, Refusal};
 
@@ -60,7 +58,7 @@ impl Cluster {
         let right = (&[Verb::Consume][..], receive.address.clone());
         let mut lapse = self.lapse(caller, Some(right));
         let caller = &self.admit(caller, Verb::Consume, &receive.address).await?;
-        let shard = self.broker().queue_shard(&receive.address).await?;
+        let shard = self.broker().receive_shard(&receive).await?;
         // Stop waiting before the caller's deadline. Otherwise, the call could lease messages for a
         // caller that has given up, and other consumers would lack them.
         let until = caller.left().map(|left| {
@@ -166,10 +164,7 @@ impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<F> {
             bytes_max: (*bytes_max).clamp(1, ANSWER_BYTES_MAX),
             wait: Some(wire::duration(self.wait_left())),
             lease: lease.map(wire::duration),
-            failure_policy: match policy {
-                FailurePolicy::Suspect => v1::FailurePolicy::Suspect.into(),
-                FailurePolicy::Count => v1::FailurePolicy::Count.into(),
-            },
+            failure_policy: wire::failure_policy(*policy).into(),
         };
         let mut consumer = remote.consumer();
         let call = consumer.receive(remote.request(caller, request));

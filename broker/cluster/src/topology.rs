@@ -148,12 +148,14 @@ fn queue(address: &Address, spec: &v1::QueueSpec) -> Result<DeclaredQueue, Refus
         in_flight,
         1..=IN_FLIGHT_MAX.into(),
     )?;
-    let deliveries = u64::from(delivery.max_deliveries);
-    within(
-        "queue.delivery.max_deliveries",
-        deliveries,
-        1..=DELIVERIES_MAX.into(),
-    )?;
+    if delivery.max_deliveries != millrace_proto::DELIVERIES_UNLIMITED {
+        let field = "queue.delivery.max_deliveries";
+        within(
+            field,
+            delivery.max_deliveries.into(),
+            1..=DELIVERIES_MAX.into(),
+        )?;
+    }
     let initial_ms = span("queue.delivery.backoff.initial", backoff.initial.as_ref())?;
     let max_ms = span("queue.delivery.backoff.max", backoff.max.as_ref())?;
     within(

@@ -55,6 +55,7 @@ pub(crate) fn delivered(delivery: encoded::Delivery) -> Delivered {
         lease: delivery.lease.map_or(Duration::MAX, duration_of),
         time_left: delivery.time_left.map(duration_of),
         stored_at: wall(delivery.enqueued_at),
+        first_delivered_at: delivery.first_delivered_at.map(|at| wall(Some(at))),
         message: delivery.message.unwrap_or_default(),
     }
 }
@@ -114,6 +115,15 @@ pub(crate) fn credit(credit: Credit) -> v1::ConsumeCredit {
     v1::ConsumeCredit {
         messages: u32::try_from(credit.messages).unwrap_or(u32::MAX),
         bytes: credit.bytes,
+    }
+}
+
+pub(crate) const fn failure_policy(policy: millrace_node::FailurePolicy) -> v1::FailurePolicy {
+    use millrace_node::FailurePolicy::{Count, Requeue, Suspect};
+    match policy {
+        Suspect => v1::FailurePolicy::Suspect,
+        Count => v1::FailurePolicy::Count,
+        Requeue => v1::FailurePolicy::Requeue,
     }
 }
 

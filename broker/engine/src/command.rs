@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::fields::{Needs, Parts, numbered};
 use crate::codec::with::with_fields;
 use crate::marks::{Details, Marks};
+use crate::policy::{FailurePolicy, Gone};
 use crate::semantics::Semantics;
 use crate::spec::{DeadLetters, PartitionSpec, Paused, QueueSpec};
 
@@ -146,6 +147,9 @@ pub enum Command {
         /// they do not end by time, only with the session.
         #[serde(skip)]
         lease_ms: Option<u64>,
+        /// The meaning of leases that end without a settlement.
+        #[serde(skip)]
+        policy: FailurePolicy,
     },
     /// Attaches a new connection to a session: a new epoch begins, and the client's tags stay
     /// valid.
@@ -161,12 +165,16 @@ pub enum Command {
     /// Records that the connection of a session has ended. Messages that were sent to the client
     /// (`NoteSent`) stay leased until the session's time to live has passed; the others are
     /// released without counting a failure. Ignored when a connection with a newer epoch is
-    /// attached.
+    /// attached. If the client is gone, the session of a single consumer ends at once, and so does
+    /// one with `FailurePolicy::Requeue`.
     DetachSession {
         /// Id of the session.
         session: SessionId,
         /// Epoch of the connection that ended.
         epoch: u32,
+        /// The side that ended the connection.
+        #[serde(skip)]
+        gone: Gone,
     },
     /// Changes how much a session may have in flight; a window of 0 messages stops deliveries.
     SetWindow {
@@ -192,6 +200,13 @@ pub enum Command {
         bytes_max: u64,
         /// Length of the leases; `None` stands for the queue's own.
         lease_ms: Option<u64>,
+        /// The meaning of leases that end without a settlement.
+        #[serde(skip)]
+        policy: FailurePolicy,
+        /// Number of other calls that wait at the leader for messages of this queue. They count as
+        /// consumers, which only matters while the queue has suspects; 0 otherwise.
+        #[serde(skip)]
+        waiting: Count,
     },
     /// Settles or extends leases.
     Settle {
@@ -303,7 +318,9 @@ numbered! { enum Command {
     Publish { 1: batch },
     Transfer { 1: batch },
     AcceptDead { 1: batch },
-    OpenSession { 1: lease_ms since SESSION_LEASE_LEVEL },
+    OpenSession { 1: lease_ms since SESSION_LEASE_LEVEL, 30: policy since RULES_LEVEL },
+    DetachSession { 30: gone since RULES_LEVEL },
+    Acquire { 30: policy since RULES_LEVEL, 31: waiting since RULES_LEVEL },
     Settle { 1: settlements },
     NoteSent { 1: sent },
     Manage { 1: change since PATTERNS_LEVEL },
@@ -502,6 +519,8 @@ pub enum Blame {
     Spared,
     /// The consumer had several messages and did not say which of them it had begun to handle. The
     /// delivery has not failed, and the message is a *suspect*: from now on it is delivered alone.
+    /// From feature level 4 on, the queue spares a message the first time, and other policies than
+    /// `FailurePolicy::Suspect` count a failure.
     Suspected,
 }
 

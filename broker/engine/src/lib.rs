@@ -19,6 +19,7 @@ mod log;
 pub mod marks;
 pub mod outcome;
 mod partition;
+mod policy;
 mod pool;
 mod queue;
 mod refusal;
@@ -38,10 +39,12 @@ pub use codec::fields::Needs;
 pub use dedup::DedupReach;
 pub use limits::{
     ACQUIRE_MESSAGES_MAX, CONFIGURE_BYTES_MAX, DEDUP_IDS_MAX, DEDUP_IDS_OF_SHARD_MAX,
-    DELIVERIES_MAX, DETACHED_MAX, LEAVING_BYTES_MAX, LEAVING_MAX, PRODUCER_BATCHES_MAX, SENT_MAX,
-    SESSION_TTL_MS_MAX, SESSIONS_MAX, SETTLEMENTS_MAX, SOURCES_MAX,
+    DELIVERIES_MAX, DETACHED_MAX, KEY_BATCH_MAX, LEAVING_BYTES_MAX, LEAVING_MAX,
+    PRODUCER_BATCHES_MAX, RETRY_DELAY_MS_MAX, SENT_MAX, SESSION_TTL_MS_MAX, SESSIONS_MAX,
+    SETTLEMENTS_MAX, SOURCES_MAX,
 };
 pub use partition::Partition;
+pub use policy::{FailurePolicy, Gone};
 pub use queue::{Queue, Way};
 pub use refusal::{QUEUE_FULL_RETRY_MS, priority_in_order};
 pub use removed::{Exit, ExitCounts};

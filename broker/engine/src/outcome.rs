@@ -91,6 +91,9 @@ pub struct Delivery {
     pub attempts: u32,
     /// Time until the lease ends.
     pub lease_ms: u64,
+    /// When the message was delivered first; `None` if that was below feature level 4.
+    #[serde(skip)]
+    pub first_delivered: Option<millrace_types::Wall>,
 }
 
 /// A lease that is about to end.
@@ -142,7 +145,8 @@ pub enum Effect {
     Available {
         /// The queue that has messages.
         queue: LogId,
-        /// Number of messages that are ready for delivery.
+        /// Number of messages that a call with `FailurePolicy::Suspect` can get. Other calls can
+        /// also get `Queue::suspects_available`.
         ready: u64,
     },
     /// Wake the readers of a queue or partition and the bindings to it, because it has new
@@ -180,6 +184,10 @@ pub struct DeadLetter {
     pub offset: Offset,
     /// Number of failed deliveries.
     pub attempts: u32,
+    /// Number of all deliveries.
+    pub acquired: u32,
+    /// When the message was delivered first; `None` if never, or below feature level 4.
+    pub first_delivered: Option<millrace_types::Wall>,
     /// Why the message died.
     pub cause: DeathCause,
     /// The reason that the consumer gave; may be empty.

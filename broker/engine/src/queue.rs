@@ -13,8 +13,10 @@ mod aside;
 mod backoff;
 mod bindings;
 mod calendar;
+mod calls;
 mod consume;
 mod ending;
+mod failure;
 mod first;
 mod ledger;
 mod legacy;
@@ -58,7 +60,7 @@ use refused::RefusedKeys;
 pub use admission::Way;
 pub(crate) use append::Move;
 pub(crate) use arrivals::Arrivals;
-pub(crate) use consume::AcquireLimits;
+pub(crate) use calls::AcquireLimits;
 pub(crate) use first::QueueV1;
 
 /// The state of a queue.
@@ -295,7 +297,7 @@ impl Queue {
                 deliveries,
             });
         changes.effects.extend(deliver);
-        if notes.woken && self.available() > 0 {
+        if notes.woken && self.has_available() {
             changes.effects.push(self.available_effect());
         }
         // A queue that displaces also has room when a message stops being in flight.
@@ -315,7 +317,7 @@ impl Queue {
     /// Adds an effect for all work of this queue that the leader may still have to do.
     pub(crate) fn outstanding(&self, effects: &mut Vec<Effect>) {
         let queue = self.log;
-        if self.available() > 0 {
+        if self.has_available() {
             effects.push(self.available_effect());
         }
         if (self.starved || !self.cursors.is_empty()) && !self.frozen {
@@ -329,16 +331,22 @@ impl Queue {
     /// Number of messages that `Acquire` commands would find; 0 while the queue is frozen or has
     /// too many messages in flight.
     fn available(&self) -> u64 {
-        let suspects = u64::from(self.next_suspect().is_some());
+        let suspects = u64::from(self.next_suspect(0).is_some());
         match self.may_deliver_together() {
             true => self.ledger.ready_together().saturating_add(suspects),
             false => suspects,
         }
     }
 
+    /// True if a `Receive` call with some failure policy would find a message.
+    fn has_available(&self) -> bool {
+        self.available() > 0 || self.suspects_available() > 0
+    }
+
     /// Whether messages that are not suspects may be delivered.
     fn may_deliver_together(&self) -> bool {
-        self.hands_out() && self.has_free_place() && self.has_few_suspects()
+        let is_free = self.semantics == Semantics::Current || self.legacy_has_few_suspects();
+        self.hands_out() && self.has_free_place() && is_free
     }
 
     /// Whether one more message may be in flight. Where only one may, a message in backoff keeps
@@ -429,7 +437,7 @@ impl Queue {
             })?;
         let suspects = ledger
             .leases()
-            .filter(|(_, exception, _)| exception.is_suspect);
+            .filter(|(_, exception, _)| exception.is_isolated());
         suspects.for_each(|(_, _, lease)| self.sessions.guard(lease.owner));
         self.unfinished = self.has_more();
         Ok(())

@@ -5,8 +5,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Count, Elapsed, IN_FLIGHT_MAX, Offset, PATTERNS_LEVEL, SESSION_LEASE_LEVEL, SUSPECTS_LEVEL,
-    SessionId,
+    Count, Elapsed, IN_FLIGHT_MAX, Offset, PATTERNS_LEVEL, RULES_LEVEL, SESSION_LEASE_LEVEL,
+    SUSPECTS_LEVEL, SessionId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +15,7 @@ use crate::codec::DecodeError;
 use crate::codec::fields::numbered;
 use crate::command::Window;
 use crate::outcome::SessionView;
+use crate::policy::FailurePolicy;
 
 /// The session of one consumer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -30,13 +31,23 @@ pub(crate) struct Session {
     pub(crate) leases: ChunkSet<Offset>,
     /// Length of the leases; `None` stands for the queue's own.
     #[serde(skip)]
-    lease_ms: Option<u64>,
+    pub(crate) lease_ms: Option<u64>,
+    #[serde(skip)]
+    pub(crate) policy: FailurePolicy,
+    /// The session has lost its turn as the single consumer, and gets no other until its window is
+    /// opened again.
+    #[serde(skip)]
+    has_lost_turn: bool,
     /// The session holds a suspect, and gets nothing more. Computed, not stored.
     #[serde(skip)]
     has_suspect: bool,
 }
 
-numbered! { struct Session { 1: lease_ms since SESSION_LEASE_LEVEL } }
+numbered! { struct Session {
+    1: lease_ms since SESSION_LEASE_LEVEL,
+    30: policy since RULES_LEVEL,
+    31: has_lost_turn since RULES_LEVEL,
+} }
 
 /// Whether a client is connected to the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +65,7 @@ impl Session {
         window: Window,
         ttl_ms: u64,
         lease_ms: Option<u64>,
+        policy: FailurePolicy,
     ) -> Self {
         Self {
             consumer,
@@ -64,8 +76,15 @@ impl Session {
             bytes: 0,
             leases: ChunkSet::new(),
             lease_ms,
+            policy,
+            has_lost_turn: false,
             has_suspect: false,
         }
+    }
+
+    /// True if the session gets a suspect only alone. Others take it like any message.
+    fn isolates(&self) -> bool {
+        self.policy == FailurePolicy::Suspect
     }
 
     fn held(&self) -> u64 {
@@ -101,12 +120,20 @@ pub(crate) struct Sessions {
     /// while a new leader waits for its connection.
     #[serde(skip)]
     active: Option<SessionId>,
+    /// Number of `Receive` calls that waited at the leader at the latest `Acquire`; 0 while the
+    /// queue has no suspects.
+    #[serde(skip)]
+    pub(crate) waiting_calls: Count,
+    /// Number of sessions that take suspects like any message. Computed, not stored.
+    #[serde(skip)]
+    tolerant: usize,
 }
 
 numbered! { struct Sessions {
     1: all,
     2: reserved since SUSPECTS_LEVEL,
     3: active since PATTERNS_LEVEL,
+    30: waiting_calls since RULES_LEVEL,
 } }
 
 impl Sessions {
@@ -147,24 +174,33 @@ impl Sessions {
         if let Some(session) = self.all.get_mut(&id) {
             change(session);
             session.window = clamp(session.window);
+            session.has_lost_turn &= session.window.messages == 0;
         }
         self.index(id);
     }
 
-    /// The session that gets the next message, which has `weight` bytes, and the length of its
-    /// leases if it is not the queue's own. Sessions take turns in order of their ids; a session
-    /// whose window has too few bytes left is skipped.
-    pub(crate) fn pick(&self, weight: u64) -> Option<(SessionId, Option<u64>)> {
-        self.in_turn().find_map(|(id, session)| {
-            let takes = session.takes(weight) && self.reserved != Some(id);
-            takes.then_some((id, session.lease_ms))
-        })
+    /// The session that gets the next message, which has `weight` bytes. Sessions take turns in
+    /// order of their ids; a session whose window has too few bytes left is skipped.
+    pub(crate) fn pick(&self, weight: u64) -> Option<(SessionId, &Session)> {
+        self.in_turn()
+            .find(|(id, session)| session.takes(weight) && self.reserved != Some(*id))
     }
 
-    /// Like `pick`, for a suspect, which only goes to a session that holds no messages.
-    pub(crate) fn pick_idle(&self) -> Option<(SessionId, Option<u64>)> {
-        let mut idle = self.in_turn().filter(|(_, s)| s.leases.is_empty());
-        idle.next().map(|(id, session)| (id, session.lease_ms))
+    /// Like `pick`, among the sessions that get a suspect only if they hold no messages.
+    pub(crate) fn pick_idle(&self) -> Option<(SessionId, &Session)> {
+        self.in_turn()
+            .find(|(_, session)| session.isolates() && session.leases.is_empty())
+    }
+
+    /// Like `pick`, among the sessions that take a suspect like any message.
+    pub(crate) fn pick_tolerant(&self, weight: u64) -> Option<(SessionId, &Session)> {
+        self.in_turn()
+            .find(|(_, session)| !session.isolates() && session.takes(weight))
+    }
+
+    /// True if some session takes suspects like any message.
+    pub(crate) const fn has_tolerant(&self) -> bool {
+        self.tolerant > 0
     }
 
     /// Whether any session has room for a message.
@@ -179,16 +215,28 @@ impl Sessions {
         open.filter_map(|(id, ())| Some((*id, self.all.get(id)?)))
     }
 
-    /// Chooses the only session that gets messages, unless one is chosen already. With `single`
+    /// Chooses the only session that gets messages, unless one has the turn. With `single`
     /// false, all sessions get messages.
     pub(crate) fn elect(&mut self, single: bool) {
         if !single {
             self.active = None;
-        } else if self.active.is_none_or(|id| !self.all.contains_key(&id)) {
+            return;
+        }
+        let active = self.active.and_then(|id| self.all.get(&id));
+        if active.is_none_or(|active| active.has_lost_turn) {
             let others = self.all.after(self.active).chain(self.all.iter());
-            let mut attached = others.filter(|(_, s)| s.connection == Connection::Attached);
+            let mut attached =
+                others.filter(|(_, s)| s.connection == Connection::Attached && !s.has_lost_turn);
             self.active = attached.next().map(|(id, _)| *id);
         }
+    }
+
+    /// Takes the turn from the single consumer, and closes its window.
+    pub(crate) fn take_turn(&mut self, id: SessionId) {
+        self.change(id, |session| {
+            session.window.messages = 0;
+            session.has_lost_turn = true;
+        });
     }
 
     /// The only session that gets messages; `None` if all do.
@@ -201,7 +249,7 @@ impl Sessions {
     pub(crate) fn reserve(&mut self) {
         let can_take = |session: &Session| {
             let is_attached = session.connection == Connection::Attached;
-            is_attached && session.window.messages > 0 && !session.has_suspect
+            is_attached && session.window.messages > 0 && !session.has_suspect && session.isolates()
         };
         let chosen = self.reserved.and_then(|id| self.all.get(&id));
         if !chosen.is_some_and(can_take) {
@@ -319,6 +367,7 @@ impl Sessions {
         if session.takes(0) {
             self.open.add(id);
         }
+        self.tolerant += usize::from(!session.isolates());
         if let Connection::Detached { until } = session.connection {
             self.deadlines.add((until, id));
         }
@@ -326,9 +375,11 @@ impl Sessions {
 
     fn unindex(&mut self, id: SessionId) {
         self.open.remove(&id);
-        if let Some(session) = self.all.get(&id)
-            && let Connection::Detached { until } = session.connection
-        {
+        let Some(session) = self.all.get(&id) else {
+            return;
+        };
+        self.tolerant -= usize::from(!session.isolates());
+        if let Connection::Detached { until } = session.connection {
             self.deadlines.remove(&(until, id));
         }
     }

@@ -162,12 +162,16 @@ impl Shard {
                 messages_max,
                 bytes_max,
                 lease_ms,
+                policy,
+                waiting,
             } => {
                 let wish = AcquireLimits {
                     owner: *owner,
                     messages_max: *messages_max,
                     bytes_max: *bytes_max,
                     lease_ms: *lease_ms,
+                    policy: *policy,
+                    waiting: *waiting,
                 };
                 self.on_queue(*queue, changes, |q, _| q.acquire(&wish, stamp))
             }
@@ -290,6 +294,7 @@ impl Shard {
             window,
             ttl_ms,
             lease_ms,
+            policy,
             ..
         } = command
         {
@@ -297,7 +302,7 @@ impl Shard {
                 return Outcome::Refused(refusal::invalid("the session is open already"));
             }
             let outcome = self.on_queue(*queue, changes, |q, _| {
-                q.open_session(id, consumer, *window, *ttl_ms, *lease_ms)
+                q.open_session(id, consumer, *window, *ttl_ms, *lease_ms, *policy)
             });
             if matches!(outcome, Outcome::Session { .. }) {
                 self.sessions.insert(id, *queue);
@@ -309,7 +314,9 @@ impl Shard {
         };
         self.on_queue(queue, changes, |q, _| match command {
             Command::AttachSession { window, held, .. } => q.attach_session(id, *window, held, now),
-            Command::DetachSession { epoch, .. } => q.detach_session(id, *epoch, stamp),
+            Command::DetachSession { epoch, gone, .. } => {
+                q.detach_session(id, *epoch, *gone, stamp)
+            }
             Command::SetWindow { window, .. } => q.set_window(id, *window),
             _ => {
                 q.close_session(id);

@@ -133,6 +133,7 @@ async fn drain(broker: &Broker, address: &Address, count: u64, from: &str) -> Ou
             bytes: CREDIT_BYTES,
         },
         lease: None,
+        policy: millrace_node::FailurePolicy::Suspect,
     };
     let (consumer, mut events) = broker.open_consumer(open).await?;
     let commands = consume(&consumer, &mut events, count).await?;

@@ -300,7 +300,12 @@ impl ConsumerEvents {
             offset: delivery.offset,
             acquired: delivery.acquired,
         };
-        delivered(self.tag(held), delivery, record)
+        let mut delivered = delivered(self.tag(held), delivery, record);
+        // The time of a first delivery tells a client nothing, and would be in most frames.
+        delivered
+            .first_delivered_at
+            .take_if(|_| delivery.acquired == 1);
+        delivered
     }
 
     fn event(&self, notice: Notice) -> ConsumerEvent {
@@ -341,6 +346,7 @@ pub(super) fn delivered(tag: Tag, delivery: &Delivery, record: StoredRecord) -> 
         lease: Duration::from_millis(delivery.lease_ms),
         time_left: None,
         stored_at: record.stored_at,
+        first_delivered_at: delivery.first_delivered,
         message: record.message,
     }
 }

@@ -57,12 +57,11 @@ pub use broker::{
 pub use catalogue::placement::standing::{Blocker, BlockerReason, MemberStanding, ShardStanding};
 pub use catalogue::view::{Capacity, CatalogueView, Object, ObjectKind};
 pub use consumer::handover::Handover;
-pub use consumer::policy::FailurePolicy;
 pub use consumer::{Consumer, ConsumerEvent, ConsumerEvents, SettleResults};
 pub use host::{Host, Join, SystemHost};
 pub use millrace_engine::catalogue::{Hosting, Leading, NODE_ADDRESSES_MAX, NodeAddress};
 pub use millrace_engine::command::Change;
-pub use millrace_engine::{Exit, ExitCounts};
+pub use millrace_engine::{Exit, ExitCounts, FailurePolicy, RETRY_DELAY_MS_MAX};
 pub use millrace_replica::{Lane, Role, ShardMessage};
 pub use millrace_storage::{Area, Cluster, Times, TimesSeen};
 pub use node::leader_wait::is_elsewhere;

@@ -287,6 +287,7 @@ fn open(queue: &str, credit: Credit) -> OpenConsumer {
         },
         credit,
         lease: None,
+        policy: crate::FailurePolicy::Suspect,
     }
 }
 

@@ -168,7 +168,10 @@ fn delivery(wire: queue_spec::Delivery) -> Delivery {
     Delivery {
         ack_deadline: span(wire.ack_deadline).unwrap_or(default.ack_deadline),
         max_in_flight: wire.max_in_flight,
-        max_deliveries: wire.max_deliveries,
+        max_deliveries: match wire.max_deliveries {
+            millrace_proto::DELIVERIES_UNLIMITED => 0,
+            limit => limit,
+        },
         backoff: wire.backoff.map_or(default.backoff, backoff),
         ..Delivery::default()
     }

@@ -355,6 +355,10 @@ pub struct Delivery {
     /// that has not begun to handle the message by then releases it.
     #[prost(message, optional, tag = "40")]
     pub time_left: ::core::option::Option<::prost_types::Duration>,
+    /// When the message was delivered first. Unset at its first delivery in a stream, and if that was
+    /// below feature level 4.
+    #[prost(message, optional, tag = "30")]
+    pub first_delivered_at: ::core::option::Option<::prost_types::Timestamp>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConsumeReply {

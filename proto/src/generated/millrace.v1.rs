@@ -612,6 +612,15 @@ pub struct Death {
     /// 1 for the first death, one more for each.
     #[prost(uint32, tag = "7")]
     pub count: u32,
+    /// When the message was stored first, how often it was delivered, and when for the first time. They
+    /// go on from one dead-letter queue to the next, and begin anew with a redrive. Unset below feature
+    /// level 4.
+    #[prost(message, optional, tag = "30")]
+    pub first_stored_at: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(uint32, tag = "31")]
+    pub deliveries: u32,
+    #[prost(message, optional, tag = "32")]
+    pub first_delivered_at: ::core::option::Option<::prost_types::Timestamp>,
 }
 /// Nested message and enum types in `Death`.
 pub mod death {
@@ -896,7 +905,7 @@ pub mod queue_spec {
         pub ack_deadline: ::core::option::Option<::prost_types::Duration>,
         #[prost(uint32, tag = "2")]
         pub max_in_flight: u32,
-        /// Deliveries that may fail before the message is dead.
+        /// Deliveries that may fail before the message is dead: 1 to 1000, or 4294967295 for no limit.
         #[prost(uint32, tag = "3")]
         pub max_deliveries: u32,
         #[prost(message, optional, tag = "4")]
@@ -5928,6 +5937,10 @@ pub struct Delivery {
     /// that has not begun to handle the message by then releases it.
     #[prost(message, optional, tag = "40")]
     pub time_left: ::core::option::Option<::prost_types::Duration>,
+    /// When the message was delivered first. Unset at its first delivery in a stream, and if that was
+    /// below feature level 4.
+    #[prost(message, optional, tag = "30")]
+    pub first_delivered_at: ::core::option::Option<::prost_types::Timestamp>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConsumeFrame {
@@ -5996,6 +6009,10 @@ pub struct ConsumeOpen {
     /// resumed.
     #[prost(bool, tag = "9")]
     pub lease_until_session_ends: bool,
+    /// What it means that leases end without a settlement. Any but `SUSPECT` needs feature level 4. Has
+    /// to be set again when the session is resumed.
+    #[prost(enumeration = "FailurePolicy", tag = "30")]
+    pub failure_policy: i32,
 }
 /// Messages and bytes that the server may send in addition to the credit granted before. If the next
 /// message is larger than the remaining bytes, the server may exceed them once. A message is leased
@@ -6017,8 +6034,8 @@ pub struct Settlement {
     pub tags: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(enumeration = "settlement::Outcome", tag = "2")]
     pub outcome: i32,
-    /// RELEASE and RETRY: minimum time until the next delivery, at most 12 h. If it is unset, RETRY
-    /// uses the queue's backoff.
+    /// RELEASE and RETRY: minimum time until the next delivery, at most 10 years, and 12 h below
+    /// feature level 4. If it is unset, RETRY uses the queue's backoff.
     #[prost(message, optional, tag = "3")]
     pub delay: ::core::option::Option<::prost_types::Duration>,
     /// RETRY and REJECT: the reason, which is stored with a dead letter. At most 1 KiB.
@@ -6309,8 +6326,13 @@ pub enum FailurePolicy {
     /// A lone message has failed. Of several, any may have crashed the consumer: they come back together
     /// the first time, and are delivered alone after the second.
     Suspect = 1,
-    /// Each message has failed, as in Amazon SQS.
+    /// Each message has failed, as in Amazon SQS. From feature level 4 on, a message dies only when it
+    /// would be delivered next. Until then its last holder can still accept, reject, retry or extend it.
+    /// One call gets up to ten messages of a key; if one fails, those behind it return too.
     Count = 2,
+    /// Each message has failed and is ready again at once, as in RabbitMQ. A session ends with its
+    /// connection, and nothing can be settled late. Needs feature level 4.
+    Requeue = 30,
 }
 impl FailurePolicy {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -6322,6 +6344,7 @@ impl FailurePolicy {
             Self::Unspecified => "FAILURE_POLICY_UNSPECIFIED",
             Self::Suspect => "FAILURE_POLICY_SUSPECT",
             Self::Count => "FAILURE_POLICY_COUNT",
+            Self::Requeue => "FAILURE_POLICY_REQUEUE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -6330,6 +6353,7 @@ impl FailurePolicy {
             "FAILURE_POLICY_UNSPECIFIED" => Some(Self::Unspecified),
             "FAILURE_POLICY_SUSPECT" => Some(Self::Suspect),
             "FAILURE_POLICY_COUNT" => Some(Self::Count),
+            "FAILURE_POLICY_REQUEUE" => Some(Self::Requeue),
             _ => None,
         }
     }

@@ -241,6 +241,8 @@ pub(crate) struct Delivered {
     /// Number of the call or event that delivered the message. Messages of one call have the same
     /// number.
     pub call: u64,
+    /// True for a single call with `FailurePolicy::Count`.
+    pub counts: bool,
     /// Number of deliveries, including this one.
     pub acquired: u32,
     /// Number of failed deliveries.

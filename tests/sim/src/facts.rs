@@ -86,6 +86,9 @@ pub(crate) struct Lease {
     pub attempts: u32,
     /// The session that holds the lease; `None` for a single call.
     pub session: Option<u64>,
+    /// The call that holds the lease, if it has `FailurePolicy::Count`. Such a call gets several
+    /// messages of a key, and can settle a lease that has ended.
+    pub counting_call: Option<u64>,
     /// Time before which the lease cannot run out.
     pub until_ms: u64,
     pub lease_ms: u64,
@@ -97,6 +100,8 @@ pub(crate) struct Lease {
     pub done_at: u64,
     /// Number of events before the request that was confirmed.
     pub done_asked: u64,
+    /// True if nothing but its settlement can have ended the lease.
+    pub ran_until_done: bool,
     /// Whether the client was told that the lease has ended.
     pub lost: bool,
 }
@@ -286,12 +291,14 @@ impl Facts {
             acquired: delivered.acquired,
             attempts: delivered.attempts,
             session: delivered.session,
+            counting_call: delivered.counts.then_some(delivered.call),
             until_ms: until.saturating_sub(ROUNDING_MS),
             lease_ms: delivered.lease_ms,
             asked: Vec::new(),
             done: None,
             done_at: 0,
             done_asked: 0,
+            ran_until_done: false,
             lost: false,
         });
     }
@@ -310,13 +317,19 @@ impl Facts {
     ) {
         let events = self.events;
         let least_ms = self.shortest(self.leases[lease].lease_ms);
+        let known = &self.leases[lease];
+        let may_be_late = known.counting_call.is_some() && !self.runs(known);
+        let in_time = self.now_ms < known.until_ms && !self.may_follow_ended(known);
         let lease = &mut self.leases[lease];
         match answer {
+            // A late extension hides the message, and begins no lease.
+            Answer::Done(()) if end == End::Extend && may_be_late => {}
             Answer::Done(()) if end == End::Extend => {
                 let until = asked_ms + least_ms;
                 lease.until_ms = lease.until_ms.max(until.saturating_sub(ROUNDING_MS));
             }
             Answer::Done(()) => {
+                lease.ran_until_done = in_time;
                 (lease.done, lease.done_at, lease.done_asked) = (Some(end), events, asked);
             }
             Answer::Refused(why) => {
@@ -389,6 +402,29 @@ impl Facts {
     /// over.
     #[must_use]
     pub(crate) fn runs(&self, lease: &Lease) -> bool {
+        self.runs_alone(lease) && !self.may_follow_ended(lease)
+    }
+
+    /// True if a message may have come behind one of its key whose lease has ended.
+    fn may_follow_ended(&self, lease: &Lease) -> bool {
+        if lease.counting_call.is_none() || !self.has_had_keys(lease.log) {
+            return false;
+        }
+        let before = self
+            .leases
+            .iter()
+            .take_while(|other| other.tag != lease.tag);
+        let mut before = before.filter(|other| other.counting_call == lease.counting_call);
+        before.any(|other| !self.runs_alone(other))
+    }
+
+    /// True if a queue has ever ordered its messages by key.
+    pub(crate) fn has_had_keys(&self, log: LogId) -> bool {
+        let log = self.logs.get(&log);
+        log.is_some_and(|log| self.queues(log.object, 0).any(QueueShape::by_key))
+    }
+
+    fn runs_alone(&self, lease: &Lease) -> bool {
         let ended = lease.asked.iter().any(|end| *end != End::Extend);
         let condemned = self.logs.get(&lease.log).is_some_and(|log| log.condemned);
         if ended || lease.lost || condemned || self.now_ms >= lease.until_ms {

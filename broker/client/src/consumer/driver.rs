@@ -212,6 +212,7 @@ impl SessionDriver {
             in_flight_bytes_max: self.options.in_flight_bytes_max,
             lease: self.lease.map(wire_duration),
             lease_until_session_ends: false,
+            ..ConsumeOpen::default()
         };
         self.leases.begin(self.buffer.take_begun());
         let begun = self.leases.begun().take(BEGUN_MAX).cloned();

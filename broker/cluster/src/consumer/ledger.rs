@@ -202,6 +202,7 @@ mod tests {
             lease: Duration::ZERO,
             stored_at: Wall::default(),
             message: vec![0; bytes].into(),
+            first_delivered_at: None,
         }
     }
 

@@ -233,6 +233,7 @@ fn opening(open: &OpenConsumer) -> v1::ConsumeOpen {
             .filter(|&lease| lease < Duration::MAX)
             .map(wire::duration),
         lease_until_session_ends: open.lease == Some(Duration::MAX),
+        failure_policy: wire::failure_policy(open.policy).into(),
     }
 }
 

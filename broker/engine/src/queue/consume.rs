@@ -1,47 +1,60 @@
-//! Delivery of messages. Sessions get messages in turn while their windows have room; a `Receive`
-//! call gets those that it asks for.
+//! Delivery of messages, and the life of sessions. Sessions get messages in turn while their
+//! windows have room.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Count, DELAY_MS_MAX, Elapsed, IN_FLIGHT_MAX, LEASE_MS_MIN, Offset, SessionId, Stamp,
-    TEXT_BYTES_MAX,
+    DELAY_MS_MAX, Elapsed, IN_FLIGHT_MAX, LEASE_MS_MIN, Offset, SessionId, Stamp, TEXT_BYTES_MAX,
+    Wall,
 };
 
 use super::Queue;
 use super::ledger::{DeliveryState, Lease, Sent};
 use crate::command::{Blame, LEASE_UNTIMED, LeaseId, SentLeases, Window};
-use crate::limits::{ACQUIRE_MESSAGES_MAX, DELIVERIES_MAX, SESSION_TTL_MS_MAX, SESSIONS_MAX};
+use crate::limits::{DELIVERIES_MAX, SESSION_TTL_MS_MAX, SESSIONS_MAX};
 use crate::outcome::{DeathCause, Delivery, Effect, Outcome};
+use crate::policy::{FailurePolicy, Gone};
 use crate::refusal;
+use crate::semantics::Semantics;
 use crate::session::{Connection, Session};
 
-/// Upper bounds of what a `Receive` call gets, as in `Command::Acquire`.
-pub(crate) struct AcquireLimits {
-    pub(crate) owner: SessionId,
-    pub(crate) messages_max: Count,
-    pub(crate) bytes_max: u64,
-    pub(crate) lease_ms: Option<u64>,
-}
-
-/// A message, and the session that gets it.
+/// A message, and the session or `Receive` call that gets it.
 pub(super) struct Taker {
-    offset: Offset,
-    session: SessionId,
-    /// Length of the session's leases; `None` stands for the queue's own.
-    lease_ms: Option<u64>,
+    pub(super) offset: Offset,
+    pub(super) owner: SessionId,
+    pub(super) policy: FailurePolicy,
+    /// Length of the owner's leases; `None` stands for the queue's own.
+    pub(super) lease_ms: Option<u64>,
     /// Estimated size of the message in bytes.
     pub(super) weight: u64,
+}
+
+impl Taker {
+    pub(super) const fn of_session(
+        offset: Offset,
+        weight: u64,
+        picked: (SessionId, &Session),
+    ) -> Self {
+        let (owner, session) = picked;
+        Self {
+            offset,
+            owner,
+            policy: session.policy,
+            lease_ms: session.lease_ms,
+            weight,
+        }
+    }
 }
 
 impl Queue {
     /// Delivers ready messages to sessions with room, up to the limit of one operation.
     pub(super) fn deliver(&mut self, stamp: Stamp) -> BTreeMap<SessionId, Vec<Delivery>> {
-        let (now, mut budget) = (stamp.elapsed, DELIVERIES_MAX);
+        let mut budget = DELIVERIES_MAX;
         let mut handed: BTreeMap<SessionId, Vec<Delivery>> = BTreeMap::new();
         self.sessions.elect(self.spec.rules.single_consumer);
-        self.deliver_suspects(&mut handed, now);
+        self.deliver_suspects(&mut handed, stamp);
+        let has_returned = self.semantics == Semantics::Current && self.ledger.has_returned();
         for _ in 0..DELIVERIES_MAX {
             if !self.bring_forward(stamp, &mut budget) {
                 break;
@@ -50,11 +63,19 @@ impl Queue {
                 self.unfinished = self.is_behind() || self.is_sweeping();
                 return handed;
             };
-            let lease_ms = self.session_lease_ms(next.lease_ms);
-            let delivery = self.hand_out(&next, lease_ms, Sent::No, now);
-            self.sessions.charge(next.session, next.offset, next.weight);
-            handed.entry(next.session).or_default().push(delivery);
-            self.count_choice();
+            let is_suspect = has_returned && self.ledger.is_suspect(next.offset);
+            let has_ended = has_returned && self.end_instead(next.offset, stamp);
+            if !has_ended {
+                let lease_ms = self.session_lease_ms(next.lease_ms);
+                let delivery = self.hand_out(&next, lease_ms, Sent::No, stamp);
+                self.sessions.charge(next.owner, next.offset, next.weight);
+                handed.entry(next.owner).or_default().push(delivery);
+                self.count_choice();
+            }
+            if is_suspect || has_ended {
+                // The suspect for which a session is reserved may be gone, or another one is next.
+                self.deliver_suspects(&mut handed, stamp);
+            }
         }
         self.unfinished = self.has_more();
         handed
@@ -80,7 +101,7 @@ impl Queue {
     /// Sets up to about `budget` messages aside that cannot be delivered, because an earlier
     /// message with their key is not settled or because they have expired. Returns whether the next
     /// message may be delivered.
-    fn bring_forward(&mut self, stamp: Stamp, budget: &mut u32) -> bool {
+    pub(super) fn bring_forward(&mut self, stamp: Stamp, budget: &mut u32) -> bool {
         let is_simple = self.ledger.is_simple() && self.purging.is_none();
         if is_simple || !self.may_deliver_together() {
             return true;
@@ -99,90 +120,66 @@ impl Queue {
         true
     }
 
-    /// The next message to deliver: the one with the highest priority, or, for `oldest_percent` of
-    /// the deliveries, the oldest one.
-    fn choose(&self) -> Option<Offset> {
-        let percent = self.spec.rules.oldest_percent;
-        if percent > 0 && self.oldest_credit.saturating_add(percent) >= 100 {
-            return self.ledger.oldest();
+    /// The next message to deliver that is no suspect: the one with the highest priority, or, for
+    /// `oldest_percent` of the deliveries, the oldest one.
+    pub(super) fn choose(&self) -> Option<Offset> {
+        if let Some(first) = self.handed_over() {
+            return (!self.ledger.is_suspect(first)).then_some(first);
         }
-        self.ledger.front()
+        match self.is_turn_of_oldest() {
+            true => self.ledger.oldest(),
+            false => self.ledger.front(),
+        }
+    }
+
+    /// Like `choose`, for a consumer that takes suspects like any message.
+    pub(super) fn choose_of_all(&self) -> Option<Offset> {
+        self.handed_over()
+            .or_else(|| match self.is_turn_of_oldest() {
+                true => self.ledger.oldest_of_all(),
+                false => self.ledger.front_of_all(),
+            })
+    }
+
+    fn is_turn_of_oldest(&self) -> bool {
+        let percent = self.spec.rules.oldest_percent;
+        percent > 0 && self.oldest_credit.saturating_add(percent) >= 100
+    }
+
+    /// The message that a single consumer has to get next, because its predecessor held it.
+    pub(super) fn handed_over(&self) -> Option<Offset> {
+        match self.spec.rules.single_consumer {
+            true => self.ledger.front_handed_over(),
+            false => None,
+        }
     }
 
     /// Counts the delivery of a message that `choose` has returned, towards the next turn of the
     /// oldest message.
-    fn count_choice(&mut self) {
+    pub(super) fn count_choice(&mut self) {
         let percent = self.spec.rules.oldest_percent;
         if percent > 0 {
             self.oldest_credit = self.oldest_credit.saturating_add(percent) % 100;
         }
     }
 
-    /// The next message that is not a suspect, and the session that gets it.
+    /// The next message that a session gets together with others, and that session.
     pub(super) fn next_taker(&self) -> Option<Taker> {
-        if !self.sessions.has_open() {
+        if !self.sessions.has_open() || !self.may_deliver_together() {
             return None;
         }
-        let offset = self.next_together()?;
-        let weight = self.ledger.spans().weight(offset);
-        let (session, lease_ms) = self.sessions.pick(weight)?;
-        Some(Taker {
-            offset,
-            session,
-            lease_ms,
-            weight,
-        })
-    }
-
-    /// The next message that is not a suspect, if it may be delivered now.
-    fn next_together(&self) -> Option<Offset> {
+        if self.sessions.has_tolerant()
+            && let Some(taker) = self.tolerant_taker()
+        {
+            return Some(taker);
+        }
         let offset = self.choose()?;
-        self.may_deliver_together().then_some(offset)
-    }
-
-    pub(crate) fn acquire(&mut self, wish: &AcquireLimits, stamp: Stamp) -> Outcome {
-        if self.frozen {
-            return Outcome::Refused(refusal::orphaned(&self.address));
-        }
-        if self.spec.rules.single_consumer {
-            return Outcome::Refused(refusal::needs_session(&self.address));
-        }
-        let (now, mut budget) = (stamp.elapsed, DELIVERIES_MAX);
-        let lease_ms = self.lease_ms(wish.lease_ms);
-        let (mut taken, mut bytes) = (Vec::new(), 0_u64);
-        let messages_max = wish.messages_max.min(ACQUIRE_MESSAGES_MAX);
-        if let Some(offset) = self.next_suspect().filter(|_| messages_max > 0) {
-            let taker = self.taker(offset, wish.owner);
-            let suspect = self.hand_out(&taker, lease_ms, Sent::Yes, now);
-            return Outcome::Acquired(Vec::from([suspect]));
-        }
-        for _ in 0..messages_max {
-            if !self.bring_forward(stamp, &mut budget) {
-                break;
-            }
-            let Some(offset) = self.next_together() else {
-                break;
-            };
-            let taker = self.taker(offset, wish.owner);
-            bytes = bytes.saturating_add(taker.weight);
-            if bytes > wish.bytes_max && !taken.is_empty() {
-                break;
-            }
-            // These leases count as sent: the outcome is the answer to the call, and nothing could
-            // report later whether the client got it.
-            taken.push(self.hand_out(&taker, lease_ms, Sent::Yes, now));
-            self.count_choice();
-        }
-        Outcome::Acquired(taken)
-    }
-
-    pub(super) fn taker(&self, offset: Offset, session: SessionId) -> Taker {
-        Taker {
+        let weight = self.ledger.spans().weight(offset);
+        Some(Taker::of_session(
             offset,
-            session,
-            lease_ms: None,
-            weight: self.ledger.spans().weight(offset),
-        }
+            weight,
+            self.sessions.pick(weight)?,
+        ))
     }
 
     /// Leases the message to its taker for `lease_ms`.
@@ -191,21 +188,34 @@ impl Queue {
         taker: &Taker,
         lease_ms: u64,
         sent: Sent,
-        now: Elapsed,
+        stamp: Stamp,
     ) -> Delivery {
         let lease = Lease {
-            owner: taker.session,
-            deadline: now.plus_millis(lease_ms),
+            owner: taker.owner,
+            deadline: stamp.elapsed.plus_millis(lease_ms),
             lease_ms,
             weight: taker.weight,
             sent,
         };
-        let leased = self.ledger.lease(taker.offset, lease);
+        let now = match self.semantics {
+            Semantics::Legacy => Wall::default(),
+            Semantics::Current => stamp.wall,
+        };
+        let leased = self.ledger.lease(taker.offset, lease, taker.policy, now);
         Delivery {
             offset: taker.offset,
             acquired: leased.acquired,
             attempts: leased.attempts,
             lease_ms,
+            first_delivered: leased.first_delivered(),
+        }
+    }
+
+    /// The policy that a session or call gets when it asks for one.
+    pub(super) const fn policy(&self, asked: FailurePolicy) -> FailurePolicy {
+        match self.semantics {
+            Semantics::Legacy => FailurePolicy::Suspect,
+            Semantics::Current => asked,
         }
     }
 
@@ -231,6 +241,7 @@ impl Queue {
         window: Window,
         ttl_ms: u64,
         lease_ms: Option<u64>,
+        policy: FailurePolicy,
     ) -> Outcome {
         if self.frozen {
             return Outcome::Refused(refusal::orphaned(&self.address));
@@ -246,7 +257,13 @@ impl Queue {
             )));
         }
         let ttl_ms = ttl_ms.min(SESSION_TTL_MS_MAX);
-        let session = Session::new(consumer.into(), window, ttl_ms, lease_ms);
+        let session = Session::new(
+            consumer.into(),
+            window,
+            ttl_ms,
+            lease_ms,
+            self.policy(policy),
+        );
         let epoch = session.epoch;
         self.sessions.insert(id, session);
         Outcome::Session {
@@ -302,6 +319,7 @@ impl Queue {
                 acquired,
                 attempts,
                 lease_ms: lease.lease_ms,
+                first_delivered: exception.first_delivered(),
             });
         }
         if !again.is_empty() {
@@ -320,23 +338,27 @@ impl Queue {
 
     /// Detaches a session whose connection ended. Ignored if `epoch` is that of an earlier
     /// connection.
-    ///
-    /// If the queue has a single consumer, the session ends at once, and the next one takes over
-    /// with the messages that this one held.
-    pub(crate) fn detach_session(&mut self, id: SessionId, epoch: u32, stamp: Stamp) -> Outcome {
-        let now = stamp.elapsed;
-        match self.sessions.get(id) {
-            None => return Outcome::Refused(refusal::session_expired(id)),
-            Some(session) if session.epoch != epoch => {}
-            Some(session) if session.connection != Connection::Attached => {}
-            Some(_) if self.spec.rules.single_consumer => self.end_session(id, stamp),
-            Some(session) => {
-                let leases: Vec<_> = session.leases.keys().copied().collect();
-                self.detach(id, now);
-                for offset in leases {
-                    self.release_unsent(offset);
-                }
-            }
+    pub(crate) fn detach_session(
+        &mut self,
+        id: SessionId,
+        epoch: u32,
+        gone: Gone,
+        stamp: Stamp,
+    ) -> Outcome {
+        let Some(session) = self.sessions.get(id) else {
+            return Outcome::Refused(refusal::session_expired(id));
+        };
+        if session.epoch != epoch || session.connection != Connection::Attached {
+            return Outcome::Done;
+        }
+        if self.ends_with_connection(session.policy, gone) {
+            self.end_session(id, stamp);
+            return Outcome::Done;
+        }
+        let leases: Vec<_> = session.leases.keys().copied().collect();
+        self.detach(id, stamp.elapsed);
+        for offset in leases {
+            self.leave_unconnected(offset, gone);
         }
         Outcome::Done
     }
@@ -350,12 +372,15 @@ impl Queue {
         self.judge(sent);
     }
 
-    fn release_unsent(&mut self, offset: Offset) {
-        if let Some(exception) = self.ledger.exception(offset)
-            && let DeliveryState::Leased(lease) = exception.state
-            && lease.sent == Sent::No
-        {
+    /// Releases a message that a lost connection had not sent. One that it had sent stays leased.
+    fn leave_unconnected(&mut self, offset: Offset, gone: Gone) {
+        let Some((exception, lease)) = self.lease_of(offset) else {
+            return;
+        };
+        if lease.sent == Sent::No {
             self.release(offset);
+        } else if gone == Gone::Broker && self.semantics == Semantics::Current {
+            self.mark(offset, exception, lease, Sent::Yes, Blame::Spared);
         }
     }
 

@@ -10,25 +10,28 @@
 
 mod entering;
 mod exception;
+mod followers;
 mod index;
 mod keys;
 mod purge;
+mod returns;
 mod times;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use millrace_types::{Elapsed, Offset};
+use millrace_types::{Elapsed, Offset, Wall};
 use serde::{Deserialize, Serialize};
 
 use super::admission::Load;
-use super::aside::{Aside, LAST};
+use super::aside::{Aside, LAST, Rank};
 use crate::chunks::Chunks;
 use crate::codec::DecodeError;
 use crate::codec::fields::numbered;
 use crate::command::Blame;
 use crate::outcome::{MessageState, MessageView};
+use crate::policy::FailurePolicy;
 use crate::spans::Spans;
 use index::LedgerIndex;
 
@@ -64,9 +67,13 @@ impl Ledger {
 
     /// The next message to deliver that is not a suspect: by priority, then in order of offset.
     pub(crate) fn front(&self) -> Option<Offset> {
+        self.front_ranked().map(|(_, offset)| offset)
+    }
+
+    fn front_ranked(&self) -> Option<(Rank, Offset)> {
         let returned = self.index.returned.first_key();
         let plain = self.front_plain().map(|next| (LAST, next));
-        let first = match &self.aside {
+        match &self.aside {
             None => returned.or(plain),
             Some(aside) => {
                 let head = self.index.heads.first_key().map(|head| (LAST, head));
@@ -79,8 +86,7 @@ impl Ledger {
                     _ => first,
                 }
             }
-        };
-        first.map(|(_, offset)| offset)
+        }
     }
 
     /// The oldest message that is ready for delivery and not a suspect, whatever its priority.
@@ -134,17 +140,28 @@ impl Ledger {
         self.index.suspects.first_key()
     }
 
-    /// Leases a message that is ready.
-    pub(crate) fn lease(&mut self, offset: Offset, lease: Lease) -> Exception {
+    /// Leases a message that is ready. `now` is kept if this is its first delivery.
+    pub(crate) fn lease(
+        &mut self,
+        offset: Offset,
+        lease: Lease,
+        policy: FailurePolicy,
+        now: Wall,
+    ) -> Exception {
         let old = match self.exceptions.get(&offset) {
             Some(exception) => *exception,
-            None => Exception::new(self.pull_untouched(offset).unwrap_or_default()),
+            None => Exception {
+                first_delivered: now,
+                ..Exception::new(self.pull_untouched(offset).unwrap_or_default())
+            },
         };
         let leased = Exception {
             acquired: old.acquired.saturating_add(1),
             state: DeliveryState::Leased(lease),
             blame: Blame::default(),
             lapsed: None,
+            policy,
+            goes_first: false,
             ..old
         };
         self.put(offset, leased);
@@ -371,7 +388,7 @@ impl Ledger {
     pub(crate) fn blocked(&self) -> u64 {
         let keyed = |aside: &Aside| aside.blocked.len() + aside.joined.len() as u64;
         let blocked = self.aside.as_deref().map_or(0, keyed);
-        blocked.saturating_sub(self.heads())
+        blocked.saturating_sub(self.heads()) + self.index.followers_waiting
     }
 
     /// Number of suspects in any state.
@@ -534,6 +551,7 @@ impl Ledger {
             self.index.add(*offset, exception);
         }
         self.restore_keys();
+        self.restore_followers();
         self.spans.check(self.end, self.unsettled())?;
         let before = Offset::new(self.next.get().saturating_sub(1));
         if millrace_types::mutant!(SettledWrittenAsLive) && !self.exceptions.contains_key(&before) {
@@ -548,6 +566,7 @@ fn view(offset: Offset, exception: &Exception) -> MessageView {
         offset,
         state: match exception.state {
             DeliveryState::Returned if exception.is_parked => MessageState::Parked,
+            DeliveryState::Returned if exception.place > 0 => MessageState::Blocked,
             DeliveryState::Returned => MessageState::Ready,
             DeliveryState::Delayed { .. } => MessageState::Delayed,
             DeliveryState::Leased(_) => MessageState::InFlight,

@@ -2,3 +2,4 @@
 //! replayed by this code, so its behaviour never changes.
 
 mod admission;
+mod failure;

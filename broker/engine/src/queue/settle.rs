@@ -1,6 +1,7 @@
 //! How leases end, settled by the consumer or by time, and what happens to the message then.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use millrace_types::{DELAY_MS_MAX, Elapsed, LogId, NOTE_BYTES_MAX, Offset, Refusal, Stamp};
 
@@ -8,11 +9,13 @@ use super::Queue;
 use super::backoff::backoff_ms;
 use super::ledger::{DeliveryState, Exception, Lease, Sent};
 use super::outbox::Dead;
-use crate::command::{Blame, LeaseId, Settle, Settlement};
-use crate::limits::SETTLEMENTS_MAX;
+use crate::command::{Blame, Settle, Settlement};
+use crate::limits::{RETRY_DELAY_MS_MAX, SETTLEMENTS_MAX};
 use crate::outcome::{DeathCause, Outcome};
+use crate::policy::FailurePolicy;
 use crate::refusal;
 use crate::removed::Exit;
+use crate::semantics::Semantics;
 use crate::spec::DeadLetters;
 
 /// A failed delivery.
@@ -31,7 +34,32 @@ impl Queue {
             )));
         }
         let results = settlements.iter().map(|one| self.settle_one(one, stamp));
-        Outcome::Settled(results.collect())
+        let results: Vec<_> = results.collect();
+        if self.ledger.spans().has_keys() {
+            // This comes last, so that one command can settle all messages of a key.
+            for (one, _) in settlements
+                .iter()
+                .zip(&results)
+                .filter(|(_, it)| it.is_ok())
+            {
+                let blame = match one.settle {
+                    Settle::Accept | Settle::Extend => continue,
+                    Settle::Retry { .. } => Blame::Failed,
+                    Settle::Release { .. } | Settle::Reject { .. } => Blame::Spared,
+                };
+                self.return_followers(one.held.offset, blame, stamp);
+            }
+        }
+        Outcome::Settled(results)
+    }
+
+    /// The entry and the lease of a message that is in flight.
+    pub(super) fn lease_of(&self, offset: Offset) -> Option<(Exception, Lease)> {
+        let exception = *self.ledger.exception(offset)?;
+        match exception.state {
+            DeliveryState::Leased(lease) => Some((exception, lease)),
+            _ => None,
+        }
     }
 
     fn settle_one(&mut self, settlement: &Settlement, stamp: Stamp) -> Result<(), Refusal> {
@@ -41,13 +69,8 @@ impl Queue {
             settle,
             lease_ms,
         } = settlement;
-        let exception = self.ledger.exception(held.offset).copied();
-        let lease = exception.and_then(|exception| match exception.state {
-            DeliveryState::Leased(lease) if exception.acquired == held.acquired => {
-                (lease.owner == *owner).then_some((exception, lease))
-            }
-            _ => None,
-        });
+        let lease = self.lease_of(held.offset);
+        let lease = lease.filter(|(it, own)| it.acquired == held.acquired && own.owner == *owner);
         let is_late = lease.is_none() && self.is_late(*owner, *held);
         if lease.is_none() && !is_late {
             return Err(refusal::stale(&self.address, *held));
@@ -62,7 +85,7 @@ impl Queue {
         }
         let offset = held.offset;
         let Some((exception, lease)) = lease else {
-            return self.settle_late(*held, settle, stamp);
+            return self.settle_late(settlement, stamp);
         };
         match settle {
             Settle::Accept => {
@@ -82,6 +105,7 @@ impl Queue {
                 // The consumer settled the message, so the message did not make it vanish.
                 let exception = Exception {
                     is_suspect: false,
+                    lapsed: (exception.policy == FailurePolicy::Count).then_some(*owner),
                     ..exception
                 };
                 self.fail(offset, exception, &failure, stamp);
@@ -107,14 +131,25 @@ impl Queue {
 
     /// Settles a message whose lease has ended and that was not delivered again since. Its former
     /// consumer has handled it, so no other consumer has to.
-    fn settle_late(&mut self, held: LeaseId, settle: &Settle, stamp: Stamp) -> Result<(), Refusal> {
+    fn settle_late(&mut self, settlement: &Settlement, stamp: Stamp) -> Result<(), Refusal> {
+        let Settlement { held, settle, .. } = settlement;
+        let (held, now) = (*held, stamp.elapsed);
+        let counts = |it: &Exception| it.policy == FailurePolicy::Count && !it.is_parked;
         match (settle, self.ledger.exception(held.offset).copied()) {
             (Settle::Accept, Some(_)) => self.free(held.offset, Exit::Accepted),
             (Settle::Reject { note }, Some(exception)) => {
                 self.reject(held.offset, exception, note, stamp);
             }
-            // A late release, retry or extension is refused: the end of the lease has already
-            // decided what happens to the message.
+            // These two only change when the message is ready. The delivery does not fail twice.
+            (Settle::Retry { delay_ms, .. }, Some(exception)) if counts(&exception) => {
+                let backoff_ms = self.backoff_ms(held.offset, exception.attempts);
+                self.put_back(held.offset, exception, delay_ms.unwrap_or(backoff_ms), now);
+            }
+            (Settle::Extend, Some(exception)) if counts(&exception) => {
+                let lease_ms = self.lease_ms(settlement.lease_ms);
+                self.put_back(held.offset, exception, lease_ms, now);
+            }
+            // Otherwise the end of the lease has already decided what happens to the message.
             _ => return Err(refusal::stale(&self.address, held)),
         }
         self.notes().woken = true;
@@ -172,13 +207,18 @@ impl Queue {
             && let DeliveryState::Leased(lease) = exception.state
         {
             self.end_lease(offset, lease);
-            self.put_back(offset, exception, 0, Elapsed::default());
+            let is_single = self.sessions.active() == Some(lease.owner);
+            let released = Exception {
+                goes_first: is_single && self.semantics == Semantics::Current,
+                ..exception
+            };
+            self.put_back(offset, released, 0, Elapsed::default());
         }
     }
 
     /// Starts every lease anew with its full length.
     pub(super) fn restart_leases(&mut self, now: Elapsed) {
-        let leases: alloc::vec::Vec<_> = self
+        let leases: Vec<_> = self
             .ledger
             .leases()
             .map(|(offset, exception, lease)| (offset, *exception, lease))
@@ -220,7 +260,11 @@ impl Queue {
         delay_ms: u64,
         now: Elapsed,
     ) {
-        let state = match delay_ms.min(DELAY_MS_MAX) {
+        let longest_ms = match self.semantics {
+            Semantics::Legacy => DELAY_MS_MAX,
+            Semantics::Current => RETRY_DELAY_MS_MAX,
+        };
+        let state = match delay_ms.min(longest_ms) {
             0 => DeliveryState::Returned,
             delay_ms => DeliveryState::Delayed {
                 until: now.plus_millis(delay_ms),
@@ -252,14 +296,19 @@ impl Queue {
             attempts,
             ..exception
         };
-        if self.dead_letters != DeadLetters::Dropped && attempts >= self.spec.deliveries_max {
+        // With `Count`, the message dies only when it would be delivered next.
+        if exception.policy != FailurePolicy::Count && self.is_at_limit(&exception) {
             self.give_up(offset, exception, DeathCause::Failed, why.note, stamp);
             return;
         }
         let delay_ms = why
             .delay_ms
-            .unwrap_or_else(|| backoff_ms(&self.spec, self.log, offset, attempts));
+            .unwrap_or_else(|| self.backoff_ms(offset, attempts));
         self.put_back(offset, exception, delay_ms, stamp.elapsed);
+    }
+
+    fn backoff_ms(&self, offset: Offset, attempts: u32) -> u64 {
+        backoff_ms(&self.spec, self.log, offset, attempts).min(DELAY_MS_MAX)
     }
 
     fn reject(&mut self, offset: Offset, exception: Exception, note: &str, stamp: Stamp) {
@@ -277,7 +326,7 @@ impl Queue {
     }
 
     /// Ends the attempts to deliver a message that its consumers could not handle.
-    fn give_up(
+    pub(super) fn give_up(
         &mut self,
         offset: Offset,
         exception: Exception,

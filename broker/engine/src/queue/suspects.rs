@@ -1,27 +1,24 @@
-//! What happens to messages whose leases end without a settlement, because their consumer vanished
-//! or hangs. One of them may be the cause, and must not make the others fail.
+//! Finds the message that makes its consumers vanish, so that its neighbours do not fail with it.
 //!
-//! The leader decides what the end of a lease means (`Blame`). If the consumer held several
-//! messages and did not say which it had begun to handle, all of them become suspects. A suspect
-//! goes to a consumer that has nothing else and gets nothing more before it is settled; if that
-//! consumer vanishes too, the suspect has failed. At most a quarter of the sessions (at least one)
-//! work on suspects, and a queue has at most twice as many suspects as messages in flight.
+//! A suspect goes to a consumer that has nothing else and gets nothing more before it is settled;
+//! if that consumer vanishes too, the suspect has failed. At most a quarter of the consumers (at
+//! least one) work on suspects, and the others go on. Consumers with another policy than
+//! `FailurePolicy::Suspect` take a suspect like any message.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use millrace_types::{Elapsed, Offset, SessionId, Stamp};
+use millrace_types::{Offset, SessionId, Stamp};
 
 use super::Queue;
+use super::consume::Taker;
 use super::ledger::{DeliveryState, Exception, Lease, Sent};
-use super::settle::Failure;
 use crate::command::{Blame, LeaseId, SentLeases};
 use crate::outcome::Delivery;
+use crate::semantics::Semantics;
 
-/// One in this many sessions may hold suspects, but at least one session.
-const SESSIONS_PARTS: u64 = 4;
-/// The note of a delivery that failed because its lease ended.
-const LAPSED_NOTE: &str = "the lease ended, and the consumer had not settled the message";
+/// One in this many consumers may hold suspects, but at least one.
+const CONSUMERS_PARTS: u64 = 4;
 
 impl Queue {
     /// Records what the end of some leases means; they belong to a session or a `Receive` call.
@@ -66,69 +63,6 @@ impl Queue {
         }
     }
 
-    /// Ends a lease that was not settled. A session that lets a lease end gets nothing more until
-    /// its leader has seen a sign of life from the client, and opens the window again.
-    pub(super) fn lapse(
-        &mut self,
-        offset: Offset,
-        exception: Exception,
-        lease: Lease,
-        stamp: Stamp,
-    ) {
-        self.end_lease(offset, lease);
-        let acquired = exception.acquired;
-        let lost = self.notes().lost.entry(lease.owner).or_default();
-        lost.push(LeaseId { offset, acquired });
-        let decided = exception.blame;
-        let exception = Exception {
-            blame: Blame::default(),
-            lapsed: (decided != Blame::Undecided).then_some(lease.owner),
-            ..exception
-        };
-        if decided != Blame::Undecided {
-            self.sessions.pause(lease.owner);
-        }
-        let is_unseen = lease.sent == Sent::No && !millrace_types::mutant!(UnsentCounted);
-        match decided {
-            _ if is_unseen => self.put_back(offset, exception, 0, stamp.elapsed),
-            Blame::Spared => self.put_back(offset, exception, 0, stamp.elapsed),
-            Blame::Suspected => {
-                let is_suspect = true;
-                let suspect = Exception {
-                    is_suspect,
-                    ..exception
-                };
-                self.put_back(offset, suspect, 0, stamp.elapsed);
-            }
-            Blame::Undecided | Blame::Failed => {
-                let note = match decided {
-                    Blame::Failed => LAPSED_NOTE,
-                    _ => "",
-                };
-                let delay_ms = None;
-                self.fail(offset, exception, &Failure { delay_ms, note }, stamp);
-            }
-        }
-    }
-
-    /// Ends a session whose client did not come back in time. Its leases end as if their time were
-    /// over, unless the leader has not decided what that means.
-    pub(super) fn end_session(&mut self, id: SessionId, stamp: Stamp) {
-        let leases = self.sessions.get(id).map(|session| session.leases.keys());
-        let leases: Vec<Offset> = leases.into_iter().flatten().copied().collect();
-        for offset in leases {
-            let Some(exception) = self.ledger.exception(offset).copied() else {
-                continue;
-            };
-            if let DeliveryState::Leased(lease) = exception.state
-                && exception.blame != Blame::Undecided
-            {
-                self.lapse(offset, exception, lease, stamp);
-            }
-        }
-        self.close_session(id);
-    }
-
     /// Whether a lease has ended without a settlement, and its message has not been delivered
     /// since: its owner may still say that it handled the message.
     pub(super) fn is_late(&self, owner: SessionId, held: LeaseId) -> bool {
@@ -142,19 +76,41 @@ impl Queue {
         })
     }
 
-    /// The next suspect, if it may be delivered now.
-    pub(super) fn next_suspect(&self) -> Option<Offset> {
-        let suspect = self.ledger.front_suspect()?;
+    /// The next suspect, if it may be delivered alone now. `asking` is the number of calls that
+    /// ask for messages in this command.
+    pub(super) fn next_suspect(&self, asking: u64) -> Option<Offset> {
+        let mut suspect = self.ledger.front_suspect()?;
+        if let Some(first) = self.handed_over() {
+            suspect = self.ledger.is_suspect(first).then_some(first)?;
+        }
         let is_full = !self.has_free_place();
-        let sessions = u64::from(self.sessions.attached()) / SESSIONS_PARTS;
-        let is_free = self.ledger.suspects_leased() < sessions.max(1);
-        (is_free && !is_full && self.hands_out()).then_some(suspect)
+        (!is_full && self.hands_out() && self.may_isolate(asking)).then_some(suspect)
     }
 
-    /// Whether there are few enough suspects to deliver other messages. Without this bound,
-    /// consumers that crash on every message would make suspects of the whole queue.
-    pub(super) fn has_few_suspects(&self) -> bool {
-        self.ledger.suspects() < u64::from(self.spec.in_flight_max)
+    /// True if one more consumer may work on a suspect.
+    fn may_isolate(&self, asking: u64) -> bool {
+        let wanted = match self.ledger.suspects_leased() {
+            0 => return true,
+            leased => (leased + 1) * CONSUMERS_PARTS,
+        };
+        let sessions = u64::from(self.sessions.attached());
+        if self.semantics == Semantics::Legacy {
+            return sessions >= wanted;
+        }
+        let known = sessions + u64::from(self.sessions.waiting_calls) + asking;
+        let missing = wanted.saturating_sub(known);
+        let is_call = |owner| self.sessions.get(owner).is_none();
+        self.ledger.callers(missing, is_call) >= missing
+    }
+
+    /// The next message if it is a suspect, and a session that takes it like any message.
+    pub(super) fn tolerant_taker(&self) -> Option<Taker> {
+        self.ledger.front_suspect()?;
+        let offset = self.choose_of_all()?;
+        let weight = self.ledger.spans().weight(offset);
+        let is_suspect = self.ledger.is_suspect(offset);
+        let picked = is_suspect.then(|| self.sessions.pick_tolerant(weight))??;
+        Some(Taker::of_session(offset, weight, picked))
     }
 
     /// Delivers suspects to sessions that hold nothing. If there is no such session, one session
@@ -162,18 +118,25 @@ impl Queue {
     pub(super) fn deliver_suspects(
         &mut self,
         handed: &mut BTreeMap<SessionId, Vec<Delivery>>,
-        now: Elapsed,
+        stamp: Stamp,
     ) {
-        while let Some(offset) = self.next_suspect() {
-            let Some((session, lease_ms)) = self.sessions.pick_idle() else {
+        while let Some(offset) = self.next_suspect(0) {
+            let Some(picked) = self.sessions.pick_idle() else {
                 return self.sessions.reserve();
             };
-            let lease_ms = self.session_lease_ms(lease_ms);
-            let taker = self.taker(offset, session);
-            let delivery = self.hand_out(&taker, lease_ms, Sent::No, now);
-            self.sessions.charge_suspect(session, offset, taker.weight);
-            handed.entry(session).or_default().push(delivery);
+            let taker = Taker::of_session(offset, self.ledger.spans().weight(offset), picked);
+            if self.end_instead(offset, stamp) {
+                continue;
+            }
+            let lease_ms = self.session_lease_ms(taker.lease_ms);
+            let delivery = self.hand_out(&taker, lease_ms, Sent::No, stamp);
+            self.sessions
+                .charge_suspect(taker.owner, offset, taker.weight);
+            handed.entry(taker.owner).or_default().push(delivery);
         }
         self.sessions.free_reserved();
+        if self.ledger.suspects() == 0 {
+            self.sessions.waiting_calls = 0;
+        }
     }
 }

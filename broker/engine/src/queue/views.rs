@@ -62,6 +62,19 @@ impl Queue {
         self.ledger.suspects()
     }
 
+    /// Number of suspects that a consumer could get now if it takes them like any message.
+    #[must_use]
+    pub fn suspects_available(&self) -> u64 {
+        let ready = self.ledger.suspects_ready();
+        match ready > 0
+            && self.semantics == crate::Semantics::Current
+            && self.may_deliver_together()
+        {
+            true => ready,
+            false => 0,
+        }
+    }
+
     /// The only session that gets messages; `None` if all do.
     #[must_use]
     pub const fn active_session(&self) -> Option<SessionId> {
@@ -128,13 +141,18 @@ impl Queue {
 
     pub(super) fn letters(&self, outbox: &Outbox, from_number: u64, max: usize) -> Vec<DeadLetter> {
         let dead = outbox.iter_from(from_number).take(max);
-        dead.map(|(number, dead)| DeadLetter {
-            number,
-            offset: dead.offset,
-            attempts: self.ledger.exception(dead.offset).map_or(0, |e| e.attempts),
-            cause: dead.cause(),
-            note: dead.note.clone(),
-            died_at: dead.died_at,
+        dead.map(|(number, dead)| {
+            let exception = self.ledger.exception(dead.offset);
+            DeadLetter {
+                number,
+                offset: dead.offset,
+                attempts: exception.map_or(0, |e| e.attempts),
+                acquired: exception.map_or(0, |e| e.acquired),
+                first_delivered: exception.and_then(ledger::Exception::first_delivered),
+                cause: dead.cause(),
+                note: dead.note.clone(),
+                died_at: dead.died_at,
+            }
         })
         .collect()
     }
@@ -252,6 +270,7 @@ impl Queue {
                 acquired: exception.acquired,
                 attempts: exception.attempts,
                 lease_ms: lease.deadline.millis_since(now),
+                first_delivered: exception.first_delivered(),
             })
         };
         offsets.into_iter().flatten().filter_map(lease).collect()

@@ -154,6 +154,8 @@ impl Leader {
                     messages_max: *messages_max,
                     bytes_max: u64::MAX,
                     lease_ms: None,
+                    policy: millrace_engine::FailurePolicy::Suspect,
+                    waiting: 0,
                 });
                 let settlements = std::mem::take(&mut self.held);
                 let queue = QUEUE;

@@ -115,6 +115,8 @@ fn a_full_target_refuses_and_says_when_it_has_room() {
         messages_max: 1,
         bytes_max: 0,
         lease_ms: None,
+        policy: millrace_engine::FailurePolicy::Suspect,
+        waiting: 0,
     });
     assert!(matches!(got.outcome, Outcome::Acquired(ref got) if got.len() == 1));
     let applied = bench.apply(Command::Settle {

@@ -100,6 +100,8 @@ fn a_retry_is_known_when_the_message_is_gone_or_the_queue_takes_nothing() {
         messages_max: 1,
         bytes_max: 1,
         lease_ms: None,
+        policy: millrace_engine::FailurePolicy::Suspect,
+        waiting: 0,
     });
     let settlement = Settlement {
         owner,

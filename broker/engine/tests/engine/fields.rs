@@ -26,6 +26,7 @@ fn open(lease_ms: Option<u64>) -> Command {
         window: window(6),
         ttl_ms: 1000,
         lease_ms,
+        policy: millrace_engine::FailurePolicy::Suspect,
     }
 }
 
@@ -159,6 +160,50 @@ fn numbered_fields_stay_what_they_are() {
     check_after(with_leases_due(), "blame", 3, &suspect);
     let of_call = judge(12, 2, Some(QUEUE), Blame::Undecided);
     check_after(with_leases_due(), "queue", 3, &of_call);
+}
+
+#[test]
+fn failure_policies_stay_what_they_are() {
+    use millrace_engine::{FailurePolicy, Gone, Semantics};
+    let upgraded = || {
+        let mut bench = Bench::new(queue_spec());
+        let semantics = Semantics::Current;
+        bench.apply(Command::Upgrade { semantics });
+        bench
+    };
+    let mut requeuing = open(None);
+    if let Command::OpenSession { policy, .. } = &mut requeuing {
+        *policy = FailurePolicy::Requeue;
+    }
+    check_after(upgraded(), "session_policy", 4, &requeuing);
+    let (session, epoch, gone) = (SessionId::new(11), 1, Gone::Client);
+    let detach = Command::DetachSession {
+        session,
+        epoch,
+        gone,
+    };
+    check_after(upgraded(), "gone", 4, &detach);
+    let acquire = |policy, waiting| Command::Acquire {
+        queue: QUEUE,
+        owner: session,
+        messages_max: 1,
+        bytes_max: 1,
+        lease_ms: None,
+        policy,
+        waiting,
+    };
+    check_after(
+        upgraded(),
+        "call_policy",
+        4,
+        &acquire(FailurePolicy::Count, 0),
+    );
+    check_after(
+        upgraded(),
+        "waiting",
+        4,
+        &acquire(FailurePolicy::Suspect, 3),
+    );
 }
 
 #[test]

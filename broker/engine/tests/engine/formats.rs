@@ -97,13 +97,18 @@ fn session_commands() -> Vec<Command> {
             window: window(6),
             ttl_ms: 1000,
             lease_ms: None,
+            policy: millrace_engine::FailurePolicy::Suspect,
         },
         Command::AttachSession {
             session,
             window: window(7),
             held: vec![held(1, 1)],
         },
-        Command::DetachSession { session, epoch: 1 },
+        Command::DetachSession {
+            session,
+            epoch: 1,
+            gone: millrace_engine::Gone::Broker,
+        },
         Command::SetWindow {
             session,
             window: window(5),
@@ -130,6 +135,8 @@ fn lease_commands() -> Vec<Command> {
             messages_max: 1,
             bytes_max: 1,
             lease_ms: Some(2000),
+            policy: millrace_engine::FailurePolicy::Suspect,
+            waiting: 0,
         },
         Command::Settle {
             queue: QUEUE,

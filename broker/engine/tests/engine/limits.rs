@@ -190,6 +190,7 @@ fn long_texts_are_refused_and_the_lease_goes_on() {
         window: window(1),
         ttl_ms: u64::MAX,
         lease_ms: None,
+        policy: millrace_engine::FailurePolicy::Suspect,
     });
     assert_eq!(refused(&applied), ErrorCode::InvalidArgument);
 }

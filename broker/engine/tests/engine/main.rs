@@ -24,6 +24,7 @@ mod model_rules;
 mod naive;
 mod orphans;
 mod parked;
+mod policies;
 mod restored;
 mod roster;
 mod rules;

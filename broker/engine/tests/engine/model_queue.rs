@@ -204,6 +204,8 @@ impl Pair {
             messages_max: max,
             bytes_max: bytes,
             lease_ms: None,
+            policy: millrace_engine::FailurePolicy::Suspect,
+            waiting: 0,
         });
         let Outcome::Acquired(got) = &applied.outcome else {
             assert!(self.naive.frozen, "{:?}", applied.outcome);
@@ -408,14 +410,7 @@ impl Pair {
         let command = match step {
             Step::Open {
                 window, lease_ms, ..
-            } => Command::OpenSession {
-                session,
-                queue: QUEUE,
-                consumer: String::new(),
-                window: *window,
-                ttl_ms: naive::TTL_MS,
-                lease_ms: *lease_ms,
-            },
+            } => steps::open(session, *window, *lease_ms),
             Step::Attach { window, claim, .. } => {
                 let own = self.leases.iter().filter(|(owner, _)| *owner == id);
                 let own = own.enumerate().filter(|(n, _)| claim >> (n % 64) & 1 == 1);
@@ -429,6 +424,7 @@ impl Pair {
             Step::Detach { stale, .. } => Command::DetachSession {
                 session,
                 epoch: epoch + u32::from(*stale),
+                gone: millrace_engine::Gone::Broker,
             },
             Step::SetWindow { window, .. } => Command::SetWindow {
                 session,
@@ -576,18 +572,9 @@ proptest! {
                     batch: batch(count),
                     dedup: None,
                 },
-                Step::Open {
-                    session,
-                    window,
-                    lease_ms,
-                } => Command::OpenSession {
-                    session: SessionId::new(session),
-                    queue: QUEUE,
-                    consumer: String::new(),
-                    window,
-                    ttl_ms: naive::TTL_MS,
-                    lease_ms,
-                },
+                Step::Open { session, window, lease_ms } => {
+                    steps::open(SessionId::new(session), window, lease_ms)
+                }
                 Step::Lead => Command::Lead,
                 _ => Command::Tick,
             };

@@ -34,6 +34,8 @@ fn an_orphan_takes_and_gives_nothing() {
         messages_max: 1,
         bytes_max: 0,
         lease_ms: None,
+        policy: millrace_engine::FailurePolicy::Suspect,
+        waiting: 0,
     });
     assert_eq!(refused(&applied), ErrorCode::Orphaned);
     assert_eq!(bench.queue().stats().ready, 2);

@@ -352,6 +352,8 @@ fn the_next_consumer_takes_over_at_once_with_what_the_last_one_held() {
         messages_max: 1,
         bytes_max: 100,
         lease_ms: None,
+        policy: millrace_engine::FailurePolicy::Suspect,
+        waiting: 0,
     };
     assert_eq!(refused(&bench.apply(call)), ErrorCode::InvalidArgument);
 }

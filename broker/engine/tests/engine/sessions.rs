@@ -222,6 +222,7 @@ fn many_queues(bench: &mut Bench, queues: u64, sessions: u64) -> Vec<LogId> {
             window: window(1),
             ttl_ms: 1_000,
             lease_ms: None,
+            policy: millrace_engine::FailurePolicy::Suspect,
         });
     }
     logs
@@ -292,6 +293,8 @@ fn receive_takes_what_fits_but_at_least_one() {
             messages_max: 10,
             bytes_max,
             lease_ms,
+            policy: millrace_engine::FailurePolicy::Suspect,
+            waiting: 0,
         });
         match applied.outcome {
             Outcome::Acquired(got) => (got.len(), got[0].lease_ms),

@@ -216,6 +216,7 @@ impl Bench {
             window,
             ttl_ms: 60_000,
             lease_ms: None,
+            policy: millrace_engine::FailurePolicy::Suspect,
         })
     }
 
@@ -249,7 +250,11 @@ impl Bench {
 
     pub(crate) fn detach(&mut self, session: u64, epoch: u32) -> Applied {
         let session = SessionId::new(session);
-        self.apply(Command::DetachSession { session, epoch })
+        self.apply(Command::DetachSession {
+            session,
+            epoch,
+            gone: millrace_engine::Gone::Broker,
+        })
     }
 
     pub(crate) fn close(&mut self, session: u64) -> Applied {
@@ -264,6 +269,8 @@ impl Bench {
             messages_max,
             bytes_max: u64::MAX,
             lease_ms: None,
+            policy: millrace_engine::FailurePolicy::Suspect,
+            waiting: 0,
         });
         match applied.outcome {
             Outcome::Acquired(deliveries) => deliveries,

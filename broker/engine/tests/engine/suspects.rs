@@ -220,6 +220,7 @@ fn open_untimed(bench: &mut Bench) -> Applied {
         window: window(9),
         ttl_ms: 5_000,
         lease_ms: Some(LEASE_UNTIMED),
+        policy: millrace_engine::FailurePolicy::Suspect,
     })
 }
 

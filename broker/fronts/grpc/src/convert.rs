@@ -96,6 +96,7 @@ pub(crate) fn delivery(delivered: Delivered) -> encoded::Delivery {
         enqueued_at: Some(timestamp(delivered.stored_at)),
         lease: ends.then(|| duration(delivered.lease)),
         time_left: delivered.time_left.map(duration),
+        first_delivered_at: delivered.first_delivered_at.map(timestamp),
     }
 }
 
@@ -224,7 +225,7 @@ fn settle(n: usize, settlement: &v1::Settlement) -> Result<Settle, Refusal> {
     use v1::settlement::Outcome;
     let part = |name: &str| format!("settlements[{n}].{name}");
     length(part("note"), &settlement.note, NOTE_BYTES_MAX)?;
-    let max = Duration::from_millis(DELAY_MS_MAX);
+    let max = Duration::from_millis(millrace_cluster::RETRY_DELAY_MS_MAX);
     let delay_ms = settlement
         .delay
         .as_ref()

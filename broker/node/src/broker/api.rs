@@ -123,6 +123,9 @@ pub struct Delivered {
     pub time_left: Option<Duration>,
     /// When the message was stored in this queue.
     pub stored_at: Wall,
+    /// When the message was delivered first; `None` at its first delivery in a session, and if that
+    /// was below feature level 4.
+    pub first_delivered_at: Option<Wall>,
     /// An encoded `millrace.v1.Message`.
     pub message: Bytes,
 }
@@ -165,6 +168,8 @@ pub struct OpenConsumer {
     /// Length of the leases of a new session; `None` uses the queue's setting. With
     /// `Duration::MAX`, leases end only with the session.
     pub lease: Option<Duration>,
+    /// The meaning of leases that end without a settlement. A resumed session has to name the same.
+    pub policy: crate::FailurePolicy,
 }
 
 /// A session to resume.

@@ -19,6 +19,7 @@ use super::api::{
 use crate::catalogue::view::{CatalogueView, ObjectKind};
 use crate::consumer::connection::Connection;
 use crate::consumer::handover::Handover;
+use crate::consumer::policy;
 use crate::consumer::settle;
 use crate::consumer::tag::Tag;
 use crate::consumer::waiters::Waiter;
@@ -59,23 +60,18 @@ impl Broker {
         check_count(receive.messages_max)?;
         let (shard, queue) = self.queue_of(&receive.address).await?;
         let (reply, answer) = oneshot::channel();
-        let owner = receive.policy.call_id(self.random_session()?);
+        let owner = policy::call_id(receive.policy, self.random_session()?);
         let lease_ms = receive.lease.map(millis);
         let waiter = Waiter {
             owner,
             messages_max: receive.messages_max,
             bytes_max: receive.bytes_max,
             lease_ms,
+            policy: receive.policy,
             until: self.node.host.now() + receive.wait.min(WAIT_MAX),
             reply,
         };
-        let command = Command::Acquire {
-            queue,
-            owner,
-            messages_max: receive.messages_max,
-            bytes_max: receive.bytes_max,
-            lease_ms,
-        };
+        let command = waiter.command(queue);
         let (body, caller) = (Bytes::new(), Caller::Receiver(waiter));
         self.node.propose(Proposal {
             shard,
@@ -254,6 +250,7 @@ impl Broker {
             let now = self.node.host.now();
             let (place, window) = ((shard, queue), (asked, queue_max));
             let connection = Connection::new(session, place, window, held, open.credit, now);
+            let connection = connection.with_policy(open.policy);
             match open.lease {
                 Some(Duration::MAX) => connection.untimed(),
                 _ => connection,
@@ -273,6 +270,7 @@ impl Broker {
                     window: connection.room(),
                     ttl_ms,
                     lease_ms: open.lease.map(millis),
+                    policy: open.policy,
                 };
                 (connection, command)
             }

@@ -6,14 +6,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_engine::Needs;
 use millrace_engine::catalogue::NodeAddress;
+use millrace_engine::{FailurePolicy, Needs};
 use millrace_types::{Address, NodeId, Offset, Refusal, SESSION_LEASE_LEVEL, ShardId, Term};
 use tokio::sync::watch;
 
 use super::Broker;
 use super::api::OpenConsumer;
 use crate::catalogue::view::CatalogueView;
+use crate::consumer::policy;
 use crate::node;
 use crate::peers::leaders::{Leadership, Led};
 
@@ -100,15 +101,27 @@ impl Broker {
     /// The shard of the queue that a consumer wants to open.
     ///
     /// # Errors
-    /// As `queue_shard`; `INVALID_ARGUMENT` if the consumer sets a lease and an older broker in the
-    /// cluster would ignore it.
+    /// As `queue_shard`; `INVALID_ARGUMENT` if the consumer sets a lease or a failure policy and an
+    /// older broker in the cluster would ignore it.
     pub async fn consumer_shard(&self, open: &OpenConsumer) -> Result<ShardId, Refusal> {
         let needs = open.lease.map(|_| Needs {
             level: SESSION_LEASE_LEVEL,
             field: "lease",
         });
-        self.node.await_level(needs).await?;
+        let policy = (open.policy != FailurePolicy::Suspect).then_some(policy::NEEDS);
+        self.node.await_level(needs.max(policy)).await?;
         self.queue_shard(&open.address).await
+    }
+
+    /// The shard of the queue from which a call takes messages.
+    ///
+    /// # Errors
+    /// As `queue_shard`; `INVALID_ARGUMENT` if an older broker in the cluster would ignore the
+    /// call's failure policy.
+    pub async fn receive_shard(&self, receive: &crate::Receive) -> Result<ShardId, Refusal> {
+        let needs = (receive.policy == FailurePolicy::Requeue).then_some(policy::NEEDS);
+        self.node.await_level(needs).await?;
+        self.queue_shard(&receive.address).await
     }
 
     /// The shard of a topic's partition.

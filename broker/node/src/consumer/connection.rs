@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use millrace_engine::command::{Blame, LeaseId, Window};
 use millrace_engine::outcome::{Delivery, DueLease};
 use millrace_engine::spec::in_flight_of_one;
+use millrace_engine::{FailurePolicy, Gone};
 use millrace_types::{Count, LogId, Refusal, SessionId, ShardId};
 use tokio::sync::Notify;
 
@@ -49,6 +50,7 @@ pub(crate) struct Connection {
     /// Whether leases end by time. Otherwise they end only with the session, so the client must not
     /// be silent.
     is_timed: bool,
+    policy: FailurePolicy,
     state: Mutex<ConnectionState>,
     changed: Notify,
 }
@@ -154,6 +156,7 @@ impl Connection {
             queue: place.1,
             asked: asked.messages,
             is_timed: true,
+            policy: FailurePolicy::Suspect,
             state: Mutex::new(ConnectionState {
                 leases: Leases::default(),
                 window,
@@ -180,6 +183,10 @@ impl Connection {
     pub(crate) fn untimed(self) -> Self {
         let is_timed = false;
         Self { is_timed, ..self }
+    }
+
+    pub(crate) fn with_policy(self, policy: FailurePolicy) -> Self {
+        Self { policy, ..self }
     }
 
     /// What the session may have in flight now.
@@ -257,9 +264,11 @@ impl Connection {
         }
     }
 
-    /// Notes that the client has begun to handle these messages.
+    /// Notes that the client has begun to handle these messages. Only one policy spares the others.
     pub(crate) fn begin(&self, held: impl IntoIterator<Item = LeaseId>) {
-        self.lock().leases.begin(held);
+        if self.policy == FailurePolicy::Suspect {
+            self.lock().leases.begin(held);
+        }
     }
 
     /// Number of leases that the connection knows of.
@@ -307,12 +316,17 @@ impl Connection {
         self.lock().is_relayed = is_relayed;
     }
 
+    /// The side that has ended the connection.
+    pub(crate) fn gone(&self) -> Gone {
+        self.lock().gone()
+    }
+
     /// Decides what the end of the connection means for all messages that the client has. If the
     /// connection ended because of a broker, no message is blamed.
     pub(crate) fn judge_all(&self, now: Instant) -> Vec<(Blame, Vec<LeaseId>)> {
         let state = &mut *self.lock();
         let (out, sent) = (state.leases.sent_len(), state.leases.sent());
-        if state.draining || state.is_relayed {
+        if state.gone() == Gone::Broker {
             return vec![(Blame::Spared, sent)];
         }
         state.verdicts.on_silence(&state.leases, out, sent, now)
@@ -487,6 +501,13 @@ impl Connection {
 }
 
 impl ConnectionState {
+    const fn gone(&self) -> Gone {
+        match self.draining || self.is_relayed {
+            true => Gone::Broker,
+            false => Gone::Client,
+        }
+    }
+
     /// Notes a sign of life. Returns whether the client had been silent for too long.
     fn hear(&mut self, now: Instant) -> bool {
         self.heard = now;

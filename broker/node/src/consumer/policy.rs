@@ -1,36 +1,45 @@
-//! Decides what it means for the messages of a `Receive` call that their leases end unsettled.
-//! The policy is part of the call's id, which owns the leases. So a leader needs no table of calls,
-//! and the next leader knows the policy, too.
+//! Failure policies below feature level 4, where the leader decides alone. The policy of a
+//! `Receive` call is part of the call's id, which owns the leases. So a leader needs no table of
+//! calls, and the next leader knows the policy, too.
 
-use millrace_types::SessionId;
+use millrace_engine::command::Command;
+use millrace_engine::{FailurePolicy, Gone, Needs};
+use millrace_types::{RULES_LEVEL, SessionId};
 
-/// The bit of a call's id that is set for [`FailurePolicy::Count`]. The other 63 are random.
+/// The bit of a call's id that is set if each lost message has failed. The other 63 are random.
 const COUNT: u64 = 1;
 
-/// What the end of a lease means. The loss of a broker never counts as a failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FailurePolicy {
-    /// A lone message has failed. Of several, any may have crashed the consumer: they come back
-    /// together the first time, and are delivered alone after the second.
-    Suspect,
-    /// Each message has failed. Clients of SQS ask for a retry in this way.
-    Count,
+/// The id of a call with this policy.
+pub(crate) const fn call_id(policy: FailurePolicy, random: SessionId) -> SessionId {
+    SessionId::new(match policy {
+        FailurePolicy::Suspect => random.get() & !COUNT,
+        FailurePolicy::Count | FailurePolicy::Requeue => random.get() | COUNT,
+    })
 }
 
-impl FailurePolicy {
-    /// The id of a call with this policy.
-    pub(crate) const fn call_id(self, random: SessionId) -> SessionId {
-        SessionId::new(match self {
-            Self::Suspect => random.get() & !COUNT,
-            Self::Count => random.get() | COUNT,
-        })
-    }
+/// True if the call with this id has `FailurePolicy::Suspect`.
+pub(crate) const fn makes_suspects(call: SessionId) -> bool {
+    call.get() & COUNT == 0
+}
 
-    /// The policy of the call with this id.
-    pub(crate) const fn of_call(id: SessionId) -> Self {
-        match id.get() & COUNT {
-            0 => Self::Suspect,
-            _ => Self::Count,
+/// The feature level of policies that a leader cannot follow alone.
+pub(crate) const NEEDS: Needs = Needs {
+    level: RULES_LEVEL,
+    field: "failure_policy",
+};
+
+/// Removes from a command what version 0.2.0 cannot read and the leader decides alone.
+pub(crate) fn leave_to_leader(command: &mut Command) {
+    match command {
+        Command::Acquire {
+            policy, waiting, ..
+        } => {
+            *waiting = 0;
+            if *policy == FailurePolicy::Count {
+                *policy = FailurePolicy::default();
+            }
         }
+        Command::DetachSession { gone, .. } => *gone = Gone::default(),
+        _ => {}
     }
 }

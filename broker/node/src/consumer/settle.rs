@@ -6,9 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_engine::Needs;
 use millrace_engine::command::{Command, Settle, Settlement};
 use millrace_engine::outcome::Outcome;
-use millrace_types::{ErrorCode, LogId, Refusal, ShardId};
+use millrace_types::{DELAY_MS_MAX, ErrorCode, LogId, RULES_LEVEL, Refusal, ShardId};
 
 use super::tag::{self, Tag};
 use crate::broker::api::SettleTag;
@@ -22,6 +23,12 @@ pub(crate) type TagResults = Vec<Result<(), Refusal>>;
 
 /// Upper bound of the settlements in one command, as the engine limits it.
 const SETTLEMENTS_MAX: usize = 10_000;
+
+/// Below this level, a shard would shorten the delay without a word.
+const LONG_DELAY: Needs = Needs {
+    level: RULES_LEVEL,
+    field: "delay above 12 h",
+};
 
 /// The shard and the log id of a queue.
 type LogInShard = (ShardId, LogId);
@@ -50,7 +57,7 @@ pub(crate) fn start(
     settlements: &[SettleTag],
     done: impl FnOnce(TagResults) + Send + 'static,
 ) {
-    let (groups, results) = sort(only, settlements);
+    let (groups, results) = sort(only, settlements, |needs| node.check_level(Some(needs)));
     if groups.is_empty() {
         done(results);
         return;
@@ -87,10 +94,11 @@ pub(crate) fn start(
 }
 
 /// Groups the settlements by queue. Also returns the results, with refusals for tags that are
-/// invalid.
+/// invalid, and for delays that the feature level does not allow.
 fn sort(
     only: Option<LogInShard>,
     settlements: &[SettleTag],
+    check_level: impl Fn(Needs) -> Result<(), Refusal>,
 ) -> (Vec<(LogInShard, Group)>, TagResults) {
     let mut groups: BTreeMap<(LogInShard, usize), Group> = BTreeMap::new();
     let mut counts: BTreeMap<LogInShard, usize> = BTreeMap::new();
@@ -103,6 +111,17 @@ fn sort(
             results.push(Err(tag::invalid()));
             continue;
         };
+        if let Settle::Release { delay_ms }
+        | Settle::Retry {
+            delay_ms: Some(delay_ms),
+            ..
+        } = settle
+            && *delay_ms > DELAY_MS_MAX
+            && let Err(refusal) = check_level(LONG_DELAY)
+        {
+            results.push(Err(refusal));
+            continue;
+        }
         results.push(Ok(()));
         let place = (tag.shard, tag.queue);
         let count = counts.entry(place).or_default();
@@ -215,7 +234,7 @@ mod tests {
     #[test]
     fn settlements_are_sorted_by_queue_and_remember_their_places() {
         let tags = vec![tagged(1, 7, 0), garbage(), tagged(2, 8, 1), tagged(1, 7, 2)];
-        let (groups, results) = sort(None, &tags);
+        let (groups, results) = sort(None, &tags, |_| Ok(()));
         let positions: Vec<_> = groups
             .iter()
             .map(|(_, group)| group.positions.clone())
@@ -234,9 +253,22 @@ mod tests {
             tagged(0, 7, 0),
             tagged(1, 7, 0),
         ];
-        let (groups, results) = sort(Some(only), &tags);
+        let (groups, results) = sort(Some(only), &tags, |_| Ok(()));
         assert_eq!(groups.len(), 1);
         assert_eq!(results.iter().filter(|result| result.is_err()).count(), 3);
+    }
+
+    #[test]
+    fn a_delay_that_the_level_does_not_allow_is_refused_alone() {
+        let delayed = |delay_ms| SettleTag {
+            settle: Settle::Release { delay_ms },
+            ..tagged(1, 7, 0)
+        };
+        let tags = [delayed(DELAY_MS_MAX + 1), delayed(DELAY_MS_MAX)];
+        let too_low = Refusal::new(ErrorCode::InvalidArgument, "too low");
+        let (groups, results) = sort(None, &tags, |_| Err(too_low.clone()));
+        assert_eq!(results, [Err(too_low), Ok(())]);
+        assert_eq!(groups[0].1.positions, [1]);
     }
 
     #[test]

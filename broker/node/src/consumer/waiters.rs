@@ -8,6 +8,8 @@ use millrace_types::{Count, LogId, SessionId};
 use tokio::sync::oneshot;
 
 use crate::node::options::WAITING_RECEIVES_MAX;
+use millrace_engine::FailurePolicy;
+use millrace_engine::command::Command;
 use millrace_engine::outcome::Delivery;
 use millrace_types::Refusal;
 
@@ -22,10 +24,26 @@ pub(crate) struct Waiter {
     pub(crate) bytes_max: u64,
     /// Length of the leases; `None` takes that of the queue.
     pub(crate) lease_ms: Option<u64>,
+    pub(crate) policy: FailurePolicy,
     /// The call is answered without messages at this time.
     pub(crate) until: Instant,
     /// Sends the answer to the caller.
     pub(crate) reply: oneshot::Sender<Result<Vec<Delivery>, Refusal>>,
+}
+
+impl Waiter {
+    /// The command that leases messages for this call.
+    pub(crate) const fn command(&self, queue: LogId) -> Command {
+        Command::Acquire {
+            queue,
+            owner: self.owner,
+            messages_max: self.messages_max,
+            bytes_max: self.bytes_max,
+            lease_ms: self.lease_ms,
+            policy: self.policy,
+            waiting: 0,
+        }
+    }
 }
 
 /// All waiting calls of one shard.
@@ -80,6 +98,33 @@ impl Waiters {
             }
         }
         taken
+    }
+
+    /// Like `take`, among the calls that take suspects like any message.
+    pub(crate) fn take_tolerant(&mut self, queue: LogId, suspects: u64) -> Vec<Waiter> {
+        let mut taken = Vec::new();
+        let Some(waiting) = self.queues.get_mut(&queue).filter(|_| suspects > 0) else {
+            return taken;
+        };
+        for (number, waiter) in std::mem::take(waiting) {
+            let is_able = waiter.policy != FailurePolicy::Suspect && !waiter.reply.is_closed();
+            if is_able && (taken.len() as u64) < suspects {
+                self.deadlines.remove(&(waiter.until, number, queue));
+                taken.push(waiter);
+            } else {
+                waiting.push_back((number, waiter));
+            }
+        }
+        if waiting.is_empty() {
+            self.queues.remove(&queue);
+        }
+        taken
+    }
+
+    /// Number of calls that wait at a queue.
+    pub(crate) fn len_at(&self, queue: LogId) -> Count {
+        let calls = self.queues.get(&queue).map_or(0, VecDeque::len);
+        Count::try_from(calls).unwrap_or(Count::MAX)
     }
 
     /// Whether a call waits at a queue.
@@ -147,6 +192,7 @@ mod tests {
             messages_max: 1,
             bytes_max: 1,
             lease_ms: None,
+            policy: FailurePolicy::Suspect,
             until,
             reply,
         };

@@ -247,6 +247,7 @@ async fn send(node: &Node, place: (ShardId, LogId), outbox: &Outbox) -> Result<(
         return Err(PumpEnd::CaughtUp);
     };
     let history = match node.has_level(MESSAGE_LEVEL) {
+        true if node.has_level(millrace_types::RULES_LEVEL) => History::Detailed,
         true => History::All,
         false => History::Latest,
     };
@@ -324,7 +325,7 @@ fn encode(
     for (letter, body) in outbox.letters.iter().zip(bodies) {
         let buried = body.map_err(|error| error.to_string()).and_then(|body| {
             let encoded = match outbox.reason {
-                Reason::Died => message::bury(&body.message, &outbox.address, letter, history),
+                Reason::Died => message::bury(&body, &outbox.address, letter, history),
                 Reason::Sent(_) => message::revive(&body.message),
             };
             encoded.map_err(|error| error.to_string())

@@ -5,8 +5,9 @@ use bytes::Bytes;
 use millrace_engine::outcome::{DeadLetter, DeathCause};
 use millrace_engine::routing::Matcher;
 use millrace_proto::v1::{Death, Header, death, header};
+use millrace_storage::StoredRecord;
 use millrace_storage::records::framed_bytes;
-use millrace_types::{Address, BATCH_BYTES_MAX};
+use millrace_types::{Address, BATCH_BYTES_MAX, Wall};
 use prost::Message as _;
 use prost::encoding::{DecodeContext, WireType, decode_key, message, skip_field};
 
@@ -35,6 +36,13 @@ struct Died {
     earlier: Vec<Death>,
 }
 
+impl Died {
+    /// All deaths, the latest first.
+    fn all(self) -> Vec<Death> {
+        self.death.into_iter().chain(self.earlier).collect()
+    }
+}
+
 /// The deaths that a dead letter tells of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum History {
@@ -42,6 +50,8 @@ pub(crate) enum History {
     Latest,
     /// The latest one, and those before.
     All,
+    /// Also the times and deliveries of the message, as from `RULES_LEVEL` on.
+    Detailed,
 }
 
 /// A stored message is not a valid `Message`: it was not checked when it was published, or a broker
@@ -87,14 +97,18 @@ fn text_is(header: &Header, wanted: &str) -> bool {
 /// Appends the reason of its death to a message. The record of the death before becomes an earlier
 /// one, and the count of deaths continues.
 pub(crate) fn bury(
-    message: &Bytes,
+    record: &StoredRecord,
     queue: &Address,
     dead: &DeadLetter,
     history: History,
 ) -> Result<Vec<u8>, Unreadable> {
-    let (mut buried, earlier) = without_deaths(message)?;
+    let (mut buried, died) = without_deaths(&record.message)?;
+    let past = match history {
+        History::Latest | History::All => Death::default(),
+        History::Detailed => past(record.stored_at, dead, died.death.as_ref()),
+    };
+    let earlier = died.all();
     let count = earlier.first().map_or(0, |death| death.count);
-    let millis = dead.died_at.as_millis();
     let reason = match dead.cause {
         DeathCause::Failed => death::Reason::MaxDeliveries,
         DeathCause::Rejected => death::Reason::Rejected,
@@ -107,23 +121,43 @@ pub(crate) fn bury(
         reason: reason.into(),
         note: dead.note.clone(),
         attempts: dead.attempts,
-        died_at: Some(prost_types::Timestamp {
-            seconds: i64::try_from(millis / 1000).unwrap_or(i64::MAX),
-            nanos: i32::try_from(millis % 1000).unwrap_or(0) * 1_000_000,
-        }),
+        died_at: Some(timestamp(dead.died_at)),
         count: count.saturating_add(1),
+        ..past
     };
     message::encode(DEATH_FIELD, &death, &mut buried);
-    if history == History::All {
+    if history != History::Latest {
         add_earlier(&earlier, &mut buried);
     }
     Ok(buried)
 }
 
+/// The times and deliveries of a dead letter. They go on from `before`, the death that brought the
+/// message into the queue that it leaves now.
+fn past(stored_at: Wall, dead: &DeadLetter, before: Option<&Death>) -> Death {
+    let stored = before.and_then(|before| before.first_stored_at);
+    let delivered = before.and_then(|before| before.first_delivered_at);
+    let deliveries = before.map_or(0, |before| before.deliveries);
+    Death {
+        first_stored_at: stored.or(Some(timestamp(stored_at))),
+        first_delivered_at: delivered.or(dead.first_delivered.map(timestamp)),
+        deliveries: deliveries.saturating_add(dead.acquired),
+        ..Death::default()
+    }
+}
+
+fn timestamp(at: Wall) -> prost_types::Timestamp {
+    let millis = at.as_millis();
+    prost_types::Timestamp {
+        seconds: i64::try_from(millis / 1000).unwrap_or(i64::MAX),
+        nanos: i32::try_from(millis % 1000).unwrap_or(0) * 1_000_000,
+    }
+}
+
 /// The message as it was before it died, with the records of its deaths as earlier ones.
 pub(crate) fn revive(message: &Bytes) -> Result<Vec<u8>, Unreadable> {
-    let (mut revived, earlier) = without_deaths(message)?;
-    add_earlier(&earlier, &mut revived);
+    let (mut revived, died) = without_deaths(message)?;
+    add_earlier(&died.all(), &mut revived);
     Ok(revived)
 }
 
@@ -138,13 +172,12 @@ fn add_earlier(deaths: &[Death], message: &mut Vec<u8>) {
     }
 }
 
-/// The message without the records of its deaths, and these, the latest first.
-fn without_deaths(message: &Bytes) -> Result<(Vec<u8>, Vec<Death>), Unreadable> {
+/// The message without the records of its deaths, and these.
+fn without_deaths(message: &Bytes) -> Result<(Vec<u8>, Died), Unreadable> {
     let unreadable = |error: prost::DecodeError| Unreadable(error.to_string());
     let died = Died::decode(message.as_ref()).map_err(unreadable)?;
-    let deaths: Vec<Death> = died.death.into_iter().chain(died.earlier).collect();
-    if deaths.is_empty() {
-        return Ok((message.to_vec(), deaths));
+    if died == Died::default() {
+        return Ok((message.to_vec(), died));
     }
     let mut kept = Vec::with_capacity(message.len());
     let mut rest: &[u8] = message;
@@ -156,7 +189,7 @@ fn without_deaths(message: &Bytes) -> Result<(Vec<u8>, Vec<Death>), Unreadable> 
             kept.extend_from_slice(&field[..field.len() - rest.len()]);
         }
     }
-    Ok((kept, deaths))
+    Ok((kept, died))
 }
 
 #[cfg(test)]
@@ -167,9 +200,50 @@ mod tests {
 
     use super::*;
 
+    fn stored(message: &[u8], at_ms: u64) -> StoredRecord {
+        StoredRecord {
+            offset: Offset::new(7),
+            stored_at: Wall::from_millis(at_ms),
+            message: Bytes::copy_from_slice(message),
+        }
+    }
+
+    #[test]
+    fn times_and_deliveries_go_on_through_dead_letter_queues_until_a_redrive() {
+        let die = |message: &[u8], at_ms, acquired| {
+            let first_delivered = Some(Wall::from_millis(at_ms + 1));
+            let letter = DeadLetter {
+                first_delivered,
+                ..dead("", acquired)
+            };
+            bury(
+                &stored(message, at_ms),
+                &queue(),
+                &letter,
+                History::Detailed,
+            )
+            .unwrap()
+        };
+        let past = |letter: &[u8]| {
+            let death = Message::decode(letter).unwrap().death.unwrap();
+            (
+                death.first_stored_at,
+                death.first_delivered_at,
+                death.deliveries,
+            )
+        };
+        let at = |millis| Some(timestamp(Wall::from_millis(millis)));
+        let second = die(&die(&[], 10, 2), 20, 3);
+        assert_eq!(past(&second), (at(10), at(11), 5));
+        let redriven = revive(&second.into()).unwrap();
+        assert_eq!(past(&die(&redriven, 30, 1)), (at(30), at(31), 1));
+    }
+
     fn dead(note: &str, attempts: u32) -> DeadLetter {
         DeadLetter {
             number: 0,
+            acquired: attempts,
+            first_delivered: None,
             offset: Offset::new(7),
             attempts,
             cause: DeathCause::Rejected,
@@ -190,7 +264,13 @@ mod tests {
             ..Message::default()
         };
         let bytes = Bytes::from(message.encode_to_vec());
-        let buried = bury(&bytes, &queue(), &dead("gave up", 3), History::All).unwrap();
+        let buried = bury(
+            &stored(&bytes, 5),
+            &queue(),
+            &dead("gave up", 3),
+            History::All,
+        )
+        .unwrap();
         assert!(buried.starts_with(&bytes), "the original bytes come first");
         let buried = Message::decode(buried.as_slice()).unwrap();
         assert_eq!(buried.payload, message.payload);
@@ -215,8 +295,14 @@ mod tests {
             ..Message::default()
         };
         let bytes = Bytes::from(message.encode_to_vec());
-        let first = bury(&bytes, &queue(), &dead("old", 3), History::Latest).unwrap();
-        let second = bury(&first.into(), &queue(), &dead("", 0), History::Latest).unwrap();
+        let first = bury(
+            &stored(&bytes, 5),
+            &queue(),
+            &dead("old", 3),
+            History::Latest,
+        )
+        .unwrap();
+        let second = bury(&stored(&first, 5), &queue(), &dead("", 0), History::Latest).unwrap();
         let second = Message::decode(second.as_slice()).unwrap();
         assert_eq!(second.payload, message.payload);
         assert!(second.earlier_deaths.is_empty());
@@ -232,7 +318,7 @@ mod tests {
         let mut bytes = Bytes::from(Message::default().encode_to_vec());
         for n in 1..=20 {
             let note = n.to_string();
-            bytes = bury(&bytes, &queue(), &dead(&note, n), History::All)
+            bytes = bury(&stored(&bytes, 5), &queue(), &dead(&note, n), History::All)
                 .unwrap()
                 .into();
             if n % 3 == 0 {
@@ -257,7 +343,12 @@ mod tests {
         };
         let mut bytes = Bytes::from(message.encode_to_vec());
         for _ in 0..5 {
-            let letter = bury(&bytes, &queue(), &dead(&"n".repeat(1024), 1), History::All);
+            let letter = bury(
+                &stored(&bytes, 5),
+                &queue(),
+                &dead(&"n".repeat(1024), 1),
+                History::All,
+            );
             bytes = letter.unwrap().into();
             assert!(framed_bytes(bytes.len()) <= BATCH_BYTES_MAX as usize);
         }
@@ -310,6 +401,6 @@ mod tests {
     fn bytes_that_are_no_message_are_an_error() {
         assert!(is_wanted(&[], &[0xff, 0xff]).is_err());
         let bytes = Bytes::from_static(&[0x0a, 9]);
-        assert!(bury(&bytes, &queue(), &dead("", 0), History::All).is_err());
+        assert!(bury(&stored(&bytes, 5), &queue(), &dead("", 0), History::All).is_err());
     }
 }

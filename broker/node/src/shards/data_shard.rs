@@ -111,8 +111,9 @@ impl ShardWork for DataWork {
         }
     }
 
-    fn order(shard: &mut DataShard, proposal: Proposal, now: Instant) {
+    fn order(shard: &mut DataShard, mut proposal: Proposal, now: Instant) {
         shard.upgrade(Some(&proposal.command), now);
+        shard.complete_for_consumers(&mut proposal.command);
         shard.note_sent(now);
         shard.put_on_its_way(proposal, now);
     }
@@ -363,7 +364,13 @@ impl DataShard {
             }
             Effect::SessionClosed { session } => self.session_closed(session),
             Effect::Available { queue, ready } => {
-                for waiter in self.work.waiters.take(queue, ready) {
+                let suspects = self
+                    .shard()
+                    .queue(queue)
+                    .map_or(0, millrace_engine::Queue::suspects_available);
+                let mut woken = self.work.waiters.take(queue, ready);
+                woken.append(&mut self.work.waiters.take_tolerant(queue, suspects));
+                for waiter in woken {
                     self.acquire(queue, waiter, now);
                 }
             }
@@ -385,13 +392,7 @@ impl DataShard {
 
     /// Leases messages for a `Receive` call.
     pub(crate) fn acquire(&mut self, queue: LogId, waiter: Waiter, now: Instant) {
-        let command = Command::Acquire {
-            queue,
-            owner: waiter.owner,
-            messages_max: waiter.messages_max,
-            bytes_max: waiter.bytes_max,
-            lease_ms: waiter.lease_ms,
-        };
+        let command = waiter.command(queue);
         let (body, caller) = (Bytes::new(), Caller::Receiver(waiter));
         self.propose(
             Proposal {

@@ -65,6 +65,7 @@ fn a_question_needs_what_its_commands_need() {
         },
         ttl_ms: 1,
         lease_ms,
+        policy: millrace_engine::FailurePolicy::Suspect,
     };
     let propose = |lease_ms| Question::Propose {
         shard,

@@ -1,5 +1,8 @@
 //! Tests what it means for a batch that its leases end, at the leader and at a node that forwards.
 
+use millrace_cluster::{
+    Caller, ConsumerEvent, Credit, FailurePolicy, LeaderChange, OpenConsumer, Window,
+};
 use millrace_proto::v1;
 use serde_json::json;
 
@@ -73,8 +76,58 @@ async fn clients_of_sqs_get_whole_batches_until_they_are_dead_letters_also_throu
         let bodies: Vec<_> = batch.iter().map(|one| &one["Body"]).collect();
         assert_eq!(bodies, BATCH);
     }
+    // A message dies when it would be delivered next, so a call has to wait for it.
+    let waiting = sqs::receive(&nodes[follower], ORDERS, json!({"WaitTimeSeconds": 3})).await;
     let dead = nodes[follower].receive(&format!("{QUEUE}/dead"), 1).await;
     // A lease that outlives its leader does not count, and leaders move while a cluster is new.
     let has_moved = elsewhere::routing(&nodes[follower]).await.leaders != leaders;
-    assert!(payloads(&dead) == ["1"] || has_moved, "{dead:?}");
+    assert!(
+        waiting.is_empty() && payloads(&dead) == ["1"] || has_moved,
+        "{dead:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_messages_of_a_requeuing_consumer_that_vanishes_come_back_at_once_at_any_node() {
+    let (nodes, _) = three_with_a_batch().await;
+    let leaders = elsewhere::routing(&nodes[0]).await.leaders;
+    for (failures, node) in (0..).zip(&nodes) {
+        let open = OpenConsumer {
+            address: QUEUE.parse().unwrap(),
+            consumer: "requeuing".into(),
+            resume: None,
+            in_flight: Window {
+                messages: 0,
+                bytes: 0,
+            },
+            credit: Credit {
+                messages: 9,
+                bytes: 0,
+            },
+            lease: Some(std::time::Duration::MAX),
+            policy: FailurePolicy::Requeue,
+        };
+        let (cluster, caller) = (node.running().cluster(), Caller::anyone());
+        let opened = cluster.consume(&caller, open, LeaderChange::GoesOn);
+        let mut consumer = within(opened).await.unwrap();
+        let mut got = Vec::new();
+        while got.len() < BATCH.len() {
+            let event = within(consumer.next(|bytes| bytes)).await.unwrap();
+            if let ConsumerEvent::Deliveries(delivered) = event {
+                got.extend(delivered);
+            }
+        }
+        let seen: Vec<_> = got
+            .iter()
+            .map(|one| (one.offset.get(), one.attempts))
+            .collect();
+        let has_moved = elsewhere::routing(&nodes[0]).await.leaders != leaders;
+        assert!(
+            seen == [0, 1, 2].map(|offset| (offset, failures)) || has_moved,
+            "{seen:?}"
+        );
+        // This policy counts all messages, whichever the client has begun.
+        consumer.begin(&[got[0].tag.clone()]);
+        consumer.vanished();
+    }
 }

@@ -75,6 +75,7 @@ async fn take(
         },
         credit: credit(WINDOW),
         lease: None,
+        policy: millrace_cluster::FailurePolicy::Suspect,
     };
     let change = LeaderChange::GoesOn;
     let mut consumer = cluster.consume(&Caller::anyone(), open, change).await?;

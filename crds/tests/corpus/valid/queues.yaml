@@ -34,7 +34,7 @@ spec:
   delivery:
     ackDeadline: 1s
     maxInFlight: 1
-    maxDeliveries: 1
+    maxDeliveries: 0
     backoff:
       initial: 0s
       max: 0s

@@ -79,6 +79,8 @@ fn continue_work(mut shard: Shard) {
             messages_max: Count::from(3_u8),
             bytes_max: 1 << 20,
             lease_ms: None,
+            policy: millrace_engine::FailurePolicy::Suspect,
+            waiting: 0,
         });
         commands.push(Command::OpenSession {
             session: millrace_types::SessionId::new(queue.get() ^ 77),
@@ -87,6 +89,7 @@ fn continue_work(mut shard: Shard) {
             window,
             ttl_ms: 1000,
             lease_ms: None,
+            policy: millrace_engine::FailurePolicy::Suspect,
         });
         let number = 1;
         commands.push(Command::ConfirmDead { queue, number });

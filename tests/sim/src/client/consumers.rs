@@ -139,6 +139,7 @@ impl Client {
                 bytes: CREDIT_BYTES,
             },
             lease: None,
+            policy: millrace_node::FailurePolicy::Suspect,
         };
         let (client, consumers) = (self.clone(), consumers.clone());
         self.run(async move {

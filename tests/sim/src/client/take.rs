@@ -98,15 +98,16 @@ impl Client {
         options: TakeOptions,
     ) -> Result<Vec<usize>, Refusal> {
         let since_ms = self.now_ms();
+        let counts = options.messages_max % 2 == 1;
         let receive = Receive {
             address,
             messages_max: options.messages_max,
             bytes_max: RECEIVE_BYTES_MAX,
             wait: Duration::from_millis(options.wait_ms),
             lease: options.lease_ms.map(Duration::from_millis),
-            policy: match options.messages_max % 2 {
-                0 => millrace_node::FailurePolicy::Suspect,
-                _ => millrace_node::FailurePolicy::Count,
+            policy: match counts {
+                false => millrace_node::FailurePolicy::Suspect,
+                true => millrace_node::FailurePolicy::Count,
             },
         };
         self.state.watch.with(|state| {
@@ -135,7 +136,10 @@ impl Client {
         }
         let taken = taken?;
         for one in &taken {
-            self.delivered(log, None, (call, since_ms), one);
+            self.tell(&Event::Delivered(event::Delivered {
+                counts,
+                ..delivery(log, None, (call, since_ms), one)
+            }));
         }
         let tags = taken.iter().map(|one| Tag(one.tag.clone()));
         Ok(self.state.watch.with(|state| {
@@ -151,19 +155,12 @@ impl Client {
         (call, since_ms): (u64, u64),
         one: &Delivered,
     ) {
-        let lease_ms = u64::try_from(one.lease.as_millis()).unwrap_or(u64::MAX);
-        self.tell(&Event::Delivered(event::Delivered {
+        self.tell(&Event::Delivered(delivery(
             log,
-            offset: one.offset.get(),
-            tag: Tag(one.tag.clone()),
             session,
-            call,
-            acquired: one.acquired,
-            attempts: one.attempts,
-            lease_ms,
-            since_ms,
-            message: Body(one.message.clone()),
-        }));
+            (call, since_ms),
+            one,
+        )));
     }
 
     /// Shows the messages of a queue without taking them.
@@ -298,6 +295,28 @@ impl Client {
             };
             leases.iter().map(tag).collect()
         })
+    }
+}
+
+fn delivery(
+    log: LogId,
+    session: Option<u64>,
+    (call, since_ms): (u64, u64),
+    one: &Delivered,
+) -> event::Delivered {
+    let lease_ms = u64::try_from(one.lease.as_millis()).unwrap_or(u64::MAX);
+    event::Delivered {
+        counts: false,
+        log,
+        offset: one.offset.get(),
+        tag: Tag(one.tag.clone()),
+        session,
+        call,
+        acquired: one.acquired,
+        attempts: one.attempts,
+        lease_ms,
+        since_ms,
+        message: Body(one.message.clone()),
     }
 }
 

@@ -241,6 +241,7 @@ async fn consume(broker: &Broker, work: Work) -> Result<(), Refusal> {
         },
         credit: credit(BATCH.into()),
         lease: None,
+        policy: millrace_node::FailurePolicy::Suspect,
     };
     let (consumer, mut events) = broker.open_consumer(open).await?;
     let (mut sequence, mut settled) = (0, 0);

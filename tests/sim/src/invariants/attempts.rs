@@ -45,7 +45,9 @@ fn judge(facts: &Facts, delivered: &Delivered) -> Result<(), String> {
             ));
         }
         if lease.acquired < acquired {
-            failed += u32::from(lease.done == Some(End::Retry) && !starts_anew);
+            // The late retry of a counting call adds no failure to a lease that was spared.
+            let is_counted = lease.counting_call.is_none() || lease.ran_until_done;
+            failed += u32::from(lease.done == Some(End::Retry) && is_counted && !starts_anew);
             released += u32::from(lease.done == Some(End::Release));
             kept += u32::from(lease.done != Some(End::Release));
         }

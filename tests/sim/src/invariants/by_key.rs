@@ -35,6 +35,8 @@ fn handed_out(facts: &Facts, delivered: &Delivered) -> Result<(), String> {
     };
     let others = facts.leases.iter().filter_map(|lease| {
         let is_other = lease.log == log && lease.offset != delivered.offset;
+        // One call with `FailurePolicy::Count` gets several messages of a key.
+        let is_other = is_other && lease.counting_call != Some(delivered.call);
         match lease {
             _ if !is_other => None,
             _ if facts.runs(lease) => Some((lease, "leased")),
@@ -73,6 +75,8 @@ fn is_parked(facts: &Facts, lease: &Lease) -> bool {
         .map(|queue| queue.deliveries_max);
     let has_failed = match lease.done {
         Some(End::Reject) => true,
+        // After a counting call, a message is parked only when it would be delivered next.
+        Some(End::Retry) if lease.counting_call.is_some() => false,
         Some(End::Retry) => most.max().is_some_and(|most| lease.attempts + 1 >= most),
         _ => false,
     };

@@ -79,6 +79,10 @@ impl BatchOrder {
         if delivered.acquired != 1 || delivered.session.is_some() {
             return Ok(());
         }
+        // Such a call gets the messages of each key together.
+        if delivered.counts && facts.has_had_keys(delivered.log) {
+            return Ok(());
+        }
         let Some(rank) = rank(facts, delivered) else {
             return Ok(());
         };

@@ -75,7 +75,9 @@ impl Settled {
         let place = (lease.log, lease.offset);
         // If both were requested at the same time, the extension may have been applied first.
         let after = end != End::Extend || lease.done_at <= asked;
-        if let Some(before) = lease.done
+        // After a retry, a call with `FailurePolicy::Count` can still settle the message.
+        let is_final = |before: &End| *before != End::Retry || lease.counting_call.is_none();
+        if let Some(before) = lease.done.filter(is_final)
             && after
         {
             return Err(format!(

@@ -1,10 +1,11 @@
 //! The entry of a touched message: one that was delivered and is not settled.
 
-use millrace_types::{Elapsed, PATTERNS_LEVEL, RULES_LEVEL, SUSPECTS_LEVEL, SessionId};
+use millrace_types::{Elapsed, PATTERNS_LEVEL, RULES_LEVEL, SUSPECTS_LEVEL, SessionId, Wall};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::numbered;
 use crate::command::Blame;
+use crate::policy::FailurePolicy;
 
 /// An unsettled message that was delivered at least once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +36,23 @@ pub(crate) struct Exception {
     /// Size of the message when it began to leave the queue; counts only while it is `Dying`.
     #[serde(skip)]
     pub(crate) leaving_bytes: u32,
+    /// The policy of the latest lease's owner.
+    #[serde(skip)]
+    pub(crate) policy: FailurePolicy,
+    /// A consumer has lost the message together with others. The next such loss makes it a suspect.
+    #[serde(skip)]
+    pub(crate) was_lost: bool,
+    /// Time of the first delivery; 0 if it is not known.
+    #[serde(skip)]
+    pub(crate) first_delivered: Wall,
+    /// Above 0 if the message was delivered behind others with its key, and one of them still holds
+    /// the key. The numbers give the order.
+    #[serde(skip)]
+    pub(crate) place: u32,
+    /// A single consumer has lost the message or given it up with its session, so it is delivered
+    /// before all others.
+    #[serde(skip)]
+    pub(crate) goes_first: bool,
 }
 
 numbered! { struct Exception {
@@ -45,6 +63,11 @@ numbered! { struct Exception {
     5: is_expired since PATTERNS_LEVEL,
     6: is_parked since PATTERNS_LEVEL,
     20: leaving_bytes since RULES_LEVEL,
+    30: policy since RULES_LEVEL,
+    31: was_lost since RULES_LEVEL,
+    32: first_delivered since RULES_LEVEL,
+    33: place since RULES_LEVEL,
+    34: goes_first since RULES_LEVEL,
 } }
 
 impl Exception {
@@ -61,7 +84,22 @@ impl Exception {
             is_expired: false,
             is_parked: false,
             leaving_bytes: 0,
+            policy: FailurePolicy::Suspect,
+            was_lost: false,
+            first_delivered: Wall::from_millis(0),
+            place: 0,
+            goes_first: false,
         }
+    }
+
+    /// Time of the first delivery, if it is known.
+    pub(crate) fn first_delivered(&self) -> Option<Wall> {
+        Some(self.first_delivered).filter(|at| *at != Wall::default())
+    }
+
+    /// True for a suspect whose latest consumer treats it as one.
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.is_suspect && self.policy == FailurePolicy::Suspect
     }
 
     /// Whether later messages with the same key have to wait for this one.

@@ -1,5 +1,7 @@
 //! What a ledger computes from the entries of its touched messages, to find them by state.
 
+use alloc::vec::Vec;
+
 use millrace_types::{Elapsed, Offset};
 
 use super::exception::{DeliveryState, Exception};
@@ -17,11 +19,19 @@ pub(super) struct LedgerIndex {
     pub(super) returned: ChunkSet<(Rank, Offset)>,
     /// Suspects that are ready for delivery.
     pub(super) suspects: ChunkSet<Offset>,
+    /// The same suspects by priority, for consumers that take them like any message.
+    pub(super) suspects_ranked: ChunkSet<(Rank, Offset)>,
+    /// Ready messages that a single consumer has left behind.
+    pub(super) handed_over: ChunkSet<(Rank, Offset)>,
+    /// For each order key: the messages that were delivered behind its first one, in order.
+    pub(super) followers: Chunks<OrderKey, Vec<Offset>>,
+    /// Number of followers that have come back and wait for their key.
+    pub(super) followers_waiting: u64,
     /// Messages that have failed and wait for a person.
     pub(super) parked: ChunkSet<Offset>,
     /// Number of all suspects.
     pub(super) suspects_all: u64,
-    /// Number of leased suspects.
+    /// Number of suspects that are leased as such.
     pub(super) suspects_leased: u64,
     /// When each lease and each delay ends.
     pub(super) timers: ChunkSet<(Elapsed, Offset)>,
@@ -49,11 +59,18 @@ impl LedgerIndex {
             DeliveryState::Returned if exception.is_parked => {
                 self.parked.add(offset);
             }
-            DeliveryState::Returned if exception.is_suspect => {
-                self.suspects.add(offset);
-            }
+            DeliveryState::Returned if exception.place > 0 => self.followers_waiting += 1,
             DeliveryState::Returned => {
-                self.returned.add((rank(exception.priority), offset));
+                let ranked = (rank(exception.priority), offset);
+                if exception.is_suspect {
+                    self.suspects.add(offset);
+                    self.suspects_ranked.add(ranked);
+                } else {
+                    self.returned.add(ranked);
+                }
+                if exception.goes_first {
+                    self.handed_over.add(ranked);
+                }
             }
             DeliveryState::Delayed { until } => {
                 self.timers.add((until, offset));
@@ -65,7 +82,7 @@ impl LedgerIndex {
                 }
                 self.leased = self.leased.saturating_add(1);
                 self.leased_bytes = self.leased_bytes.wrapping_add(lease.weight);
-                self.suspects_leased = self.suspects_leased.saturating_add(suspect);
+                self.suspects_leased += u64::from(exception.is_isolated());
             }
             DeliveryState::Dying => {
                 self.dying = self.dying.saturating_add(1);
@@ -83,9 +100,15 @@ impl LedgerIndex {
             DeliveryState::Returned if exception.is_parked => {
                 self.parked.remove(&offset);
             }
+            DeliveryState::Returned if exception.place > 0 => {
+                self.followers_waiting = self.followers_waiting.saturating_sub(1);
+            }
             DeliveryState::Returned => {
+                let ranked = (rank(exception.priority), offset);
                 self.suspects.remove(&offset);
-                self.returned.remove(&(rank(exception.priority), offset));
+                self.suspects_ranked.remove(&ranked);
+                self.returned.remove(&ranked);
+                self.handed_over.remove(&ranked);
             }
             DeliveryState::Delayed { until } => {
                 self.timers.remove(&(until, offset));
@@ -95,7 +118,8 @@ impl LedgerIndex {
                 self.timers.remove(&(lease.deadline, offset));
                 self.leased = self.leased.saturating_sub(1);
                 self.leased_bytes = self.leased_bytes.wrapping_sub(lease.weight);
-                self.suspects_leased = self.suspects_leased.saturating_sub(suspect);
+                let isolated = u64::from(exception.is_isolated());
+                self.suspects_leased = self.suspects_leased.saturating_sub(isolated);
             }
             DeliveryState::Dying => {
                 self.dying = self.dying.saturating_sub(1);

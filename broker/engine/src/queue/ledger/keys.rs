@@ -150,6 +150,7 @@ impl Ledger {
                     count => ledger.index.busy.insert(key, count - 1),
                 };
             });
+            self.move_up(key, offset);
         }
     }
 
@@ -177,7 +178,7 @@ impl Ledger {
         };
     }
 
-    fn first_joined(&self, key: OrderKey) -> Option<(Place, Offset)> {
+    pub(super) fn first_joined(&self, key: OrderKey) -> Option<(Place, Offset)> {
         if self.index.joined.is_empty() {
             return None;
         }
@@ -185,7 +186,7 @@ impl Ledger {
         (*of == key).then_some((*place, *offset))
     }
 
-    fn first_blocked(&self, key: OrderKey) -> Option<Offset> {
+    pub(super) fn first_blocked(&self, key: OrderKey) -> Option<Offset> {
         self.aside.as_ref()?.blocked.first_in(key)
     }
 

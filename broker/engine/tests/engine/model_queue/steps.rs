@@ -1,6 +1,6 @@
 //! The random steps of the queue model, and how frequent each one is.
 
-use millrace_engine::command::{Blame, Settle, Window};
+use millrace_engine::command::{Blame, Command, Settle, Window};
 use millrace_types::LogId;
 use proptest::prelude::*;
 
@@ -125,4 +125,21 @@ pub(super) fn steps() -> impl Strategy<Value = Step> {
         2 => Just(Step::Thaw),
         1 => Just(Step::Lead),
     ]
+}
+
+/// The command for `Step::Open`.
+pub(super) fn open(
+    session: millrace_types::SessionId,
+    window: Window,
+    lease_ms: Option<u64>,
+) -> Command {
+    Command::OpenSession {
+        session,
+        queue: crate::support::QUEUE,
+        consumer: String::new(),
+        window,
+        ttl_ms: crate::naive::TTL_MS,
+        lease_ms,
+        policy: millrace_engine::FailurePolicy::Suspect,
+    }
 }

@@ -165,10 +165,11 @@ fn receive(request: &v1::ReceiveRequest) -> Result<Receive, Refusal> {
 }
 
 fn failure_policy(number: i32) -> Result<FailurePolicy, Refusal> {
-    use v1::FailurePolicy::{Count, Suspect, Unspecified};
+    use v1::FailurePolicy::{Count, Requeue, Suspect, Unspecified};
     match v1::FailurePolicy::try_from(number) {
         Ok(Unspecified | Suspect) => Ok(FailurePolicy::Suspect),
         Ok(Count) => Ok(FailurePolicy::Count),
+        Ok(Requeue) => Ok(FailurePolicy::Requeue),
         Err(_) => Err(invalid("failure_policy", format!("{number} is no policy"))),
     }
 }

@@ -34,6 +34,7 @@ fn delivery(offset: u64) -> Delivery {
         acquired: 1,
         attempts: 0,
         lease_ms: 1_000,
+        first_delivered: None,
     }
 }
 

@@ -7,11 +7,12 @@ use std::time::Instant;
 
 use millrace_engine::command::{Blame, Command, LeaseId, SentLeases, Settle, Settlement, Window};
 use millrace_engine::outcome::DueLease;
-use millrace_types::{ErrorCode, Refusal, SUSPECTS_LEVEL, SessionId};
+use millrace_engine::{Gone, Semantics};
+use millrace_types::{ErrorCode, LogId, RULES_LEVEL, Refusal, SUSPECTS_LEVEL, SessionId};
 
 use super::DataShard;
 use crate::consumer::connection::{Connection, Health, Notice};
-use crate::consumer::policy::FailurePolicy;
+use crate::consumer::policy;
 use crate::node::figures::LeaseEnd;
 use crate::worker::input::Proposal;
 
@@ -41,6 +42,12 @@ impl DataShard {
             let command = Command::DetachSession {
                 session: connection.session,
                 epoch,
+                // A client that gives up one attempt to resume its session may still be at work.
+                gone: if epoch == 1 {
+                    Gone::Client
+                } else {
+                    Gone::Broker
+                },
             };
             self.propose(Proposal::silent(self.id, command), now);
             return;
@@ -117,7 +124,12 @@ impl DataShard {
     fn end(&mut self, connection: &Connection, now: Instant) {
         let (session, epoch) = (connection.session, connection.epoch());
         self.note_gone(connection, epoch, now);
-        let command = Command::DetachSession { session, epoch };
+        let gone = connection.gone();
+        let command = Command::DetachSession {
+            session,
+            epoch,
+            gone,
+        };
         self.propose(Proposal::silent(self.id, command), now);
     }
 
@@ -135,7 +147,7 @@ impl DataShard {
     fn note_gone(&mut self, connection: &Connection, epoch: u32, now: Instant) {
         if self.knows_suspects() {
             let verdicts = connection.judge_all(now);
-            let verdicts = self.work.losses.spare_first(connection.queue, verdicts);
+            let verdicts = self.spare_first(connection.queue, verdicts);
             self.propose_sent(sent_leases(connection, epoch, verdicts), now);
         } else {
             self.note_all_sent(connection, epoch, now);
@@ -166,14 +178,14 @@ impl DataShard {
         let mut sent: Vec<SentLeases> = Vec::new();
         for (owner, due) in owners {
             let held: Vec<LeaseId> = due.iter().map(|lease| lease.held).collect();
-            match self.work.connections.get(&owner) {
+            match self.work.connections.get(&owner).cloned() {
                 Some(connection) => {
                     let verdicts = match knows_suspects {
                         true => connection.judge_due(&due, now),
                         false => vec![(Blame::Undecided, connection.split_sent(&held))],
                     };
-                    let verdicts = self.work.losses.spare_first(connection.queue, verdicts);
-                    sent.extend(sent_leases(connection, connection.epoch(), verdicts));
+                    let verdicts = self.spare_first(connection.queue, verdicts);
+                    sent.extend(sent_leases(&connection, connection.epoch(), verdicts));
                 }
                 None if knows_suspects => sent.extend(self.judge_unconnected(owner, &due)),
                 None => {}
@@ -190,7 +202,7 @@ impl DataShard {
     /// call may not have arrived.
     fn judge_unconnected(&mut self, owner: SessionId, due: &[DueLease]) -> Vec<SentLeases> {
         let is_unheard = self.work.unheard.remove(&owner);
-        let has_suspects = due.len() > 1 && FailurePolicy::of_call(owner) == FailurePolicy::Suspect;
+        let has_suspects = due.len() > 1 && policy::makes_suspects(owner);
         let mut verdicts: BTreeMap<Blame, Vec<LeaseId>> = BTreeMap::new();
         for lease in due.iter().filter(|lease| lease.is_sent) {
             let is_call = lease.epoch.is_none();
@@ -216,8 +228,41 @@ impl DataShard {
             queue: first.epoch.is_none().then_some(first.queue),
             blame,
         };
-        let verdicts = self.work.losses.spare_first(first.queue, verdicts);
+        let verdicts = self.spare_first(first.queue, verdicts.into_iter().collect());
         verdicts.into_iter().map(of).collect()
+    }
+
+    /// Spares messages at their first loss, as long as the shard does not do that itself.
+    fn spare_first(
+        &mut self,
+        queue: LogId,
+        verdicts: Vec<(Blame, Vec<LeaseId>)>,
+    ) -> Vec<(Blame, Vec<LeaseId>)> {
+        match self.semantics() {
+            Semantics::Legacy => self.work.losses.spare_first(queue, verdicts),
+            Semantics::Current => verdicts,
+        }
+    }
+
+    /// Adds to a consumer's command what only the leader knows, and removes what the cluster
+    /// cannot read yet.
+    pub(super) fn complete_for_consumers(&self, command: &mut Command) {
+        if !matches!(
+            command,
+            Command::Acquire { .. } | Command::DetachSession { .. }
+        ) {
+            return;
+        }
+        if self.semantics() == Semantics::Legacy || !self.node.has_level(RULES_LEVEL) {
+            policy::leave_to_leader(command);
+        } else if let Command::Acquire { queue, waiting, .. } = command
+            && self
+                .shard()
+                .queue(*queue)
+                .is_some_and(|it| it.suspects() > 0)
+        {
+            *waiting = self.work.waiters.len_at(*queue);
+        }
     }
 
     /// Notes that the answer of a `Receive` call was sent so late that the caller may have given

@@ -2,7 +2,8 @@
 //! crash is rarely the fault of a message, and a program that collects a batch before it settles
 //! would wait for ever behind a suspect, which is delivered alone.
 //!
-//! Only the leader remembers. After a change of leader, a message is spared once more.
+//! This is for shards below feature level 4; from that level on, the queue remembers. Only the
+//! leader has this record, so after a change of leader a message is spared once more.
 
 use std::collections::BTreeMap;
 

@@ -20,7 +20,7 @@ use millrace_engine::spec::{
     BoundTopic, DeadLetters, Filter, HeaderCondition, Ordering, Overflow, PartitionSpec, Paused,
     QueueRules, QueueSpec,
 };
-use millrace_engine::{CatalogueCommand, CatalogueEntry};
+use millrace_engine::{CatalogueCommand, CatalogueEntry, FailurePolicy, Gone};
 use millrace_proto::v1::death::Reason;
 use millrace_proto::v1::header::Value;
 use millrace_proto::v1::peeked_message::State;
@@ -166,7 +166,13 @@ fn entry(kinds: &mut Kinds, entry: &JournalRecord) {
 
 fn data_command(kinds: &mut Kinds, command: &Command) {
     variants!(kinds, command,
-        4: [Command::Upgrade { .. }, Command::Purge { .. }, Command::FinishPeriod { .. }],
+        4: [
+            Command::Upgrade { .. }, Command::Purge { .. }, Command::FinishPeriod { .. },
+            Command::OpenSession { policy: FailurePolicy::Count | FailurePolicy::Requeue, .. },
+            Command::Acquire { waiting: 1.., .. },
+            Command::Acquire { policy: FailurePolicy::Count | FailurePolicy::Requeue, .. },
+            Command::DetachSession { gone: Gone::Client, .. },
+        ],
         3: [
             Command::OpenSession { lease_ms: Some(LEASE_UNTIMED), .. },
             Command::OpenSession { lease_ms: Some(_), .. },

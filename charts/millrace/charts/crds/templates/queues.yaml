@@ -347,8 +347,9 @@ spec:
                     description: |-
                       Number of failed deliveries after which a message becomes a dead letter. 1 to 1000, default
                       20: with the default backoff, messages survive an outage of their consumers of one hour.
+                      With 0, there is no limit.
                     maximum: 1000.0
-                    minimum: 1.0
+                    minimum: 0.0
                     type: integer
                   maxInFlight:
                     default: 1000

@@ -32,21 +32,28 @@ const (
 	// A lone message has failed. Of several, any may have crashed the consumer: they come back together
 	// the first time, and are delivered alone after the second.
 	FailurePolicy_FAILURE_POLICY_SUSPECT FailurePolicy = 1
-	// Each message has failed, as in Amazon SQS.
+	// Each message has failed, as in Amazon SQS. From feature level 4 on, a message dies only when it
+	// would be delivered next. Until then its last holder can still accept, reject, retry or extend it.
+	// One call gets up to ten messages of a key; if one fails, those behind it return too.
 	FailurePolicy_FAILURE_POLICY_COUNT FailurePolicy = 2
+	// Each message has failed and is ready again at once, as in RabbitMQ. A session ends with its
+	// connection, and nothing can be settled late. Needs feature level 4.
+	FailurePolicy_FAILURE_POLICY_REQUEUE FailurePolicy = 30
 )
 
 // Enum value maps for FailurePolicy.
 var (
 	FailurePolicy_name = map[int32]string{
-		0: "FAILURE_POLICY_UNSPECIFIED",
-		1: "FAILURE_POLICY_SUSPECT",
-		2: "FAILURE_POLICY_COUNT",
+		0:  "FAILURE_POLICY_UNSPECIFIED",
+		1:  "FAILURE_POLICY_SUSPECT",
+		2:  "FAILURE_POLICY_COUNT",
+		30: "FAILURE_POLICY_REQUEUE",
 	}
 	FailurePolicy_value = map[string]int32{
 		"FAILURE_POLICY_UNSPECIFIED": 0,
 		"FAILURE_POLICY_SUSPECT":     1,
 		"FAILURE_POLICY_COUNT":       2,
+		"FAILURE_POLICY_REQUEUE":     30,
 	}
 )
 
@@ -223,9 +230,12 @@ type Delivery struct {
 	Lease *durationpb.Duration `protobuf:"bytes,7,opt,name=lease,proto3" json:"lease,omitempty"`
 	// Time from the sending of this frame until the message expires; unset if it never does. A client
 	// that has not begun to handle the message by then releases it.
-	TimeLeft      *durationpb.Duration `protobuf:"bytes,40,opt,name=time_left,json=timeLeft,proto3" json:"time_left,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TimeLeft *durationpb.Duration `protobuf:"bytes,40,opt,name=time_left,json=timeLeft,proto3" json:"time_left,omitempty"`
+	// When the message was delivered first. Unset at its first delivery in a stream, and if that was
+	// below feature level 4.
+	FirstDeliveredAt *timestamppb.Timestamp `protobuf:"bytes,30,opt,name=first_delivered_at,json=firstDeliveredAt,proto3" json:"first_delivered_at,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Delivery) Reset() {
@@ -310,6 +320,13 @@ func (x *Delivery) GetLease() *durationpb.Duration {
 func (x *Delivery) GetTimeLeft() *durationpb.Duration {
 	if x != nil {
 		return x.TimeLeft
+	}
+	return nil
+}
+
+func (x *Delivery) GetFirstDeliveredAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FirstDeliveredAt
 	}
 	return nil
 }
@@ -493,8 +510,11 @@ type ConsumeOpen struct {
 	// while it handles messages. Needs feature level 3. Has to be set again when the session is
 	// resumed.
 	LeaseUntilSessionEnds bool `protobuf:"varint,9,opt,name=lease_until_session_ends,json=leaseUntilSessionEnds,proto3" json:"lease_until_session_ends,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	// What it means that leases end without a settlement. Any but `SUSPECT` needs feature level 4. Has
+	// to be set again when the session is resumed.
+	FailurePolicy FailurePolicy `protobuf:"varint,30,opt,name=failure_policy,json=failurePolicy,proto3,enum=millrace.v1.FailurePolicy" json:"failure_policy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConsumeOpen) Reset() {
@@ -590,6 +610,13 @@ func (x *ConsumeOpen) GetLeaseUntilSessionEnds() bool {
 	return false
 }
 
+func (x *ConsumeOpen) GetFailurePolicy() FailurePolicy {
+	if x != nil {
+		return x.FailurePolicy
+	}
+	return FailurePolicy_FAILURE_POLICY_UNSPECIFIED
+}
+
 // Messages and bytes that the server may send in addition to the credit granted before. If the next
 // message is larger than the remaining bytes, the server may exceed them once. A message is leased
 // as soon as there is credit for it, so a client should only grant credit for messages that it can
@@ -653,8 +680,8 @@ type Settlement struct {
 	// refused, and nothing is settled.
 	Tags    [][]byte           `protobuf:"bytes,1,rep,name=tags,proto3" json:"tags,omitempty"`
 	Outcome Settlement_Outcome `protobuf:"varint,2,opt,name=outcome,proto3,enum=millrace.v1.Settlement_Outcome" json:"outcome,omitempty"`
-	// RELEASE and RETRY: minimum time until the next delivery, at most 12 h. If it is unset, RETRY
-	// uses the queue's backoff.
+	// RELEASE and RETRY: minimum time until the next delivery, at most 10 years, and 12 h below
+	// feature level 4. If it is unset, RETRY uses the queue's backoff.
 	Delay *durationpb.Duration `protobuf:"bytes,3,opt,name=delay,proto3" json:"delay,omitempty"`
 	// RETRY and REJECT: the reason, which is stored with a dead letter. At most 1 KiB.
 	Note string `protobuf:"bytes,4,opt,name=note,proto3" json:"note,omitempty"`
@@ -1753,7 +1780,7 @@ var File_millrace_v1_consumer_proto protoreflect.FileDescriptor
 
 const file_millrace_v1_consumer_proto_rawDesc = "" +
 	"\n" +
-	"\x1amillrace/v1/consumer.proto\x12\vmillrace.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17millrace/v1/error.proto\x1a\x19millrace/v1/message.proto\x1a\x1bmillrace/v1/publisher.proto\"\xc2\x02\n" +
+	"\x1amillrace/v1/consumer.proto\x12\vmillrace.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17millrace/v1/error.proto\x1a\x19millrace/v1/message.proto\x1a\x1bmillrace/v1/publisher.proto\"\x8c\x03\n" +
 	"\bDelivery\x12.\n" +
 	"\amessage\x18\x01 \x01(\v2\x14.millrace.v1.MessageR\amessage\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x16\n" +
@@ -1763,7 +1790,8 @@ const file_millrace_v1_consumer_proto_rawDesc = "" +
 	"\venqueued_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"enqueuedAt\x12/\n" +
 	"\x05lease\x18\a \x01(\v2\x19.google.protobuf.DurationR\x05lease\x126\n" +
-	"\ttime_left\x18( \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\"\xc4\x02\n" +
+	"\ttime_left\x18( \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\x12H\n" +
+	"\x12first_delivered_at\x18\x1e \x01(\v2\x1a.google.protobuf.TimestampR\x10firstDeliveredAt\"\xc4\x02\n" +
 	"\fConsumeFrame\x12.\n" +
 	"\x04open\x18\x01 \x01(\v2\x18.millrace.v1.ConsumeOpenH\x00R\x04open\x124\n" +
 	"\x06credit\x18\x02 \x01(\v2\x1a.millrace.v1.ConsumeCreditH\x00R\x06credit\x122\n" +
@@ -1773,7 +1801,7 @@ const file_millrace_v1_consumer_proto_rawDesc = "" +
 	"\x05begun\x18\x06 \x03(\fR\x05begun\x12\x1f\n" +
 	"\vclient_gone\x18\a \x01(\bR\n" +
 	"clientGoneB\a\n" +
-	"\x05frame\"\xe2\x02\n" +
+	"\x05frame\"\xa5\x03\n" +
 	"\vConsumeOpen\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1a\n" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12\x18\n" +
@@ -1783,7 +1811,8 @@ const file_millrace_v1_consumer_proto_rawDesc = "" +
 	"\rin_flight_max\x18\x06 \x01(\rR\vinFlightMax\x12-\n" +
 	"\x13in_flight_bytes_max\x18\a \x01(\x04R\x10inFlightBytesMax\x12/\n" +
 	"\x05lease\x18\b \x01(\v2\x19.google.protobuf.DurationR\x05lease\x127\n" +
-	"\x18lease_until_session_ends\x18\t \x01(\bR\x15leaseUntilSessionEnds\"A\n" +
+	"\x18lease_until_session_ends\x18\t \x01(\bR\x15leaseUntilSessionEnds\x12A\n" +
+	"\x0efailure_policy\x18\x1e \x01(\x0e2\x1a.millrace.v1.FailurePolicyR\rfailurePolicy\"A\n" +
 	"\rConsumeCredit\x12\x1a\n" +
 	"\bmessages\x18\x01 \x01(\rR\bmessages\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\xbe\x02\n" +
@@ -1882,11 +1911,12 @@ const file_millrace_v1_consumer_proto_rawDesc = "" +
 	"\x05DYING\x10\x04\x12\v\n" +
 	"\aBLOCKED\x10\x05\x12\n" +
 	"\n" +
-	"\x06PARKED\x10\x06*e\n" +
+	"\x06PARKED\x10\x06*\x81\x01\n" +
 	"\rFailurePolicy\x12\x1e\n" +
 	"\x1aFAILURE_POLICY_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16FAILURE_POLICY_SUSPECT\x10\x01\x12\x18\n" +
-	"\x14FAILURE_POLICY_COUNT\x10\x022\x95\x02\n" +
+	"\x14FAILURE_POLICY_COUNT\x10\x02\x12\x1a\n" +
+	"\x16FAILURE_POLICY_REQUEUE\x10\x1e2\x95\x02\n" +
 	"\bConsumer\x12C\n" +
 	"\aConsume\x12\x19.millrace.v1.ConsumeFrame\x1a\x19.millrace.v1.ConsumeReply(\x010\x01\x12D\n" +
 	"\aReceive\x12\x1b.millrace.v1.ReceiveRequest\x1a\x1c.millrace.v1.ReceiveResponse\x12A\n" +
@@ -1944,50 +1974,52 @@ var file_millrace_v1_consumer_proto_depIdxs = []int32{
 	26, // 1: millrace.v1.Delivery.enqueued_at:type_name -> google.protobuf.Timestamp
 	27, // 2: millrace.v1.Delivery.lease:type_name -> google.protobuf.Duration
 	27, // 3: millrace.v1.Delivery.time_left:type_name -> google.protobuf.Duration
-	5,  // 4: millrace.v1.ConsumeFrame.open:type_name -> millrace.v1.ConsumeOpen
-	6,  // 5: millrace.v1.ConsumeFrame.credit:type_name -> millrace.v1.ConsumeCredit
-	8,  // 6: millrace.v1.ConsumeFrame.settle:type_name -> millrace.v1.SettleBatch
-	11, // 7: millrace.v1.ConsumeFrame.pong:type_name -> millrace.v1.Pong
-	12, // 8: millrace.v1.ConsumeFrame.close:type_name -> millrace.v1.ConsumeClose
-	6,  // 9: millrace.v1.ConsumeOpen.credit:type_name -> millrace.v1.ConsumeCredit
-	27, // 10: millrace.v1.ConsumeOpen.lease:type_name -> google.protobuf.Duration
-	1,  // 11: millrace.v1.Settlement.outcome:type_name -> millrace.v1.Settlement.Outcome
-	27, // 12: millrace.v1.Settlement.delay:type_name -> google.protobuf.Duration
-	27, // 13: millrace.v1.Settlement.lease:type_name -> google.protobuf.Duration
-	7,  // 14: millrace.v1.SettleBatch.settlements:type_name -> millrace.v1.Settlement
-	10, // 15: millrace.v1.SettleResults.refused:type_name -> millrace.v1.SettleRefusal
-	28, // 16: millrace.v1.SettleRefusal.error:type_name -> millrace.v1.Error
-	14, // 17: millrace.v1.ConsumeReply.opened:type_name -> millrace.v1.ConsumeOpened
-	15, // 18: millrace.v1.ConsumeReply.deliveries:type_name -> millrace.v1.Deliveries
-	9,  // 19: millrace.v1.ConsumeReply.results:type_name -> millrace.v1.SettleResults
-	16, // 20: millrace.v1.ConsumeReply.ping:type_name -> millrace.v1.Ping
-	17, // 21: millrace.v1.ConsumeReply.lost:type_name -> millrace.v1.LeasesLost
-	29, // 22: millrace.v1.ConsumeReply.drain:type_name -> millrace.v1.Drain
-	27, // 23: millrace.v1.ConsumeOpened.session_ttl:type_name -> google.protobuf.Duration
-	3,  // 24: millrace.v1.Deliveries.deliveries:type_name -> millrace.v1.Delivery
-	27, // 25: millrace.v1.ReceiveRequest.wait:type_name -> google.protobuf.Duration
-	27, // 26: millrace.v1.ReceiveRequest.lease:type_name -> google.protobuf.Duration
-	0,  // 27: millrace.v1.ReceiveRequest.failure_policy:type_name -> millrace.v1.FailurePolicy
-	3,  // 28: millrace.v1.ReceiveResponse.deliveries:type_name -> millrace.v1.Delivery
-	7,  // 29: millrace.v1.SettleRequest.settlements:type_name -> millrace.v1.Settlement
-	10, // 30: millrace.v1.SettleResponse.refused:type_name -> millrace.v1.SettleRefusal
-	24, // 31: millrace.v1.PeekResponse.messages:type_name -> millrace.v1.PeekedMessage
-	25, // 32: millrace.v1.PeekedMessage.message:type_name -> millrace.v1.Message
-	2,  // 33: millrace.v1.PeekedMessage.state:type_name -> millrace.v1.PeekedMessage.State
-	26, // 34: millrace.v1.PeekedMessage.enqueued_at:type_name -> google.protobuf.Timestamp
-	4,  // 35: millrace.v1.Consumer.Consume:input_type -> millrace.v1.ConsumeFrame
-	18, // 36: millrace.v1.Consumer.Receive:input_type -> millrace.v1.ReceiveRequest
-	20, // 37: millrace.v1.Consumer.Settle:input_type -> millrace.v1.SettleRequest
-	22, // 38: millrace.v1.Consumer.Peek:input_type -> millrace.v1.PeekRequest
-	13, // 39: millrace.v1.Consumer.Consume:output_type -> millrace.v1.ConsumeReply
-	19, // 40: millrace.v1.Consumer.Receive:output_type -> millrace.v1.ReceiveResponse
-	21, // 41: millrace.v1.Consumer.Settle:output_type -> millrace.v1.SettleResponse
-	23, // 42: millrace.v1.Consumer.Peek:output_type -> millrace.v1.PeekResponse
-	39, // [39:43] is the sub-list for method output_type
-	35, // [35:39] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	26, // 4: millrace.v1.Delivery.first_delivered_at:type_name -> google.protobuf.Timestamp
+	5,  // 5: millrace.v1.ConsumeFrame.open:type_name -> millrace.v1.ConsumeOpen
+	6,  // 6: millrace.v1.ConsumeFrame.credit:type_name -> millrace.v1.ConsumeCredit
+	8,  // 7: millrace.v1.ConsumeFrame.settle:type_name -> millrace.v1.SettleBatch
+	11, // 8: millrace.v1.ConsumeFrame.pong:type_name -> millrace.v1.Pong
+	12, // 9: millrace.v1.ConsumeFrame.close:type_name -> millrace.v1.ConsumeClose
+	6,  // 10: millrace.v1.ConsumeOpen.credit:type_name -> millrace.v1.ConsumeCredit
+	27, // 11: millrace.v1.ConsumeOpen.lease:type_name -> google.protobuf.Duration
+	0,  // 12: millrace.v1.ConsumeOpen.failure_policy:type_name -> millrace.v1.FailurePolicy
+	1,  // 13: millrace.v1.Settlement.outcome:type_name -> millrace.v1.Settlement.Outcome
+	27, // 14: millrace.v1.Settlement.delay:type_name -> google.protobuf.Duration
+	27, // 15: millrace.v1.Settlement.lease:type_name -> google.protobuf.Duration
+	7,  // 16: millrace.v1.SettleBatch.settlements:type_name -> millrace.v1.Settlement
+	10, // 17: millrace.v1.SettleResults.refused:type_name -> millrace.v1.SettleRefusal
+	28, // 18: millrace.v1.SettleRefusal.error:type_name -> millrace.v1.Error
+	14, // 19: millrace.v1.ConsumeReply.opened:type_name -> millrace.v1.ConsumeOpened
+	15, // 20: millrace.v1.ConsumeReply.deliveries:type_name -> millrace.v1.Deliveries
+	9,  // 21: millrace.v1.ConsumeReply.results:type_name -> millrace.v1.SettleResults
+	16, // 22: millrace.v1.ConsumeReply.ping:type_name -> millrace.v1.Ping
+	17, // 23: millrace.v1.ConsumeReply.lost:type_name -> millrace.v1.LeasesLost
+	29, // 24: millrace.v1.ConsumeReply.drain:type_name -> millrace.v1.Drain
+	27, // 25: millrace.v1.ConsumeOpened.session_ttl:type_name -> google.protobuf.Duration
+	3,  // 26: millrace.v1.Deliveries.deliveries:type_name -> millrace.v1.Delivery
+	27, // 27: millrace.v1.ReceiveRequest.wait:type_name -> google.protobuf.Duration
+	27, // 28: millrace.v1.ReceiveRequest.lease:type_name -> google.protobuf.Duration
+	0,  // 29: millrace.v1.ReceiveRequest.failure_policy:type_name -> millrace.v1.FailurePolicy
+	3,  // 30: millrace.v1.ReceiveResponse.deliveries:type_name -> millrace.v1.Delivery
+	7,  // 31: millrace.v1.SettleRequest.settlements:type_name -> millrace.v1.Settlement
+	10, // 32: millrace.v1.SettleResponse.refused:type_name -> millrace.v1.SettleRefusal
+	24, // 33: millrace.v1.PeekResponse.messages:type_name -> millrace.v1.PeekedMessage
+	25, // 34: millrace.v1.PeekedMessage.message:type_name -> millrace.v1.Message
+	2,  // 35: millrace.v1.PeekedMessage.state:type_name -> millrace.v1.PeekedMessage.State
+	26, // 36: millrace.v1.PeekedMessage.enqueued_at:type_name -> google.protobuf.Timestamp
+	4,  // 37: millrace.v1.Consumer.Consume:input_type -> millrace.v1.ConsumeFrame
+	18, // 38: millrace.v1.Consumer.Receive:input_type -> millrace.v1.ReceiveRequest
+	20, // 39: millrace.v1.Consumer.Settle:input_type -> millrace.v1.SettleRequest
+	22, // 40: millrace.v1.Consumer.Peek:input_type -> millrace.v1.PeekRequest
+	13, // 41: millrace.v1.Consumer.Consume:output_type -> millrace.v1.ConsumeReply
+	19, // 42: millrace.v1.Consumer.Receive:output_type -> millrace.v1.ReceiveResponse
+	21, // 43: millrace.v1.Consumer.Settle:output_type -> millrace.v1.SettleResponse
+	23, // 44: millrace.v1.Consumer.Peek:output_type -> millrace.v1.PeekResponse
+	41, // [41:45] is the sub-list for method output_type
+	37, // [37:41] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_millrace_v1_consumer_proto_init() }

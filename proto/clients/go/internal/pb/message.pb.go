@@ -687,9 +687,15 @@ type Death struct {
 	Attempts uint32                 `protobuf:"varint,5,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	DiedAt   *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=died_at,json=diedAt,proto3" json:"died_at,omitempty"`
 	// 1 for the first death, one more for each.
-	Count         uint32 `protobuf:"varint,7,opt,name=count,proto3" json:"count,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Count uint32 `protobuf:"varint,7,opt,name=count,proto3" json:"count,omitempty"`
+	// When the message was stored first, how often it was delivered, and when for the first time. They
+	// go on from one dead-letter queue to the next, and begin anew with a redrive. Unset below feature
+	// level 4.
+	FirstStoredAt    *timestamppb.Timestamp `protobuf:"bytes,30,opt,name=first_stored_at,json=firstStoredAt,proto3" json:"first_stored_at,omitempty"`
+	Deliveries       uint32                 `protobuf:"varint,31,opt,name=deliveries,proto3" json:"deliveries,omitempty"`
+	FirstDeliveredAt *timestamppb.Timestamp `protobuf:"bytes,32,opt,name=first_delivered_at,json=firstDeliveredAt,proto3" json:"first_delivered_at,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Death) Reset() {
@@ -769,6 +775,27 @@ func (x *Death) GetCount() uint32 {
 		return x.Count
 	}
 	return 0
+}
+
+func (x *Death) GetFirstStoredAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FirstStoredAt
+	}
+	return nil
+}
+
+func (x *Death) GetDeliveries() uint32 {
+	if x != nil {
+		return x.Deliveries
+	}
+	return 0
+}
+
+func (x *Death) GetFirstDeliveredAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FirstDeliveredAt
+	}
+	return nil
 }
 
 // Many messages as one opaque unit: the broker checks it, stores it and hands it out without
@@ -1035,7 +1062,7 @@ const file_millrace_v1_message_proto_rawDesc = "" +
 	"\aentries\x18\x01 \x03(\v2\x13.millrace.v1.HeaderR\aentries\"<\n" +
 	"\x06Origin\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\tR\bprotocol\x12\x16\n" +
-	"\x06header\x18\x02 \x01(\fR\x06header\"\xc3\x02\n" +
+	"\x06header\x18\x02 \x01(\fR\x06header\"\xf1\x03\n" +
 	"\x05Death\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x121\n" +
@@ -1043,7 +1070,12 @@ const file_millrace_v1_message_proto_rawDesc = "" +
 	"\x04note\x18\x04 \x01(\tR\x04note\x12\x1a\n" +
 	"\battempts\x18\x05 \x01(\rR\battempts\x123\n" +
 	"\adied_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x06diedAt\x12\x14\n" +
-	"\x05count\x18\a \x01(\rR\x05count\"^\n" +
+	"\x05count\x18\a \x01(\rR\x05count\x12B\n" +
+	"\x0ffirst_stored_at\x18\x1e \x01(\v2\x1a.google.protobuf.TimestampR\rfirstStoredAt\x12\x1e\n" +
+	"\n" +
+	"deliveries\x18\x1f \x01(\rR\n" +
+	"deliveries\x12H\n" +
+	"\x12first_delivered_at\x18  \x01(\v2\x1a.google.protobuf.TimestampR\x10firstDeliveredAt\"^\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eMAX_DELIVERIES\x10\x01\x12\f\n" +
@@ -1109,13 +1141,15 @@ var file_millrace_v1_message_proto_depIdxs = []int32{
 	3,  // 10: millrace.v1.HeaderList.entries:type_name -> millrace.v1.Header
 	0,  // 11: millrace.v1.Death.reason:type_name -> millrace.v1.Death.Reason
 	11, // 12: millrace.v1.Death.died_at:type_name -> google.protobuf.Timestamp
-	1,  // 13: millrace.v1.RecordBatch.codec:type_name -> millrace.v1.RecordBatch.Codec
-	8,  // 14: millrace.v1.RecordBatch.producer:type_name -> millrace.v1.Producer
-	15, // [15:15] is the sub-list for method output_type
-	15, // [15:15] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	11, // 13: millrace.v1.Death.first_stored_at:type_name -> google.protobuf.Timestamp
+	11, // 14: millrace.v1.Death.first_delivered_at:type_name -> google.protobuf.Timestamp
+	1,  // 15: millrace.v1.RecordBatch.codec:type_name -> millrace.v1.RecordBatch.Codec
+	8,  // 16: millrace.v1.RecordBatch.producer:type_name -> millrace.v1.Producer
+	17, // [17:17] is the sub-list for method output_type
+	17, // [17:17] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_millrace_v1_message_proto_init() }

@@ -1124,7 +1124,7 @@ type QueueSpec_Delivery struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	AckDeadline *durationpb.Duration   `protobuf:"bytes,1,opt,name=ack_deadline,json=ackDeadline,proto3" json:"ack_deadline,omitempty"`
 	MaxInFlight uint32                 `protobuf:"varint,2,opt,name=max_in_flight,json=maxInFlight,proto3" json:"max_in_flight,omitempty"`
-	// Deliveries that may fail before the message is dead.
+	// Deliveries that may fail before the message is dead: 1 to 1000, or 4294967295 for no limit.
 	MaxDeliveries uint32             `protobuf:"varint,3,opt,name=max_deliveries,json=maxDeliveries,proto3" json:"max_deliveries,omitempty"`
 	Backoff       *QueueSpec_Backoff `protobuf:"bytes,4,opt,name=backoff,proto3" json:"backoff,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -428,6 +428,7 @@ export interface ConsumeOpen {
   inFlightBytesMax: number;
   lease: Duration | undefined;
   leaseUntilSessionEnds: boolean;
+  failurePolicy: number;
 }
 
 export function readConsumeOpen(from: Reader, end: number): ConsumeOpen {
@@ -441,6 +442,7 @@ export function readConsumeOpen(from: Reader, end: number): ConsumeOpen {
     inFlightBytesMax: 0,
     lease: undefined,
     leaseUntilSessionEnds: false,
+    failurePolicy: 0,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -472,6 +474,9 @@ export function readConsumeOpen(from: Reader, end: number): ConsumeOpen {
       case 72:
         made.leaseUntilSessionEnds = from.boolean();
         break;
+      case 240:
+        made.failurePolicy = from.number();
+        break;
       default:
         from.skip(tag);
     }
@@ -481,6 +486,9 @@ export function readConsumeOpen(from: Reader, end: number): ConsumeOpen {
 }
 
 export function writeConsumeOpen(to: Writer, message: Draft<ConsumeOpen>): void {
+  if (message.failurePolicy) {
+    to.number(240, message.failurePolicy);
+  }
   if (message.leaseUntilSessionEnds) {
     to.boolean(72, message.leaseUntilSessionEnds);
   }
@@ -656,6 +664,9 @@ export interface Death {
   attempts: number;
   diedAt: Timestamp | undefined;
   count: number;
+  firstStoredAt: Timestamp | undefined;
+  deliveries: number;
+  firstDeliveredAt: Timestamp | undefined;
 }
 
 export function readDeath(from: Reader, end: number): Death {
@@ -667,6 +678,9 @@ export function readDeath(from: Reader, end: number): Death {
     attempts: 0,
     diedAt: undefined,
     count: 0,
+    firstStoredAt: undefined,
+    deliveries: 0,
+    firstDeliveredAt: undefined,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -692,6 +706,15 @@ export function readDeath(from: Reader, end: number): Death {
       case 56:
         made.count = from.number();
         break;
+      case 242:
+        made.firstStoredAt = readTimestamp(from, from.end());
+        break;
+      case 248:
+        made.deliveries = from.number();
+        break;
+      case 258:
+        made.firstDeliveredAt = readTimestamp(from, from.end());
+        break;
       default:
         from.skip(tag);
     }
@@ -701,6 +724,19 @@ export function readDeath(from: Reader, end: number): Death {
 }
 
 export function writeDeath(to: Writer, message: Draft<Death>): void {
+  if (message.firstDeliveredAt !== undefined) {
+    const before = to.length;
+    writeTimestamp(to, message.firstDeliveredAt);
+    to.nest(258, before);
+  }
+  if (message.deliveries) {
+    to.number(248, message.deliveries);
+  }
+  if (message.firstStoredAt !== undefined) {
+    const before = to.length;
+    writeTimestamp(to, message.firstStoredAt);
+    to.nest(242, before);
+  }
   if (message.count) {
     to.number(56, message.count);
   }
@@ -772,6 +808,7 @@ export interface Delivery {
   acquired: number;
   enqueuedAt: Timestamp | undefined;
   lease: Duration | undefined;
+  firstDeliveredAt: Timestamp | undefined;
   timeLeft: Duration | undefined;
 }
 
@@ -784,6 +821,7 @@ export function readDelivery(from: Reader, end: number): Delivery {
     acquired: 0,
     enqueuedAt: undefined,
     lease: undefined,
+    firstDeliveredAt: undefined,
     timeLeft: undefined,
   };
   while (from.at < end) {
@@ -810,6 +848,9 @@ export function readDelivery(from: Reader, end: number): Delivery {
       case 58:
         made.lease = readDuration(from, from.end());
         break;
+      case 242:
+        made.firstDeliveredAt = readTimestamp(from, from.end());
+        break;
       case 322:
         made.timeLeft = readDuration(from, from.end());
         break;
@@ -826,6 +867,11 @@ export function writeDelivery(to: Writer, message: Draft<Delivery>): void {
     const before = to.length;
     writeDuration(to, message.timeLeft);
     to.nest(322, before);
+  }
+  if (message.firstDeliveredAt !== undefined) {
+    const before = to.length;
+    writeTimestamp(to, message.firstDeliveredAt);
+    to.nest(242, before);
   }
   if (message.lease !== undefined) {
     const before = to.length;
@@ -990,6 +1036,13 @@ export function writeErrorMetadataEntry(to: Writer, message: Draft<ErrorMetadata
     to.string(10, message.key);
   }
 }
+
+export const FailurePolicy = {
+  FAILURE_POLICY_UNSPECIFIED: 0,
+  FAILURE_POLICY_SUSPECT: 1,
+  FAILURE_POLICY_COUNT: 2,
+  FAILURE_POLICY_REQUEUE: 30,
+} as const;
 
 export interface Gap {
   partition: number;

@@ -128,6 +128,7 @@ fn request(open: v1::ConsumeOpen) -> Result<OpenConsumer, Refusal> {
         },
         credit: open.credit.map(convert::credit).unwrap_or_default(),
         lease,
+        policy: super::failure_policy(open.failure_policy)?,
     })
 }
 

@@ -275,6 +275,7 @@ final class Protocol {
     long inFlightBytesMax;
     Duration lease;
     boolean leaseUntilSessionEnds;
+    int failurePolicy;
 
     static ConsumeOpen read(WireReader from, int end) {
       ConsumeOpen made = new ConsumeOpen();
@@ -290,6 +291,7 @@ final class Protocol {
           case 56 -> made.inFlightBytesMax = from.number();
           case 66 -> made.lease = from.duration();
           case 72 -> made.leaseUntilSessionEnds = from.bool();
+          case 240 -> made.failurePolicy = from.integer();
           default -> from.skip(tag);
         }
       }
@@ -299,6 +301,9 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (failurePolicy != 0) {
+        to.integer(240, failurePolicy);
+      }
       if (leaseUntilSessionEnds) {
         to.bool(72, leaseUntilSessionEnds);
       }
@@ -425,6 +430,9 @@ final class Protocol {
     int attempts;
     Instant diedAt;
     int count;
+    Instant firstStoredAt;
+    int deliveries;
+    Instant firstDeliveredAt;
 
     static Death read(WireReader from, int end) {
       Death made = new Death();
@@ -438,6 +446,9 @@ final class Protocol {
           case 40 -> made.attempts = from.integer();
           case 50 -> made.diedAt = from.instant();
           case 56 -> made.count = from.integer();
+          case 242 -> made.firstStoredAt = from.instant();
+          case 248 -> made.deliveries = from.integer();
+          case 258 -> made.firstDeliveredAt = from.instant();
           default -> from.skip(tag);
         }
       }
@@ -447,6 +458,15 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (firstDeliveredAt != null) {
+        to.instant(258, firstDeliveredAt);
+      }
+      if (deliveries != 0) {
+        to.integer(248, deliveries);
+      }
+      if (firstStoredAt != null) {
+        to.instant(242, firstStoredAt);
+      }
       if (count != 0) {
         to.integer(56, count);
       }
@@ -513,6 +533,7 @@ final class Protocol {
     int acquired;
     Instant enqueuedAt;
     Duration lease;
+    Instant firstDeliveredAt;
     Duration timeLeft;
 
     static Delivery read(WireReader from, int end) {
@@ -527,6 +548,7 @@ final class Protocol {
           case 40 -> made.acquired = from.integer();
           case 50 -> made.enqueuedAt = from.instant();
           case 58 -> made.lease = from.duration();
+          case 242 -> made.firstDeliveredAt = from.instant();
           case 322 -> made.timeLeft = from.duration();
           default -> from.skip(tag);
         }
@@ -539,6 +561,9 @@ final class Protocol {
     public void write(WireWriter to) {
       if (timeLeft != null) {
         to.duration(322, timeLeft);
+      }
+      if (firstDeliveredAt != null) {
+        to.instant(242, firstDeliveredAt);
       }
       if (lease != null) {
         to.duration(58, lease);
@@ -668,6 +693,15 @@ final class Protocol {
         to.string(10, key);
       }
     }
+  }
+
+  static final class FailurePolicy {
+    private FailurePolicy() {}
+
+    static final int FAILURE_POLICY_UNSPECIFIED = 0;
+    static final int FAILURE_POLICY_SUSPECT = 1;
+    static final int FAILURE_POLICY_COUNT = 2;
+    static final int FAILURE_POLICY_REQUEUE = 30;
   }
 
   static final class Gap implements WireWriter.Part {
