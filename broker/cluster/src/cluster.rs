@@ -86,6 +86,11 @@ impl Cluster {
         &self.0.access
     }
 
+    /// True if the cluster has a feature level. Waits a moment if a new cluster has none yet.
+    pub async fn has_level(&self, level: u32) -> bool {
+        self.broker().has_level(level).await
+    }
+
     /// What namespaces may use of the cluster, and what they use.
     pub(crate) fn quotas(&self) -> &Quotas {
         &self.0.quotas

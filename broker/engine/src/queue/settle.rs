@@ -9,7 +9,7 @@ use super::Queue;
 use super::backoff::backoff_ms;
 use super::ledger::{DeliveryState, Exception, Lease, Sent};
 use super::outbox::Dead;
-use crate::command::{Blame, Settle, Settlement};
+use crate::command::{Blame, LeaseId, Settle, Settlement};
 use crate::limits::{RETRY_DELAY_MS_MAX, SETTLEMENTS_MAX};
 use crate::outcome::{DeathCause, Outcome};
 use crate::policy::FailurePolicy;
@@ -73,7 +73,7 @@ impl Queue {
         let lease = lease.filter(|(it, own)| it.acquired == held.acquired && own.owner == *owner);
         let is_late = lease.is_none() && self.is_late(*owner, *held);
         if lease.is_none() && !is_late {
-            return Err(refusal::stale(&self.address, *held));
+            return Err(self.stale(*held));
         }
         if let Settle::Retry { note, .. } | Settle::Reject { note } = settle
             && note.len() > NOTE_BYTES_MAX
@@ -129,6 +129,13 @@ impl Queue {
         Ok(())
     }
 
+    /// The refusal for a lease that has ended. It says whether the queue still has the message.
+    fn stale(&self, held: LeaseId) -> Refusal {
+        let is_held = self.ledger.view(held.offset).is_some();
+        let state = if is_held { "held" } else { "gone" };
+        refusal::stale(&self.address, held).with("message", state)
+    }
+
     /// Settles a message whose lease has ended and that was not delivered again since. Its former
     /// consumer has handled it, so no other consumer has to.
     fn settle_late(&mut self, settlement: &Settlement, stamp: Stamp) -> Result<(), Refusal> {
@@ -150,7 +157,7 @@ impl Queue {
                 self.put_back(held.offset, exception, lease_ms, now);
             }
             // Otherwise the end of the lease has already decided what happens to the message.
-            _ => return Err(refusal::stale(&self.address, held)),
+            _ => return Err(self.stale(held)),
         }
         self.notes().woken = true;
         Ok(())

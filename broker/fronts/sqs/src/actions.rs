@@ -1,5 +1,6 @@
 //! The actions of SQS.
 
+mod allow_policy;
 mod attributes;
 mod batch;
 mod declare;

@@ -191,7 +191,7 @@ fn json(header: &Header) -> serde_json::Value {
 }
 
 fn check_name(name: &str) -> Result<(), Fault> {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
+    let is_allowed = |c: char| c.is_alphanumeric() || "_-.".contains(c);
     let lower = name.to_ascii_lowercase();
     let is_reserved = lower.starts_with("aws.") || lower.starts_with("amazon.");
     let has_bad_dot = name.starts_with('.') || name.ends_with('.') || name.contains("..");

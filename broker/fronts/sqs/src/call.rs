@@ -23,7 +23,7 @@ use crate::login;
 use crate::names::{QueueName, encode, name_of};
 use crate::room::Part;
 use crate::server::{Front, Origin};
-use crate::signature::Signature;
+use crate::signature::{Presigned, Signature};
 
 /// Upper bound for the size of a request. A message of 1 MiB can have six times as many bytes in
 /// JSON.
@@ -49,6 +49,8 @@ pub(crate) struct Call {
     /// Beginning of queue URLs, by which the client reaches this cluster.
     base: String,
     region: String,
+    /// The header `X-Amzn-Trace-Id`, which tracing libraries set.
+    pub(crate) trace: Option<String>,
 }
 
 /// Answers one request.
@@ -60,7 +62,7 @@ pub(crate) async fn answer(
     let _running = front.cluster.tasks().call();
     let id = request_id();
     let (head, body) = request.into_parts();
-    let protocol = Protocol::of(&head.headers);
+    let protocol = Protocol::of(&head);
     match run(front, origin, protocol, (head, body)).await {
         Ok((action, answer)) => {
             let mut response = protocol.answer(&action, &answer.content, &id);
@@ -80,8 +82,9 @@ async fn run(
     if front.cluster.tasks().stop().is_draining() {
         return Err(draining().into());
     }
-    if head.method != Method::POST {
-        let text = "This port speaks the protocol of Amazon SQS, which sends POST requests.";
+    if head.method != Method::POST && protocol != Protocol::Query {
+        let text = "This port speaks the protocol of Amazon SQS, which sends POST requests, or GET \
+                    requests with parameters.";
         return Err(Fault::new(Shape::InvalidAction, text));
     }
     let (body, _memory) = read(&front, body).await?;
@@ -92,6 +95,10 @@ async fn run(
         return Ok((action, answer.into()));
     }
     let call = Call::new(front, origin, &head, &body).await?;
+    let body = match head.uri.query().filter(|_| head.method == Method::GET) {
+        Some(query) => Bytes::copy_from_slice(query.as_bytes()),
+        None => body,
+    };
     let (stop, until) = (
         call.front.cluster.tasks().stop(),
         Instant::now() + LEADER_WITHIN,
@@ -140,7 +147,8 @@ impl Call {
         head: &request::Parts,
         body: &[u8],
     ) -> Result<Self, Fault> {
-        let signature = Signature::of(&head.headers);
+        let presigned = Presigned::of(&head.uri);
+        let signature = Signature::of(&head.headers).or_else(|| presigned.as_ref()?.signature());
         let client = Client::of(&front, &origin, (head, body), signature.as_ref());
         let Client { caller, namespace } = client.await?;
         let header = |name: &str| head.headers.get(name)?.to_str().ok().map(str::to_owned);
@@ -150,6 +158,7 @@ impl Call {
             namespace: namespace.unwrap_or_else(|| front.settings.namespace.clone()),
             base: format!("{scheme}://{}", host.unwrap_or_else(|| "localhost".into())),
             region: signature.map_or(REGION, |it| it.region).to_owned(),
+            trace: header("x-amzn-trace-id"),
             front,
             caller,
         })
@@ -186,20 +195,24 @@ impl Call {
         found.await.ok()
     }
 
-    /// The message at an offset; `None` if it is settled, or the client may not browse the queue.
-    pub(crate) async fn message_at(&self, address: &Address, offset: Offset) -> Option<Message> {
+    /// The message at an offset; `None` if it is settled.
+    ///
+    /// # Errors
+    /// If the queue cannot be asked, or the client may not browse it.
+    pub(crate) async fn message_at(
+        &self,
+        address: &Address,
+        offset: Offset,
+    ) -> Result<Option<Message>, Refusal> {
         let peek = Peek {
             address: address.clone(),
             from: offset,
             messages_max: 1,
             bytes_max: 1,
         };
-        let peeked = self.front.cluster.peek(&self.caller, peek).await.ok()?;
-        let first = peeked.messages.into_iter().next()?;
-        if first.offset != offset {
-            return None;
-        }
-        Message::decode(first.message).ok()
+        let peeked = self.front.cluster.peek(&self.caller, peek).await?;
+        let first = peeked.messages.into_iter().find(|it| it.offset == offset);
+        Ok(first.map(|first| Message::decode(first.message).unwrap_or_default()))
     }
 
     /// URL of a queue, as the client reaches it.

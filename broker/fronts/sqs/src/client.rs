@@ -34,7 +34,8 @@ impl Client {
         signature: Option<&Signature<'_>>,
     ) -> Result<Self, Fault> {
         let mode = front.cluster.access().mode();
-        if let Some(token) = login::token(&request.0.headers) {
+        let token = login::token(&request.0.headers).or(signature.and_then(|it| it.token));
+        if let Some(token) = token {
             if mode == Mode::Enforce {
                 return Self::of_login(front, origin, token, request, signature).await;
             }

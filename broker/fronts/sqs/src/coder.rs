@@ -6,7 +6,8 @@ mod xml;
 
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
-use hyper::{Response, StatusCode};
+use hyper::http::request;
+use hyper::{Method, Response, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
@@ -41,11 +42,16 @@ enum Parameters {
 }
 
 impl Protocol {
-    pub(crate) fn of(headers: &HeaderMap) -> Self {
+    pub(crate) fn of(head: &request::Parts) -> Self {
+        let headers = &head.headers;
         let content = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
         let is_form =
             content.is_some_and(|it| it.starts_with(b"application/x-www-form-urlencoded"));
-        if is_form && !headers.contains_key(TARGET) {
+        let has_form = match head.method {
+            Method::GET => head.uri.query().is_some(),
+            _ => head.method == Method::POST && is_form,
+        };
+        if has_form && !headers.contains_key(TARGET) {
             Self::Query
         } else {
             Self::Json

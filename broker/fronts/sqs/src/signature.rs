@@ -2,6 +2,8 @@
 //!
 //! Only the headers that the client has signed are checked, and always the request's own body.
 
+mod presigned;
+
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use hmac::{Hmac, Mac as _};
@@ -12,6 +14,8 @@ use sha2::{Digest as _, Sha256};
 
 use crate::digest::hex;
 use crate::fault::{Fault, Shape};
+use crate::names::encode;
+pub(crate) use presigned::Presigned;
 
 /// Name of the algorithm, at the beginning of the header.
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -22,7 +26,7 @@ const DATE: &str = "x-amz-date";
 /// Upper bound for the difference between the clocks of client and broker.
 const SKEW_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// The `Authorization` header of a request.
+/// The signature of a request, from its `Authorization` header or its URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Signature<'a> {
     /// Id of the access key.
@@ -33,6 +37,10 @@ pub(crate) struct Signature<'a> {
     service: &'a str,
     signed: &'a str,
     digits: &'a str,
+    /// The token of a login, if the URL has it.
+    pub(crate) token: Option<&'a str>,
+    /// For a presigned URL: the time of the signature, and how long it is valid from then.
+    validity: Option<(&'a str, Duration)>,
 }
 
 impl<'a> Signature<'a> {
@@ -44,6 +52,10 @@ impl<'a> Signature<'a> {
             let mut fields = fields.clone();
             fields.find_map(|field| field.trim().strip_prefix(name)?.strip_prefix('='))
         };
+        Self::of_fields(field)
+    }
+
+    fn of_fields(field: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
         let mut scope = field("Credential")?.rsplitn(5, '/');
         if scope.next()? != TERMINATOR {
             return None;
@@ -56,6 +68,8 @@ impl<'a> Signature<'a> {
             service,
             signed: field("SignedHeaders")?,
             digits: field("Signature")?,
+            token: None,
+            validity: None,
         })
     }
 
@@ -87,18 +101,21 @@ impl<'a> Signature<'a> {
     ) -> Result<(), Fault> {
         let wrong = |text: &str| Err(Fault::new(Shape::SignatureDoesNotMatch, text));
         let time = head.headers.get(DATE).and_then(|time| time.to_str().ok());
+        let time = self.validity.map(|(time, _)| time).or(time);
         let Some((time, signed_at)) = time.and_then(|time| Some((time, instant(time)?))) else {
             return wrong("The header X-Amz-Date is missing or is no time.");
         };
         let is_signed = |name| self.signed.split(';').any(|signed| signed == name);
-        if !time.starts_with(self.date) || !is_signed("host") || !is_signed(DATE) {
+        let covers_time = self.validity.is_some() || is_signed(DATE);
+        if !time.starts_with(self.date) || !is_signed("host") || !covers_time {
             return wrong("The signature must cover the headers host and x-amz-date.");
         }
-        let skew = now
-            .duration_since(signed_at)
-            .unwrap_or_else(|error| error.duration());
-        if skew > SKEW_MAX {
-            let text = format!("Signature expired: it is of {time}, more than {SKEW_MAX:?} away.");
+        let (skew, max) = match now.duration_since(signed_at) {
+            Ok(age) => (age, self.validity.map_or(SKEW_MAX, |(_, valid)| valid)),
+            Err(ahead) => (ahead.duration(), SKEW_MAX),
+        };
+        if skew > max {
+            let text = format!("Signature expired: it is of {time}, more than {max:?} away.");
             return Err(Fault::new(Shape::RequestTimeTooSkewed, text));
         }
         let Self {
@@ -139,8 +156,12 @@ impl<'a> Signature<'a> {
     /// The canonical request, which is what client and broker sign.
     fn canonical(&self, head: &request::Parts, body: &[u8]) -> String {
         let path = escape(head.uri.path());
-        let mut query: Vec<&str> = head.uri.query().unwrap_or_default().split('&').collect();
+        let fields = presigned::fields(&head.uri).filter(|(name, _)| name != presigned::SIGNATURE);
+        let mut query: Vec<_> = fields
+            .map(|(name, value)| [encode(&name), encode(&value)])
+            .collect();
         query.sort_unstable();
+        let query: Vec<String> = query.iter().map(|field| field.join("=")).collect();
         let mut text = format!("{}\n{path}\n{}\n", head.method, query.join("&"));
         for name in self.signed.split(';') {
             let values = head.headers.get_all(name).iter();
@@ -167,7 +188,7 @@ fn mac(key: &[u8], data: &[u8]) -> Hmac<Sha256> {
 /// Percent-encodes a path that is percent-encoded already, because AWS signatures contain the path
 /// encoded twice.
 fn escape(path: &str) -> String {
-    let parts: Vec<String> = path.split('/').map(crate::names::encode).collect();
+    let parts: Vec<String> = path.split('/').map(encode).collect();
     parts.join("/")
 }
 

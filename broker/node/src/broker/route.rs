@@ -113,6 +113,12 @@ impl Broker {
         self.queue_shard(&open.address).await
     }
 
+    /// True if the cluster has a feature level. Waits a moment if a new cluster has none yet.
+    pub async fn has_level(&self, level: u32) -> bool {
+        let needs = Needs { level, field: "" };
+        self.node.await_level(Some(needs)).await.is_ok()
+    }
+
     /// The shard of the queue from which a call takes messages.
     ///
     /// # Errors

@@ -29,6 +29,7 @@ mod readiness;
 mod receive;
 mod requests;
 mod sqs;
+mod sqs_habits;
 mod sqs_keys;
 mod sqs_login;
 mod sqs_queues;

@@ -349,17 +349,16 @@ async fn a_fifo_queue_keeps_the_order_of_groups_and_stores_nothing_twice() {
 
     let taken = receive(&node, &url, json!({"AttributeNames": ["MessageGroupId"]})).await;
     let bodies: Vec<_> = taken.iter().map(|it| text(&it["Body"])).collect();
-    assert_eq!(
-        bodies,
-        ["a1", "b1"],
-        "the second of a group waits for the first"
-    );
+    assert_eq!(bodies, ["a1", "a2", "b1"], "a group comes together");
     let handle = &taken[0]["ReceiptHandle"];
     let deleted = json!({"QueueUrl": url, "ReceiptHandle": handle});
     done(&node, "DeleteMessage", deleted.clone()).await;
     // SDKs repeat a request whose answer was lost.
     done(&node, "DeleteMessage", deleted).await;
 
+    let handle = &taken[1]["ReceiptHandle"];
+    let show = json!({"QueueUrl": url, "ReceiptHandle": handle, "VisibilityTimeout": 0});
+    done(&node, "ChangeMessageVisibility", show).await;
     let visible = receive(&node, &url, json!({"VisibilityTimeout": 0})).await;
     assert_eq!(visible[0]["Body"], "a2");
     assert_eq!(receive(&node, &url, json!({})).await[0]["Body"], "a2");
@@ -425,7 +424,8 @@ async fn messages_that_wait_for_their_group_are_counted_and_moved() {
         let known = done(&node, "GetQueueAttributes", names).await;
         known["Attributes"]["ApproximateNumberOfMessages"].clone()
     };
-    let held = receive(&node, orders, json!({"VisibilityTimeout": 600})).await;
+    let one = json!({"VisibilityTimeout": 600, "MaxNumberOfMessages": 1});
+    let held = receive(&node, orders, one).await;
     assert_eq!(held.len(), 1);
     assert_eq!(visible(orders).await, "2");
 

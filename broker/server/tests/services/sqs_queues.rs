@@ -10,7 +10,7 @@ use crate::sqs::{ORDERS, call, done, listening, receive};
 use crate::support::*;
 
 /// A node on which clients may declare queues.
-async fn node() -> Node {
+pub(crate) async fn node() -> Node {
     let node = Node::with(listening).await;
     node.has_every_feature().await;
     let wait = prost_types::Duration {
@@ -22,13 +22,13 @@ async fn node() -> Node {
     node
 }
 
-fn allow(node: &Node) {
+pub(crate) fn allow(node: &Node) {
     let quotas = millrace_cluster::ClientQuotas::everywhere(5);
     node.running().cluster().allow_clients(quotas);
 }
 
 /// An attribute of a queue.
-async fn attribute(node: &Node, url: &Value, name: &str) -> Value {
+pub(crate) async fn attribute(node: &Node, url: &Value, name: &str) -> Value {
     let request = json!({"QueueUrl": url, "AttributeNames": [name]});
     done(node, "GetQueueAttributes", request).await["Attributes"][name].clone()
 }
@@ -152,7 +152,7 @@ async fn a_queue_changes_under_its_messages() {
     for (name, value, expected) in [
         ("VisibilityTimeout", "x", "InvalidAttributeValue"),
         ("Color", "red", "InvalidAttributeName"),
-        ("FifoQueue", "true", "UnsupportedOperation"),
+        ("FifoQueue", "true", "InvalidAttributeName"),
     ] {
         let request = json!({"QueueUrl": url, "Attributes": {name: value}});
         let refused = call(&node, "SetQueueAttributes", request).await;

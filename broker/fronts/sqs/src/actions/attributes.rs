@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use millrace_proto::v1;
 use millrace_proto::v1::queue_spec;
+use millrace_types::RULES_LEVEL;
 use serde::{Deserialize as _, Deserializer};
 
+use super::allow_policy::{self, AllowPolicy};
 use super::extras;
 use super::properties::{self, EXTRA_BYTES, RedrivePolicy};
 use crate::call::Call;
@@ -13,8 +15,8 @@ use crate::fault::{Fault, Shape};
 use crate::names::QueueName;
 use crate::number::{Number, within};
 
-/// Deliveries without a redrive policy: the most that a queue can have.
-pub(super) const DELIVERIES_MAX: u32 = 1000;
+/// The highest limit of deliveries that brokers below feature level 4 accept.
+const DELIVERIES_MAX: u32 = 1000;
 /// Largest message of SQS.
 pub(super) const MESSAGE_BYTES_MAX: u32 = 1 << 20;
 
@@ -22,6 +24,7 @@ pub(super) const MESSAGE_BYTES_MAX: u32 = 1 << 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Setting {
     AckDeadline(u32),
+    AllowPolicy(Option<AllowPolicy>),
     Delay(u32),
     Expiry(u32),
     /// An attribute that only SQS knows.
@@ -36,7 +39,11 @@ pub(super) enum Setting {
 impl Setting {
     pub(super) fn apply(&self, spec: &mut v1::QueueSpec) {
         match self {
-            Self::AckDeadline(time) => delivery(spec).ack_deadline = seconds(*time),
+            Self::AckDeadline(time) => {
+                delivery(spec).ack_deadline = seconds((*time).max(1));
+                extras::replace(spec, extras::VISIBILITY, (*time == 0).then_some("0"));
+            }
+            Self::AllowPolicy(policy) => AllowPolicy::keep(policy.as_ref(), spec),
             Self::Delay(time) => {
                 let delay = seconds(*time).filter(|_| *time > 0);
                 spec.rules.get_or_insert_default().delay = delay;
@@ -88,10 +95,11 @@ pub(super) fn read<'de, D: Deserializer<'de>>(
 /// kind are like change nothing.
 ///
 /// # Errors
-/// `InvalidAttributeName`, `InvalidAttributeValue`, `UnsupportedOperation`; `QueueDoesNotExist` if
-/// the dead-letter queue is missing.
+/// `InvalidAttributeName`, `InvalidAttributeValue`, `UnsupportedOperation`;
+/// `InvalidParameterValue` if the dead-letter queue is missing or does not allow this queue.
 pub(super) async fn changes(
     call: &Call,
+    queue: &QueueName,
     attributes: &BTreeMap<String, String>,
     is_fifo: bool,
 ) -> Result<Vec<Setting>, Fault> {
@@ -99,21 +107,26 @@ pub(super) async fn changes(
     for (name, value) in attributes {
         let number = |range| number(name, value, range);
         let change = match (name.as_str(), value.as_str()) {
-            ("VisibilityTimeout", _) => Setting::AckDeadline(number((1, 43_200))?),
+            ("VisibilityTimeout", _) => Setting::AckDeadline(number((0, 43_200))?),
             ("DelaySeconds", _) => Setting::Delay(number((0, 900))?),
             ("MessageRetentionPeriod", _) => Setting::Expiry(number((60, 1_209_600))?),
             ("MaximumMessageSize", _) => Setting::MessageBytes(number((1024, MESSAGE_BYTES_MAX))?),
             ("ReceiveMessageWaitTimeSeconds", _) => Setting::ReceiveWait(number((0, 20))?),
-            ("RedrivePolicy", "") => Setting::Redrive(DELIVERIES_MAX, String::new()),
-            ("RedrivePolicy", text) => {
-                let policy = RedrivePolicy::read(text)?;
-                let parameter = "deadLetterTargetArn";
-                let target = QueueName::of_arn(parameter, &policy.target, &call.namespace)?;
-                Setting::Redrive(policy.count, call.find(&target).await?.address.to_string())
-            }
-            ("Policy" | "KmsMasterKeyId", "") | ("SqsManagedSseEnabled", "false") => continue,
+            ("RedrivePolicy", "") => Setting::Redrive(no_limit(call).await, String::new()),
+            ("RedrivePolicy", text) => redrive(call, queue, text).await?,
+            (allow_policy::NAME, text) => Setting::AllowPolicy(AllowPolicy::read(text)?),
+            (extras::ENCRYPTED, "true" | "false") => Setting::Extra(name.clone(), value.clone()),
+            ("Policy" | "KmsMasterKeyId", "") => continue,
             ("FifoQueue", "true") if is_fifo => continue,
-            ("FifoQueue", "false") if !is_fifo => continue,
+            ("FifoQueue" | extras::BY_CONTENT, "false") if !is_fifo => continue,
+            ("FifoQueue", _) if is_fifo => {
+                let text = "Invalid value for the parameter FifoQueue. Reason: Modifying queue \
+                            type is not supported.";
+                return Err(Fault::new(Shape::InvalidAttributeValue, text));
+            }
+            _ if !is_fifo && properties::OF_FIFO.contains(&name.as_str()) => {
+                return Err(properties::unknown(name));
+            }
             (extras::BY_CONTENT, "true" | "false")
             | (extras::SCOPE, "queue" | extras::BY_GROUP)
             | (extras::THROUGHPUT, "perQueue" | "perMessageGroupId")
@@ -126,6 +139,31 @@ pub(super) async fn changes(
         changes.push(change);
     }
     Ok(changes)
+}
+
+/// The limit of deliveries for a queue without a redrive policy.
+pub(super) async fn no_limit(call: &Call) -> u32 {
+    match call.front.cluster.has_level(RULES_LEVEL).await {
+        true => millrace_proto::DELIVERIES_UNLIMITED,
+        false => DELIVERIES_MAX,
+    }
+}
+
+/// Checks the redrive policy of the queue `source`.
+async fn redrive(call: &Call, source: &QueueName, text: &str) -> Result<Setting, Fault> {
+    let wrong = |reason| Fault::value("RedrivePolicy", text, reason);
+    let policy = RedrivePolicy::read(text)?;
+    let name = QueueName::of_arn("deadLetterTargetArn", &policy.target, &call.namespace)?;
+    let target = call.find(&name).await.map_err(|fault| match fault.shape {
+        Shape::QueueDoesNotExist => wrong("Dead letter target does not exist."),
+        _ => fault,
+    })?;
+    if AllowPolicy::of(&target.spec).is_some_and(|it| !it.allows(source, &name.namespace)) {
+        return Err(wrong(
+            "The RedriveAllowPolicy of the target does not allow this queue.",
+        ));
+    }
+    Ok(Setting::Redrive(policy.count, target.address.to_string()))
 }
 
 fn number(name: &str, value: &str, range: (u32, u32)) -> Result<u32, Fault> {

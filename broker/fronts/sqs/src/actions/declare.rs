@@ -6,14 +6,14 @@ use millrace_proto::v1::queue_spec;
 use millrace_types::Address;
 use serde_json::Value;
 
-use super::attributes::{DELIVERIES_MAX, MESSAGE_BYTES_MAX, changes, seconds};
-use super::extras;
+use super::attributes::{MESSAGE_BYTES_MAX, changes, no_limit, seconds};
 use super::properties::{self, EXTRA_BYTES};
 use super::queues::{Create, Named, SetAttributes};
 use super::tags;
+use super::{allow_policy, extras};
 use crate::call::Call;
 use crate::fault::{Fault, Shape};
-use crate::names::{FIFO, is_fifo};
+use crate::names::{FIFO, QueueName, is_fifo, name_of};
 
 /// Longest name of a queue.
 const NAME_CHARS_MAX: usize = 80;
@@ -34,7 +34,7 @@ pub(super) async fn create(
     if is_fifo != attributes.get("FifoQueue").is_some_and(|it| it == "true") {
         return Err(no_fifo_name());
     }
-    let mut spec = spec(is_fifo);
+    let mut spec = spec(is_fifo, no_limit(call).await);
     if is_fifo {
         extras::set(&mut spec, extras::BY_CONTENT, "false");
     }
@@ -42,7 +42,8 @@ pub(super) async fn create(
     for name in [extras::CREATED, extras::MODIFIED] {
         extras::set(&mut spec, name, &now);
     }
-    for change in changes(call, &attributes, is_fifo).await? {
+    let own_name = QueueName::new("", name, &call.namespace);
+    for change in changes(call, &own_name, &attributes, is_fifo).await? {
         change.apply(&mut spec);
     }
     if let Some(tags) = &request.tags {
@@ -84,7 +85,7 @@ fn no_fifo_name() -> Fault {
 }
 
 /// A queue as Amazon SQS makes it without attributes, except that it keeps its messages.
-fn spec(is_fifo: bool) -> v1::QueueSpec {
+fn spec(is_fifo: bool, max_deliveries: u32) -> v1::QueueSpec {
     let ordering = match is_fifo {
         true => v1::queue_rules::Ordering::Key,
         false => v1::queue_rules::Ordering::None,
@@ -93,7 +94,7 @@ fn spec(is_fifo: bool) -> v1::QueueSpec {
         delivery: Some(queue_spec::Delivery {
             ack_deadline: seconds(30),
             max_in_flight: IN_FLIGHT_MAX,
-            max_deliveries: DELIVERIES_MAX,
+            max_deliveries,
             backoff: Some(queue_spec::Backoff {
                 initial: seconds(0),
                 max: seconds(0),
@@ -123,10 +124,18 @@ pub(super) async fn set(call: &Call, request: SetAttributes) -> Result<Value, Fa
     if !queue.by_client {
         return match properties::difference(call, &queue, &wanted).await? {
             None => Ok(Value::Null),
+            Some(name @ allow_policy::NAME) => Err(Fault::unsupported(format!(
+                "{} is declared in YAML, where rights take the place of a {name}",
+                queue.address
+            ))),
             Some(name) => Err(of_yaml(&queue, &format!("set {}", properties::field(name)))),
         };
     }
-    let changes = changes(call, &wanted, is_fifo(&queue)).await?;
+    let own_name = QueueName {
+        namespace: queue.address.namespace().to_owned(),
+        name: name_of(&queue),
+    };
+    let changes = changes(call, &own_name, &wanted, is_fifo(&queue)).await?;
     let now = extras::now();
     change(call, &queue, |spec| {
         changes.iter().for_each(|change| change.apply(spec));

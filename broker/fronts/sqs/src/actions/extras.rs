@@ -22,8 +22,24 @@ pub(super) const THROUGHPUT: &str = "FifoThroughputLimit";
 pub(super) const CREATED: &str = "CreatedTimestamp";
 /// When the attributes of the queue were last set, in seconds since 1970.
 pub(super) const MODIFIED: &str = "LastModifiedTimestamp";
+/// Whether the creator of the queue has asked for encryption. Brokers leave that to the volume.
+pub(super) const ENCRYPTED: &str = "SqsManagedSseEnabled";
+/// Kept only if it is 0, because a lease lasts at least a second.
+pub(super) const VISIBILITY: &str = "VisibilityTimeout";
 
-const NAMES: [&str; 5] = [BY_CONTENT, SCOPE, THROUGHPUT, CREATED, MODIFIED];
+const NAMES: [&str; 7] = [
+    BY_CONTENT, SCOPE, THROUGHPUT, CREATED, MODIFIED, ENCRYPTED, VISIBILITY,
+];
+
+/// True for the labels in which a queue keeps attributes.
+pub(super) fn is_reserved(label: &str) -> bool {
+    label == LABEL || label.starts_with(super::allow_policy::LABEL)
+}
+
+/// True if the queue's visibility timeout is 0.
+pub(super) fn is_never_hidden(spec: &v1::QueueSpec) -> bool {
+    value(spec, VISIBILITY).is_some()
+}
 
 /// The attributes that a queue has kept, by name.
 pub(super) fn all(spec: &v1::QueueSpec) -> impl Iterator<Item = (&'static str, String)> {
@@ -40,11 +56,19 @@ pub(super) fn value<'a>(spec: &'a v1::QueueSpec, name: &str) -> Option<&'a str> 
 
 /// Sets one attribute.
 pub(super) fn set(spec: &mut v1::QueueSpec, name: &str, value: &str) {
+    replace(spec, name, Some(value));
+}
+
+/// Sets or removes one attribute.
+pub(super) fn replace(spec: &mut v1::QueueSpec, name: &str, new: Option<&str>) {
+    if value(spec, name) == new {
+        return;
+    }
     let others = all(spec).filter(|(other, _)| *other != name);
     let mut fields: Vec<String> = others
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
-    fields.push(format!("{name}={value}"));
+    fields.extend(new.map(|new| format!("{name}={new}")));
     tags::add(spec, [(&LABEL.to_owned(), &fields.join(","))].into_iter());
 }
 

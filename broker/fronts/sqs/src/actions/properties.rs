@@ -6,6 +6,7 @@ use millrace_cluster::{QueueDeclaration, QueueFacts};
 use millrace_types::Address;
 use serde_json::json;
 
+use super::allow_policy::{self, AllowPolicy};
 use super::extras;
 use crate::call::Call;
 use crate::fault::{Fault, Shape};
@@ -16,6 +17,11 @@ const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// Additional bytes in the limit of queues that SQS clients create: the broker also counts a
 /// message's id and the copies of some attributes, which SQS does not.
 pub(super) const EXTRA_BYTES: u64 = 64 << 10;
+
+/// `MessageRetentionPeriod` in Amazon SQS, unless it is set.
+const RETENTION_DEFAULT: &str = "345600";
+/// `maxReceiveCount` of a redrive policy that names none.
+const RECEIVES_DEFAULT: u64 = 10;
 
 /// Attributes that not all queues have, or none.
 const OPTIONAL: [&str; 8] = [
@@ -29,7 +35,7 @@ const OPTIONAL: [&str; 8] = [
     "MessageRetentionPeriod",
 ];
 /// Attributes of FIFO queues only.
-const OF_FIFO: [&str; 4] = [
+pub(super) const OF_FIFO: [&str; 4] = [
     "FifoQueue",
     "ContentBasedDeduplication",
     "DeduplicationScope",
@@ -78,8 +84,10 @@ pub(super) async fn declared(call: &Call, queue: &QueueDeclaration) -> Propertie
     }
     let is_its_own = |name: &str| is_fifo(queue) || !OF_FIFO.contains(&name);
     known.extend(extras::all(spec).filter(|(name, _)| is_its_own(name)));
+    known.extend(AllowPolicy::of(spec).map(|policy| (allow_policy::NAME, policy.text())));
     // A client that created a queue without the attribute does not expect it.
-    let has_policy = !queue.by_client || has_target(queue);
+    let has_limit = delivery.max_deliveries != millrace_proto::DELIVERIES_UNLIMITED;
+    let has_policy = has_limit && (!queue.by_client || has_target(queue));
     if let Some(target) = dead_letters(call, queue).await.filter(|_| has_policy) {
         let policy = json!({
             "deadLetterTargetArn": call.arn(&target),
@@ -169,7 +177,7 @@ pub(super) fn refused(name: &str, value: &str) -> Fault {
     unknown(name)
 }
 
-fn unknown(name: &str) -> Fault {
+pub(super) fn unknown(name: &str) -> Fault {
     Fault::new(
         Shape::InvalidAttributeName,
         format!("Unknown Attribute {name}."),
@@ -203,13 +211,16 @@ pub(super) async fn difference<'a>(
         let is_same = match (name.as_str(), known.get(name.as_str())) {
             // A queue of other origin takes messages with and without a deduplication id.
             (extras::BY_CONTENT, Some(_)) if extras::value(&queue.spec, name).is_none() => true,
-            ("SqsManagedSseEnabled", None) if value == "false" => true,
-            ("FifoQueue", None) => value == "false",
+            // Neither value changes how a broker stores messages.
+            (extras::ENCRYPTED, None) if matches!(value.as_str(), "true" | "false") => true,
+            ("FifoQueue" | extras::BY_CONTENT, None) => value == "false",
+            (allow_policy::NAME, _) => AllowPolicy::read(value)? == AllowPolicy::of(&queue.spec),
             ("Policy" | "KmsMasterKeyId", None) if value.is_empty() => true,
             ("RedrivePolicy", _) if value.is_empty() => !has_target(queue),
             ("RedrivePolicy", _) => has_policy(call, queue, value).await?,
             (_, Some(known)) => known == value,
-            ("MessageRetentionPeriod", None) => false,
+            // Amazon SQS has given the queue this value if its creator named none.
+            ("MessageRetentionPeriod", None) => queue.by_client && value == RETENTION_DEFAULT,
             (name, None) => return Err(refused(name, value)),
         };
         if !is_same {
@@ -247,7 +258,10 @@ impl RedrivePolicy {
             serde_json::from_str(text).map_err(|_| wrong("It is no JSON."))?;
         let target = json["deadLetterTargetArn"].as_str();
         let count = &json["maxReceiveCount"];
-        let count = count.as_u64().or_else(|| count.as_str()?.parse().ok());
+        let count = match count.is_null() {
+            true => Some(RECEIVES_DEFAULT),
+            false => count.as_u64().or_else(|| count.as_str()?.parse().ok()),
+        };
         let count = count.and_then(|count| u32::try_from(count).ok());
         let count = count.filter(|count| (1..=1000).contains(count));
         Ok(Self {

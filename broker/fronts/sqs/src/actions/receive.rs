@@ -1,20 +1,20 @@
 //! `ReceiveMessage`.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use millrace_cluster::{
     ANSWER_BYTES_MAX, Delivered, FailurePolicy, QueueDeclaration, Receive, Settle, SettleTag,
 };
 use millrace_proto::v1;
-use millrace_types::{Address, ErrorCode, Refusal};
+use millrace_types::{Address, ErrorCode, Refusal, Wall};
 use prost::Message as _;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::Answer;
 use super::send::sequence_number;
 use super::settle::{VISIBILITY_SECONDS_MAX, handle};
+use super::{Answer, extras};
 use crate::call::Call;
 use crate::digest;
 use crate::fault::Fault;
@@ -51,14 +51,12 @@ pub(super) struct Request {
 pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fault> {
     let count = request.max_number_of_messages;
     let count = within("MaxNumberOfMessages", count, (1, MESSAGES_MAX))?;
-    let wait = within(
-        "WaitTimeSeconds",
-        request.wait_time_seconds,
-        (0, WAIT_SECONDS_MAX),
-    )?;
+    let wait = request.wait_time_seconds;
+    let wait = within("WaitTimeSeconds", wait, (0, WAIT_SECONDS_MAX))?;
     let visibility = request.visibility_timeout;
     let visibility = within("VisibilityTimeout", visibility, (0, VISIBILITY_SECONDS_MAX))?;
     let queue = call.queue(request.queue_url.as_deref()).await?;
+    let visibility = visibility.or(extras::is_never_hidden(&queue.spec).then_some(0));
     let receive = Receive {
         address: queue.address.clone(),
         messages_max: count.unwrap_or(1),
@@ -183,17 +181,32 @@ fn system(
     message: &v1::Message,
     is_fifo: bool,
 ) -> Vec<(&'static str, String)> {
+    let millis = |at: prost_types::Timestamp| {
+        let since = SystemTime::try_from(at)
+            .ok()?
+            .duration_since(UNIX_EPOCH)
+            .ok()?;
+        u64::try_from(since.as_millis()).ok()
+    };
+    // A dead letter keeps its past, except that a FIFO queue shows when the letter came.
+    let death = message.death.as_ref();
+    let sent = death
+        .filter(|_| !is_fifo)
+        .and_then(|it| millis(it.first_stored_at?));
+    let sent = sent.unwrap_or(delivered.stored_at.as_millis());
+    let count = delivered
+        .acquired
+        .saturating_add(death.map_or(0, |it| it.deliveries));
+    let first = death.and_then(|it| millis(it.first_delivered_at?));
+    let first = first.or(delivered.first_delivered_at.map(Wall::as_millis));
+    // Below feature level 4, queues do not keep that time.
+    let now = || millis(SystemTime::now().into()).filter(|_| delivered.acquired == 1);
+    let first = first.or_else(now).unwrap_or(sent);
     let mut known = vec![
-        ("SentTimestamp", delivered.stored_at.as_millis().to_string()),
-        ("ApproximateReceiveCount", delivered.acquired.to_string()),
+        ("SentTimestamp", sent.to_string()),
+        ("ApproximateReceiveCount", count.to_string()),
+        ("ApproximateFirstReceiveTimestamp", first.to_string()),
     ];
-    if delivered.acquired == 1 {
-        let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-        known.push((
-            "ApproximateFirstReceiveTimestamp",
-            now.as_millis().to_string(),
-        ));
-    }
     let sender = match message.user_id.as_str() {
         "" => UNKNOWN_SENDER,
         user => user,

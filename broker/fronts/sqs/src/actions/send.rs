@@ -7,7 +7,7 @@ use millrace_cluster::{
     Acknowledge, Acknowledged, Entries, Partitioning, Publish, Published, QueueDeclaration, Taken,
 };
 use millrace_proto::v1;
-use millrace_types::Offset;
+use millrace_types::{MESSAGE_LEVEL, Offset};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -28,6 +28,8 @@ const DELAY_SECONDS_MAX: u32 = 900;
 const ID_CHARS_MAX: usize = 128;
 /// The only system attribute that clients send.
 const TRACE: &str = "AWSTraceHeader";
+/// Longest header `X-Amzn-Trace-Id` that a message keeps.
+const TRACE_BYTES_MAX: usize = 256;
 
 /// One message in a request.
 #[derive(Debug, Deserialize)]
@@ -55,7 +57,8 @@ pub(super) struct SendBatch {
 
 pub(super) async fn one(call: &Call, entry: Entry) -> Result<Value, Fault> {
     let queue = call.queue(entry.queue_url.as_deref()).await?;
-    let sent = send(call, &queue, vec![prepare(&queue, entry)]).await;
+    let prepared = prepare(&queue, entry, trace(call).await);
+    let sent = send(call, &queue, vec![prepared]).await;
     let missing = || {
         Err(Fault::new(
             Shape::InternalFailure,
@@ -77,16 +80,32 @@ pub(super) async fn batch(call: &Call, batch: SendBatch) -> Result<Value, Fault>
     if needs_id(&queue) && dedup_ids.any(Option::is_none) {
         return Err(no_id());
     }
-    let entries = batch.entries.into_iter();
-    let prepared: Vec<_> = entries.map(|entry| prepare(&queue, entry)).collect();
+    let (entries, trace) = (batch.entries.into_iter(), trace(call).await);
+    let prepared: Vec<_> = entries.map(|entry| prepare(&queue, entry, trace)).collect();
     // As in SQS, a missing parameter is an error of the whole request.
     for fault in prepared.iter().filter_map(|it| it.as_ref().err()) {
         if fault.shape == Shape::MissingParameter {
-            return Err(fault.clone());
+            let shape = match fault.message.contains("MessageGroupId") {
+                true => Shape::InvalidParameterValue,
+                false => fault.shape,
+            };
+            return Err(Fault::new(shape, &fault.message));
         }
     }
     let sent = send(call, &queue, prepared).await;
     batch::results(ids.into_iter().zip(sent).collect())
+}
+
+/// The trace header of the request, for messages that have none of their own. One that cannot be
+/// stored is left out, because proxies add it without the sender's knowledge.
+async fn trace(call: &Call) -> Option<&str> {
+    let trace = call.trace.as_deref();
+    let trace = trace.filter(|trace| (1..=TRACE_BYTES_MAX).contains(&trace.len()))?;
+    call.front
+        .cluster
+        .has_level(MESSAGE_LEVEL)
+        .await
+        .then_some(trace)
 }
 
 /// A checked message, and the fields of its answer that are known before it is published.
@@ -145,7 +164,7 @@ async fn answer(
     // would do the same, but can use up its attempts before the election.
     let Acknowledged { taken, .. } = published?;
     if let Taken::Repeated(offsets) = &taken
-        && let Some(first) = call.message_at(&queue.address, offsets.start).await
+        && let Ok(Some(first)) = call.message_at(&queue.address, offsets.start).await
         && !first.id.is_empty()
     {
         answer["MessageId"] = first.id.into();
@@ -164,7 +183,7 @@ pub(super) fn sequence_number(offset: Offset) -> String {
     format!("{:020}", offset.get())
 }
 
-fn prepare(queue: &QueueDeclaration, entry: Entry) -> Result<Prepared, Fault> {
+fn prepare(queue: &QueueDeclaration, entry: Entry, trace: Option<&str>) -> Result<Prepared, Fault> {
     let body = entry.message_body.filter(|body| !body.is_empty());
     let body = body.ok_or_else(|| Fault::missing("MessageBody"))?;
     let attributes = attribute::read_all(entry.message_attributes)?;
@@ -174,18 +193,7 @@ fn prepare(queue: &QueueDeclaration, entry: Entry) -> Result<Prepared, Fault> {
         return Err(Fault::value("MessageSystemAttributes", name, reason));
     }
     check_size(queue, &body, &attributes)?;
-    let mut answer = json!({"MD5OfMessageBody": digest::of_body(&body)});
-    for (name, sum) in [
-        ("MD5OfMessageAttributes", digest::of_attributes(&attributes)),
-        (
-            "MD5OfMessageSystemAttributes",
-            digest::of_attributes(&system),
-        ),
-    ] {
-        if let Some(sum) = sum {
-            answer[name] = sum.into();
-        }
-    }
+    let mut answer = digests(&body, &attributes, &system);
     let delay = within("DelaySeconds", entry.delay_seconds, (0, DELAY_SECONDS_MAX))?;
     let (group, dedup) = (entry.message_group_id, entry.message_deduplication_id);
     for (name, id) in [
@@ -210,14 +218,14 @@ fn prepare(queue: &QueueDeclaration, entry: Entry) -> Result<Prepared, Fault> {
         let in_group = Sha256::digest(format!("{group} {dedup_id}"));
         std::mem::replace(&mut dedup_id, digest::hex(&in_group))
     });
-    let trace = system.into_values().find_map(|it| match it.content {
+    let own_trace = system.into_values().find_map(|it| match it.content {
         Content::Text(text) => Some(text),
         Content::Binary(_) => None,
     });
     let letter = Letter {
         body,
         attributes,
-        trace,
+        trace: own_trace.or(trace.map(str::to_owned)),
         dedup_id: own_id,
     };
     let message = v1::Message {
@@ -229,6 +237,23 @@ fn prepare(queue: &QueueDeclaration, entry: Entry) -> Result<Prepared, Fault> {
     };
     answer["MessageId"] = message.id.as_str().into();
     Ok(Prepared { message, answer })
+}
+
+/// The checksums in the answer for a message.
+fn digests(body: &str, attributes: &Attributes, system: &Attributes) -> Value {
+    let mut answer = json!({"MD5OfMessageBody": digest::of_body(body)});
+    for (name, sum) in [
+        ("MD5OfMessageAttributes", digest::of_attributes(attributes)),
+        (
+            "MD5OfMessageSystemAttributes",
+            digest::of_attributes(system),
+        ),
+    ] {
+        if let Some(sum) = sum {
+            answer[name] = sum.into();
+        }
+    }
+    answer
 }
 
 /// Whether messages need a deduplication id, because the queue does not recognise them by their

@@ -218,23 +218,49 @@ async fn refused(
     if refusal.code == ErrorCode::InvalidTag {
         return Err(invalid());
     }
-    if refusal.code != ErrorCode::StaleDelivery || settlement.settle != Settle::Accept {
+    if refusal.code != ErrorCode::StaleDelivery {
         return Err(refusal.into());
     }
-    if is_fifo(queue) && has_message(call, queue, &refusal).await {
-        let (handle, reason) = (handle(&settlement.tag), "The receipt handle has expired.");
-        return Err(Fault::value("ReceiptHandle", handle, reason));
+    let deletes = settlement.settle == Settle::Accept;
+    if deletes && !is_fifo(queue) {
+        return Ok(());
     }
-    Ok(())
+    let reason = match (deletes, has_message(call, queue, &refusal).await?) {
+        // An earlier deletion has succeeded: SDKs repeat a request when its answer is lost.
+        (true, false) => return Ok(()),
+        (true, true) => "The receipt handle has expired.",
+        (false, false) => {
+            "Message does not exist or is not available for visibility timeout change."
+        }
+        (false, true) => return Err(refusal.into()),
+    };
+    Err(Fault::value(
+        "ReceiptHandle",
+        handle(&settlement.tag),
+        reason,
+    ))
 }
 
-/// Whether a queue still has the message of an outdated receipt handle. If not, an earlier deletion
-/// has succeeded: SDKs repeat a request when its answer is lost.
-async fn has_message(call: &Call, queue: &QueueDeclaration, refusal: &Refusal) -> bool {
+/// True unless the message of an outdated receipt handle is known to have left its queue.
+///
+/// # Errors
+/// If a leader of version 0.2.0, whose refusal does not say it, cannot be asked.
+async fn has_message(
+    call: &Call,
+    queue: &QueueDeclaration,
+    refusal: &Refusal,
+) -> Result<bool, Fault> {
+    if let Some(state) = refusal.metadata.get("message") {
+        return Ok(state != "gone");
+    }
     let offset = refusal.metadata.get("offset");
     let Some(offset) = offset.and_then(|offset| offset.parse().ok()) else {
-        return false;
+        // The queue itself is gone.
+        return Ok(false);
     };
-    let message = call.message_at(&queue.address, Offset::new(offset));
-    message.await.is_some()
+    match call.message_at(&queue.address, Offset::new(offset)).await {
+        Ok(message) => Ok(message.is_some()),
+        Err(refusal) if refusal.code == ErrorCode::Forbidden => Ok(true),
+        Err(refusal) => Err(refusal.into()),
+    }
 }

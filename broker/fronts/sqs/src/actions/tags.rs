@@ -47,11 +47,11 @@ pub(super) fn add<'a>(
         .collect();
 }
 
-/// Refuses a tag with the name of the label that has other attributes.
+/// Refuses a tag with the name of a label that has other attributes.
 pub(super) fn check(tags: &BTreeMap<String, String>) -> Result<(), Fault> {
-    match tags.contains_key(extras::LABEL) {
-        true => Err(Fault::value("Tags", extras::LABEL, "The name is reserved.")),
-        false => Ok(()),
+    match tags.keys().find(|name| extras::is_reserved(name)) {
+        Some(name) => Err(Fault::value("Tags", name, "The name is reserved.")),
+        None => Ok(()),
     }
 }
 
@@ -82,7 +82,8 @@ pub(super) async fn untag(call: &Call, request: Untag) -> Result<Value, Fault> {
     if !queue.by_client {
         return Err(of_yaml(&queue, INSTEAD));
     }
-    let is_kept = |label: &v1::Label| label.name == extras::LABEL || !names.contains(&label.name);
+    let is_kept =
+        |label: &v1::Label| extras::is_reserved(&label.name) || !names.contains(&label.name);
     change(call, &queue, |spec| spec.labels.retain(is_kept)).await
 }
 
@@ -90,7 +91,7 @@ pub(super) async fn list(call: &Call, request: Named) -> Result<Value, Fault> {
     let queue = call.queue(request.queue_url.as_deref()).await?;
     let labels = queue.spec.labels.into_iter();
     let tags: Map<_, _> = labels
-        .filter(|label| label.name != extras::LABEL)
+        .filter(|label| !extras::is_reserved(&label.name))
         .map(|label| (label.name, label.value.into()))
         .collect();
     match tags.is_empty() {

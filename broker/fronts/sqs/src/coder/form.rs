@@ -11,6 +11,18 @@ use crate::names::decode;
 /// Upper bound for the parts of a name. SQS has at most five, in batches with attributes.
 const PARTS_MAX: usize = 8;
 
+/// Fields that belong to a signature of version 2, which is not checked, or to the protocol.
+const IGNORED: [&str; 8] = [
+    "AWSAccessKeyId",
+    "Expires",
+    "SecurityToken",
+    "Signature",
+    "SignatureMethod",
+    "SignatureVersion",
+    "Timestamp",
+    "Version",
+];
+
 /// How a list is written in JSON.
 #[derive(Clone, Copy)]
 enum Layout {
@@ -72,9 +84,20 @@ pub(super) fn read(body: &[u8], path: &str) -> Result<(String, Map<String, Value
             "The form names no Action.",
         ));
     };
-    root.parts.remove("Version");
+    let is_parameter = |name: &str| !IGNORED.contains(&name) && !name.starts_with("X-Amz-");
+    // SDKs write an empty list as a field without a value.
+    let is_empty_list = |name: &str, node: &Node| {
+        let is_batch = name == "Entries" || name.ends_with("BatchRequestEntry");
+        is_batch && node.parts.is_empty()
+    };
+    root.parts
+        .retain(|name, node| is_parameter(name) && !is_empty_list(name, node));
     let mut parameters = object(root.parts);
-    if path.len() > 1 && !parameters.contains_key("QueueUrl") {
+    if path.len() > 1 && matches!(action.as_str(), "CreateQueue" | "ListQueues") {
+        let text = format!("The action {action} is not valid for this endpoint.");
+        return Err(Fault::new(Shape::InvalidAction, text));
+    }
+    if path.len() > 1 && action != "GetQueueUrl" && !parameters.contains_key("QueueUrl") {
         parameters.insert("QueueUrl".into(), path.into());
     }
     // Only these two actions have tags, and they write them differently.

@@ -161,3 +161,38 @@ fn the_key_of_a_day_verifies_the_signatures_of_that_day_only() {
     let outdated = verify(&[day(SECRET, "20261220")]).unwrap_err();
     assert!(format!("{outdated:?}").contains("has not renewed"));
 }
+
+#[test]
+fn a_presigned_url_is_valid_as_it_is_and_until_it_expires() {
+    // Signed by botocore.
+    let url = "/shop/orders?Action=ReceiveMessage&AttributeName.1=a%20b%2Bc&AttributeName.10=All\
+               &X-Amz-Algorithm=AWS4-HMAC-SHA256\
+               &X-Amz-Credential=AKIDEXAMPLE%2F20261221%2Feu-west-1%2Fsqs%2Faws4_request\
+               &X-Amz-Date=20261221T125715Z&X-Amz-Expires=3600&X-Amz-SignedHeaders=host\
+               &X-Amz-Security-Token=to%2Fken\
+               &X-Amz-Signature=32f71a37a04d7dddbb1709155625a24741ff8621ac0ac87bd9a18f55bc904526";
+    let verify = |url: &str, at| {
+        let request = Request::get(url).header("host", "127.0.0.1:9324");
+        let head = request.body(()).unwrap().into_parts().0;
+        let presigned = Presigned::of(&head.uri).unwrap();
+        let signature = presigned.signature().unwrap();
+        assert_eq!(signature.token, Some("to/ken"));
+        let verified = signature.verify(SECRET, (&head, b""), instant(at).unwrap());
+        verified.map_err(|fault| fault.shape)
+    };
+    let last = "20261221T135715Z";
+    assert_eq!(verify(url, last), Ok(()));
+    assert_eq!(
+        verify(url, "20261221T135716Z"),
+        Err(Shape::RequestTimeTooSkewed)
+    );
+    for (old, new) in [
+        ("Receive", "Delete"),
+        ("=3600", "=9999"),
+        ("%2B", "+"),
+        ("All", "All&a=1"),
+    ] {
+        let changed = verify(&url.replace(old, new), last);
+        assert_eq!(changed, Err(Shape::SignatureDoesNotMatch), "{new}");
+    }
+}

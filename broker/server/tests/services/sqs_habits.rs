@@ -1,0 +1,190 @@
+//! Behaviour of Amazon SQS on which its users rely: receipt handles, dead letters and attributes.
+
+use serde_json::{Value, json};
+
+use crate::sqs::{ask, call, done, json_head, receive};
+use crate::sqs_queues::{allow, attribute};
+use crate::support::*;
+
+async fn node() -> Node {
+    let node = crate::sqs_queues::node().await;
+    allow(&node);
+    node
+}
+
+async fn create(node: &Node, name: &str, attributes: Value) -> String {
+    let request = json!({"QueueName": name, "Attributes": attributes});
+    let created = done(node, "CreateQueue", request).await;
+    created["QueueUrl"].as_str().unwrap().to_owned()
+}
+
+async fn send(node: &Node, url: &str, body: &str) {
+    let request = json!({"QueueUrl": url, "MessageBody": body, "MessageGroupId": "g"});
+    done(node, "SendMessage", request).await;
+}
+
+/// The messages that are visible now, with all their attributes.
+async fn visible(node: &Node, url: &str) -> Vec<Value> {
+    receive(
+        node,
+        url,
+        json!({"WaitTimeSeconds": 0, "AttributeNames": ["All"]}),
+    )
+    .await
+}
+
+fn about(url: &str, message: &Value) -> Value {
+    json!({"QueueUrl": url, "ReceiptHandle": message["ReceiptHandle"]})
+}
+
+fn hiding(url: &str, message: &Value, seconds: u32) -> Value {
+    let mut request = about(url, message);
+    request["VisibilityTimeout"] = seconds.into();
+    request
+}
+
+fn arn(name: &str) -> String {
+    format!("arn:aws:sqs:us-east-1:test:{name}")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_a_visibility_timeout_of_0_the_latest_handle_still_hides_and_deletes() {
+    let node = node().await;
+    let url = create(&node, "jobs", json!({"VisibilityTimeout": "0"})).await;
+    assert_eq!(
+        attribute(&node, &json!(url), "VisibilityTimeout").await,
+        "0"
+    );
+    send(&node, &url, "job").await;
+    let (first, second) = (visible(&node, &url).await, visible(&node, &url).await);
+    let time = |got: &[Value]| got[0]["Attributes"]["ApproximateFirstReceiveTimestamp"].clone();
+    assert!(time(&first).is_string() && time(&first) == time(&second));
+
+    let change = "ChangeMessageVisibility";
+    let old = call(&node, change, hiding(&url, &first[0], 60)).await;
+    assert!(old.body.contains("MessageNotInflight"), "{}", old.body);
+    done(&node, change, hiding(&url, &second[0], 60)).await;
+    assert!(visible(&node, &url).await.is_empty());
+    done(&node, change, hiding(&url, &second[0], 0)).await;
+    done(&node, "DeleteMessage", about(&url, &second[0])).await;
+    assert!(visible(&node, &url).await.is_empty());
+    let gone = call(&node, change, hiding(&url, &second[0], 60)).await;
+    assert!(
+        gone.body.contains("Message does not exist"),
+        "{}",
+        gone.body
+    );
+
+    let longer = json!({"QueueUrl": url, "Attributes": {"VisibilityTimeout": "1"}});
+    done(&node, "SetQueueAttributes", longer).await;
+    assert_eq!(
+        attribute(&node, &json!(url), "VisibilityTimeout").await,
+        "1"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_comes_in_one_call_and_an_old_handle_fails_only_while_its_message_is_there() {
+    let node = node().await;
+    let fifo = json!({"FifoQueue": "true", "ContentBasedDeduplication": "true"});
+    let url = create(&node, "steps.fifo", fifo).await;
+    for body in ["1", "2"] {
+        send(&node, &url, body).await;
+    }
+    let first = visible(&node, &url).await;
+    done(&node, "ChangeMessageVisibility", hiding(&url, &first[0], 0)).await;
+    let second = visible(&node, &url).await;
+    assert_eq!([&second[0]["Body"], &second[1]["Body"]], ["1", "2"]);
+
+    let old = call(&node, "DeleteMessage", about(&url, &first[1])).await;
+    assert!(old.body.contains("has expired"), "{}", old.body);
+    for _repeated in 0..2 {
+        done(&node, "DeleteMessage", about(&url, &second[1])).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_keeps_its_times_and_its_count() {
+    let node = node().await;
+    let dead = create(&node, "dead", json!({})).await;
+    let policy = json!({"deadLetterTargetArn": arn("dead"), "maxReceiveCount": 1}).to_string();
+    let url = create(
+        &node,
+        "jobs",
+        json!({"VisibilityTimeout": "0", "RedrivePolicy": policy}),
+    )
+    .await;
+    send(&node, &url, "job").await;
+    let before = visible(&node, &url).await;
+    assert!(visible(&node, &url).await.is_empty());
+
+    let after = receive(&node, &dead, json!({"AttributeNames": ["All"]})).await;
+    let (before, after) = (&before[0]["Attributes"], &after[0]["Attributes"]);
+    for name in ["SentTimestamp", "ApproximateFirstReceiveTimestamp"] {
+        assert_eq!(before[name], after[name], "{name}");
+    }
+    assert_eq!(after["ApproximateReceiveCount"], "2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_queue_allows_only_the_sources_in_its_policy() {
+    let node = node().await;
+    let allowed = json!({"redrivePermission": "byQueue", "sourceQueueArns": [arn("jobs")]});
+    let attributes =
+        json!({"RedriveAllowPolicy": allowed.to_string(), "SqsManagedSseEnabled": "true"});
+    let dead = json!(create(&node, "dead", attributes.clone()).await);
+    create(&node, "dead", attributes.clone()).await;
+    create(&node, "dead", json!({"MessageRetentionPeriod": "345600"})).await;
+    for (name, value) in attributes.as_object().unwrap() {
+        assert_eq!(attribute(&node, &dead, name).await, *value);
+    }
+    assert_eq!(
+        done(&node, "ListQueueTags", json!({"QueueUrl": dead})).await,
+        json!({})
+    );
+
+    let policy = json!({"deadLetterTargetArn": arn("dead")}).to_string();
+    let other = json!({"QueueName": "other", "Attributes": {"RedrivePolicy": policy}});
+    let refused = call(&node, "CreateQueue", other).await;
+    assert!(refused.body.contains("does not allow"), "{}", refused.body);
+    let jobs = json!(create(&node, "jobs", json!({"RedrivePolicy": policy})).await);
+    let kept = attribute(&node, &jobs, "RedrivePolicy").await;
+    assert!(
+        kept.as_str().unwrap().contains(r#""maxReceiveCount":10"#),
+        "{kept}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_may_be_a_get_and_may_bring_a_trace_header() {
+    let node = node().await;
+    let get = async |query: &str| {
+        ask(&node, &format!("GET /test/orders?{query} HTTP/1.1"), "")
+            .await
+            .body
+    };
+    let sent = get("Action=SendMessage&MessageBody=a+b%21&Signature=old").await;
+    assert!(sent.contains("<SendMessageResponse"), "{sent}");
+    let got = get("Action=ReceiveMessage").await;
+    assert!(got.contains("<Body>a b!</Body>"), "{got}");
+    for (query, text) in [
+        (
+            "Action=GetQueueUrl&QueueName=orders",
+            "/test/orders</QueueUrl>",
+        ),
+        ("Action=ListQueues", "<Code>InvalidAction</Code>"),
+        ("Action=SendMessageBatch&Entries=", "EmptyBatchRequest"),
+    ] {
+        let answer = get(query).await;
+        assert!(answer.contains(text), "{answer}");
+    }
+
+    let head = format!(
+        "{}\r\nx-amzn-trace-id: Root=1-2-3",
+        json_head("SendMessage")
+    );
+    let request = json!({"QueueUrl": "orders", "MessageBody": "traced"});
+    ask(&node, &head, &request.to_string()).await;
+    let traced = visible(&node, "orders").await;
+    assert_eq!(traced[0]["Attributes"]["AWSTraceHeader"], "Root=1-2-3");
+}
