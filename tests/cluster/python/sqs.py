@@ -81,14 +81,14 @@ def errors(url: str) -> None:
 
 
 def groups() -> None:
-    """A FIFO queue has its end in its name, and gives messages of a group one after the other."""
+    """A FIFO queue has its end in its name, and gives the messages of a group in their order."""
     url = SQS.get_queue_url(QueueName="steps.fifo")["QueueUrl"]
     for body in ["one", "two", "two"]:
         sent = SQS.send_message(QueueUrl=url, MessageBody=body, MessageGroupId="a")
         assert sent["SequenceNumber"]
-    for body in ["one", "two"]:
-        (message,) = take(url)
-        assert message["Body"] == body
+    messages = take(url)
+    assert [message["Body"] for message in messages] == ["one", "two"]
+    for message in messages:
         SQS.delete_message(QueueUrl=url, ReceiptHandle=message["ReceiptHandle"])
     assert "Messages" not in SQS.receive_message(QueueUrl=url)
 

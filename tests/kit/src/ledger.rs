@@ -151,6 +151,9 @@ struct Story {
     /// The ledger's count of deliveries at the first delivery, and at the one with the highest
     /// `acquired`.
     turns: (u64, u64),
+    /// True if the message came behind another of its sequence in one call. That other one may then
+    /// be delivered again later.
+    has_followed: bool,
     /// If the message has a due time: the longest time by which a delivery came before it.
     early: Option<Duration>,
     settled: Vec<Settled>,
@@ -265,6 +268,19 @@ impl Ledger {
         story.handed_out.push((seen.acquired, seen.attempts));
         story.id = seen.id;
         story.death = seen.death;
+    }
+
+    /// Adds to recorded deliveries that one call got them, in this order.
+    pub fn seen_together<'a>(&mut self, place: &str, all: impl Iterator<Item = &'a Seen>) {
+        let mut lanes = std::collections::BTreeSet::new();
+        for seen in all {
+            let sent = seen.id.and_then(|id| self.sent.get(&id));
+            let follows = sent.is_some_and(|sent| !lanes.insert(&sent.plan.lane));
+            let stories = self.places.get_mut(place);
+            if let Some(story) = stories.and_then(|stories| stories.get_mut(&seen.at)) {
+                story.has_followed |= follows;
+            }
+        }
     }
 
     /// Adds to a recorded delivery that the message has a due time, and how long before that time

@@ -150,7 +150,12 @@ impl<D: Driver> Actor<D> {
             taken,
             asked,
         });
-        Ok(held.collect())
+        let held: Vec<Held> = held.collect();
+        if self.habits.batches_keys {
+            let together = held.iter().map(|one| &one.seen);
+            record.ledger.seen_together(&self.queue.address(), together);
+        }
+        Ok(held)
     }
 
     /// Takes messages, and settles none, until it holds `count`. Returns them by their numbers.

@@ -63,6 +63,8 @@ pub struct Habits {
     pub plain_copies: Copies,
     /// The same for a queue with order by key.
     pub ordered_copies: Copies,
+    /// True if one call can get several messages of a key, in order.
+    pub batches_keys: bool,
     /// The outcome of an accept that is confirmed after its lease may have ended.
     pub late_accept: Outcome,
     /// The refusal for a client that has not logged in.

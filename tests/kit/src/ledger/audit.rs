@@ -189,19 +189,21 @@ impl Audit<'_> {
     }
 
     /// Checks that a queue with order by key delivers each message only after the last delivery of
-    /// the one before it in its sequence.
+    /// the one before it in its sequence, or behind it in the same call.
     fn keys(&mut self) {
         let ledger = self.ledger;
         for place in &ledger.ordered {
-            let mut latest: BTreeMap<&str, (At, u64)> = BTreeMap::new();
+            let mut latest: BTreeMap<&str, (At, (u64, u64))> = BTreeMap::new();
             for (&at, story) in ledger.places.get(place).into_iter().flatten() {
                 let Some(sent) = story.id.and_then(|id| ledger.sent.get(&id)) else {
                     continue;
                 };
                 self.verdict.ordered += 1;
-                let (first, last) = story.turns;
-                let before = latest.insert(&sent.plan.lane, (at, last));
-                if let Some((earlier, _)) = before.filter(|(_, last)| *last > first) {
+                let before = latest.insert(&sent.plan.lane, (at, story.turns));
+                let is_overtaken = |(_, (first, last)): &(At, (u64, u64))| {
+                    story.turns.0 < if story.has_followed { *first } else { *last }
+                };
+                if let Some((earlier, _)) = before.filter(is_overtaken) {
                     self.problem(format!("{place} {at:?}: overtook {earlier:?} of its key"));
                 }
             }

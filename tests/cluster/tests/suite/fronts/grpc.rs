@@ -40,6 +40,7 @@ impl Front for Grpc {
 
     const HABITS: Habits = Habits {
         plain_copies: Copies::One,
+        batches_keys: false,
         ordered_copies: Copies::One,
         late_accept: Outcome::Acknowledged,
         unauthenticated: "UNAUTHENTICATED",

@@ -22,6 +22,7 @@ impl Front for Sqs {
         // Only FIFO queues have dedup ids.
         plain_copies: Copies::OneOrMore,
         ordered_copies: Copies::One,
+        batches_keys: true,
         // A deletion with an outdated receipt handle succeeds without effect: always in a standard
         // queue, and in a FIFO queue if another consumer has deleted the message meanwhile.
         late_accept: Outcome::Unknown,
