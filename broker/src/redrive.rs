@@ -1,6 +1,10 @@
 //! `millrace redrive`: sends dead letters back to where they died, or to another queue. The broker
-//! delivers each one exactly once; this command only chooses them. So it can be interrupted at any
-//! time, and run again.
+//! delivers each one exactly once, so the command can be interrupted at any time, and run again.
+//!
+//! A task of the broker chooses the letters (`task`). For a dry run, and in a cluster below feature
+//! level 4, this module does that.
+
+mod task;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,8 +12,10 @@ use std::time::Duration;
 use clap::ValueEnum;
 use indicatif::ProgressBar;
 use millrace_client::{Client, Death, Peeked, death::Reason};
+use millrace_proto::v1::DescribeResponse;
 use millrace_proto::v1::peeked_message::State;
 use millrace_proto::v1::summary::Stats;
+use millrace_proto::v1::topology_object::Spec;
 use millrace_types::Address;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -60,7 +66,21 @@ pub(crate) struct Args {
     /// Only letters whose last consumer left a note that contains this text
     #[arg(long, value_name = "TEXT")]
     note: Option<String>,
+    /// Start the task on the broker, print its id, and do not wait for its end
+    #[arg(long, conflicts_with = "dry_run")]
+    detach: bool,
+    /// Send nothing, and list the running and last tasks of the queue, also those of SQS clients
+    #[arg(long, conflicts_with_all = SENDING, conflicts_with = "cancel")]
+    status: bool,
+    /// Send nothing, and stop the task of the queue that has this id
+    #[arg(long, value_name = "ID", conflicts_with_all = SENDING)]
+    cancel: Option<String>,
 }
+
+/// The options that start a redrive.
+const SENDING: [&str; 9] = [
+    "to", "count", "rate", "dry_run", "died_in", "reason", "subject", "note", "detach",
+];
 
 /// Why a message died.
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -166,13 +186,19 @@ impl Args {
         }
     }
 
-    /// Sends the dead letters that match the filters, of those in the queue at the start.
+    /// Sends the dead letters that match the filters, of those in the queue at the start. Letters
+    /// that arrive later stay, also those that die again meanwhile.
     async fn send_all(
         &self,
         client: &Client,
         from: &Address,
         progress: &mut Progress,
     ) -> Result<(), millrace_client::Error> {
+        let described = client.admin().describe(&from.to_string()).await?;
+        let blocked = described.condition.unwrap_or_default().blocked;
+        if let Some(Stats::Queue(stats)) = described.summary.and_then(|it| it.stats) {
+            progress.total = stats.ready + stats.in_flight + stats.delayed + stats.dying + blocked;
+        }
         let (mut unseen, mut left) = (progress.total, self.count.unwrap_or(u64::MAX));
         let mut page = Some(0);
         while let Some(first) = page.filter(|_| unseen > 0 && left > 0)
@@ -213,17 +239,32 @@ pub(crate) async fn run(mut args: Args) -> Result<(), Failure> {
     args.complete()?;
     let client = args.connection.client()?;
     let address = call::reach(&client, &args.target, Duration::ZERO).await?;
+    if args.status {
+        return task::status(&client, &address).await;
+    }
+    if let Some(id) = &args.cancel {
+        return task::cancel(&client, &address, id).await;
+    }
     let failed = |error| Failure::call(&address, client.url(), &error);
-    // Letters that arrive from now on stay, also those that die again meanwhile.
-    let described = client.admin().describe(&address.to_string()).await;
-    let described = described.map_err(failed)?;
-    let blocked = described.condition.unwrap_or_default().blocked;
-    let total = match described.summary.and_then(|it| it.stats) {
-        Some(Stats::Queue(stats)) => stats.ready + stats.in_flight + stats.delayed + stats.dying,
-        Some(Stats::Topic(_)) | None => 0,
-    };
+    if args.detach {
+        let started = client.start_redrive(args.request(&address)).await;
+        return output::text(&started.map_err(failed)?.id);
+    }
     let (mut interrupts, (interrupt, interrupted)) = (Interrupts::listen()?, watch::channel(false));
-    let mut progress = Progress::new(total + blocked, interrupted);
+    let mut progress = Progress::new(interrupted);
+    let sending = async {
+        if !args.dry_run {
+            match client.start_redrive(args.request(&address)).await {
+                Ok(started) => {
+                    return task::follow(&client, &address, started, &mut progress).await;
+                }
+                Err(error) if error.metadata.contains_key("feature_level") => {}
+                Err(error) => return Err(failed(error)),
+            }
+        }
+        let sent = args.send_all(&client, &address, &mut progress);
+        sent.await.map_err(failed)
+    };
     // The first signal lets the present call finish, so that the table is exact.
     let second_signal = async {
         interrupts.next().await;
@@ -233,22 +274,58 @@ pub(crate) async fn run(mut args: Args) -> Result<(), Failure> {
     let ended = tokio::select! {
         biased;
         () = second_signal => Ok(()),
-        ended = args.send_all(&client, &address, &mut progress) => ended,
+        ended = sending => ended,
     };
     let reported = progress.report();
-    ended.map_err(failed)?;
+    ended?;
     if progress.is_interrupted() {
         let summary = progress.summary();
         let text = format!("{address}: interrupted; {summary}; run the command again to go on");
         return Err(Failure::interrupted(text));
     }
-    reported
+    reported?;
+    if progress.sent.is_empty() {
+        if args.to.is_none() {
+            check_own_dead_letters(&client, &address).await?;
+        }
+        tell::line(format_args!("{address}: {}", progress.summary()));
+    }
+    Ok(())
+}
+
+/// Fails if the user has named a queue where its dead-letter queue was probably meant.
+async fn check_own_dead_letters(client: &Client, address: &Address) -> Result<(), Failure> {
+    let Some(dead) = address.dead_letter() else {
+        return Ok(());
+    };
+    let described = client.admin().describe(&address.to_string()).await;
+    let Ok(DescribeResponse {
+        summary, declared, ..
+    }) = described
+    else {
+        return Ok(());
+    };
+    let shared = match declared.and_then(|it| it.spec) {
+        Some(Spec::Queue(spec)) => spec.dead_letter.unwrap_or_default().queue,
+        _ => String::new(),
+    };
+    match summary.and_then(|it| it.stats) {
+        Some(Stats::Queue(stats)) if stats.dead_lettered > 0 => Err(Failure::failed(format_args!(
+            "nothing was sent: the dead letters of {address} ({}) are in {dead}; name that queue",
+            stats.dead_lettered
+        ))),
+        _ if !shared.is_empty() => {
+            tell::line(format_args!("the dead letters of {address} go to {shared}"));
+            Ok(())
+        }
+        _ => Ok(()),
+    }
 }
 
 impl Progress {
-    fn new(total: u64, interrupted: watch::Receiver<bool>) -> Self {
+    fn new(interrupted: watch::Receiver<bool>) -> Self {
         Self {
-            total,
+            total: 0,
             done: 0,
             sent: BTreeMap::new(),
             failed: BTreeMap::new(),
@@ -339,6 +416,7 @@ mod tests {
             attempts: 0,
             acquired: 0,
             enqueued_at: SystemTime::UNIX_EPOCH,
+            note: String::new(),
         }
     }
 

@@ -39,6 +39,7 @@ Exit codes:
   15   the data directory is damaged
   16   the topology file is wrong or cannot be applied
   70   the disk failed while the node was running
+  75   the node has to be started again, to carry out `restore` or `recover`
   130  stopped by a second SIGINT, without waiting for the drain
   143  stopped by a second SIGTERM, without waiting for the drain";
 
@@ -265,7 +266,7 @@ async fn serve(config: Config, mut settings: Settings) -> u8 {
         biased;
         reason = running.failed() => {
             tracing::error!(reason, "the node cannot go on");
-            exit::FAILED
+            exit::of_failure(&reason)
         }
         _ = signals.next() => drain(running, signals).await,
         never = settings.follow(|settings| take_over(settings, &running)) => match never {},

@@ -1,5 +1,6 @@
 //! The handle that the node's fronts and the cluster API share. Cheap to clone.
 
+mod passwords;
 mod signers;
 
 use std::collections::HashMap;
@@ -301,6 +302,9 @@ impl Access {
         let policy = self.policy();
         if policy.denies(principal) {
             return Err(Unproven::Denied);
+        }
+        if principal.proof == Proof::AccessKey && !self.has_key_of(principal) {
+            return Err(Unproven::Unknown);
         }
         let Some(until) = principal.until else {
             return Ok(());

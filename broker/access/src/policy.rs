@@ -13,7 +13,7 @@ use millrace_types::Address;
 
 use crate::authorities::{Authorities, RESERVED};
 use crate::fingerprint::{Fingerprint, Fingerprints};
-use crate::principal::{Principal, Proof};
+use crate::principal::{Principal, Proof, Subject};
 use crate::rights::Grant;
 use crate::verifier::Verifier;
 
@@ -69,6 +69,8 @@ pub struct Policy {
     pub(crate) fail_static_for: Duration,
     pub(crate) outage_grace: Duration,
     pub(crate) authorities: Authorities,
+    /// The users that have an access key.
+    pub(crate) signers: HashSet<Arc<Subject>>,
     /// Replaced when the issuers have newer keys than the file.
     verifier: RwLock<Arc<Verifier>>,
     same_namespace: bool,
@@ -127,6 +129,7 @@ impl Policy {
             same_namespace: file.same_namespace == SameNamespace::Allow,
             users: HashMap::new(),
             access_keys: HashMap::new(),
+            signers: HashSet::new(),
             managers: file.managers.iter().cloned().collect(),
             deny: file.deny.iter().cloned().collect(),
             denied_serials: serials.map(plain_serial).collect(),
@@ -175,6 +178,7 @@ impl Policy {
             if self.access_keys.contains_key(&key.id) {
                 return Err((".accessKey.id", "is that of another user"));
             }
+            self.signers.insert(Arc::clone(&entry.1.subject));
             self.access_keys.insert(key.id.clone(), entry);
         }
         Ok(())

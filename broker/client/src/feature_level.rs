@@ -17,6 +17,8 @@ use crate::routing::Route;
 pub(crate) const MESSAGES: u32 = 3;
 /// Feature level from which on brokers know the options of a purge.
 pub(crate) const PURGE_OPTIONS: u32 = 4;
+/// Feature level from which on any broker reports and cancels the redrives of all brokers.
+pub(crate) const REDRIVES: u32 = 4;
 
 impl Client {
     /// Returns when the cluster has a feature level. Asks at most once, because levels never fall.

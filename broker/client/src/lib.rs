@@ -36,6 +36,7 @@ mod message;
 mod publisher;
 mod queue;
 mod reader;
+mod redrive;
 mod requests;
 mod routing;
 mod stream;

@@ -122,6 +122,8 @@ pub struct Peeked {
     pub acquired: u32,
     /// When the message arrived in the queue.
     pub enqueued_at: SystemTime,
+    /// The note of the last consumer of a parked message; otherwise empty.
+    pub note: String,
 }
 
 impl Client {
@@ -207,6 +209,7 @@ impl Client {
             attempts: wire.attempts,
             acquired: wire.acquired,
             enqueued_at: timestamp(wire.enqueued_at),
+            note: wire.note,
         });
         Ok((peeked.collect(), answer.next))
     }

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use millrace_access::{ClientCertificate, Credential, Mode, Principal, Proof, Source};
 
+use crate::leader::LeaderWait;
 pub use recipient::Recipient;
 pub use time_left::time_left;
 
@@ -28,6 +29,8 @@ const SCHEME: &[u8] = b"Bearer ";
 #[derive(Clone, Debug, Default)]
 pub struct Caller {
     authorization: Option<Secret>,
+    /// The name of a login, whose password is in `authorization`.
+    name: Option<Arc<str>>,
     /// The certificate of the client's connection. It counts if there is no token.
     certificate: Option<ClientCertificate>,
     /// The identity of the client, once it is proven.
@@ -39,6 +42,7 @@ pub struct Caller {
     client: Option<SocketAddr>,
     trace: Trace,
     until: Option<Instant>,
+    leader_wait: Option<LeaderWait>,
     hops: u8,
     /// Whether the call arrived at the peer port.
     of_node: bool,
@@ -77,6 +81,17 @@ impl Caller {
         self
     }
 
+    /// Adds the name and password of a login.
+    pub(crate) fn with_password(mut self, name: &str, password: &[u8]) -> Self {
+        self.name = Some(name.into());
+        self.showing([SCHEME, password].concat().into())
+    }
+
+    /// The name that the client has given with its password.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.name.as_deref()
+    }
+
     /// Adds the certificate that the client has shown when it connected.
     #[must_use]
     pub fn certified(mut self, certificate: Option<ClientCertificate>) -> Self {
@@ -111,6 +126,25 @@ impl Caller {
     pub fn within(mut self, limit: Duration) -> Self {
         self.until = Some(Instant::now() + limit);
         self
+    }
+
+    /// Lets each call wait for a leader as `wait` says. Without this, a call is refused after about
+    /// the time of an election, which suits clients that find leaders by themselves.
+    #[must_use]
+    pub const fn awaiting_leader(mut self, wait: LeaderWait) -> Self {
+        self.leader_wait = Some(wait);
+        self
+    }
+
+    /// The same caller for a call that does harm if it is applied twice.
+    #[must_use]
+    pub fn at_most_once(mut self) -> Self {
+        self.leader_wait = self.leader_wait.map(LeaderWait::at_most_once);
+        self
+    }
+
+    pub(crate) const fn leader_wait(&self) -> Option<LeaderWait> {
+        self.leader_wait
     }
 
     /// Time until the deadline; `None` if the call has no deadline.

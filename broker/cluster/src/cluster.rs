@@ -12,6 +12,7 @@ use crate::caller::Recipient;
 use crate::declare::ClientQuotas;
 use crate::pool::Pool;
 use crate::quotas::Quotas;
+use crate::redrive::Redrives;
 use crate::tasks::Tasks;
 
 /// The whole cluster as one broker. It accepts every call and forwards it to another node if
@@ -30,6 +31,7 @@ struct ClusterParts {
     mailboxes: Mailboxes,
     access: Access,
     quotas: Quotas,
+    redrives: Redrives,
 }
 
 impl Cluster {
@@ -55,6 +57,7 @@ impl Cluster {
             mailboxes: Mailboxes::default(),
             access,
             quotas: Quotas::default(),
+            redrives: Redrives::default(),
         }))
     }
 
@@ -102,6 +105,11 @@ impl Cluster {
 
     pub(crate) fn pool(&self) -> &Pool {
         &self.0.pool
+    }
+
+    /// The redrives that this node runs or remembers.
+    pub(crate) fn own_redrives(&self) -> &Redrives {
+        &self.0.redrives
     }
 
     /// Answers that wait on this node for clients.

@@ -13,7 +13,7 @@ mod remote;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_access::Verb;
+use millrace_access::{Mode, Verb};
 use millrace_engine::command::Window;
 use millrace_node::{ConsumerEvent, Credit, OpenConsumer, SettleTag};
 use millrace_types::{ErrorCode, Refusal, SessionId, TEXT_BYTES_MAX};
@@ -107,9 +107,17 @@ impl Cluster {
         caller: &Caller,
         open: &OpenConsumer,
     ) -> Result<(Attached, Opened), Refusal> {
-        let shard = self.broker().consumer_shard(open).await?;
+        let find = || self.broker().consumer_shard(open);
+        let shard = self.awaiting_catalogue(caller, find).await?;
+        // A session notes its user whenever that is known, but turns others away only where rights
+        // are enforced.
+        let counts = open.resume.is_none()
+            || self.access().mode() == Mode::Enforce
+            || caller.was_decided(Mode::Enforce);
+        let user = caller.principal().filter(|_| counts).map(|it| it.user());
         let tasks = self.tasks();
-        self.at_leader(caller, shard, Opening { open, tasks }).await
+        let opening = Opening { open, user, tasks };
+        self.at_leader(caller, shard, opening).await
     }
 }
 

@@ -68,7 +68,8 @@ impl Cluster {
                 compare: Arc::new(compare),
             });
         }
-        self.broker().declare(&wanted, &quotas).await?;
+        let declare = || self.broker().declare(&wanted, &quotas);
+        self.awaiting_catalogue(caller, declare).await?;
         warnings.iter().for_each(Warning::log);
         warnings.extend(self.warn(wanted.iter().map(|one| &one.object.address)));
         Ok(warnings)
@@ -114,7 +115,8 @@ impl Cluster {
             }
             Ok(after)
         };
-        self.broker().redeclare(&address, &changed).await?;
+        let redeclare = || self.broker().redeclare(&address, &changed);
+        self.awaiting_catalogue(caller, redeclare).await?;
         self.warn([&address]);
         Ok(())
     }
@@ -138,10 +140,13 @@ impl Cluster {
             self.admit_owner(caller, address).await?;
             self.quota(address.namespace())?;
         }
-        let (broker, (answer, deleted)) = (self.broker().clone(), oneshot::channel());
+        let (cluster, caller) = (self.clone(), caller.clone());
+        let (answer, deleted) = oneshot::channel();
         self.tasks().spawn(Kind::Stream, "deletion", async move {
+            let delete = || cluster.broker().delete(&addresses, deletion);
+            let deleted = cluster.awaiting_catalogue(&caller, delete).await;
             // The receiver is gone if the caller has given up.
-            answer.send(broker.delete(&addresses, deletion).await).ok();
+            answer.send(deleted).ok();
             Ok::<(), Infallible>(())
         });
         let deleted = deleted.await.unwrap_or_else(|_| Err(interrupted()))?;
@@ -178,7 +183,8 @@ impl Cluster {
         }
         let queues: BTreeSet<Address> = made.iter().map(|one| one.queue.clone()).collect();
         let replays = self.broker().replays(&made).await;
-        self.broker().bind(made, removed).await?;
+        let bind = || self.broker().bind(made.clone(), removed.clone());
+        self.awaiting_catalogue(caller, bind).await?;
         let warnings = self.warn(&queues);
         Ok(BindReport { warnings, replays })
     }

@@ -70,7 +70,7 @@ impl Cluster {
         caller: &Caller,
         address: &Address,
     ) -> Result<Description, Refusal> {
-        let shard = self.broker().queue_shard(address).await?;
+        let shard = self.queue_shard(caller, address).await?;
         self.at_leader(caller, shard, Describe(address)).await
     }
 }

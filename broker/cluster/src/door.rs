@@ -230,13 +230,11 @@ impl Cluster {
             (None, Credential::Certificate(certificate)) => {
                 access.identify_certificate(certificate, now)?
             }
-            (None, Credential::Token(token)) => access.identify(token, now).or_else(|why| {
+            (None, Credential::Token(token)) => match self.identify_secret(caller, token, now) {
                 // The control token allows everything, even while no other tokens can be issued.
-                match self.pool().knows(token) {
-                    true => Ok(Arc::new(Principal::control())),
-                    false => Err(why),
-                }
-            })?,
+                Err(_) if self.pool().knows(token) => Arc::new(Principal::control()),
+                identified => identified?,
+            },
         };
         access.is_over(&principal, now)?;
         Ok(principal)

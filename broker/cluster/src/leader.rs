@@ -2,19 +2,23 @@
 //! settlements and changes of the catalogue are passed on by the node itself.
 //!
 //! Promises: a call is forwarded at most twice, with its caller and the rest of its time. A call
-//! that was not applied is repeated by its first node, for about as long as an election takes.
-//! After that it is refused with the leader's address, if that is known. A call that may have been
-//! applied is never repeated here.
+//! that was not applied is repeated by its first node, for about as long as an election takes, or
+//! as the caller's [`LeaderWait`] says. After that it is refused with the leader's address, if that
+//! is known. A call that may have been applied is repeated only if the caller asks for that.
+
+mod wait;
 
 use std::future::Future;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use millrace_node::{Broker, LEADER_WAIT, Route, is_elsewhere};
+use millrace_node::{Broker, Route};
 use millrace_types::{Refusal, ShardId};
 
 use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::remote::Remote;
+pub use wait::LeaderWait;
+pub(crate) use wait::WaitTimer;
 
 /// Pause between two attempts. It ends early if the leader changes.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -87,9 +91,7 @@ pub(crate) struct Attempts<'a> {
     cluster: &'a Cluster,
     caller: &'a Caller,
     shard: ShardId,
-    /// When the call stops waiting for a leader; `None` until it has missed one. The time that a
-    /// call has spent at a leader before, such as a `Receive` without messages, does not count.
-    until: Option<Instant>,
+    waiting: WaitTimer<'a>,
     /// Route of the last attempt.
     route: Route,
 }
@@ -100,7 +102,7 @@ impl<'a> Attempts<'a> {
             cluster,
             caller,
             shard,
-            until: None,
+            waiting: WaitTimer::new(cluster, caller),
             route: Route::Nobody,
         }
     }
@@ -109,10 +111,11 @@ impl<'a> Attempts<'a> {
     /// not know a leader: the first node soon stops waiting for a former leader, and would then not
     /// know whether that has passed the call on.
     pub(crate) fn of_call(cluster: &'a Cluster, caller: &'a Caller, shard: ShardId) -> Self {
-        Self {
-            until: caller.is_passed_on().then(Instant::now),
-            ..Self::new(cluster, caller, shard)
+        let mut attempts = Self::new(cluster, caller, shard);
+        if caller.is_passed_on() {
+            attempts.waiting.end();
         }
+        attempts
     }
 
     /// Finds the node for the next attempt. If the shard has no leader, this waits for one. If
@@ -124,7 +127,7 @@ impl<'a> Attempts<'a> {
         let broker = self.cluster.broker();
         self.route = broker.route_of_shard(self.shard);
         if self.route == Route::Nobody {
-            let left = self.left();
+            let left = self.waiting.left();
             broker.rerouted(self.shard, &Route::Nobody, left).await;
             self.route = broker.route_of_shard(self.shard);
         }
@@ -140,10 +143,13 @@ impl<'a> Attempts<'a> {
 
     /// Whether to repeat a refused call. Returns when it is time for the next attempt.
     pub(crate) async fn again(&mut self, refusal: &Refusal) -> bool {
-        if !is_elsewhere(refusal) || self.left().is_zero() {
+        if !self.is_repeated(refusal) {
             return false;
         }
-        let left = self.left();
+        let left = self.waiting.left();
+        if left.is_zero() {
+            return false;
+        }
         let broker = self.cluster.broker();
         broker
             .rerouted(self.shard, &self.route, PAUSE.min(left))
@@ -151,14 +157,8 @@ impl<'a> Attempts<'a> {
         true
     }
 
-    /// The time that the call may still wait for a leader. A call with a deadline waits for half of
-    /// its remaining time at most.
-    fn left(&mut self) -> Duration {
-        let now = Instant::now();
-        let until = self.until.get_or_insert_with(|| {
-            let half = self.caller.left().map_or(LEADER_WAIT, |left| left / 2);
-            now + half.min(LEADER_WAIT)
-        });
-        until.saturating_duration_since(now)
+    /// True if a call with this refusal is repeated while there is time.
+    pub(crate) fn is_repeated(&self, refusal: &Refusal) -> bool {
+        self.waiting.is_repeated(refusal)
     }
 }

@@ -15,7 +15,7 @@ use crate::caller::Caller;
 use crate::cluster::Cluster;
 
 /// A client with any of these rights to a queue may see its declaration.
-const ANY: [Verb; 4] = [Verb::Consume, Verb::Publish, Verb::Browse, Verb::Manage];
+pub(crate) const ANY: [Verb; 4] = [Verb::Consume, Verb::Publish, Verb::Browse, Verb::Manage];
 
 /// A queue as its resource, topology file or client declares it.
 #[derive(Clone, Debug, PartialEq)]
@@ -66,7 +66,8 @@ impl Cluster {
         }
         let mut unknown = None;
         for address in addresses {
-            match self.broker().find(address).await {
+            let find = || self.broker().find(address);
+            match self.awaiting_catalogue(caller, find).await {
                 Ok(()) => {}
                 Err(refusal) if refusal.code == ErrorCode::NoSuchQueue => unknown = Some(refusal),
                 Err(refusal) => return Err(refusal),
@@ -104,7 +105,8 @@ impl Cluster {
         let caller = self.admit_known(caller).await?;
         let (mut search, mut visible) = (search.clone(), Vec::new());
         loop {
-            let found = self.search(&search, &is_wanted)?;
+            let page = || std::future::ready(self.search(&search, &is_wanted));
+            let found = self.awaiting_catalogue(&caller, page).await?;
             let is_last = found.len() < search.queues_max;
             if let Some(last) = found.last() {
                 last.address.name().clone_into(&mut search.after);

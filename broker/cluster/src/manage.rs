@@ -14,6 +14,8 @@ use crate::remote::Remote;
 
 /// Upper bound for the messages that one call cancels or retries.
 const CHANGED_MAX: usize = 1000;
+/// A caller with any of these rights to a queue may move messages into it.
+pub(crate) const SENDING: [Verb; 2] = [Verb::Publish, Verb::Manage];
 
 /// The result of a purge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,15 +53,6 @@ impl Cluster {
     #[must_use]
     pub fn has_purge_options(&self) -> bool {
         self.broker().feature_level() >= RULES_LEVEL
-    }
-
-    /// Checks that a caller may manage a queue, for fronts that start or end such work apart from
-    /// the calls that do it.
-    ///
-    /// # Errors
-    /// The refusal that a call to manage the queue would get for the caller's rights.
-    pub async fn may_manage(&self, caller: &Caller, address: &Address) -> Result<(), Refusal> {
-        self.admit(caller, Verb::Manage, address).await.map(drop)
     }
 
     /// Sets what is paused in a queue, in addition to the pauses in its declaration.
@@ -160,7 +153,7 @@ impl Cluster {
         if to == address {
             return Err(invalid("to", "is the queue that has the messages"));
         }
-        self.admit(caller, Verb::Publish, to).await?;
+        self.admit_by(caller, &SENDING, to).await?;
         self.ordered(caller, address, Order::Send { to, offsets })
             .await
     }
@@ -181,7 +174,7 @@ impl Cluster {
         order: Order<'_>,
     ) -> Result<u64, Refusal> {
         let caller = &self.admit(caller, Verb::Manage, address).await?;
-        let shard = self.broker().queue_shard(address).await?;
+        let shard = self.queue_shard(caller, address).await?;
         let broker = self.broker().clone();
         let managing = Managing {
             broker,

@@ -16,7 +16,6 @@ use futures::future::join_all;
 use millrace_access::Verb;
 use millrace_node::{
     ANSWER_WAIT_MAX, Acknowledged, Batch, Broker, PUBLISH_WAIT_MAX, Pipeline, PublishOptions,
-    is_elsewhere,
 };
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal, ShardId};
@@ -110,6 +109,12 @@ impl Cluster {
             Err(refusal) => return vec![Err(refusal); publish.entries.len()],
         };
         let count = publish.entries.len();
+        if caller.leader_wait().is_some() {
+            let find = || self.find(&publish.address, publish.partitioning.named());
+            if let Err(refusal) = self.awaiting_catalogue(caller, find).await {
+                return vec![Err(refusal); count];
+            }
+        }
         let planned = self.plan(publish, Pace::of(caller)).await;
         let (plan, mut target, mut batches) = match planned {
             Ok(planned) => planned,
@@ -213,8 +218,8 @@ impl Cluster {
             set(&mut answers, &todo, found);
             // If a batch was not applied, the later ones of the partition were not applied either,
             // so the order is kept.
-            todo.retain(|at| moved(&answers, *at).is_some());
-            let first = todo.first().and_then(|at| moved(&answers, *at));
+            todo.retain(|at| refused(&answers, *at).is_some_and(|it| attempts.is_repeated(it)));
+            let first = todo.first().and_then(|at| refused(&answers, *at));
             match first {
                 Some(refusal) if attempts.again(refusal).await => {}
                 _ => return answers,
@@ -223,10 +228,9 @@ impl Cluster {
     }
 }
 
-/// The refusal of a batch that was not applied because the node does not lead the shard.
-fn moved(answers: &Answers, at: usize) -> Option<&Refusal> {
-    let refusal = answers.get(at)?.as_ref()?.as_ref().err();
-    refusal.filter(|refusal| is_elsewhere(refusal))
+/// The refusal of a batch, if it has one.
+fn refused(answers: &Answers, at: usize) -> Option<&Refusal> {
+    answers.get(at)?.as_ref()?.as_ref().err()
 }
 
 /// Batches of one partition. Their order is kept.

@@ -1,12 +1,11 @@
-//! Receives messages of a queue in single calls, settles them, and shows messages without taking
-//! them.
+//! Receives messages of a queue in single calls, and shows messages without taking them.
 
 use std::time::{Duration, Instant};
 
 use millrace_access::Verb;
-use millrace_node::{Broker, Delivered, Handover, Peek, PeekAnswer, Receive, SettleTag, WAIT_MAX};
+use millrace_node::{Broker, Delivered, Handover, Peek, PeekAnswer, Receive, WAIT_MAX};
 use millrace_proto::v1;
-use millrace_types::{Address, Refusal};
+use millrace_types::Refusal;
 
 use crate::argument::invalid;
 use crate::caller::Caller;
@@ -58,7 +57,8 @@ impl Cluster {
         let right = (&[Verb::Consume][..], receive.address.clone());
         let mut lapse = self.lapse(caller, Some(right));
         let caller = &self.admit(caller, Verb::Consume, &receive.address).await?;
-        let shard = self.broker().receive_shard(&receive).await?;
+        let find = || self.broker().receive_shard(&receive);
+        let shard = self.awaiting_catalogue(caller, find).await?;
         // Stop waiting before the caller's deadline. Otherwise, the call could lease messages for a
         // caller that has given up, and other consumers would lack them.
         let until = caller.left().map(|left| {
@@ -88,34 +88,13 @@ impl Cluster {
         self.broker().handover(tags, in_time)
     }
 
-    /// Settles leases, whichever nodes lead their queues. Returns one result for each tag, in
-    /// order. With an address, the caller needs the right to consume that queue, and tags of other
-    /// queues are refused as `INVALID_TAG`. Without one, the tags themselves prove the right,
-    /// because only their consumer knows them.
-    ///
-    /// # Errors
-    /// `INVALID_ARGUMENT` if there are too many tags.
-    pub async fn settle(
-        &self,
-        caller: &Caller,
-        address: Option<&Address>,
-        tags: Vec<SettleTag>,
-    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        match address {
-            Some(address) => self.admit(caller, Verb::Consume, address).await?,
-            None => self.admit_known(caller).await?,
-        };
-        check_settle(tags.len())?;
-        Ok(self.broker().settle(address, tags).await)
-    }
-
     /// Shows messages of a queue without taking them.
     ///
     /// # Errors
     /// The refusal.
     pub async fn peek(&self, caller: &Caller, peek: Peek) -> Result<PeekAnswer, Refusal> {
         let caller = &self.admit(caller, Verb::Browse, &peek.address).await?;
-        let shard = self.broker().queue_shard(&peek.address).await?;
+        let shard = self.queue_shard(caller, &peek.address).await?;
         self.at_leader(caller, shard, Peeking(peek)).await
     }
 }

@@ -59,6 +59,10 @@ impl Remote {
         self.peer.node
     }
 
+    pub(crate) fn channel(&self) -> Channel {
+        self.line.channel.clone()
+    }
+
     pub(crate) fn publisher(&self) -> PublisherClient<Channel> {
         PublisherClient::new(self.line.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }

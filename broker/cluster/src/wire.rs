@@ -79,6 +79,7 @@ pub(crate) fn peeked(answer: encoded::PeekResponse) -> PeekAnswer {
             acquired: peeked.acquired,
             stored_at: wall(peeked.enqueued_at),
             message: peeked.message.unwrap_or_default(),
+            note: peeked.note,
         }
     };
     PeekAnswer {

@@ -150,6 +150,9 @@ pub enum Command {
         /// The meaning of leases that end without a settlement.
         #[serde(skip)]
         policy: FailurePolicy,
+        /// The user who opens the session; `None` if the broker has not identified the client.
+        #[serde(skip)]
+        user: Option<String>,
     },
     /// Attaches a new connection to a session: a new epoch begins, and the client's tags stay
     /// valid.
@@ -318,7 +321,11 @@ numbered! { enum Command {
     Publish { 1: batch },
     Transfer { 1: batch },
     AcceptDead { 1: batch },
-    OpenSession { 1: lease_ms since SESSION_LEASE_LEVEL, 30: policy since RULES_LEVEL },
+    OpenSession {
+        1: lease_ms since SESSION_LEASE_LEVEL,
+        30: policy since RULES_LEVEL,
+        60: user since RULES_LEVEL,
+    },
     DetachSession { 30: gone since RULES_LEVEL },
     Acquire { 30: policy since RULES_LEVEL, 31: waiting since RULES_LEVEL },
     Settle { 1: settlements },

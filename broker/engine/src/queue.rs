@@ -61,6 +61,7 @@ pub use admission::Way;
 pub(crate) use append::Move;
 pub(crate) use arrivals::Arrivals;
 pub(crate) use calls::AcquireLimits;
+pub(crate) use consume::SessionOwner;
 pub(crate) use first::QueueV1;
 
 /// The state of a queue.

@@ -38,6 +38,9 @@ pub(crate) struct Session {
     /// opened again.
     #[serde(skip)]
     has_lost_turn: bool,
+    /// The user who has opened the session, if the broker has identified the client.
+    #[serde(skip)]
+    pub(crate) user: Option<String>,
     /// The session holds a suspect, and gets nothing more. Computed, not stored.
     #[serde(skip)]
     has_suspect: bool,
@@ -47,6 +50,7 @@ numbered! { struct Session {
     1: lease_ms since SESSION_LEASE_LEVEL,
     30: policy since RULES_LEVEL,
     31: has_lost_turn since RULES_LEVEL,
+    60: user since RULES_LEVEL,
 } }
 
 /// Whether a client is connected to the session.
@@ -78,6 +82,7 @@ impl Session {
             lease_ms,
             policy,
             has_lost_turn: false,
+            user: None,
             has_suspect: false,
         }
     }

@@ -24,7 +24,7 @@ use crate::limits::{APPOINTMENT_LOOK_MS, DETACHED_MAX, EXPIRIES_MAX};
 use crate::outcome::{Applied, BodyChange, Effect, Outcome};
 use crate::partition::Partition;
 use crate::pool::Pool;
-use crate::queue::{AcquireLimits, Arrivals, Move, Queue};
+use crate::queue::{AcquireLimits, Arrivals, Move, Queue, SessionOwner};
 use crate::refusal;
 use crate::semantics::Semantics;
 use crate::spec::QueueSpec;
@@ -295,6 +295,7 @@ impl Shard {
             ttl_ms,
             lease_ms,
             policy,
+            user,
             ..
         } = command
         {
@@ -302,7 +303,9 @@ impl Shard {
                 return Outcome::Refused(refusal::invalid("the session is open already"));
             }
             let outcome = self.on_queue(*queue, changes, |q, _| {
-                q.open_session(id, consumer, *window, *ttl_ms, *lease_ms, *policy)
+                let user = user.as_deref();
+                let owner = SessionOwner { consumer, user };
+                q.open_session(id, owner, *window, *ttl_ms, *lease_ms, *policy)
             });
             if matches!(outcome, Outcome::Session { .. }) {
                 self.sessions.insert(id, *queue);

@@ -20,6 +20,7 @@ mod publish;
 mod read;
 mod route;
 pub(crate) mod shown;
+pub(crate) mod tag_queues;
 mod topology;
 mod usage;
 
@@ -106,10 +107,15 @@ impl Drop for Routines {
     }
 }
 
-/// Why the node stopped by itself; the process must end with exit code 70.
+/// Why the node stopped by itself; the process must end.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Failure(pub String);
+
+impl Failure {
+    /// The text of a node that is sound, and stops to carry out an order at its next start.
+    pub const RESTART: &str = "it has to restart to recover shards from its disk, as ordered";
+}
 
 impl Broker {
     /// Opens the data directory, replays the journal and starts the threads. Blocks on the disk.

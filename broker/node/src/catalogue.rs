@@ -4,6 +4,7 @@
 pub(crate) mod configuring;
 pub(crate) mod logs;
 pub(crate) mod placement;
+mod queue_addresses;
 pub(crate) mod view;
 
 use std::sync::Arc;
@@ -13,12 +14,14 @@ use tokio::sync::{Notify, watch};
 
 use logs::Logs;
 use placement::learning::PeerRoster;
+use queue_addresses::QueueAddresses;
 use view::CatalogueView;
 
 /// The catalogue as this node knows it, and what this node reports to it.
 pub(crate) struct LocalCatalogue {
     pub(crate) view: watch::Sender<Arc<CatalogueView>>,
     pub(crate) logs: Logs,
+    pub(crate) queue_addresses: QueueAddresses,
     /// The latest roster that other nodes have sent to this one.
     pub(crate) heard: PeerRoster,
     /// Notified when this node may have to register again, because it has given up a replica or
@@ -37,6 +40,7 @@ impl LocalCatalogue {
         Self {
             view: watch::Sender::new(Arc::new(view)),
             logs: Logs::default(),
+            queue_addresses: QueueAddresses::default(),
             heard: PeerRoster::default(),
             has_news: Arc::new(Notify::new()),
             feature_level_max: AtomicU32::new(feature_level_max),

@@ -128,12 +128,14 @@ impl Consumer {
         self.connection.begin(own.map(|tag| tag.held));
     }
 
-    /// Settles leases. Returns at once; the answer comes as an event.
+    /// Settles leases of the session's queue, for which alone the client's right is known. Returns
+    /// at once; the answer comes as an event.
     pub fn settle(&self, sequence: u64, settlements: Vec<SettleTag>) {
         self.touch();
         let connection = Arc::clone(&self.connection);
         let tags: Vec<Bytes> = settlements.iter().map(|one| one.tag.clone()).collect();
-        settle::start(&self.node, None, &settlements, move |results| {
+        let only = Some((connection.shard, connection.queue));
+        settle::start(&self.node, only, &settlements, move |results| {
             let mut refused = Vec::new();
             let mut settled = 0;
             for (tag, result) in tags.into_iter().zip(results) {

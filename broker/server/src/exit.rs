@@ -24,7 +24,19 @@ pub const TOPOLOGY: u8 = 16;
 /// The disk failed while the node was serving. All acknowledged messages are on disk. The same as
 /// `EX_SOFTWARE` of sysexits.
 pub const FAILED: u8 = 70;
+/// The node has to be started again to carry out a restore or recovery. The same as `EX_TEMPFAIL`
+/// of sysexits.
+pub const RESTART: u8 = 75;
 /// A second SIGINT arrived while the node was draining. 128 + the signal, as in a shell.
 pub const INTERRUPTED: u8 = 130;
 /// A second SIGTERM arrived while the node was draining. 128 + the signal.
 pub const TERMINATED: u8 = 143;
+
+/// The code of a node that has stopped by itself, for the reason that `Running::failed` gives.
+#[must_use]
+pub fn of_failure(reason: &str) -> u8 {
+    match reason {
+        millrace_node::Failure::RESTART => RESTART,
+        _ => FAILED,
+    }
+}

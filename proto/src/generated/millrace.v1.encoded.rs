@@ -416,6 +416,9 @@ pub struct PeekedMessage {
     pub acquired: u32,
     #[prost(message, optional, tag = "6")]
     pub enqueued_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// Of a parked message: what its last consumer said. Needs feature level 4.
+    #[prost(string, tag = "60")]
+    pub note: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `PeekedMessage`.
 pub mod peeked_message {

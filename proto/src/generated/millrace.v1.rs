@@ -455,6 +455,105 @@ pub mod access_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Why an operation failed. If a whole call fails, this is the only detail of the gRPC status
+/// (`grpc-status-details-bin`). If a part of a batch fails, it is in the result of that part.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Error {
+    /// Stable code for programs, such as `QUEUE_FULL` or `NO_SUCH_QUEUE`. docs/errors.md lists all
+    /// codes with their gRPC status and advice.
+    #[prost(string, tag = "1")]
+    pub reason: ::prost::alloc::string::String,
+    /// Text for people. It names the object and the limit.
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+    #[prost(enumeration = "Applied", tag = "3")]
+    pub applied: i32,
+    /// If set, the call may succeed when it is repeated after this time.
+    #[prost(message, optional, tag = "4")]
+    pub retry_after: ::core::option::Option<::prost_types::Duration>,
+    /// Details for programs: `address`, `limit`, `actual`, `field`.
+    #[prost(map = "string, string", tag = "5")]
+    pub metadata: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+/// Whether an operation that returned an error has taken effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Applied {
+    Unspecified = 0,
+    NotApplied = 1,
+    Applied = 2,
+    /// The operation may have taken effect, or may still do so. Repeat it only if that does no harm.
+    Unknown = 3,
+}
+impl Applied {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "APPLIED_UNSPECIFIED",
+            Self::NotApplied => "NOT_APPLIED",
+            Self::Applied => "APPLIED",
+            Self::Unknown => "UNKNOWN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "APPLIED_UNSPECIFIED" => Some(Self::Unspecified),
+            "NOT_APPLIED" => Some(Self::NotApplied),
+            "APPLIED" => Some(Self::Applied),
+            "UNKNOWN" => Some(Self::Unknown),
+            _ => None,
+        }
+    }
+}
+/// What an acknowledgement guarantees.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Durability {
+    Unspecified = 0,
+    /// A majority of the shard's replicas has synced the message to disk. A shard may have a single
+    /// replica.
+    MajoritySynced = 1,
+    /// The shard's leader has the message in memory, and has ordered it. Only if the request asked for
+    /// `ON_RECEIPT`.
+    Received = 2,
+    /// A majority of the shard's replicas has the message in memory, in the leader's order, and is
+    /// writing it to disk. For queues and topics with `spec.durability: Replicated`. The message is
+    /// delivered after it was synced. Until then, it is lost only if one of these replicas crashes
+    /// while all others of them have failed or are unreachable. The message cannot be refused any
+    /// more.
+    Replicated = 3,
+}
+impl Durability {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "DURABILITY_UNSPECIFIED",
+            Self::MajoritySynced => "MAJORITY_SYNCED",
+            Self::Received => "RECEIVED",
+            Self::Replicated => "REPLICATED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DURABILITY_UNSPECIFIED" => Some(Self::Unspecified),
+            "MAJORITY_SYNCED" => Some(Self::MajoritySynced),
+            "RECEIVED" => Some(Self::Received),
+            "REPLICATED" => Some(Self::Replicated),
+            _ => None,
+        }
+    }
+}
 /// What clients publish. The broker stores the encoded message as it came and never looks into the
 /// payload.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -757,105 +856,6 @@ pub struct OffsetRange {
     pub first: u64,
     #[prost(uint64, tag = "2")]
     pub end: u64,
-}
-/// Why an operation failed. If a whole call fails, this is the only detail of the gRPC status
-/// (`grpc-status-details-bin`). If a part of a batch fails, it is in the result of that part.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Error {
-    /// Stable code for programs, such as `QUEUE_FULL` or `NO_SUCH_QUEUE`. docs/errors.md lists all
-    /// codes with their gRPC status and advice.
-    #[prost(string, tag = "1")]
-    pub reason: ::prost::alloc::string::String,
-    /// Text for people. It names the object and the limit.
-    #[prost(string, tag = "2")]
-    pub message: ::prost::alloc::string::String,
-    #[prost(enumeration = "Applied", tag = "3")]
-    pub applied: i32,
-    /// If set, the call may succeed when it is repeated after this time.
-    #[prost(message, optional, tag = "4")]
-    pub retry_after: ::core::option::Option<::prost_types::Duration>,
-    /// Details for programs: `address`, `limit`, `actual`, `field`.
-    #[prost(map = "string, string", tag = "5")]
-    pub metadata: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
-}
-/// Whether an operation that returned an error has taken effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum Applied {
-    Unspecified = 0,
-    NotApplied = 1,
-    Applied = 2,
-    /// The operation may have taken effect, or may still do so. Repeat it only if that does no harm.
-    Unknown = 3,
-}
-impl Applied {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "APPLIED_UNSPECIFIED",
-            Self::NotApplied => "NOT_APPLIED",
-            Self::Applied => "APPLIED",
-            Self::Unknown => "UNKNOWN",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "APPLIED_UNSPECIFIED" => Some(Self::Unspecified),
-            "NOT_APPLIED" => Some(Self::NotApplied),
-            "APPLIED" => Some(Self::Applied),
-            "UNKNOWN" => Some(Self::Unknown),
-            _ => None,
-        }
-    }
-}
-/// What an acknowledgement guarantees.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum Durability {
-    Unspecified = 0,
-    /// A majority of the shard's replicas has synced the message to disk. A shard may have a single
-    /// replica.
-    MajoritySynced = 1,
-    /// The shard's leader has the message in memory, and has ordered it. Only if the request asked for
-    /// `ON_RECEIPT`.
-    Received = 2,
-    /// A majority of the shard's replicas has the message in memory, in the leader's order, and is
-    /// writing it to disk. For queues and topics with `spec.durability: Replicated`. The message is
-    /// delivered after it was synced. Until then, it is lost only if one of these replicas crashes
-    /// while all others of them have failed or are unreachable. The message cannot be refused any
-    /// more.
-    Replicated = 3,
-}
-impl Durability {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "DURABILITY_UNSPECIFIED",
-            Self::MajoritySynced => "MAJORITY_SYNCED",
-            Self::Received => "RECEIVED",
-            Self::Replicated => "REPLICATED",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "DURABILITY_UNSPECIFIED" => Some(Self::Unspecified),
-            "MAJORITY_SYNCED" => Some(Self::MajoritySynced),
-            "RECEIVED" => Some(Self::Received),
-            "REPLICATED" => Some(Self::Replicated),
-            _ => None,
-        }
-    }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QueueSpec {
@@ -1693,6 +1693,155 @@ pub struct PartitionInfo {
     pub bytes: u64,
     #[prost(message, optional, tag = "5")]
     pub oldest: ::core::option::Option<::prost_types::Timestamp>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartRedriveRequest {
+    /// The queue that has the messages. Those that arrive after this call stay, as do those that are in
+    /// flight or parked.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// The queue that gets them. Empty: each dead letter goes to the queue in which it died, and other
+    /// messages stay.
+    #[prost(string, tag = "2")]
+    pub to: ::prost::alloc::string::String,
+    /// Upper bound for the messages that are sent.
+    #[prost(uint64, optional, tag = "3")]
+    pub messages_max: ::core::option::Option<u64>,
+    /// Upper bound for the messages in a second; 0 for none.
+    #[prost(uint64, tag = "4")]
+    pub messages_per_second: u64,
+    /// Only messages that died in this queue.
+    #[prost(string, optional, tag = "5")]
+    pub died_in: ::core::option::Option<::prost::alloc::string::String>,
+    /// Only messages that died for this reason.
+    #[prost(enumeration = "death::Reason", optional, tag = "6")]
+    pub reason: ::core::option::Option<i32>,
+    /// Only messages with this subject.
+    #[prost(string, optional, tag = "7")]
+    pub subject: ::core::option::Option<::prost::alloc::string::String>,
+    /// Only messages whose `death.note` contains this text, of at most 1 KiB.
+    #[prost(string, optional, tag = "8")]
+    pub note: ::core::option::Option<::prost::alloc::string::String>,
+    /// Refuses the call with LIMIT_REACHED if another task is running for the queue. Otherwise a broker
+    /// runs up to 10 for one queue.
+    #[prost(bool, tag = "9")]
+    pub exclusive: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Redrive {
+    /// Opaque.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub request: ::core::option::Option<StartRedriveRequest>,
+    #[prost(enumeration = "redrive::State", tag = "3")]
+    pub state: i32,
+    #[prost(message, optional, tag = "4")]
+    pub started_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// Messages in the queue at the start.
+    #[prost(uint64, tag = "5")]
+    pub total: u64,
+    /// Of these: the task has sent them, or they stay.
+    #[prost(uint64, tag = "6")]
+    pub examined: u64,
+    /// In order of their addresses, at most 1000.
+    #[prost(message, repeated, tag = "7")]
+    pub targets: ::prost::alloc::vec::Vec<RedriveTarget>,
+    /// Why the task has ended early. A task also counts as failed if it has skipped a target.
+    #[prost(message, optional, tag = "8")]
+    pub error: ::core::option::Option<Error>,
+}
+/// Nested message and enum types in `Redrive`.
+pub mod redrive {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        Unspecified = 0,
+        Running = 1,
+        Cancelling = 2,
+        Cancelled = 3,
+        Completed = 4,
+        Failed = 5,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STATE_UNSPECIFIED",
+                Self::Running => "RUNNING",
+                Self::Cancelling => "CANCELLING",
+                Self::Cancelled => "CANCELLED",
+                Self::Completed => "COMPLETED",
+                Self::Failed => "FAILED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STATE_UNSPECIFIED" => Some(Self::Unspecified),
+                "RUNNING" => Some(Self::Running),
+                "CANCELLING" => Some(Self::Cancelling),
+                "CANCELLED" => Some(Self::Cancelled),
+                "COMPLETED" => Some(Self::Completed),
+                "FAILED" => Some(Self::Failed),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RedriveTarget {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// Messages that are on their way or have arrived. The number can be too low after a change of leader.
+    #[prost(uint64, tag = "2")]
+    pub sent: u64,
+    /// Why the target is skipped; its messages stay.
+    #[prost(message, optional, tag = "3")]
+    pub error: ::core::option::Option<Error>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRedrivesRequest {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// Only this task. If its owner asks at the broker that runs it, the task goes on with the
+    /// credential of this call, so that it can outlast a token.
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListRedrivesResponse {
+    /// The newest first: all that run, and the last of the others, up to 10 in all. A task is forgotten
+    /// when its broker stops.
+    #[prost(message, repeated, tag = "1")]
+    pub redrives: ::prost::alloc::vec::Vec<Redrive>,
+    /// Brokers that did not answer; their tasks are missing.
+    #[prost(string, repeated, tag = "2")]
+    pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelRedriveRequest {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CancelRedriveResponse {
+    /// Unset if no task with this id is running.
+    #[prost(message, optional, tag = "1")]
+    pub redrive: ::core::option::Option<Redrive>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PurgeRequest {
@@ -2588,6 +2737,79 @@ pub mod queues_client {
             req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Queues", "Send"));
             self.inner.unary(req, path, codec).await
         }
+        /// Starts a task at the broker that gets the call, and a repeated call starts another one. The
+        /// caller needs the right `manage` at the queue, and `publish` or `manage` at each target, for as
+        /// long as the task runs.
+        pub async fn start_redrive(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StartRedriveRequest>,
+        ) -> std::result::Result<tonic::Response<super::Redrive>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Queues/StartRedrive",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Queues", "StartRedrive"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn list_redrives(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListRedrivesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRedrivesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Queues/ListRedrives",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Queues", "ListRedrives"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Tells a task to stop. Messages that are on their way still arrive.
+        pub async fn cancel_redrive(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CancelRedriveRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelRedriveResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Queues/CancelRedrive",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Queues", "CancelRedrive"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2631,6 +2853,28 @@ pub mod queues_server {
             &self,
             request: tonic::Request<super::SendRequest>,
         ) -> std::result::Result<tonic::Response<super::SendResponse>, tonic::Status>;
+        /// Starts a task at the broker that gets the call, and a repeated call starts another one. The
+        /// caller needs the right `manage` at the queue, and `publish` or `manage` at each target, for as
+        /// long as the task runs.
+        async fn start_redrive(
+            &self,
+            request: tonic::Request<super::StartRedriveRequest>,
+        ) -> std::result::Result<tonic::Response<super::Redrive>, tonic::Status>;
+        async fn list_redrives(
+            &self,
+            request: tonic::Request<super::ListRedrivesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRedrivesResponse>,
+            tonic::Status,
+        >;
+        /// Tells a task to stop. Messages that are on their way still arrive.
+        async fn cancel_redrive(
+            &self,
+            request: tonic::Request<super::CancelRedriveRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelRedriveResponse>,
+            tonic::Status,
+        >;
     }
     /// Changes what is in a queue, and what the queue does, without another declaration. All calls need
     /// feature level 3 and can be repeated.
@@ -2910,6 +3154,141 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SendSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Queues/StartRedrive" => {
+                    #[allow(non_camel_case_types)]
+                    struct StartRedriveSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::StartRedriveRequest>
+                    for StartRedriveSvc<T> {
+                        type Response = super::Redrive;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StartRedriveRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::start_redrive(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StartRedriveSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Queues/ListRedrives" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListRedrivesSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::ListRedrivesRequest>
+                    for ListRedrivesSvc<T> {
+                        type Response = super::ListRedrivesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListRedrivesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::list_redrives(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListRedrivesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Queues/CancelRedrive" => {
+                    #[allow(non_camel_case_types)]
+                    struct CancelRedriveSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::CancelRedriveRequest>
+                    for CancelRedriveSvc<T> {
+                        type Response = super::CancelRedriveResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CancelRedriveRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::cancel_redrive(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CancelRedriveSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -5984,7 +6363,8 @@ pub struct ConsumeOpen {
     /// Name of the consumer, shown to people by `describe`. At most 128 bytes.
     #[prost(string, tag = "2")]
     pub consumer: ::prost::alloc::string::String,
-    /// The session to resume after a lost connection; empty for a new session.
+    /// The session to resume after a lost connection; empty for a new session. Where rights are
+    /// enforced, only the user who has opened a session can resume it.
     #[prost(bytes = "bytes", tag = "3")]
     pub session: ::prost::bytes::Bytes,
     /// When resuming: tags of the deliveries that the client still has, at most 10000. The session's
@@ -6108,6 +6488,7 @@ pub struct SettleBatch {
     /// Chosen by the client, and repeated in `SettleResults`.
     #[prost(uint64, tag = "1")]
     pub sequence: u64,
+    /// Tags of other queues than that of the session are refused with INVALID_TAG.
     #[prost(message, repeated, tag = "2")]
     pub settlements: ::prost::alloc::vec::Vec<Settlement>,
 }
@@ -6212,6 +6593,7 @@ pub struct ReceiveResponse {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SettleRequest {
+    /// The queue of all tags; may be empty. The caller needs the right `consume` at the queue of each tag.
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
@@ -6257,6 +6639,9 @@ pub struct PeekedMessage {
     pub acquired: u32,
     #[prost(message, optional, tag = "6")]
     pub enqueued_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// Of a parked message: what its last consumer said. Needs feature level 4.
+    #[prost(string, tag = "60")]
+    pub note: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `PeekedMessage`.
 pub mod peeked_message {

@@ -91,6 +91,7 @@ fn read(headers: &HeaderMap, authorization: &str) -> Caller {
     let hops = headers.get(HOPS).and_then(|hops| hops.to_str().ok());
     let caller = Caller {
         authorization: value(authorization).map(Secret),
+        name: None,
         certificate: None,
         principal: None,
         decided: None,
@@ -100,6 +101,7 @@ fn read(headers: &HeaderMap, authorization: &str) -> Caller {
             state: value(TRACE_STATE),
         },
         until: None,
+        leader_wait: None,
         // A call with an unreadable number of hops is not forwarded again.
         hops: hops.map_or(0, |hops| hops.parse().unwrap_or(HOPS_MAX)),
         of_node: false,

@@ -21,6 +21,8 @@ pub(super) enum Attached {
 /// The call that opens or resumes a session.
 pub(super) struct Opening<'a> {
     pub(super) open: &'a OpenConsumer,
+    /// The user who has to own the session. Another leader learns it from the call's headers.
+    pub(super) user: Option<&'a str>,
     pub(super) tasks: &'a Tasks,
 }
 
@@ -28,7 +30,8 @@ impl AtLeader for Opening<'_> {
     type Answer = (Attached, Opened);
 
     async fn here(&mut self, broker: &Broker) -> Result<Self::Answer, Refusal> {
-        let (consumer, events) = broker.open_consumer(self.open.clone()).await?;
+        let opening = broker.open_consumer_as(self.open.clone(), self.user);
+        let (consumer, events) = opening.await?;
         let opened = Opened {
             session: consumer.session(),
             session_ttl: consumer.session_ttl(),

@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 use millrace_node::{
     ConsumerEvent, Credit, OpenConsumer, Pipeline, Resume, SettleResults, SettleTag,
 };
-use millrace_types::{Applied, Count, ErrorCode, Refusal, SessionId};
+use millrace_types::{Address, Applied, Count, ErrorCode, Refusal, SessionId};
 
 use super::attached::Attached;
 use super::ledger::Ledger;
@@ -264,10 +264,13 @@ impl Following {
             return;
         }
         let (cluster, caller) = (self.cluster.clone(), self.caller.clone());
-        let tags = self.ledger.undecided(sequence);
+        let (queue, tags) = (self.open.address.clone(), self.ledger.undecided(sequence));
         let until = Instant::now() + self.session_ttl;
         self.settling.push(Box::pin(async move {
-            (sequence, settle(&cluster, &caller, tags, until).await)
+            (
+                sequence,
+                settle(&cluster, &caller, &queue, tags, until).await,
+            )
         }));
     }
 }
@@ -276,12 +279,13 @@ impl Following {
 async fn settle(
     cluster: &Cluster,
     caller: &Caller,
+    queue: &Address,
     mut tags: Vec<SettleTag>,
     until: Instant,
 ) -> Vec<(Bytes, Result<(), Refusal>)> {
     let mut decided = Vec::with_capacity(tags.len());
     loop {
-        let results = match cluster.settle(caller, None, tags.clone()).await {
+        let results = match cluster.settle(caller, Some(queue), tags.clone()).await {
             Ok(results) => results,
             Err(refusal) => vec![Err(refusal); tags.len()],
         };

@@ -2,7 +2,7 @@
 //! far the shards have applied them. A copy is cheap, so each reader can have its own and take its
 //! time.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -158,6 +158,24 @@ impl Topology {
     #[must_use]
     pub fn has_log(&self, log: LogId) -> bool {
         self.objects.iter().any(|placed| placed.lane(log).is_some())
+    }
+
+    /// The addresses of those logs that are queues or implicit dead-letter queues. Searches all
+    /// objects.
+    #[must_use]
+    pub fn queues_of(&self, logs: &BTreeSet<LogId>) -> BTreeMap<LogId, Address> {
+        let mut found = BTreeMap::new();
+        for placed in self.objects.iter() {
+            for lane in placed.lanes().take(2).filter(|it| logs.contains(&it.log)) {
+                let address = match lane.part {
+                    Part::Queue => Some(Address::clone(&placed.address)),
+                    Part::Dead => placed.address.dead_letter(),
+                    Part::Partition(_) => None,
+                };
+                found.extend(address.map(|address| (lane.log, address)));
+            }
+        }
+        found
     }
 
     /// The topics that queues are bound to, each with the shard of the queue. Includes those of

@@ -47,6 +47,13 @@ impl Taker {
     }
 }
 
+/// The client that opens a session, as in `Command::OpenSession`.
+#[derive(Clone, Copy)]
+pub(crate) struct SessionOwner<'a> {
+    pub(crate) consumer: &'a str,
+    pub(crate) user: Option<&'a str>,
+}
+
 impl Queue {
     /// Delivers ready messages to sessions with room, up to the limit of one operation.
     pub(super) fn deliver(&mut self, stamp: Stamp) -> BTreeMap<SessionId, Vec<Delivery>> {
@@ -237,7 +244,7 @@ impl Queue {
     pub(crate) fn open_session(
         &mut self,
         id: SessionId,
-        consumer: &str,
+        SessionOwner { consumer, user }: SessionOwner<'_>,
         window: Window,
         ttl_ms: u64,
         lease_ms: Option<u64>,
@@ -257,13 +264,14 @@ impl Queue {
             )));
         }
         let ttl_ms = ttl_ms.min(SESSION_TTL_MS_MAX);
-        let session = Session::new(
+        let mut session = Session::new(
             consumer.into(),
             window,
             ttl_ms,
             lease_ms,
             self.policy(policy),
         );
+        session.user = user.map(Into::into);
         let epoch = session.epoch;
         self.sessions.insert(id, session);
         Outcome::Session {

@@ -18,10 +18,11 @@ mod returns;
 mod times;
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use millrace_types::{Elapsed, Offset, Wall};
+use millrace_types::{Elapsed, Offset, RULES_LEVEL, Wall};
 use serde::{Deserialize, Serialize};
 
 use super::admission::Load;
@@ -52,9 +53,17 @@ pub(crate) struct Ledger {
     aside: Option<Box<Aside>>,
     #[serde(skip)]
     index: LedgerIndex,
+    /// The notes of the last consumers of parked messages.
+    #[serde(skip)]
+    pub(super) parked_notes: Chunks<Offset, String>,
 }
 
-numbered! { struct Ledger { 1: exceptions, 2: spans, 3: aside } }
+numbered! { struct Ledger {
+    1: exceptions,
+    2: spans,
+    3: aside,
+    60: parked_notes since RULES_LEVEL,
+} }
 
 impl Ledger {
     /// Moves the start of the plain messages past offsets whose messages are not plain.
@@ -243,6 +252,9 @@ impl Ledger {
         let old = self.exceptions.insert(offset, exception);
         if let Some(old) = &old {
             self.index.take(offset, old);
+            if old.is_parked && !exception.is_parked {
+                self.parked_notes.remove(&offset);
+            }
         }
         self.index.add(offset, &exception);
         let held = old.is_some_and(|old| old.holds_key());
@@ -259,6 +271,9 @@ impl Ledger {
             return;
         };
         self.index.take(offset, &old);
+        if old.is_parked {
+            self.parked_notes.remove(&offset);
+        }
         if old.holds_key() {
             self.vacate(offset);
         }

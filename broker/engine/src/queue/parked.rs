@@ -8,11 +8,21 @@ use super::ledger::{DeliveryState, Exception};
 use crate::command::Blame;
 use crate::limits::RETRIED_MAX;
 use crate::outcome::Outcome;
-use crate::refusal;
+use crate::{Semantics, refusal};
+
+/// Upper bound for the notes of a queue's parked messages, which take 10 MiB at most. Further
+/// messages are parked without their notes.
+const NOTES_MAX: usize = 10_000;
 
 impl Queue {
+    /// The note of the last consumer of a parked message.
+    #[must_use]
+    pub fn parked_note(&self, offset: Offset) -> Option<&str> {
+        self.ledger.parked_notes.get(&offset).map(|note| &**note)
+    }
+
     /// Keeps a message that has failed.
-    pub(super) fn park(&mut self, offset: Offset, exception: Exception) {
+    pub(super) fn park(&mut self, offset: Offset, exception: Exception, note: &str) {
         let parked = Exception {
             state: DeliveryState::Returned,
             is_parked: true,
@@ -22,6 +32,10 @@ impl Queue {
             ..exception
         };
         self.ledger.put(offset, parked);
+        let notes = &mut self.ledger.parked_notes;
+        if self.semantics == Semantics::Current && !note.is_empty() && notes.len() < NOTES_MAX {
+            notes.insert(offset, note.into());
+        }
         if exception.is_expired {
             self.ledger.expire_now(offset);
         }

@@ -342,7 +342,7 @@ impl Queue {
         stamp: Stamp,
     ) {
         match self.spec.rules.parks_failed {
-            true => self.park(offset, exception),
+            true => self.park(offset, exception, note),
             false => self.die(offset, exception, cause, note, stamp),
         }
     }

@@ -75,6 +75,12 @@ impl Queue {
         }
     }
 
+    /// The user who has opened a session; `None` if the session has ended or names no user.
+    #[must_use]
+    pub fn session_user(&self, session: SessionId) -> Option<&str> {
+        self.sessions.get(session)?.user.as_deref()
+    }
+
     /// The only session that gets messages; `None` if all do.
     #[must_use]
     pub const fn active_session(&self) -> Option<SessionId> {

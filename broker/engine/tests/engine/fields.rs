@@ -27,6 +27,7 @@ fn open(lease_ms: Option<u64>) -> Command {
         ttl_ms: 1000,
         lease_ms,
         policy: millrace_engine::FailurePolicy::Suspect,
+        user: None,
     }
 }
 
@@ -336,6 +337,18 @@ fn the_times_of_bindings_stay_what_they_are() {
         period: Some(2),
     };
     check_after(Bench::new(spec), "finish_period", 4, &finish);
+}
+
+#[test]
+fn the_user_of_a_session_stays_what_it_is() {
+    let mut command = open(None);
+    if let Command::OpenSession { user, .. } = &mut command {
+        *user = Some("ann".into());
+    }
+    check("session_user", 4, &command);
+    let shard = after(command);
+    let user = shard.queue(QUEUE).unwrap().session_user(SessionId::new(11));
+    assert_eq!(user, Some("ann"));
 }
 
 #[test]

@@ -98,6 +98,7 @@ fn session_commands() -> Vec<Command> {
             ttl_ms: 1000,
             lease_ms: None,
             policy: millrace_engine::FailurePolicy::Suspect,
+            user: None,
         },
         Command::AttachSession {
             session,

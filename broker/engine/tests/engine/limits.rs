@@ -191,6 +191,7 @@ fn long_texts_are_refused_and_the_lease_goes_on() {
         ttl_ms: u64::MAX,
         lease_ms: None,
         policy: millrace_engine::FailurePolicy::Suspect,
+        user: None,
     });
     assert_eq!(refused(&applied), ErrorCode::InvalidArgument);
 }

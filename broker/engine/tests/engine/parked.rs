@@ -150,3 +150,23 @@ fn a_retry_of_many_goes_on_with_the_next_entries() {
     assert_eq!(bench.shard.next_deadline(), None);
     assert_eq!(bench.replayed(), bench.shard);
 }
+
+#[test]
+fn a_note_lasts_as_long_as_its_message_is_parked() {
+    use millrace_engine::{Semantics, Shard};
+    for (semantics, kept) in [(Semantics::Current, Some("no")), (Semantics::Legacy, None)] {
+        let mut bench = parking(&[1, 2, 3]);
+        bench.apply(Command::Upgrade { semantics });
+        bench.open(1, window(9));
+        for offset in 0..3 {
+            bench.settled(1, held(offset, 1), reject());
+        }
+        assert_eq!(bench.queue().parked_note(at(0)), kept);
+        retry(&mut bench, Some(at(0)));
+        manage(&mut bench, Change::Cancel { offset: at(1) });
+
+        let restored = Shard::restore(&bench.shard.snapshot()).unwrap();
+        let notes = [0, 1, 2].map(|it| restored.queue(QUEUE).unwrap().parked_note(at(it)));
+        assert_eq!(notes, [None, None, kept]);
+    }
+}

@@ -58,6 +58,7 @@ impl Story {
             ttl_ms: TTL_MS,
             lease_ms: None,
             policy,
+            user: None,
         });
         delivered(&applied, session)
     }

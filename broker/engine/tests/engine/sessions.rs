@@ -223,6 +223,7 @@ fn many_queues(bench: &mut Bench, queues: u64, sessions: u64) -> Vec<LogId> {
             ttl_ms: 1_000,
             lease_ms: None,
             policy: millrace_engine::FailurePolicy::Suspect,
+            user: None,
         });
     }
     logs

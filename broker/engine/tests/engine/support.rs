@@ -217,6 +217,7 @@ impl Bench {
             ttl_ms: 60_000,
             lease_ms: None,
             policy: millrace_engine::FailurePolicy::Suspect,
+            user: None,
         })
     }
 

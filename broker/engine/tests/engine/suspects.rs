@@ -221,6 +221,7 @@ fn open_untimed(bench: &mut Bench) -> Applied {
         ttl_ms: 5_000,
         lease_ms: Some(LEASE_UNTIMED),
         policy: millrace_engine::FailurePolicy::Suspect,
+        user: None,
     })
 }
 

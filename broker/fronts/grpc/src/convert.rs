@@ -118,6 +118,7 @@ pub(crate) fn peeked(peeked: Peeked) -> encoded::PeekedMessage {
         attempts: peeked.attempts,
         acquired: peeked.acquired,
         enqueued_at: Some(timestamp(peeked.stored_at)),
+        note: peeked.note,
     }
 }
 

@@ -4,6 +4,7 @@ mod admin;
 mod answers;
 mod consumer;
 mod credit;
+mod operations;
 mod outbox;
 mod publisher;
 mod queues;
@@ -64,7 +65,8 @@ pub fn client_routes(front: &Front) -> Routes {
 /// credentials of clients, so they must only be reachable with the cluster's token.
 #[must_use]
 pub fn peer_routes(front: &Front, ports: Ports) -> Routes {
-    let mut routes = common(client_routes(front), ports, front);
+    let routes = operations::add(client_routes(front), &front.cluster);
+    let mut routes = common(routes, ports, front);
     let believed = |mut request: HttpRequest, next: Next| async move {
         let caller = headers::of_peer(request.headers());
         request.extensions_mut().insert(caller);

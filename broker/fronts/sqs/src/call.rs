@@ -8,11 +8,11 @@ use hyper::body::{Body as _, Incoming};
 use hyper::header::HOST;
 use hyper::http::request;
 use hyper::{Method, Request, Response};
-use millrace_cluster::{Caller, Peek, QueueDeclaration, draining};
+use millrace_cluster::{Caller, LeaderWait, Peek, QueueDeclaration, draining};
 use millrace_proto::v1::Message;
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
 use prost::Message as _;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use crate::actions;
 use crate::body::Outgoing;
@@ -33,9 +33,9 @@ const BODY_WITHIN: Duration = Duration::from_secs(60);
 /// How long a request waits for the leader of its queue. SDKs try only three times, which may all
 /// be before the end of an election. Together with the longest poll, this is less than the 30 s
 /// after which the SDK for Java gives up.
-const LEADER_WITHIN: Duration = Duration::from_secs(8);
-/// Pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(100);
+///
+/// A call that a lost leader may have applied is repeated, as an SDK would do.
+const LEADER_WAIT: LeaderWait = LeaderWait::up_to(Duration::from_secs(8)).at_least_once();
 /// Region of clients whose requests name none.
 const REGION: &str = "us-east-1";
 
@@ -99,19 +99,9 @@ async fn run(
         Some(query) => Bytes::copy_from_slice(query.as_bytes()),
         None => body,
     };
-    let (stop, until) = (
-        call.front.cluster.tasks().stop(),
-        Instant::now() + LEADER_WITHIN,
-    );
-    let may_wait = || Instant::now() < until && !stop.is_draining();
-    loop {
-        let input = protocol.read(&head.headers, head.uri.path(), body.clone())?;
-        let action = input.action.clone();
-        match actions::run(&call, input).await {
-            Err(fault) if fault.lacks_leader && may_wait() => sleep(PAUSE).await,
-            answer => return Ok((action, answer?)),
-        }
-    }
+    let input = protocol.read(&head.headers, head.uri.path(), body)?;
+    let action = input.action.clone();
+    Ok((action, actions::run(&call, input).await?))
 }
 
 /// Reads the body of a request, once there is memory for it.
@@ -160,7 +150,7 @@ impl Call {
             region: signature.map_or(REGION, |it| it.region).to_owned(),
             trace: header("x-amzn-trace-id"),
             front,
-            caller,
+            caller: caller.awaiting_leader(LEADER_WAIT),
         })
     }
 

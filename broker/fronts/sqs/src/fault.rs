@@ -137,15 +137,6 @@ impl Fault {
         }
     }
 
-    /// The error for a call that does harm if it is applied twice. Other calls are repeated at the
-    /// next leader also if the last one may have applied them.
-    pub(crate) fn not_repeated_if_applied(refusal: Refusal) -> Self {
-        let had_no_effect = refusal.applied == Applied::No;
-        let mut fault = Self::from(refusal);
-        fault.lacks_leader &= had_no_effect;
-        fault
-    }
-
     /// The request names no queue that exists.
     pub(crate) fn no_queue() -> Self {
         Self::new(

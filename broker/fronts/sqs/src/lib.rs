@@ -15,7 +15,6 @@ mod digest;
 mod fault;
 mod login;
 mod message;
-mod moves;
 mod names;
 mod number;
 mod room;

@@ -16,7 +16,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::sleep;
 
 use crate::call;
-use crate::moves::Moves;
 use crate::room::Room;
 
 /// Time limit for the head of a request, and for the pause between two requests. SDKs keep
@@ -76,8 +75,6 @@ pub struct Front {
     pub(crate) cluster: Cluster,
     pub(crate) settings: Arc<Settings>,
     pub(crate) room: Room,
-    /// Tasks that move dead letters.
-    pub(crate) moves: Moves,
 }
 
 impl Front {
@@ -88,7 +85,6 @@ impl Front {
             cluster,
             room: Room::new(settings.memory_bytes),
             settings: Arc::new(settings),
-            moves: Moves::default(),
         }
     }
 

@@ -218,6 +218,8 @@ pub struct Peeked {
     pub acquired: u32,
     /// When the message was stored in this queue.
     pub stored_at: Wall,
+    /// The note of the last consumer of a parked message; otherwise empty.
+    pub note: String,
 }
 
 /// State of a message in a queue.

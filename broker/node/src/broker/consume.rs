@@ -8,7 +8,8 @@ use millrace_engine::command::{Command, LeaseId, Settle, Settlement, Window};
 use millrace_engine::outcome::{Delivery, MessageState};
 use millrace_storage::ReadError;
 use millrace_types::{
-    Address, Count, ErrorCode, IN_FLIGHT_MAX, LogId, Offset, Refusal, SessionId, ShardId,
+    Address, Count, ErrorCode, IN_FLIGHT_MAX, LogId, Offset, RULES_LEVEL, Refusal, SessionId,
+    ShardId,
 };
 use tokio::sync::oneshot;
 
@@ -229,13 +230,26 @@ impl Broker {
         self.node.catalogue.view.borrow().require_queue(address)
     }
 
-    /// Opens or resumes a session.
+    /// Opens or resumes a session for a client without an identity.
     ///
     /// # Errors
-    /// `SESSION_EXPIRED` if the session to resume is gone; as `find`; when the node drains.
+    /// As `open_consumer_as`.
     pub async fn open_consumer(
         &self,
         open: OpenConsumer,
+    ) -> Result<(Consumer, ConsumerEvents), Refusal> {
+        self.open_consumer_as(open, None).await
+    }
+
+    /// Opens a session in the name of a user, or resumes one. With a user, the session of another
+    /// user is not resumed.
+    ///
+    /// # Errors
+    /// `SESSION_EXPIRED` if the session to resume is gone; as `find`; when the node drains.
+    pub async fn open_consumer_as(
+        &self,
+        open: OpenConsumer,
+        user: Option<&str>,
     ) -> Result<(Consumer, ConsumerEvents), Refusal> {
         self.node.check_serving()?;
         self.find(&open.address).await?;
@@ -259,24 +273,23 @@ impl Broker {
         let (connection, command) = match open.resume {
             None => {
                 let session = self.random_session()?;
-                let ttl = self.node.options.session_ttl;
-                let ttl_ms = millis(ttl);
-                let consumer = open.consumer;
+                let user = user.filter(|_| self.node.has_level(RULES_LEVEL));
                 let connection = connection(session, 0);
                 let command = Command::OpenSession {
                     session,
                     queue,
-                    consumer,
+                    consumer: open.consumer,
                     window: connection.room(),
-                    ttl_ms,
+                    ttl_ms: millis(self.node.options.session_ttl),
                     lease_ms: open.lease.map(millis),
                     policy: open.policy,
+                    user: user.map(str::to_owned),
                 };
                 (connection, command)
             }
             Some(resume) => {
-                self.check_session(shard, queue, resume.session).await?;
                 let (session, held) = (resume.session, held(&resume, queue));
+                self.check_session(shard, queue, session, user).await?;
                 let connection = connection(session, held.len());
                 let command = Command::AttachSession {
                     session,
@@ -309,17 +322,21 @@ impl Broker {
         shard: ShardId,
         queue: LogId,
         session: SessionId,
+        user: Option<&str>,
     ) -> Result<(), Refusal> {
-        let of = self
-            .node
-            .ask_current(shard, move |shard| shard.session(session))
-            .await?;
-        if of == Some(queue) {
+        let found = self.node.ask_current(shard, move |shard| {
+            let of = shard.queue(shard.session(session)?)?;
+            Some((of.log(), of.session_user(session).map(str::to_owned)))
+        });
+        if let Some((of, owner)) = found.await?
+            && of == queue
+            && owner.zip(user).is_none_or(|(owner, user)| owner == user)
+        {
             return Ok(());
         }
         Err(Refusal::new(
             ErrorCode::SessionExpired,
-            "the session to resume has ended, or is of another queue",
+            "the session to resume has ended, or is of another queue or user",
         ))
     }
 
@@ -336,16 +353,19 @@ impl Broker {
             .node
             .ask_current(shard, move |shard| {
                 let queue = shard.queue(log)?;
-                Some(queue.unsettled(from).take(count + 1).collect::<Vec<_>>())
+                let note = |offset| queue.parked_note(offset).unwrap_or_default().to_owned();
+                let views = queue.unsettled(from).take(count + 1);
+                let noted = views.map(|view| (view, note(view.offset)));
+                Some(noted.collect::<Vec<_>>())
             })
             .await?
             .unwrap_or_default();
-        let offsets: Vec<Offset> = views.iter().take(count).map(|view| view.offset).collect();
+        let offsets: Vec<Offset> = views.iter().take(count).map(|it| it.0.offset).collect();
         let bodies = self.bodies(shard)?;
         let records = bodies.each(log, offsets, peek.bytes_max).await;
-        let next = views.get(records.len()).map(|view| view.offset);
+        let next = views.get(records.len()).map(|(view, _)| view.offset);
         let mut messages = Vec::with_capacity(records.len());
-        for (view, record) in views.iter().zip(records) {
+        for ((view, note), record) in views.into_iter().zip(records) {
             let record = match record {
                 Ok(record) => record,
                 // The message has been settled since the shard was asked.
@@ -366,6 +386,7 @@ impl Broker {
                 attempts: view.attempts,
                 acquired: view.acquired,
                 stored_at: record.stored_at,
+                note,
             });
         }
         Ok(PeekAnswer { messages, next })

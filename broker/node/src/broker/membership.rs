@@ -121,8 +121,7 @@ impl Broker {
             let text = failure.to_string();
             Refusal::new(ErrorCode::ShardUnavailable, text)
         })?;
-        let reason = "it has to restart to recover shards from its disk, as ordered";
-        self.node.fail(reason.into());
+        self.node.fail(super::Failure::RESTART.into());
         Ok(())
     }
 

@@ -66,6 +66,7 @@ fn a_question_needs_what_its_commands_need() {
         ttl_ms: 1,
         lease_ms,
         policy: millrace_engine::FailurePolicy::Suspect,
+        user: None,
     };
     let propose = |lease_ms| Question::Propose {
         shard,

@@ -2,15 +2,16 @@
 //!
 //! `PUB queue/a/b TEXT` publishes and answers `OK`; a repeated text counts as a retry of the same
 //! message. `TAKE queue/a/b` sends `MSG TEXT` for each message from then on, and accepts it. `READ
-//! topic/a/b` sends `MSG TEXT` for every message in partition 0, and then `END`.
+//! topic/a/b` sends `MSG TEXT` for every message in partition 0, and then `END`. `LOGIN NAME
+//! PASSWORD` answers `OK USER`; later commands have the rights of that user.
 
 use std::io;
 
 use bytes::Bytes;
 use millrace_cluster::argument::address;
 use millrace_cluster::{
-    Acknowledge, Caller, Cluster, ConsumerEvent, Credit, Entries, LeaderChange, OpenConsumer,
-    Partitioning, Position, Publish, Read, Settle, SettleTag, Window,
+    Acknowledge, Caller, Cluster, ConsumerEvent, Credit, Entries, LeaderChange, Login,
+    OpenConsumer, Partitioning, Position, Publish, Read, Settle, SettleTag, Window,
 };
 use millrace_proto::v1::Message;
 use millrace_types::{Applied, Refusal};
@@ -26,12 +27,14 @@ const WINDOW: u32 = 4;
 pub(crate) async fn serve(cluster: Cluster, socket: TcpStream) -> io::Result<()> {
     let (read, mut write) = socket.into_split();
     let mut lines = BufReader::new(read).lines();
+    let mut caller = Caller::anyone();
     while let Some(line) = lines.next_line().await? {
         let (verb, rest) = line.split_once(' ').unwrap_or((&line, ""));
         let done = match verb {
-            "PUB" => publish(&cluster, rest).await,
-            "TAKE" => take(&cluster, rest, &mut write).await,
-            "READ" => read_all(&cluster, rest, &mut write).await,
+            "LOGIN" => login(&cluster, rest, &mut caller).await,
+            "PUB" => publish(&cluster, &caller, rest).await,
+            "TAKE" => take(&cluster, &caller, rest, &mut write).await,
+            "READ" => read_all(&cluster, &caller, rest, &mut write).await,
             _ => Ok("ERR no such command".to_owned()),
         };
         let answer = done.unwrap_or_else(|refusal| format!("ERR {refusal}"));
@@ -40,7 +43,20 @@ pub(crate) async fn serve(cluster: Cluster, socket: TcpStream) -> io::Result<()>
     Ok(())
 }
 
-async fn publish(cluster: &Cluster, rest: &str) -> Result<String, Refusal> {
+async fn login(cluster: &Cluster, rest: &str, caller: &mut Caller) -> Result<String, Refusal> {
+    let (name, password) = rest.split_once(' ').unwrap_or((rest, ""));
+    let login = Login {
+        name,
+        password: password.as_bytes(),
+        certificate: None,
+    };
+    let client = cluster.login(Caller::anyone(), login).await?;
+    *caller = client.caller;
+    let user = client.principal.as_ref().map_or("anyone", |it| it.user());
+    Ok(format!("OK {user}"))
+}
+
+async fn publish(cluster: &Cluster, caller: &Caller, rest: &str) -> Result<String, Refusal> {
     let (to, text) = rest.split_once(' ').unwrap_or((rest, ""));
     let message = Message {
         payload: Bytes::copy_from_slice(text.as_bytes()),
@@ -53,7 +69,7 @@ async fn publish(cluster: &Cluster, rest: &str) -> Result<String, Refusal> {
         partitioning: Partitioning::Unkeyed(0),
         acknowledge: Acknowledge::AsDeclared,
     };
-    let results = cluster.publish(&Caller::anyone(), publish).await;
+    let results = cluster.publish(caller, publish).await;
     for result in results {
         result?;
     }
@@ -62,6 +78,7 @@ async fn publish(cluster: &Cluster, rest: &str) -> Result<String, Refusal> {
 
 async fn take(
     cluster: &Cluster,
+    caller: &Caller,
     from: &str,
     write: &mut OwnedWriteHalf,
 ) -> Result<String, Refusal> {
@@ -78,7 +95,7 @@ async fn take(
         policy: millrace_cluster::FailurePolicy::Suspect,
     };
     let change = LeaderChange::GoesOn;
-    let mut consumer = cluster.consume(&Caller::anyone(), open, change).await?;
+    let mut consumer = cluster.consume(caller, open, change).await?;
     let mut sequence = 0;
     while let Some(event) = consumer.next(|bytes| bytes).await {
         match event {
@@ -118,6 +135,7 @@ async fn take(
 
 async fn read_all(
     cluster: &Cluster,
+    caller: &Caller,
     from: &str,
     write: &mut OwnedWriteHalf,
 ) -> Result<String, Refusal> {
@@ -129,7 +147,7 @@ async fn read_all(
         bytes_max: 1 << 20,
     };
     loop {
-        let answer = cluster.read(&Caller::anyone(), read.clone()).await?;
+        let answer = cluster.read(caller, read.clone()).await?;
         if answer.records.is_empty() {
             return Ok("END".to_owned());
         }

@@ -12,14 +12,14 @@ use crate::line_front;
 use crate::support::*;
 
 /// A client of the small protocol.
-struct Client {
+pub(crate) struct Client {
     answers: Lines<BufReader<OwnedReadHalf>>,
     commands: OwnedWriteHalf,
 }
 
 impl Client {
     /// Starts a front at a node, and connects to it.
-    async fn of(node: &Node) -> Self {
+    pub(crate) async fn of(node: &Node) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let cluster = node.running().cluster().clone();
@@ -33,12 +33,12 @@ impl Client {
         Self { answers, commands }
     }
 
-    async fn say(&mut self, line: &str) {
+    pub(crate) async fn say(&mut self, line: &str) {
         let line = format!("{line}\n");
         self.commands.write_all(line.as_bytes()).await.unwrap();
     }
 
-    async fn hear(&mut self) -> String {
+    pub(crate) async fn hear(&mut self) -> String {
         let line = within(self.answers.next_line()).await.unwrap();
         line.expect("the front has hung up")
     }

@@ -90,6 +90,7 @@ fn continue_work(mut shard: Shard) {
             ttl_ms: 1000,
             lease_ms: None,
             policy: millrace_engine::FailurePolicy::Suspect,
+            user: None,
         });
         let number = 1;
         commands.push(Command::ConfirmDead { queue, number });

@@ -141,5 +141,6 @@ pub(super) fn open(
         ttl_ms: crate::naive::TTL_MS,
         lease_ms,
         policy: millrace_engine::FailurePolicy::Suspect,
+        user: None,
     }
 }

@@ -112,4 +112,33 @@ impl Queues for QueuesService {
         let sent = sent.map_err(status)?;
         Ok(Response::new(v1::SendResponse { sent }))
     }
+
+    async fn start_redrive(
+        &self,
+        request: Request<v1::StartRedriveRequest>,
+    ) -> Result<Response<v1::Redrive>, Status> {
+        self.0.admit()?;
+        let caller = caller(&request);
+        let started = self.0.cluster.start_redrive(&caller, request.into_inner());
+        started.await.map(Response::new).map_err(status)
+    }
+
+    async fn list_redrives(
+        &self,
+        request: Request<v1::ListRedrivesRequest>,
+    ) -> Result<Response<v1::ListRedrivesResponse>, Status> {
+        let caller = caller(&request);
+        let listed = self.0.cluster.redrives(&caller, request.into_inner());
+        listed.await.map(Response::new).map_err(status)
+    }
+
+    async fn cancel_redrive(
+        &self,
+        request: Request<v1::CancelRedriveRequest>,
+    ) -> Result<Response<v1::CancelRedriveResponse>, Status> {
+        let (caller, id) = (caller(&request), &request.get_ref().id);
+        let redrive = self.0.cluster.cancel_redrive(&caller, id).await;
+        let redrive = redrive.map_err(status)?;
+        Ok(Response::new(v1::CancelRedriveResponse { redrive }))
+    }
 }

@@ -246,7 +246,8 @@ pub(super) async fn purge(call: &Call, request: Named) -> Result<Value, Fault> {
         dedup_ids: is_full,
         copies: false,
     };
-    let purged = cluster.purge(&call.caller, &queue.address, options).await;
-    purged.map_err(Fault::not_repeated_if_applied)?;
+    // A second purge would remove messages that were sent after the first.
+    let caller = &call.caller.clone().at_most_once();
+    cluster.purge(caller, &queue.address, options).await?;
     Ok(Value::Null)
 }

@@ -1,16 +1,19 @@
 //! `StartMessageMoveTask`, `ListMessageMoveTasks` and `CancelMessageMoveTask`.
 
-use std::time::UNIX_EPOCH;
-
-use millrace_cluster::{QueueDeclaration, SummaryKind};
+use millrace_cluster::QueueDeclaration;
+use millrace_proto::v1;
+use millrace_proto::v1::redrive::State;
+use millrace_types::ErrorCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::call::{Call, random_id};
+use crate::call::Call;
 use crate::fault::{Fault, Shape};
-use crate::moves::{MoveTask, Order, PER_SECOND_MAX, Status};
 use crate::names::QueueName;
 use crate::number::{Number, within};
+
+/// Upper bound for the speed that a request can name, as in SQS.
+const PER_SECOND_MAX: u32 = 500;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
@@ -61,43 +64,38 @@ pub(super) async fn start(call: &Call, request: Start) -> Result<Value, Fault> {
         let reason = "It is the queue that has the messages.";
         return Err(Fault::value("DestinationArn", call.arn(&source), reason));
     }
-    let cluster = &call.front.cluster;
-    cluster.may_manage(&call.caller, &source.address).await?;
-    let described = cluster.describe(&call.caller, &source.address).await?;
-    let messages = match described.summary.kind {
-        Some(SummaryKind::Queue(facts)) => {
-            let stats = facts.stats;
-            let waiting = stats.ready + described.condition.blocked;
-            waiting + stats.in_flight + stats.delayed + stats.dying
+    let request = v1::StartRedriveRequest {
+        address: source.address.to_string(),
+        to: destination.map(|to| to.to_string()).unwrap_or_default(),
+        messages_per_second: per_second.unwrap_or_default().into(),
+        exclusive: true,
+        ..v1::StartRedriveRequest::default()
+    };
+    let started = call.front.cluster.start_redrive(&call.caller, request);
+    match started.await {
+        Ok(task) => Ok(json!({"TaskHandle": task.id})),
+        Err(refusal)
+            if refusal.code == ErrorCode::LimitReached
+                && refusal.metadata.contains_key("address") =>
+        {
+            let text = "There is already a task running. Only one active task is allowed for a \
+                        source queue arn at a given time.";
+            Err(Fault::new(Shape::InvalidParameterValue, text))
         }
-        Some(SummaryKind::Topic(_)) | None => 0,
-    };
-    let order = Order {
-        source: source.address,
-        destination,
-        per_second,
-        messages,
-    };
-    let id = random_id()?;
-    if call
-        .front
-        .moves
-        .start((cluster, &call.caller), id.clone(), order)
-    {
-        return Ok(json!({"TaskHandle": id}));
+        Err(refusal) => Err(refusal.into()),
     }
-    let text = "There is already a task running. Only one active task is allowed for a source \
-                queue arn at a given time.";
-    Err(Fault::new(Shape::InvalidParameterValue, text))
 }
 
 pub(super) async fn list(call: &Call, request: Tasks) -> Result<Value, Fault> {
     let max = within("MaxResults", request.max_results, (1, 10))?.unwrap_or(1);
     let source = queue(call, "SourceArn", request.source_arn.as_deref()).await?;
-    let tasks = call.front.moves.of(&source.address).into_iter();
+    let (address, id) = (source.address.to_string(), String::new());
+    let request = v1::ListRedrivesRequest { address, id };
+    let listed = call.front.cluster.redrives(&call.caller, request).await?;
     let mut results = Vec::new();
-    for task in tasks.take(max as usize) {
-        let destination = match &task.order.destination {
+    for task in listed.redrives.into_iter().take(max as usize) {
+        let to = task.request.as_ref().and_then(|it| it.to.parse().ok());
+        let destination = match &to {
             None => None,
             Some(address) => call.declared(address).await.map(|queue| call.arn(&queue)),
         };
@@ -106,51 +104,46 @@ pub(super) async fn list(call: &Call, request: Tasks) -> Result<Value, Fault> {
     Ok(json!({ "Results": results }))
 }
 
-fn described(task: &MoveTask, source: &str, destination: Option<String>) -> Value {
-    let status = match task.status {
-        Status::Running => "RUNNING",
-        Status::Cancelling => "CANCELLING",
-        Status::Cancelled => "CANCELLED",
-        Status::Completed => "COMPLETED",
-        Status::Failed(_) => "FAILED",
-    };
-    let started = task
-        .started_at
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+fn described(task: &v1::Redrive, source: &str, destination: Option<String>) -> Value {
+    let started = task.started_at.unwrap_or_default();
     let mut content = json!({
-        "Status": status,
+        "Status": task.state().as_str_name(),
         "SourceArn": source,
-        "ApproximateNumberOfMessagesMoved": task.moved,
-        "ApproximateNumberOfMessagesToMove": task.order.messages,
-        "StartedTimestamp": u64::try_from(started.as_millis()).unwrap_or(u64::MAX),
+        "ApproximateNumberOfMessagesMoved": moved(task),
+        "ApproximateNumberOfMessagesToMove": task.total,
+        "StartedTimestamp": started.seconds * 1000 + i64::from(started.nanos / 1_000_000),
     });
-    if task.status == Status::Running {
+    if task.state() == State::Running {
         content["TaskHandle"] = task.id.as_str().into();
     }
     if let Some(arn) = destination {
         content["DestinationArn"] = arn.into();
     }
-    if let Some(speed) = task.order.per_second {
+    let speed = task.request.as_ref().map(|it| it.messages_per_second);
+    if let Some(speed) = speed.filter(|speed| *speed > 0) {
         content["MaxNumberOfMessagesPerSecond"] = speed.into();
     }
-    if let Status::Failed(reason) = &task.status {
-        content["FailureReason"] = reason.as_str().into();
+    let skipped = task.targets.iter().filter_map(|it| it.error.as_ref());
+    if let Some(error) = task.error.iter().chain(skipped).next()
+        && task.state() == State::Failed
+    {
+        content["FailureReason"] = format!("{}: {}", error.reason, error.message).into();
     }
     content
+}
+
+fn moved(task: &v1::Redrive) -> u64 {
+    task.targets.iter().map(|target| target.sent).sum()
 }
 
 pub(super) async fn cancel(call: &Call, request: Cancel) -> Result<Value, Fault> {
     let id = request
         .task_handle
         .ok_or_else(|| Fault::missing("TaskHandle"))?;
-    if let Some(source) = call.front.moves.source(&id) {
-        call.front.cluster.may_manage(&call.caller, &source).await?;
-    }
-    match call.front.moves.cancel(&id) {
-        Some(moved) => Ok(json!({ "ApproximateNumberOfMessagesMoved": moved })),
+    match call.front.cluster.cancel_redrive(&call.caller, &id).await? {
+        Some(task) => Ok(json!({ "ApproximateNumberOfMessagesMoved": moved(&task) })),
         None => {
-            let text = "This broker runs no task with this handle.";
+            let text = "No task with this handle is running.";
             Err(Fault::new(Shape::ResourceNotFound, text))
         }
     }

@@ -111,10 +111,23 @@ impl DataShard {
         let level = || self.node.catalogue.view.borrow().roster().feature_level();
         proposal.caller.acknowledge() == Some(Acknowledge::Replicated)
             && level() >= REPLICATED_LEVEL
+            && !self.is_delayed(&proposal.command)
             && self
                 .state
                 .shard
                 .will_take(&proposal.command, stamp, &self.work.ahead)
+    }
+
+    /// True for a publish with a message that its queue holds back. The publisher needs its offset
+    /// to cancel it, and offsets are known only after the sync.
+    fn is_delayed(&self, command: &Command) -> bool {
+        let Command::Publish { log, batch, .. } = command else {
+            return false;
+        };
+        let is_due_later = |at| batch.marks.get(at).due.is_some();
+        let queue = self.state.shard.queue(*log);
+        queue.is_some_and(|queue| queue.spec().rules.delay_ms > 0)
+            || (!batch.marks.is_empty() && (0..batch.count).any(is_due_later))
     }
 
     /// Answers publishers whose messages a majority has in memory and that do not wait for a sync.

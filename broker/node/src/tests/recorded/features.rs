@@ -172,6 +172,7 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::Acquire { waiting: 1.., .. },
             Command::Acquire { policy: FailurePolicy::Count | FailurePolicy::Requeue, .. },
             Command::DetachSession { gone: Gone::Client, .. },
+            Command::OpenSession { user: Some(_), .. },
         ],
         3: [
             Command::OpenSession { lease_ms: Some(LEASE_UNTIMED), .. },

@@ -255,6 +255,7 @@ async fn peek(broker: &Broker, queue: &Address) -> Vec<PeekedMessage> {
         attempts: one.attempts,
         acquired: one.acquired,
         enqueued_at: Some(timestamp(one.stored_at)),
+        note: one.note,
     });
     messages.collect()
 }

@@ -71,6 +71,64 @@ func (ListRequest_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{13, 0}
 }
 
+type Redrive_State int32
+
+const (
+	Redrive_STATE_UNSPECIFIED Redrive_State = 0
+	Redrive_RUNNING           Redrive_State = 1
+	Redrive_CANCELLING        Redrive_State = 2
+	Redrive_CANCELLED         Redrive_State = 3
+	Redrive_COMPLETED         Redrive_State = 4
+	Redrive_FAILED            Redrive_State = 5
+)
+
+// Enum value maps for Redrive_State.
+var (
+	Redrive_State_name = map[int32]string{
+		0: "STATE_UNSPECIFIED",
+		1: "RUNNING",
+		2: "CANCELLING",
+		3: "CANCELLED",
+		4: "COMPLETED",
+		5: "FAILED",
+	}
+	Redrive_State_value = map[string]int32{
+		"STATE_UNSPECIFIED": 0,
+		"RUNNING":           1,
+		"CANCELLING":        2,
+		"CANCELLED":         3,
+		"COMPLETED":         4,
+		"FAILED":            5,
+	}
+)
+
+func (x Redrive_State) Enum() *Redrive_State {
+	p := new(Redrive_State)
+	*p = x
+	return p
+}
+
+func (x Redrive_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Redrive_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_millrace_v1_admin_proto_enumTypes[1].Descriptor()
+}
+
+func (Redrive_State) Type() protoreflect.EnumType {
+	return &file_millrace_v1_admin_proto_enumTypes[1]
+}
+
+func (x Redrive_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Redrive_State.Descriptor instead.
+func (Redrive_State) EnumDescriptor() ([]byte, []int) {
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{26, 0}
+}
+
 type DeclareRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1..=1000, with an address each. Fields that are not set have their defaults, as in YAML.
@@ -1747,6 +1805,491 @@ func (x *PartitionInfo) GetOldest() *timestamppb.Timestamp {
 	return nil
 }
 
+type StartRedriveRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The queue that has the messages. Those that arrive after this call stay, as do those that are in
+	// flight or parked.
+	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	// The queue that gets them. Empty: each dead letter goes to the queue in which it died, and other
+	// messages stay.
+	To string `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	// Upper bound for the messages that are sent.
+	MessagesMax *uint64 `protobuf:"varint,3,opt,name=messages_max,json=messagesMax,proto3,oneof" json:"messages_max,omitempty"`
+	// Upper bound for the messages in a second; 0 for none.
+	MessagesPerSecond uint64 `protobuf:"varint,4,opt,name=messages_per_second,json=messagesPerSecond,proto3" json:"messages_per_second,omitempty"`
+	// Only messages that died in this queue.
+	DiedIn *string `protobuf:"bytes,5,opt,name=died_in,json=diedIn,proto3,oneof" json:"died_in,omitempty"`
+	// Only messages that died for this reason.
+	Reason *Death_Reason `protobuf:"varint,6,opt,name=reason,proto3,enum=millrace.v1.Death_Reason,oneof" json:"reason,omitempty"`
+	// Only messages with this subject.
+	Subject *string `protobuf:"bytes,7,opt,name=subject,proto3,oneof" json:"subject,omitempty"`
+	// Only messages whose `death.note` contains this text, of at most 1 KiB.
+	Note *string `protobuf:"bytes,8,opt,name=note,proto3,oneof" json:"note,omitempty"`
+	// Refuses the call with LIMIT_REACHED if another task is running for the queue. Otherwise a broker
+	// runs up to 10 for one queue.
+	Exclusive     bool `protobuf:"varint,9,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StartRedriveRequest) Reset() {
+	*x = StartRedriveRequest{}
+	mi := &file_millrace_v1_admin_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StartRedriveRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StartRedriveRequest) ProtoMessage() {}
+
+func (x *StartRedriveRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_admin_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StartRedriveRequest.ProtoReflect.Descriptor instead.
+func (*StartRedriveRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *StartRedriveRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *StartRedriveRequest) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *StartRedriveRequest) GetMessagesMax() uint64 {
+	if x != nil && x.MessagesMax != nil {
+		return *x.MessagesMax
+	}
+	return 0
+}
+
+func (x *StartRedriveRequest) GetMessagesPerSecond() uint64 {
+	if x != nil {
+		return x.MessagesPerSecond
+	}
+	return 0
+}
+
+func (x *StartRedriveRequest) GetDiedIn() string {
+	if x != nil && x.DiedIn != nil {
+		return *x.DiedIn
+	}
+	return ""
+}
+
+func (x *StartRedriveRequest) GetReason() Death_Reason {
+	if x != nil && x.Reason != nil {
+		return *x.Reason
+	}
+	return Death_REASON_UNSPECIFIED
+}
+
+func (x *StartRedriveRequest) GetSubject() string {
+	if x != nil && x.Subject != nil {
+		return *x.Subject
+	}
+	return ""
+}
+
+func (x *StartRedriveRequest) GetNote() string {
+	if x != nil && x.Note != nil {
+		return *x.Note
+	}
+	return ""
+}
+
+func (x *StartRedriveRequest) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
+	}
+	return false
+}
+
+type Redrive struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Opaque.
+	Id        string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Request   *StartRedriveRequest   `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
+	State     Redrive_State          `protobuf:"varint,3,opt,name=state,proto3,enum=millrace.v1.Redrive_State" json:"state,omitempty"`
+	StartedAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
+	// Messages in the queue at the start.
+	Total uint64 `protobuf:"varint,5,opt,name=total,proto3" json:"total,omitempty"`
+	// Of these: the task has sent them, or they stay.
+	Examined uint64 `protobuf:"varint,6,opt,name=examined,proto3" json:"examined,omitempty"`
+	// In order of their addresses, at most 1000.
+	Targets []*RedriveTarget `protobuf:"bytes,7,rep,name=targets,proto3" json:"targets,omitempty"`
+	// Why the task has ended early. A task also counts as failed if it has skipped a target.
+	Error         *Error `protobuf:"bytes,8,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Redrive) Reset() {
+	*x = Redrive{}
+	mi := &file_millrace_v1_admin_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Redrive) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Redrive) ProtoMessage() {}
+
+func (x *Redrive) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_admin_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Redrive.ProtoReflect.Descriptor instead.
+func (*Redrive) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *Redrive) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Redrive) GetRequest() *StartRedriveRequest {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+func (x *Redrive) GetState() Redrive_State {
+	if x != nil {
+		return x.State
+	}
+	return Redrive_STATE_UNSPECIFIED
+}
+
+func (x *Redrive) GetStartedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StartedAt
+	}
+	return nil
+}
+
+func (x *Redrive) GetTotal() uint64 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *Redrive) GetExamined() uint64 {
+	if x != nil {
+		return x.Examined
+	}
+	return 0
+}
+
+func (x *Redrive) GetTargets() []*RedriveTarget {
+	if x != nil {
+		return x.Targets
+	}
+	return nil
+}
+
+func (x *Redrive) GetError() *Error {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
+type RedriveTarget struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Address string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	// Messages that are on their way or have arrived. The number can be too low after a change of leader.
+	Sent uint64 `protobuf:"varint,2,opt,name=sent,proto3" json:"sent,omitempty"`
+	// Why the target is skipped; its messages stay.
+	Error         *Error `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RedriveTarget) Reset() {
+	*x = RedriveTarget{}
+	mi := &file_millrace_v1_admin_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RedriveTarget) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RedriveTarget) ProtoMessage() {}
+
+func (x *RedriveTarget) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_admin_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RedriveTarget.ProtoReflect.Descriptor instead.
+func (*RedriveTarget) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *RedriveTarget) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *RedriveTarget) GetSent() uint64 {
+	if x != nil {
+		return x.Sent
+	}
+	return 0
+}
+
+func (x *RedriveTarget) GetError() *Error {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
+type ListRedrivesRequest struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Address string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	// Only this task. If its owner asks at the broker that runs it, the task goes on with the
+	// credential of this call, so that it can outlast a token.
+	Id            string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRedrivesRequest) Reset() {
+	*x = ListRedrivesRequest{}
+	mi := &file_millrace_v1_admin_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRedrivesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRedrivesRequest) ProtoMessage() {}
+
+func (x *ListRedrivesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_admin_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRedrivesRequest.ProtoReflect.Descriptor instead.
+func (*ListRedrivesRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *ListRedrivesRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *ListRedrivesRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type ListRedrivesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The newest first: all that run, and the last of the others, up to 10 in all. A task is forgotten
+	// when its broker stops.
+	Redrives []*Redrive `protobuf:"bytes,1,rep,name=redrives,proto3" json:"redrives,omitempty"`
+	// Brokers that did not answer; their tasks are missing.
+	SilentNodes   []string `protobuf:"bytes,2,rep,name=silent_nodes,json=silentNodes,proto3" json:"silent_nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRedrivesResponse) Reset() {
+	*x = ListRedrivesResponse{}
+	mi := &file_millrace_v1_admin_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRedrivesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRedrivesResponse) ProtoMessage() {}
+
+func (x *ListRedrivesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_admin_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRedrivesResponse.ProtoReflect.Descriptor instead.
+func (*ListRedrivesResponse) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *ListRedrivesResponse) GetRedrives() []*Redrive {
+	if x != nil {
+		return x.Redrives
+	}
+	return nil
+}
+
+func (x *ListRedrivesResponse) GetSilentNodes() []string {
+	if x != nil {
+		return x.SilentNodes
+	}
+	return nil
+}
+
+type CancelRedriveRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelRedriveRequest) Reset() {
+	*x = CancelRedriveRequest{}
+	mi := &file_millrace_v1_admin_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelRedriveRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelRedriveRequest) ProtoMessage() {}
+
+func (x *CancelRedriveRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_admin_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelRedriveRequest.ProtoReflect.Descriptor instead.
+func (*CancelRedriveRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *CancelRedriveRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type CancelRedriveResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Unset if no task with this id is running.
+	Redrive       *Redrive `protobuf:"bytes,1,opt,name=redrive,proto3" json:"redrive,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelRedriveResponse) Reset() {
+	*x = CancelRedriveResponse{}
+	mi := &file_millrace_v1_admin_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelRedriveResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelRedriveResponse) ProtoMessage() {}
+
+func (x *CancelRedriveResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_admin_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelRedriveResponse.ProtoReflect.Descriptor instead.
+func (*CancelRedriveResponse) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *CancelRedriveResponse) GetRedrive() *Redrive {
+	if x != nil {
+		return x.Redrive
+	}
+	return nil
+}
+
 type PurgeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// `queue/NAMESPACE/NAME` or `queue/NAMESPACE/NAME/dead`.
@@ -1763,7 +2306,7 @@ type PurgeRequest struct {
 
 func (x *PurgeRequest) Reset() {
 	*x = PurgeRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[25]
+	mi := &file_millrace_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1775,7 +2318,7 @@ func (x *PurgeRequest) String() string {
 func (*PurgeRequest) ProtoMessage() {}
 
 func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[25]
+	mi := &file_millrace_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1788,7 +2331,7 @@ func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PurgeRequest) GetAddress() string {
@@ -1830,7 +2373,7 @@ type PurgeResponse struct {
 
 func (x *PurgeResponse) Reset() {
 	*x = PurgeResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[26]
+	mi := &file_millrace_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1842,7 +2385,7 @@ func (x *PurgeResponse) String() string {
 func (*PurgeResponse) ProtoMessage() {}
 
 func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[26]
+	mi := &file_millrace_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1855,7 +2398,7 @@ func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeResponse.ProtoReflect.Descriptor instead.
 func (*PurgeResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PurgeResponse) GetRemoved() uint64 {
@@ -1883,7 +2426,7 @@ type PauseRequest struct {
 
 func (x *PauseRequest) Reset() {
 	*x = PauseRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[27]
+	mi := &file_millrace_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1895,7 +2438,7 @@ func (x *PauseRequest) String() string {
 func (*PauseRequest) ProtoMessage() {}
 
 func (x *PauseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[27]
+	mi := &file_millrace_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1908,7 +2451,7 @@ func (x *PauseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRequest.ProtoReflect.Descriptor instead.
 func (*PauseRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PauseRequest) GetAddress() string {
@@ -1933,7 +2476,7 @@ type PauseResponse struct {
 
 func (x *PauseResponse) Reset() {
 	*x = PauseResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[28]
+	mi := &file_millrace_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1945,7 +2488,7 @@ func (x *PauseResponse) String() string {
 func (*PauseResponse) ProtoMessage() {}
 
 func (x *PauseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[28]
+	mi := &file_millrace_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1958,7 +2501,7 @@ func (x *PauseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseResponse.ProtoReflect.Descriptor instead.
 func (*PauseResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{35}
 }
 
 type CancelRequest struct {
@@ -1972,7 +2515,7 @@ type CancelRequest struct {
 
 func (x *CancelRequest) Reset() {
 	*x = CancelRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[29]
+	mi := &file_millrace_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1984,7 +2527,7 @@ func (x *CancelRequest) String() string {
 func (*CancelRequest) ProtoMessage() {}
 
 func (x *CancelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[29]
+	mi := &file_millrace_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1997,7 +2540,7 @@ func (x *CancelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRequest.ProtoReflect.Descriptor instead.
 func (*CancelRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CancelRequest) GetAddress() string {
@@ -2024,7 +2567,7 @@ type CancelResponse struct {
 
 func (x *CancelResponse) Reset() {
 	*x = CancelResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[30]
+	mi := &file_millrace_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2036,7 +2579,7 @@ func (x *CancelResponse) String() string {
 func (*CancelResponse) ProtoMessage() {}
 
 func (x *CancelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[30]
+	mi := &file_millrace_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2049,7 +2592,7 @@ func (x *CancelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResponse.ProtoReflect.Descriptor instead.
 func (*CancelResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CancelResponse) GetMissed() []uint64 {
@@ -2070,7 +2613,7 @@ type RetryRequest struct {
 
 func (x *RetryRequest) Reset() {
 	*x = RetryRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[31]
+	mi := &file_millrace_v1_admin_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2082,7 +2625,7 @@ func (x *RetryRequest) String() string {
 func (*RetryRequest) ProtoMessage() {}
 
 func (x *RetryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[31]
+	mi := &file_millrace_v1_admin_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2095,7 +2638,7 @@ func (x *RetryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
 func (*RetryRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RetryRequest) GetAddress() string {
@@ -2123,7 +2666,7 @@ type RetryResponse struct {
 
 func (x *RetryResponse) Reset() {
 	*x = RetryResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[32]
+	mi := &file_millrace_v1_admin_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2135,7 +2678,7 @@ func (x *RetryResponse) String() string {
 func (*RetryResponse) ProtoMessage() {}
 
 func (x *RetryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[32]
+	mi := &file_millrace_v1_admin_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2148,7 +2691,7 @@ func (x *RetryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResponse.ProtoReflect.Descriptor instead.
 func (*RetryResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RetryResponse) GetRetried() uint64 {
@@ -2178,7 +2721,7 @@ type SendRequest struct {
 
 func (x *SendRequest) Reset() {
 	*x = SendRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[33]
+	mi := &file_millrace_v1_admin_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2190,7 +2733,7 @@ func (x *SendRequest) String() string {
 func (*SendRequest) ProtoMessage() {}
 
 func (x *SendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[33]
+	mi := &file_millrace_v1_admin_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2203,7 +2746,7 @@ func (x *SendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendRequest.ProtoReflect.Descriptor instead.
 func (*SendRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SendRequest) GetAddress() string {
@@ -2237,7 +2780,7 @@ type SendResponse struct {
 
 func (x *SendResponse) Reset() {
 	*x = SendResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[34]
+	mi := &file_millrace_v1_admin_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2249,7 +2792,7 @@ func (x *SendResponse) String() string {
 func (*SendResponse) ProtoMessage() {}
 
 func (x *SendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[34]
+	mi := &file_millrace_v1_admin_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2262,7 +2805,7 @@ func (x *SendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendResponse.ProtoReflect.Descriptor instead.
 func (*SendResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SendResponse) GetSent() uint64 {
@@ -2276,7 +2819,7 @@ var File_millrace_v1_admin_proto protoreflect.FileDescriptor
 
 const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x17millrace/v1/admin.proto\x12\vmillrace.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19millrace/v1/message.proto\x1a\x1amillrace/v1/topology.proto\"G\n" +
+	"\x17millrace/v1/admin.proto\x12\vmillrace.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17millrace/v1/error.proto\x1a\x19millrace/v1/message.proto\x1a\x1amillrace/v1/topology.proto\"G\n" +
 	"\x0eDeclareRequest\x125\n" +
 	"\aobjects\x18\x01 \x03(\v2\x1b.millrace.v1.TopologyObjectR\aobjects\"C\n" +
 	"\x0fDeclareResponse\x120\n" +
@@ -2406,7 +2949,57 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x122\n" +
 	"\aoffsets\x18\x03 \x01(\v2\x18.millrace.v1.OffsetRangeR\aoffsets\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x122\n" +
-	"\x06oldest\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\"z\n" +
+	"\x06oldest\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\"\x80\x03\n" +
+	"\x13StartRedriveRequest\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\tR\x02to\x12&\n" +
+	"\fmessages_max\x18\x03 \x01(\x04H\x00R\vmessagesMax\x88\x01\x01\x12.\n" +
+	"\x13messages_per_second\x18\x04 \x01(\x04R\x11messagesPerSecond\x12\x1c\n" +
+	"\adied_in\x18\x05 \x01(\tH\x01R\x06diedIn\x88\x01\x01\x126\n" +
+	"\x06reason\x18\x06 \x01(\x0e2\x19.millrace.v1.Death.ReasonH\x02R\x06reason\x88\x01\x01\x12\x1d\n" +
+	"\asubject\x18\a \x01(\tH\x03R\asubject\x88\x01\x01\x12\x17\n" +
+	"\x04note\x18\b \x01(\tH\x04R\x04note\x88\x01\x01\x12\x1c\n" +
+	"\texclusive\x18\t \x01(\bR\texclusiveB\x0f\n" +
+	"\r_messages_maxB\n" +
+	"\n" +
+	"\b_died_inB\t\n" +
+	"\a_reasonB\n" +
+	"\n" +
+	"\b_subjectB\a\n" +
+	"\x05_note\"\xbb\x03\n" +
+	"\aRedrive\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
+	"\arequest\x18\x02 \x01(\v2 .millrace.v1.StartRedriveRequestR\arequest\x120\n" +
+	"\x05state\x18\x03 \x01(\x0e2\x1a.millrace.v1.Redrive.StateR\x05state\x129\n" +
+	"\n" +
+	"started_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\x12\x14\n" +
+	"\x05total\x18\x05 \x01(\x04R\x05total\x12\x1a\n" +
+	"\bexamined\x18\x06 \x01(\x04R\bexamined\x124\n" +
+	"\atargets\x18\a \x03(\v2\x1a.millrace.v1.RedriveTargetR\atargets\x12(\n" +
+	"\x05error\x18\b \x01(\v2\x12.millrace.v1.ErrorR\x05error\"e\n" +
+	"\x05State\x12\x15\n" +
+	"\x11STATE_UNSPECIFIED\x10\x00\x12\v\n" +
+	"\aRUNNING\x10\x01\x12\x0e\n" +
+	"\n" +
+	"CANCELLING\x10\x02\x12\r\n" +
+	"\tCANCELLED\x10\x03\x12\r\n" +
+	"\tCOMPLETED\x10\x04\x12\n" +
+	"\n" +
+	"\x06FAILED\x10\x05\"g\n" +
+	"\rRedriveTarget\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
+	"\x04sent\x18\x02 \x01(\x04R\x04sent\x12(\n" +
+	"\x05error\x18\x03 \x01(\v2\x12.millrace.v1.ErrorR\x05error\"?\n" +
+	"\x13ListRedrivesRequest\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"k\n" +
+	"\x14ListRedrivesResponse\x120\n" +
+	"\bredrives\x18\x01 \x03(\v2\x14.millrace.v1.RedriveR\bredrives\x12!\n" +
+	"\fsilent_nodes\x18\x02 \x03(\tR\vsilentNodes\"&\n" +
+	"\x14CancelRedriveRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"G\n" +
+	"\x15CancelRedriveResponse\x12.\n" +
+	"\aredrive\x18\x01 \x01(\v2\x14.millrace.v1.RedriveR\aredrive\"z\n" +
 	"\fPurgeRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1b\n" +
 	"\tin_flight\x18\x14 \x01(\bR\binFlight\x12\x1b\n" +
@@ -2442,13 +3035,16 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\aDeclare\x12\x1b.millrace.v1.DeclareRequest\x1a\x1c.millrace.v1.DeclareResponse\x12A\n" +
 	"\x06Delete\x12\x1a.millrace.v1.DeleteRequest\x1a\x1b.millrace.v1.DeleteResponse\x12;\n" +
 	"\x04Bind\x12\x18.millrace.v1.BindRequest\x1a\x19.millrace.v1.BindResponse\x12A\n" +
-	"\x06Quotas\x12\x1a.millrace.v1.QuotasRequest\x1a\x1b.millrace.v1.QuotasResponse2\xc8\x02\n" +
+	"\x06Quotas\x12\x1a.millrace.v1.QuotasRequest\x1a\x1b.millrace.v1.QuotasResponse2\xbd\x04\n" +
 	"\x06Queues\x12>\n" +
 	"\x05Purge\x12\x19.millrace.v1.PurgeRequest\x1a\x1a.millrace.v1.PurgeResponse\x12>\n" +
 	"\x05Pause\x12\x19.millrace.v1.PauseRequest\x1a\x1a.millrace.v1.PauseResponse\x12A\n" +
 	"\x06Cancel\x12\x1a.millrace.v1.CancelRequest\x1a\x1b.millrace.v1.CancelResponse\x12>\n" +
 	"\x05Retry\x12\x19.millrace.v1.RetryRequest\x1a\x1a.millrace.v1.RetryResponse\x12;\n" +
-	"\x04Send\x12\x18.millrace.v1.SendRequest\x1a\x19.millrace.v1.SendResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"\x04Send\x12\x18.millrace.v1.SendRequest\x1a\x19.millrace.v1.SendResponse\x12F\n" +
+	"\fStartRedrive\x12 .millrace.v1.StartRedriveRequest\x1a\x14.millrace.v1.Redrive\x12S\n" +
+	"\fListRedrives\x12 .millrace.v1.ListRedrivesRequest\x1a!.millrace.v1.ListRedrivesResponse\x12V\n" +
+	"\rCancelRedrive\x12!.millrace.v1.CancelRedriveRequest\x1a\".millrace.v1.CancelRedriveResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
 	file_millrace_v1_admin_proto_rawDescOnce sync.Once
@@ -2462,112 +3058,137 @@ func file_millrace_v1_admin_proto_rawDescGZIP() []byte {
 	return file_millrace_v1_admin_proto_rawDescData
 }
 
-var file_millrace_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_millrace_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_millrace_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_millrace_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_millrace_v1_admin_proto_goTypes = []any{
 	(ListRequest_Kind)(0),         // 0: millrace.v1.ListRequest.Kind
-	(*DeclareRequest)(nil),        // 1: millrace.v1.DeclareRequest
-	(*DeclareResponse)(nil),       // 2: millrace.v1.DeclareResponse
-	(*Warning)(nil),               // 3: millrace.v1.Warning
-	(*DeleteRequest)(nil),         // 4: millrace.v1.DeleteRequest
-	(*DeleteResponse)(nil),        // 5: millrace.v1.DeleteResponse
-	(*BindRequest)(nil),           // 6: millrace.v1.BindRequest
-	(*QueueBinding)(nil),          // 7: millrace.v1.QueueBinding
-	(*BindResponse)(nil),          // 8: millrace.v1.BindResponse
-	(*Replay)(nil),                // 9: millrace.v1.Replay
-	(*QuotasRequest)(nil),         // 10: millrace.v1.QuotasRequest
-	(*QuotasResponse)(nil),        // 11: millrace.v1.QuotasResponse
-	(*NamespaceQuotas)(nil),       // 12: millrace.v1.NamespaceQuotas
-	(*QuotaLevel)(nil),            // 13: millrace.v1.QuotaLevel
-	(*ListRequest)(nil),           // 14: millrace.v1.ListRequest
-	(*ListResponse)(nil),          // 15: millrace.v1.ListResponse
-	(*Summary)(nil),               // 16: millrace.v1.Summary
-	(*QueueStats)(nil),            // 17: millrace.v1.QueueStats
-	(*RemovedMessages)(nil),       // 18: millrace.v1.RemovedMessages
-	(*TopicStats)(nil),            // 19: millrace.v1.TopicStats
-	(*DescribeRequest)(nil),       // 20: millrace.v1.DescribeRequest
-	(*DescribeResponse)(nil),      // 21: millrace.v1.DescribeResponse
-	(*QueueCondition)(nil),        // 22: millrace.v1.QueueCondition
-	(*ConsumerInfo)(nil),          // 23: millrace.v1.ConsumerInfo
-	(*BindingInfo)(nil),           // 24: millrace.v1.BindingInfo
-	(*PartitionInfo)(nil),         // 25: millrace.v1.PartitionInfo
-	(*PurgeRequest)(nil),          // 26: millrace.v1.PurgeRequest
-	(*PurgeResponse)(nil),         // 27: millrace.v1.PurgeResponse
-	(*PauseRequest)(nil),          // 28: millrace.v1.PauseRequest
-	(*PauseResponse)(nil),         // 29: millrace.v1.PauseResponse
-	(*CancelRequest)(nil),         // 30: millrace.v1.CancelRequest
-	(*CancelResponse)(nil),        // 31: millrace.v1.CancelResponse
-	(*RetryRequest)(nil),          // 32: millrace.v1.RetryRequest
-	(*RetryResponse)(nil),         // 33: millrace.v1.RetryResponse
-	(*SendRequest)(nil),           // 34: millrace.v1.SendRequest
-	(*SendResponse)(nil),          // 35: millrace.v1.SendResponse
-	(*TopologyObject)(nil),        // 36: millrace.v1.TopologyObject
-	(*Binding)(nil),               // 37: millrace.v1.Binding
-	(DeclaredBy)(0),               // 38: millrace.v1.DeclaredBy
-	(*timestamppb.Timestamp)(nil), // 39: google.protobuf.Timestamp
-	(Paused)(0),                   // 40: millrace.v1.Paused
-	(*OffsetRange)(nil),           // 41: millrace.v1.OffsetRange
+	(Redrive_State)(0),            // 1: millrace.v1.Redrive.State
+	(*DeclareRequest)(nil),        // 2: millrace.v1.DeclareRequest
+	(*DeclareResponse)(nil),       // 3: millrace.v1.DeclareResponse
+	(*Warning)(nil),               // 4: millrace.v1.Warning
+	(*DeleteRequest)(nil),         // 5: millrace.v1.DeleteRequest
+	(*DeleteResponse)(nil),        // 6: millrace.v1.DeleteResponse
+	(*BindRequest)(nil),           // 7: millrace.v1.BindRequest
+	(*QueueBinding)(nil),          // 8: millrace.v1.QueueBinding
+	(*BindResponse)(nil),          // 9: millrace.v1.BindResponse
+	(*Replay)(nil),                // 10: millrace.v1.Replay
+	(*QuotasRequest)(nil),         // 11: millrace.v1.QuotasRequest
+	(*QuotasResponse)(nil),        // 12: millrace.v1.QuotasResponse
+	(*NamespaceQuotas)(nil),       // 13: millrace.v1.NamespaceQuotas
+	(*QuotaLevel)(nil),            // 14: millrace.v1.QuotaLevel
+	(*ListRequest)(nil),           // 15: millrace.v1.ListRequest
+	(*ListResponse)(nil),          // 16: millrace.v1.ListResponse
+	(*Summary)(nil),               // 17: millrace.v1.Summary
+	(*QueueStats)(nil),            // 18: millrace.v1.QueueStats
+	(*RemovedMessages)(nil),       // 19: millrace.v1.RemovedMessages
+	(*TopicStats)(nil),            // 20: millrace.v1.TopicStats
+	(*DescribeRequest)(nil),       // 21: millrace.v1.DescribeRequest
+	(*DescribeResponse)(nil),      // 22: millrace.v1.DescribeResponse
+	(*QueueCondition)(nil),        // 23: millrace.v1.QueueCondition
+	(*ConsumerInfo)(nil),          // 24: millrace.v1.ConsumerInfo
+	(*BindingInfo)(nil),           // 25: millrace.v1.BindingInfo
+	(*PartitionInfo)(nil),         // 26: millrace.v1.PartitionInfo
+	(*StartRedriveRequest)(nil),   // 27: millrace.v1.StartRedriveRequest
+	(*Redrive)(nil),               // 28: millrace.v1.Redrive
+	(*RedriveTarget)(nil),         // 29: millrace.v1.RedriveTarget
+	(*ListRedrivesRequest)(nil),   // 30: millrace.v1.ListRedrivesRequest
+	(*ListRedrivesResponse)(nil),  // 31: millrace.v1.ListRedrivesResponse
+	(*CancelRedriveRequest)(nil),  // 32: millrace.v1.CancelRedriveRequest
+	(*CancelRedriveResponse)(nil), // 33: millrace.v1.CancelRedriveResponse
+	(*PurgeRequest)(nil),          // 34: millrace.v1.PurgeRequest
+	(*PurgeResponse)(nil),         // 35: millrace.v1.PurgeResponse
+	(*PauseRequest)(nil),          // 36: millrace.v1.PauseRequest
+	(*PauseResponse)(nil),         // 37: millrace.v1.PauseResponse
+	(*CancelRequest)(nil),         // 38: millrace.v1.CancelRequest
+	(*CancelResponse)(nil),        // 39: millrace.v1.CancelResponse
+	(*RetryRequest)(nil),          // 40: millrace.v1.RetryRequest
+	(*RetryResponse)(nil),         // 41: millrace.v1.RetryResponse
+	(*SendRequest)(nil),           // 42: millrace.v1.SendRequest
+	(*SendResponse)(nil),          // 43: millrace.v1.SendResponse
+	(*TopologyObject)(nil),        // 44: millrace.v1.TopologyObject
+	(*Binding)(nil),               // 45: millrace.v1.Binding
+	(DeclaredBy)(0),               // 46: millrace.v1.DeclaredBy
+	(*timestamppb.Timestamp)(nil), // 47: google.protobuf.Timestamp
+	(Paused)(0),                   // 48: millrace.v1.Paused
+	(*OffsetRange)(nil),           // 49: millrace.v1.OffsetRange
+	(Death_Reason)(0),             // 50: millrace.v1.Death.Reason
+	(*Error)(nil),                 // 51: millrace.v1.Error
 }
 var file_millrace_v1_admin_proto_depIdxs = []int32{
-	36, // 0: millrace.v1.DeclareRequest.objects:type_name -> millrace.v1.TopologyObject
-	3,  // 1: millrace.v1.DeclareResponse.warnings:type_name -> millrace.v1.Warning
-	7,  // 2: millrace.v1.BindRequest.bindings:type_name -> millrace.v1.QueueBinding
-	7,  // 3: millrace.v1.BindRequest.removed:type_name -> millrace.v1.QueueBinding
-	37, // 4: millrace.v1.QueueBinding.binding:type_name -> millrace.v1.Binding
-	3,  // 5: millrace.v1.BindResponse.warnings:type_name -> millrace.v1.Warning
-	9,  // 6: millrace.v1.BindResponse.replays:type_name -> millrace.v1.Replay
-	12, // 7: millrace.v1.QuotasResponse.namespaces:type_name -> millrace.v1.NamespaceQuotas
-	13, // 8: millrace.v1.NamespaceQuotas.bytes:type_name -> millrace.v1.QuotaLevel
-	13, // 9: millrace.v1.NamespaceQuotas.messages_per_second:type_name -> millrace.v1.QuotaLevel
-	13, // 10: millrace.v1.NamespaceQuotas.connections:type_name -> millrace.v1.QuotaLevel
+	44, // 0: millrace.v1.DeclareRequest.objects:type_name -> millrace.v1.TopologyObject
+	4,  // 1: millrace.v1.DeclareResponse.warnings:type_name -> millrace.v1.Warning
+	8,  // 2: millrace.v1.BindRequest.bindings:type_name -> millrace.v1.QueueBinding
+	8,  // 3: millrace.v1.BindRequest.removed:type_name -> millrace.v1.QueueBinding
+	45, // 4: millrace.v1.QueueBinding.binding:type_name -> millrace.v1.Binding
+	4,  // 5: millrace.v1.BindResponse.warnings:type_name -> millrace.v1.Warning
+	10, // 6: millrace.v1.BindResponse.replays:type_name -> millrace.v1.Replay
+	13, // 7: millrace.v1.QuotasResponse.namespaces:type_name -> millrace.v1.NamespaceQuotas
+	14, // 8: millrace.v1.NamespaceQuotas.bytes:type_name -> millrace.v1.QuotaLevel
+	14, // 9: millrace.v1.NamespaceQuotas.messages_per_second:type_name -> millrace.v1.QuotaLevel
+	14, // 10: millrace.v1.NamespaceQuotas.connections:type_name -> millrace.v1.QuotaLevel
 	0,  // 11: millrace.v1.ListRequest.kind:type_name -> millrace.v1.ListRequest.Kind
-	16, // 12: millrace.v1.ListResponse.items:type_name -> millrace.v1.Summary
-	17, // 13: millrace.v1.Summary.queue:type_name -> millrace.v1.QueueStats
-	19, // 14: millrace.v1.Summary.topic:type_name -> millrace.v1.TopicStats
-	38, // 15: millrace.v1.Summary.declared_by:type_name -> millrace.v1.DeclaredBy
-	37, // 16: millrace.v1.Summary.client_bindings:type_name -> millrace.v1.Binding
-	36, // 17: millrace.v1.Summary.declared:type_name -> millrace.v1.TopologyObject
-	39, // 18: millrace.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
-	18, // 19: millrace.v1.QueueStats.removed:type_name -> millrace.v1.RemovedMessages
-	16, // 20: millrace.v1.DescribeResponse.summary:type_name -> millrace.v1.Summary
-	36, // 21: millrace.v1.DescribeResponse.declared:type_name -> millrace.v1.TopologyObject
-	23, // 22: millrace.v1.DescribeResponse.consumers:type_name -> millrace.v1.ConsumerInfo
-	24, // 23: millrace.v1.DescribeResponse.bindings:type_name -> millrace.v1.BindingInfo
-	25, // 24: millrace.v1.DescribeResponse.partitions:type_name -> millrace.v1.PartitionInfo
-	22, // 25: millrace.v1.DescribeResponse.condition:type_name -> millrace.v1.QueueCondition
-	37, // 26: millrace.v1.DescribeResponse.declared_bindings:type_name -> millrace.v1.Binding
-	3,  // 27: millrace.v1.DescribeResponse.warnings:type_name -> millrace.v1.Warning
-	40, // 28: millrace.v1.QueueCondition.paused:type_name -> millrace.v1.Paused
-	41, // 29: millrace.v1.PartitionInfo.offsets:type_name -> millrace.v1.OffsetRange
-	39, // 30: millrace.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
-	40, // 31: millrace.v1.PauseRequest.paused:type_name -> millrace.v1.Paused
-	14, // 32: millrace.v1.Admin.List:input_type -> millrace.v1.ListRequest
-	20, // 33: millrace.v1.Admin.Describe:input_type -> millrace.v1.DescribeRequest
-	1,  // 34: millrace.v1.Admin.Declare:input_type -> millrace.v1.DeclareRequest
-	4,  // 35: millrace.v1.Admin.Delete:input_type -> millrace.v1.DeleteRequest
-	6,  // 36: millrace.v1.Admin.Bind:input_type -> millrace.v1.BindRequest
-	10, // 37: millrace.v1.Admin.Quotas:input_type -> millrace.v1.QuotasRequest
-	26, // 38: millrace.v1.Queues.Purge:input_type -> millrace.v1.PurgeRequest
-	28, // 39: millrace.v1.Queues.Pause:input_type -> millrace.v1.PauseRequest
-	30, // 40: millrace.v1.Queues.Cancel:input_type -> millrace.v1.CancelRequest
-	32, // 41: millrace.v1.Queues.Retry:input_type -> millrace.v1.RetryRequest
-	34, // 42: millrace.v1.Queues.Send:input_type -> millrace.v1.SendRequest
-	15, // 43: millrace.v1.Admin.List:output_type -> millrace.v1.ListResponse
-	21, // 44: millrace.v1.Admin.Describe:output_type -> millrace.v1.DescribeResponse
-	2,  // 45: millrace.v1.Admin.Declare:output_type -> millrace.v1.DeclareResponse
-	5,  // 46: millrace.v1.Admin.Delete:output_type -> millrace.v1.DeleteResponse
-	8,  // 47: millrace.v1.Admin.Bind:output_type -> millrace.v1.BindResponse
-	11, // 48: millrace.v1.Admin.Quotas:output_type -> millrace.v1.QuotasResponse
-	27, // 49: millrace.v1.Queues.Purge:output_type -> millrace.v1.PurgeResponse
-	29, // 50: millrace.v1.Queues.Pause:output_type -> millrace.v1.PauseResponse
-	31, // 51: millrace.v1.Queues.Cancel:output_type -> millrace.v1.CancelResponse
-	33, // 52: millrace.v1.Queues.Retry:output_type -> millrace.v1.RetryResponse
-	35, // 53: millrace.v1.Queues.Send:output_type -> millrace.v1.SendResponse
-	43, // [43:54] is the sub-list for method output_type
-	32, // [32:43] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	17, // 12: millrace.v1.ListResponse.items:type_name -> millrace.v1.Summary
+	18, // 13: millrace.v1.Summary.queue:type_name -> millrace.v1.QueueStats
+	20, // 14: millrace.v1.Summary.topic:type_name -> millrace.v1.TopicStats
+	46, // 15: millrace.v1.Summary.declared_by:type_name -> millrace.v1.DeclaredBy
+	45, // 16: millrace.v1.Summary.client_bindings:type_name -> millrace.v1.Binding
+	44, // 17: millrace.v1.Summary.declared:type_name -> millrace.v1.TopologyObject
+	47, // 18: millrace.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
+	19, // 19: millrace.v1.QueueStats.removed:type_name -> millrace.v1.RemovedMessages
+	17, // 20: millrace.v1.DescribeResponse.summary:type_name -> millrace.v1.Summary
+	44, // 21: millrace.v1.DescribeResponse.declared:type_name -> millrace.v1.TopologyObject
+	24, // 22: millrace.v1.DescribeResponse.consumers:type_name -> millrace.v1.ConsumerInfo
+	25, // 23: millrace.v1.DescribeResponse.bindings:type_name -> millrace.v1.BindingInfo
+	26, // 24: millrace.v1.DescribeResponse.partitions:type_name -> millrace.v1.PartitionInfo
+	23, // 25: millrace.v1.DescribeResponse.condition:type_name -> millrace.v1.QueueCondition
+	45, // 26: millrace.v1.DescribeResponse.declared_bindings:type_name -> millrace.v1.Binding
+	4,  // 27: millrace.v1.DescribeResponse.warnings:type_name -> millrace.v1.Warning
+	48, // 28: millrace.v1.QueueCondition.paused:type_name -> millrace.v1.Paused
+	49, // 29: millrace.v1.PartitionInfo.offsets:type_name -> millrace.v1.OffsetRange
+	47, // 30: millrace.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
+	50, // 31: millrace.v1.StartRedriveRequest.reason:type_name -> millrace.v1.Death.Reason
+	27, // 32: millrace.v1.Redrive.request:type_name -> millrace.v1.StartRedriveRequest
+	1,  // 33: millrace.v1.Redrive.state:type_name -> millrace.v1.Redrive.State
+	47, // 34: millrace.v1.Redrive.started_at:type_name -> google.protobuf.Timestamp
+	29, // 35: millrace.v1.Redrive.targets:type_name -> millrace.v1.RedriveTarget
+	51, // 36: millrace.v1.Redrive.error:type_name -> millrace.v1.Error
+	51, // 37: millrace.v1.RedriveTarget.error:type_name -> millrace.v1.Error
+	28, // 38: millrace.v1.ListRedrivesResponse.redrives:type_name -> millrace.v1.Redrive
+	28, // 39: millrace.v1.CancelRedriveResponse.redrive:type_name -> millrace.v1.Redrive
+	48, // 40: millrace.v1.PauseRequest.paused:type_name -> millrace.v1.Paused
+	15, // 41: millrace.v1.Admin.List:input_type -> millrace.v1.ListRequest
+	21, // 42: millrace.v1.Admin.Describe:input_type -> millrace.v1.DescribeRequest
+	2,  // 43: millrace.v1.Admin.Declare:input_type -> millrace.v1.DeclareRequest
+	5,  // 44: millrace.v1.Admin.Delete:input_type -> millrace.v1.DeleteRequest
+	7,  // 45: millrace.v1.Admin.Bind:input_type -> millrace.v1.BindRequest
+	11, // 46: millrace.v1.Admin.Quotas:input_type -> millrace.v1.QuotasRequest
+	34, // 47: millrace.v1.Queues.Purge:input_type -> millrace.v1.PurgeRequest
+	36, // 48: millrace.v1.Queues.Pause:input_type -> millrace.v1.PauseRequest
+	38, // 49: millrace.v1.Queues.Cancel:input_type -> millrace.v1.CancelRequest
+	40, // 50: millrace.v1.Queues.Retry:input_type -> millrace.v1.RetryRequest
+	42, // 51: millrace.v1.Queues.Send:input_type -> millrace.v1.SendRequest
+	27, // 52: millrace.v1.Queues.StartRedrive:input_type -> millrace.v1.StartRedriveRequest
+	30, // 53: millrace.v1.Queues.ListRedrives:input_type -> millrace.v1.ListRedrivesRequest
+	32, // 54: millrace.v1.Queues.CancelRedrive:input_type -> millrace.v1.CancelRedriveRequest
+	16, // 55: millrace.v1.Admin.List:output_type -> millrace.v1.ListResponse
+	22, // 56: millrace.v1.Admin.Describe:output_type -> millrace.v1.DescribeResponse
+	3,  // 57: millrace.v1.Admin.Declare:output_type -> millrace.v1.DeclareResponse
+	6,  // 58: millrace.v1.Admin.Delete:output_type -> millrace.v1.DeleteResponse
+	9,  // 59: millrace.v1.Admin.Bind:output_type -> millrace.v1.BindResponse
+	12, // 60: millrace.v1.Admin.Quotas:output_type -> millrace.v1.QuotasResponse
+	35, // 61: millrace.v1.Queues.Purge:output_type -> millrace.v1.PurgeResponse
+	37, // 62: millrace.v1.Queues.Pause:output_type -> millrace.v1.PauseResponse
+	39, // 63: millrace.v1.Queues.Cancel:output_type -> millrace.v1.CancelResponse
+	41, // 64: millrace.v1.Queues.Retry:output_type -> millrace.v1.RetryResponse
+	43, // 65: millrace.v1.Queues.Send:output_type -> millrace.v1.SendResponse
+	28, // 66: millrace.v1.Queues.StartRedrive:output_type -> millrace.v1.Redrive
+	31, // 67: millrace.v1.Queues.ListRedrives:output_type -> millrace.v1.ListRedrivesResponse
+	33, // 68: millrace.v1.Queues.CancelRedrive:output_type -> millrace.v1.CancelRedriveResponse
+	55, // [55:69] is the sub-list for method output_type
+	41, // [41:55] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_millrace_v1_admin_proto_init() }
@@ -2575,6 +3196,7 @@ func file_millrace_v1_admin_proto_init() {
 	if File_millrace_v1_admin_proto != nil {
 		return
 	}
+	file_millrace_v1_error_proto_init()
 	file_millrace_v1_message_proto_init()
 	file_millrace_v1_topology_proto_init()
 	file_millrace_v1_admin_proto_msgTypes[8].OneofWrappers = []any{}
@@ -2583,13 +3205,14 @@ func file_millrace_v1_admin_proto_init() {
 		(*Summary_Queue)(nil),
 		(*Summary_Topic)(nil),
 	}
+	file_millrace_v1_admin_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_admin_proto_rawDesc), len(file_millrace_v1_admin_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   35,
+			NumEnums:      2,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -492,7 +492,8 @@ type ConsumeOpen struct {
 	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
 	// Name of the consumer, shown to people by `describe`. At most 128 bytes.
 	Consumer string `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
-	// The session to resume after a lost connection; empty for a new session.
+	// The session to resume after a lost connection; empty for a new session. Where rights are
+	// enforced, only the user who has opened a session can resume it.
 	Session []byte `protobuf:"bytes,3,opt,name=session,proto3" json:"session,omitempty"`
 	// When resuming: tags of the deliveries that the client still has, at most 10000. The session's
 	// other deliveries are sent again, with the same tags.
@@ -760,7 +761,8 @@ func (x *Settlement) GetLease() *durationpb.Duration {
 type SettleBatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Chosen by the client, and repeated in `SettleResults`.
-	Sequence      uint64        `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	Sequence uint64 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// Tags of other queues than that of the session are refused with INVALID_TAG.
 	Settlements   []*Settlement `protobuf:"bytes,2,rep,name=settlements,proto3" json:"settlements,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1474,9 +1476,10 @@ func (x *ReceiveResponse) GetDeliveries() []*Delivery {
 }
 
 type SettleRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	Settlements   []*Settlement          `protobuf:"bytes,2,rep,name=settlements,proto3" json:"settlements,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The queue of all tags; may be empty. The caller needs the right `consume` at the queue of each tag.
+	Address       string        `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Settlements   []*Settlement `protobuf:"bytes,2,rep,name=settlements,proto3" json:"settlements,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1693,13 +1696,15 @@ func (x *PeekResponse) GetNext() uint64 {
 }
 
 type PeekedMessage struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Message       *Message               `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
-	Offset        uint64                 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
-	State         PeekedMessage_State    `protobuf:"varint,3,opt,name=state,proto3,enum=millrace.v1.PeekedMessage_State" json:"state,omitempty"`
-	Attempts      uint32                 `protobuf:"varint,4,opt,name=attempts,proto3" json:"attempts,omitempty"`
-	Acquired      uint32                 `protobuf:"varint,5,opt,name=acquired,proto3" json:"acquired,omitempty"`
-	EnqueuedAt    *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=enqueued_at,json=enqueuedAt,proto3" json:"enqueued_at,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Message    *Message               `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
+	Offset     uint64                 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	State      PeekedMessage_State    `protobuf:"varint,3,opt,name=state,proto3,enum=millrace.v1.PeekedMessage_State" json:"state,omitempty"`
+	Attempts   uint32                 `protobuf:"varint,4,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	Acquired   uint32                 `protobuf:"varint,5,opt,name=acquired,proto3" json:"acquired,omitempty"`
+	EnqueuedAt *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=enqueued_at,json=enqueuedAt,proto3" json:"enqueued_at,omitempty"`
+	// Of a parked message: what its last consumer said. Needs feature level 4.
+	Note          string `protobuf:"bytes,60,opt,name=note,proto3" json:"note,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1774,6 +1779,13 @@ func (x *PeekedMessage) GetEnqueuedAt() *timestamppb.Timestamp {
 		return x.EnqueuedAt
 	}
 	return nil
+}
+
+func (x *PeekedMessage) GetNote() string {
+	if x != nil {
+		return x.Note
+	}
+	return ""
 }
 
 var File_millrace_v1_consumer_proto protoreflect.FileDescriptor
@@ -1894,7 +1906,7 @@ const file_millrace_v1_consumer_proto_rawDesc = "" +
 	"\fPeekResponse\x126\n" +
 	"\bmessages\x18\x01 \x03(\v2\x1a.millrace.v1.PeekedMessageR\bmessages\x12\x17\n" +
 	"\x04next\x18\x02 \x01(\x04H\x00R\x04next\x88\x01\x01B\a\n" +
-	"\x05_next\"\xef\x02\n" +
+	"\x05_next\"\x83\x03\n" +
 	"\rPeekedMessage\x12.\n" +
 	"\amessage\x18\x01 \x01(\v2\x14.millrace.v1.MessageR\amessage\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x126\n" +
@@ -1902,7 +1914,8 @@ const file_millrace_v1_consumer_proto_rawDesc = "" +
 	"\battempts\x18\x04 \x01(\rR\battempts\x12\x1a\n" +
 	"\bacquired\x18\x05 \x01(\rR\bacquired\x12;\n" +
 	"\venqueued_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"enqueuedAt\"i\n" +
+	"enqueuedAt\x12\x12\n" +
+	"\x04note\x18< \x01(\tR\x04note\"i\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05READY\x10\x01\x12\r\n" +

@@ -1,0 +1,61 @@
+//! Tests that a front chooses how long its calls wait for a leader.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::future::join_all;
+use millrace_cluster::{Acknowledge, Caller, Entries, LeaderWait, Partitioning, Publish};
+use millrace_types::{ErrorCode, Refusal};
+use serde_json::json;
+
+use crate::elsewhere::{QUEUE, declared, founders, routing};
+use crate::sqs::{ORDERS, done, listening};
+use crate::support::*;
+
+async fn publish(node: &Node, caller: Caller) -> Result<(), Refusal> {
+    let publish = Publish {
+        address: QUEUE.parse().unwrap(),
+        entries: Entries::new(vec![message("a")], Vec::new())?,
+        partitioning: Partitioning::ByKey,
+        acknowledge: Acknowledge::AsDeclared,
+    };
+    let mut results = node.running().cluster().publish(&caller, publish).await;
+    results.remove(0).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_patient_call_outlasts_a_time_without_leaders_and_others_are_refused() {
+    let mut nodes = declared(founders(listening).await).await;
+    let last = nodes.remove(0);
+    join_all(nodes.iter_mut().map(Node::stop)).await;
+    eventually("no shard has a leader", || async {
+        routing(&last).await.leaders.is_empty()
+    })
+    .await;
+    let patient = Caller::anyone().awaiting_leader(LeaderWait::UNTIL_DEADLINE.at_least_once());
+    {
+        let mut waiting = pin!(publish(&last, patient.clone()));
+        let mut sending = pin!(done(
+            &last,
+            "SendMessage",
+            json!({"QueueUrl": ORDERS, "MessageBody": "b"})
+        ));
+        let refusals = async {
+            for caller in [Caller::anyone(), patient.within(Duration::from_secs(1))] {
+                let refusal = publish(&last, caller).await.unwrap_err();
+                assert_eq!(refusal.code, ErrorCode::NotLeader);
+            }
+        };
+        tokio::select! {
+            ended = &mut waiting => panic!("the call has not waited: {ended:?}"),
+            ended = &mut sending => panic!("the request has not waited: {ended}"),
+            () = within(refusals) => {}
+        }
+
+        join_all(nodes.iter_mut().map(Node::start_again)).await;
+
+        within(waiting).await.unwrap();
+    }
+    nodes.push(last);
+    join_all(nodes.iter_mut().map(Node::stop)).await;
+}
