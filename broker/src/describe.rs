@@ -20,7 +20,7 @@ use crate::json::time;
 use crate::list::{ListFormat, declared_by, state, summary};
 use crate::table::{age, bytes, table};
 use crate::target::Target;
-use crate::{call, output};
+use crate::{call, output, terminal};
 
 /// Options of `millrace describe`.
 #[derive(Debug, clap::Args)]
@@ -51,6 +51,8 @@ struct FieldTable(String);
 
 impl FieldTable {
     fn add(&mut self, name: &str, value: impl std::fmt::Display) {
+        let value = value.to_string();
+        let value = terminal::inline(&value);
         // Writing to a string cannot fail.
         writeln!(self.0, "{:<24}{value}", format!("{name}:")).ok();
     }

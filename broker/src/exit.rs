@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use millrace_client::{Code, Error};
 
-use crate::tell;
+use crate::{tell, terminal};
 
 /// Text at the end of `--help` of every command that calls a server, because scripts depend on the
 /// exit codes.
@@ -137,6 +137,7 @@ impl Failure {
             REFUSED
         };
         let (doing, error) = (doing.to_string(), error.to_string());
+        let error = terminal::inline(&error).into_owned();
         // Most errors of the server already name the object.
         let text = if error.contains(&doing) {
             error

@@ -45,6 +45,9 @@ pub(crate) fn peeked(peeked: &Peeked) -> Value {
     let mut object = Map::new();
     object.insert("offset".into(), peeked.offset.into());
     object.insert("state".into(), peeked.state.as_str_name().into());
+    if !peeked.note.is_empty() {
+        object.insert("note".into(), peeked.note.as_str().into());
+    }
     content(&mut object, &peeked.message);
     object.insert("attempts".into(), peeked.attempts.into());
     object.insert("acquired".into(), peeked.acquired.into());

@@ -31,6 +31,7 @@ mod stdout;
 mod table;
 mod target;
 mod tell;
+mod terminal;
 mod topology;
 
 pub use cli::main;

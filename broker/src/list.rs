@@ -71,7 +71,19 @@ pub async fn as_json(admin: &Admin) -> Result<Value, Error> {
 pub async fn all(admin: &Admin, url: &str) -> Result<(), Failure> {
     let items = admin.list(Kind::Unspecified, "").await;
     let items = items.map_err(|error| Failure::call("cannot list", url, &error))?;
+    warn_of_missing_figures(&items);
     print(&items, "")
+}
+
+fn warn_of_missing_figures(items: &[Summary]) {
+    let missing = items.iter().filter(|item| item.stats.is_none()).count();
+    if missing > 0 {
+        tell::line(format_args!(
+            "warning: no figures for {missing} of {}: their shards have no leader, or do not know \
+             them yet; see `millrace shards`",
+            items.len()
+        ));
+    }
 }
 
 /// Runs `millrace list`.
@@ -89,6 +101,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     };
     let items = client.admin().list(kind, namespace).await;
     let items = items.map_err(|error| Failure::call("cannot list", client.url(), &error))?;
+    warn_of_missing_figures(&items);
     if args.output == ListFormat::Json {
         let items: Vec<Value> = items.iter().map(summary).collect();
         return output::text(&format!("{:#}", Value::Array(items)));
@@ -115,10 +128,11 @@ fn tables(items: &[Summary]) -> String {
         match &item.stats {
             Some(Stats::Queue(stats)) => queues.push(queue_row(item, stats)),
             Some(Stats::Topic(stats)) => topics.push(topic_row(item, stats)),
-            None => {}
+            None if item.address.starts_with("topic/") => topics.push(bare_row(item, TOPIC.len())),
+            None => queues.push(bare_row(item, QUEUE.len())),
         }
     }
-    const QUEUE: [&str; 9] = [
+    const QUEUE: [&str; 10] = [
         "QUEUE",
         "STATE",
         "READY",
@@ -128,6 +142,7 @@ fn tables(items: &[Summary]) -> String {
         "BYTES",
         "OLDEST",
         "CONSUMERS",
+        "PARKED",
     ];
     const TOPIC: [&str; 5] = ["TOPIC", "STATE", "PARTITIONS", "MESSAGES", "BYTES"];
     let mut texts = Vec::new();
@@ -146,12 +161,20 @@ fn queue_row(item: &Summary, stats: &QueueStats) -> Vec<String> {
         state(item).to_owned(),
         stats.ready.to_string(),
         stats.in_flight.to_string(),
-        stats.delayed.to_string(),
+        stats.delayed.saturating_sub(stats.parked).to_string(),
         (stats.dead_lettered + stats.dying).to_string(),
         bytes(stats.bytes),
         age(stats.oldest),
         stats.consumers.to_string(),
+        stats.parked.to_string(),
     ]
+}
+
+/// The row of a queue or topic whose figures are not known.
+fn bare_row(item: &Summary, columns: usize) -> Vec<String> {
+    let mut row = vec![item.address.clone(), "Unavailable".to_owned()];
+    row.resize(columns, "?".to_owned());
+    row
 }
 
 fn topic_row(item: &Summary, stats: &TopicStats) -> Vec<String> {
@@ -212,4 +235,22 @@ pub(crate) fn summary(item: &Summary) -> Value {
         None => {}
     }
     value
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_or_topic_without_figures_is_listed() {
+        let items = ["queue/a/b", "topic/a/c"].map(|address| Summary {
+            address: address.to_owned(),
+            ..Summary::default()
+        });
+        let text = tables(&items);
+        let rows = text.lines().map(|it| it.split_whitespace().collect());
+        let rows: Vec<Vec<_>> = rows.collect();
+        assert_eq!(rows[1][..3], ["queue/a/b", "Unavailable", "?"]);
+        assert_eq!(rows[4], ["topic/a/c", "Unavailable", "?", "?", "?"]);
+    }
 }

@@ -1,15 +1,15 @@
 //! `millrace publish`: sends stdin as one message, or each of its lines as a message. Each message
 //! is stored once, even if the broker restarts in between.
 
+mod tally;
+
 use std::time::{Duration, SystemTime};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use indicatif::{ProgressBar, ProgressStyle};
 use millrace_client::{
-    Ack, Applied, Durability, Error, Header, Message, PublisherOptions, text_header,
+    Ack, Applied, Durability, Error, Header, Message, Publisher, PublisherOptions, text_header,
 };
-use millrace_types::Address;
 
 use crate::cli::duration;
 use crate::connection::Connection;
@@ -18,17 +18,14 @@ use crate::interrupt::Interrupts;
 use crate::json::path::{self, Path};
 use crate::json::raw::Raw;
 use crate::target::Target;
-use crate::{call, input, json, tell};
+use crate::{call, input, json};
+use tally::PublishTally;
 
 /// Upper bound for messages without an outcome. It limits the memory for their handles.
 const PENDING_MAX: usize = 100_000;
-/// Number of errors that are printed. Further ones are only counted.
-const ERRORS_TOLD_MAX: u64 = 10;
 /// Upper bound for a message as JSON: a byte of the payload can take up to six characters, and the
 /// rest is for the other fields.
 const JSON_BYTES_MAX: usize = 7 * input::MESSAGE_BYTES_MAX;
-/// Shortest time between two updates of the progress display.
-const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
 /// Options of `millrace publish`.
 #[derive(Debug, clap::Args)]
@@ -94,6 +91,11 @@ pub(crate) struct Args {
     /// When a message counts as sent [default: as the queue or topic declares]
     #[arg(long, value_name = "WHEN", value_enum)]
     acknowledge: Option<Acknowledge>,
+    /// Print the offset of each stored message, as `millrace cancel` takes it. Before it stand the
+    /// number of the line, if stdin has a message on each, and the partition of a topic. Waits
+    /// until the messages are on disk
+    #[arg(long, conflicts_with = "acknowledge")]
+    print_offsets: bool,
     /// How long to keep trying while the server cannot be reached
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     timeout: Duration,
@@ -105,7 +107,8 @@ enum InputFormat {
     /// The payload only
     Raw,
     /// Messages as `consume --format json` writes them, one per line: payload, key, subject,
-    /// headers and properties are sent again; dedup id and cause of death are not
+    /// headers and properties are sent again; dedup id and cause of death are not. Empty lines
+    /// are skipped
     Json,
 }
 
@@ -139,8 +142,10 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     args.check()?;
     let client = args.connection.client()?;
     let address = call::reach(&client, &args.target, args.timeout).await?;
+    // Only a message that is on disk has an offset.
+    let synced = args.print_offsets.then_some(Acknowledge::Synced);
     let options = PublisherOptions {
-        acknowledge: args.acknowledge.map(Durability::from),
+        acknowledge: args.acknowledge.or(synced).map(Durability::from),
         give_up_after: Some(args.timeout),
         ..PublisherOptions::default()
     };
@@ -149,17 +154,39 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         None => client.publisher(address.to_string(), options),
     };
     let mut tally = PublishTally::new(&address);
+    if args.print_offsets {
+        tally.print_offsets();
+    }
     let read = if args.lines || (args.format == InputFormat::Json && args.message.is_none()) {
+        // A user who may only publish cannot find out whether the queue keeps the order of keys.
+        let publisher = match address.is_queue() {
+            true => publisher.stopping_keys(),
+            false => publisher,
+        };
         lines(&args, &publisher, &mut tally).await
     } else {
         let payload = match &args.message {
             Some(text) => text.clone().into_bytes(),
             None => input::whole().map_err(|error| Failure::local("cannot read stdin", &error))?,
         };
+        if args.drops_dedup_id(&payload) {
+            tally.dropped_dedup_id();
+        }
         let outcome = match message(&args, payload) {
             Ok(message) => publisher.publish(message).await,
             Err(error) => Err(error),
         };
+        if let Ok(Ack {
+            offset: Some(offset),
+            ..
+        }) = outcome
+            && args.delay.is_some()
+            && address.is_queue()
+        {
+            tally.note(&format!(
+                "to take it back: millrace cancel {address} {offset}"
+            ));
+        }
         tally.count(None, outcome);
         Ok(())
     };
@@ -168,7 +195,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 
 async fn lines(
     args: &Args,
-    publisher: &millrace_client::Publisher,
+    publisher: &Publisher,
     tally: &mut PublishTally,
 ) -> Result<(), Failure> {
     let mut interrupts = Interrupts::listen()?;
@@ -210,6 +237,12 @@ async fn lines(
                         continue;
                     }
                 };
+                if args.format == InputFormat::Json && line.trim_ascii().is_empty() {
+                    continue;
+                }
+                if args.drops_dedup_id(&line) {
+                    tally.dropped_dedup_id();
+                }
                 let sent = match message(args, line) {
                     Ok(message) => publisher.send(&message).await,
                     Err(error) => Err(error),
@@ -237,6 +270,14 @@ impl Args {
         self.complete(&mut message);
         millrace_server::check_message(&message)
             .map_err(|refusal| Failure::failed(format_args!("nothing was sent: {refusal}")))
+    }
+
+    /// True if an input has a dedup id that is not sent, and no option gives the message another.
+    fn drops_dedup_id(&self, input: &[u8]) -> bool {
+        self.format == InputFormat::Json
+            && self.dedup_id.is_none()
+            && self.json_dedup_id.is_none()
+            && json::message::has_dedup_id(input)
     }
 
     /// Adds the fields that the options set for all messages.
@@ -319,125 +360,5 @@ fn unfit(reason: &str, message: String) -> Error {
         retry_after: None,
         code: millrace_client::Code::InvalidArgument,
         metadata: Default::default(),
-    }
-}
-
-/// Whether the server would refuse all further messages for the same reason.
-fn concerns_all(error: &Error) -> bool {
-    use millrace_client::Code;
-    const REASONS: [&str; 3] = ["WRONG_KIND", "ORPHANED", "WRONG_CLUSTER"];
-    // Further messages would wait just as long.
-    error.is_unreachable()
-        || REASONS.contains(&error.reason.as_str())
-        || matches!(
-            error.code,
-            Code::NotFound | Code::Unauthenticated | Code::PermissionDenied | Code::Unimplemented
-        )
-}
-
-/// Counts messages by their outcome, prints errors, and shows the progress.
-struct PublishTally {
-    address: String,
-    acknowledged: u64,
-    /// Part of the acknowledged messages: an earlier attempt had already stored them.
-    duplicates: u64,
-    /// Part of the acknowledged messages: they were not on disk yet.
-    in_memory: u64,
-    refused: u64,
-    unknown: u64,
-    unreachable: Option<Error>,
-    /// Whether further messages would fail, too, so that none is sent.
-    is_hopeless: bool,
-    /// Shown only if stderr is a terminal.
-    progress: ProgressBar,
-}
-
-impl PublishTally {
-    fn new(address: &Address) -> Self {
-        let progress = ProgressBar::new_spinner();
-        // If the template is invalid, the default style is used.
-        if let Ok(style) = ProgressStyle::with_template("{spinner} {msg} ({per_sec:0}, {elapsed})")
-        {
-            progress.set_style(style);
-        }
-        progress.enable_steady_tick(PROGRESS_EVERY);
-        Self {
-            address: address.to_string(),
-            acknowledged: 0,
-            duplicates: 0,
-            in_memory: 0,
-            refused: 0,
-            unknown: 0,
-            unreachable: None,
-            is_hopeless: false,
-            progress,
-        }
-    }
-
-    fn count(&mut self, line: Option<u64>, outcome: Result<Ack, Error>) {
-        match outcome {
-            Ok(ack) => {
-                self.acknowledged += 1;
-                self.duplicates += u64::from(ack.duplicate);
-                self.in_memory += u64::from(ack.durability != Durability::MajoritySynced);
-            }
-            Err(error) => self.fail(line, error),
-        }
-        self.progress.set_position(self.acknowledged);
-        if !self.progress.is_hidden() {
-            self.progress.set_message(self.summary());
-        }
-    }
-
-    fn fail(&mut self, line: Option<u64>, error: Error) {
-        self.is_hopeless |= concerns_all(&error);
-        match error.applied {
-            Applied::No => self.refused += 1,
-            Applied::Yes => self.acknowledged += 1,
-            Applied::Unknown => self.unknown += 1,
-        }
-        if self.refused + self.unknown <= ERRORS_TOLD_MAX && !error.is_unreachable() {
-            let line = line
-                .map(|line| format!("line {line}: "))
-                .unwrap_or_default();
-            let error = error.to_string();
-            // Most errors of the server already name the object.
-            let object = match error.contains(&self.address) {
-                true => String::new(),
-                false => format!("{}: ", self.address),
-            };
-            let text = format!("error: {object}{line}{error}");
-            self.progress.suspend(|| tell::line(text));
-        }
-        if error.is_unreachable() {
-            self.unreachable = Some(error);
-        }
-    }
-
-    fn summary(&self) -> String {
-        let notes = [
-            (self.duplicates, "stored before"),
-            (self.in_memory, "before they were on disk"),
-        ];
-        let notes = notes.into_iter().filter(|(count, _)| *count > 0);
-        let notes: Vec<String> = notes.map(|(n, what)| format!("{n} {what}")).collect();
-        let notes = match notes.is_empty() {
-            true => String::new(),
-            false => format!(" ({})", notes.join(", ")),
-        };
-        format!(
-            "acknowledged {}{notes}, refused {}, unknown {}",
-            self.acknowledged, self.refused, self.unknown
-        )
-    }
-
-    fn finish(self, server: &str) -> Result<(), Failure> {
-        self.progress.finish_and_clear();
-        tell::line(self.summary());
-        match self.unreachable {
-            Some(error) => Err(Failure::call(self.address, server, &error)),
-            None if self.refused + self.unknown > 0 => Err(Failure::refused()),
-            None => Ok(()),
-        }
     }
 }

@@ -145,7 +145,8 @@ fn write_all(lines: &mpsc::Receiver<Vec<u8>>, state: &watch::Sender<WriterProgre
             bytes.extend(more);
         }
         let mut stdout = io::stdout().lock();
-        let written = stdout.write_all(&bytes).and_then(|()| stdout.flush());
+        let shown = crate::terminal::for_stdout(&bytes);
+        let written = stdout.write_all(&shown).and_then(|()| stdout.flush());
         drop(stdout);
         let is_over = written.is_err();
         state.send_modify(|state| match written {

@@ -2,12 +2,18 @@
 
 use std::time::{Duration, SystemTime};
 
+use crate::terminal;
+
 /// Number of spaces between two columns.
 const GAP: usize = 3;
 
-/// Formats a table with left-aligned columns. All rows have as many cells as the head.
+/// Formats a table with left-aligned columns. All rows have as many cells as the head. Control
+/// characters in cells are escaped.
 #[must_use]
 pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
+    let shown = |cell: &String| terminal::inline(cell).into_owned();
+    let rows = rows.iter().map(|row| row.iter().map(shown).collect());
+    let rows: &Vec<Vec<String>> = &rows.collect();
     let mut widths: Vec<usize> = head.iter().map(|cell| cell.len()).collect();
     for row in rows {
         for (width, cell) in widths.iter_mut().zip(row) {

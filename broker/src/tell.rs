@@ -3,8 +3,12 @@
 use std::fmt::Display;
 use std::io::{self, Write as _};
 
+use crate::terminal;
+
 /// Prints a line. Failures are ignored: there is no other place to report them.
 pub fn line(text: impl Display) {
+    let text = text.to_string();
+    let text = terminal::lines(&text);
     writeln!(io::stderr().lock(), "millrace: {text}").ok();
 }
 

@@ -10,6 +10,7 @@
 mod batch;
 mod driver;
 mod producer;
+mod stopped_keys;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -116,6 +117,8 @@ pub struct Publisher {
     room_bytes: u32,
     /// Whether the keys of the messages choose their partitions.
     is_keyed: bool,
+    /// Whether a message that fails holds back the later ones with its key.
+    stops_keys: bool,
     /// The partition that gets all messages, if there is one.
     partition: Option<u32>,
     /// How long a message may wait for a server.
@@ -145,9 +148,20 @@ impl Publisher {
             room,
             room_bytes,
             is_keyed,
+            stops_keys: false,
             partition,
             patience,
         }
+    }
+
+    /// Sends no more messages of a key once one has failed that could be stored later, for example
+    /// at a queue that is full or paused. Those that were not sent by then fail with the reason
+    /// `KEY_STOPPED`, so that all can be published again in their order. An invalid message stops
+    /// nothing.
+    #[must_use]
+    pub const fn stopping_keys(mut self) -> Self {
+        self.stops_keys = true;
+        self
     }
 
     /// Hands over a message and returns a handle for its acknowledgement. Waits while the buffer is
@@ -184,6 +198,10 @@ impl Publisher {
                 true => message.key_bytes().map(<[u8]>::to_vec),
                 false => None,
             },
+            order_key: message
+                .key_bytes()
+                .filter(|_| self.stops_keys)
+                .map(Vec::from),
             cost,
             since: Instant::now(),
             alone: false,

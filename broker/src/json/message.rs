@@ -9,10 +9,11 @@ use serde_json::Error;
 use super::raw::Raw;
 
 /// Fields that describe the message's position and history. They are ignored.
-const ABOUT: [&str; 10] = [
+const ABOUT: [&str; 11] = [
     "offset",
     "partition",
     "state",
+    "note",
     "attempts",
     "acquired",
     "enqueued_at",
@@ -24,12 +25,29 @@ const ABOUT: [&str; 10] = [
 /// Number of significant digits that a decimal always keeps.
 const DIGITS_SAFE: usize = 15;
 
+/// True if a line has a dedup id, which [`message`] leaves out.
+pub(crate) fn has_dedup_id(line: &[u8]) -> bool {
+    let text = std::str::from_utf8(line).ok();
+    let text = text.filter(|text| text.contains("dedup_id"));
+    let document = text.and_then(|text| Raw::parse(text).ok());
+    let mut fields = document
+        .and_then(Raw::fields)
+        .into_iter()
+        .flatten()
+        .flatten();
+    fields.any(|(name, _)| name == "dedup_id")
+}
+
 /// Parses the message on one line.
 ///
 /// # Errors
 /// The text names the field that is wrong.
 pub(crate) fn message(line: &[u8]) -> Result<Message, String> {
     let line = std::str::from_utf8(line).map_err(|_| "not UTF-8".to_owned())?;
+    if line.trim_start().starts_with('[') {
+        let text = "an array, not a JSON object; `jq -c '.[]'` puts each item on a line";
+        return Err(text.to_owned());
+    }
     let document = Raw::parse(line).map_err(|error| format!("not JSON: {error}"))?;
     let fields = document.fields().ok_or("not a JSON object")?;
     let mut message = Message::default();
@@ -46,6 +64,8 @@ pub(crate) fn message(line: &[u8]) -> Result<Message, String> {
                 }
                 has_payload = true;
             }
+            // Exports of tables write null for a value that is missing.
+            _ if value.as_str() == "null" => {}
             "payload_base64" => {
                 message.payload = binary(&name, value)?.into();
                 has_payload = true;
@@ -62,11 +82,7 @@ pub(crate) fn message(line: &[u8]) -> Result<Message, String> {
             "app_id" => message.app_id = text()?,
             "user_id" => message.user_id = text()?,
             "content_encoding" => message.content_encoding = text()?,
-            "priority" => {
-                let priority = value.as_str().parse();
-                let bad = |_| format!("priority: {} is no priority", value.as_str());
-                message.priority = Some(priority.map_err(bad)?);
-            }
+            "priority" => message.priority = Some(priority(value)?),
             "ttl" => {
                 message.ttl =
                     Some(duration(&text()?).ok_or("ttl is no duration like 90s or 1h30m")?);
@@ -95,6 +111,13 @@ pub(crate) fn message(line: &[u8]) -> Result<Message, String> {
 fn text(name: &str, value: Raw<'_>) -> Result<String, String> {
     let text = value.string().map_err(|error| wrong(name, &error))?;
     text.ok_or_else(|| format!("{name} is not a text"))
+}
+
+/// Parses a priority, also as `"7"` or `7.0`, which exports of tables have.
+fn priority(value: Raw<'_>) -> Result<u32, String> {
+    let digits = value.as_str().trim_matches('"');
+    let parsed = digits.strip_suffix(".0").unwrap_or(digits).parse();
+    parsed.map_err(|_| format!("priority: {} is no priority", value.as_str()))
 }
 
 /// Parses a time as text.
@@ -382,6 +405,19 @@ mod tests {
     }
 
     #[test]
+    fn the_spellings_of_exported_tables_are_read() {
+        for priority in ["7", "7.0", "\"7\""] {
+            let line = format!(r#"{{"payload":"x","key":null,"ttl":null,"priority":{priority}}}"#);
+            let expected = Message {
+                payload: "x".into(),
+                priority: Some(7),
+                ..Message::default()
+            };
+            assert_eq!(message(line.as_bytes()), Ok(expected));
+        }
+    }
+
+    #[test]
     fn what_is_no_message_is_refused_by_field() {
         for (line, word) in [
             (r#"{"key":"k"}"#, "payload"),
@@ -397,6 +433,7 @@ mod tests {
             ),
             (r#"{"payload":"x","headers":{"n":[[1e999]]}}"#, "digits"),
             (r#"{"payload":"x","priority":"high"}"#, "priority"),
+            (r#"{"payload":"x","priority":7.5}"#, "priority"),
             (r#"{"payload":"x","ttl":5}"#, "ttl"),
             (r#"{"payload":"x","produced_at":"today"}"#, "produced_at"),
             (r#"{"payload":"x","origin":{"bytes":""}}"#, "bytes"),

@@ -128,3 +128,82 @@ fn a_binding_that_starts_now_gets_no_older_messages() {
     }
     assert_eq!(node.peeked("queue/now")[0]["payload"], "new");
 }
+
+#[test]
+fn a_parked_message_shows_its_note_and_is_not_listed_as_delayed() {
+    let node = Node::serving(PARKING);
+    node.publish("a", "1");
+    let reject = ["consume", "queue/q", "--count", "1", "--reject"];
+    node.text(&[&reject[..], &["--note", "card expired"]].concat(), b"");
+    assert_eq!(node.peeked("queue/q")[0]["note"], "card expired");
+    let listed = node.text(&["list", "queues"], b"");
+    let lines: Vec<&str> = listed.lines().collect();
+    let cells = lines[0].split_whitespace().zip(lines[2].split_whitespace());
+    let cells: Vec<_> = cells.collect();
+    assert!(
+        cells.contains(&("DELAYED", "0")) && cells.contains(&("PARKED", "1")),
+        "{listed}"
+    );
+}
+
+#[test]
+fn a_redrive_of_a_queue_names_the_address_of_its_dead_letters_at_any_feature_level() {
+    for level in ["3", "4"] {
+        let mut node = Node::new(PARKING);
+        std::fs::create_dir(node.path("settings")).unwrap();
+        std::fs::write(node.path("settings/feature_level_max"), level).unwrap();
+        node.disk.set(["--settings-dir", &node.path("settings")]);
+        node.start();
+        node.text(&["publish", "queue/plain", "--message", "1"], b"");
+        node.text(&["consume", "queue/plain", "--count", "1", "--reject"], b"");
+        eventually("it is a dead letter", || {
+            node.stat("queue/plain", "dead_lettered") == 1
+        });
+
+        let (code, _, stderr) = node.run(&["redrive", "queue/plain"], b"");
+
+        assert_eq!(code, Some(1), "{stderr}");
+        assert!(stderr.contains("queue/default/plain/dead"), "{stderr}");
+        let sent = node.text(&["redrive", "queue/plain/dead"], b"");
+        assert!(sent.ends_with("queue/default/plain   1\n"), "{sent}");
+        let (code, tasks, _) = node.run(&["redrive", "queue/plain/dead", "--status"], b"");
+        let is_of_broker = String::from_utf8(tasks).unwrap().contains("Completed");
+        assert_eq!(
+            (code == Some(0), is_of_broker),
+            (level == "4", level == "4")
+        );
+    }
+}
+
+#[test]
+fn a_detached_redrive_is_listed_and_cancelled_by_its_id() {
+    let node = Node::serving(PARKING);
+    node.text(&["publish", "queue/q", "--lines"], &b"letter\n".repeat(500));
+    let slow = ["redrive", "queue/q", "--to", "queue/plain", "--rate", "1"];
+    let id = node.text(&[&slow[..], &["--detach"]].concat(), b"");
+    let status = || node.text(&["redrive", "queue/q", "--status"], b"");
+    assert!(status().contains(&format!("{}   Running", id.trim())));
+
+    let (code, _, stderr) = node.run(&["redrive", "queue/plain", "--cancel", id.trim()], b"");
+    assert_eq!(code, Some(1), "it is the task of another queue: {stderr}");
+    node.text(&["redrive", "queue/q", "--cancel", id.trim()], b"");
+
+    eventually("the task has ended", || status().contains("Cancelled"));
+}
+
+#[test]
+fn describe_prints_control_characters_as_text() {
+    let mut node = Node::new(PARKING);
+    node.disk.set(["--client-objects", "default=9"]);
+    node.start();
+    let pattern = "x\x1b[2J\nReady: 7";
+    node.text(
+        &["bind", "queue/plain", "topic/events", "--subject", pattern],
+        b"",
+    );
+    let described = node.text(&["describe", "queue/plain"], b"");
+    assert!(
+        described.contains(r"x\u001b[2J\u000aReady: 7"),
+        "{described}"
+    );
+}

@@ -157,3 +157,77 @@ fn a_partition_is_for_messages_with_any_key() {
     let read = node.text(&["read", "topic/t", "--partition", "6"], b"");
     assert_eq!(read.lines().count(), 5, "{read}");
 }
+
+const JSON: [&str; 4] = ["publish", "queue/q", "--format", "json"];
+
+#[test]
+fn empty_lines_between_json_documents_are_skipped_and_counted() {
+    let node = Node::serving(TOPOLOGY);
+    let input = b"\n{\"payload\": \"1\"}\r\n \t\n{\"payload\": \"2\"}\n\n";
+    let printed = node.text(&[&JSON[..], &["--print-offsets"]].concat(), input);
+    let mut printed: Vec<&str> = printed.lines().collect();
+    printed.sort_unstable();
+    assert_eq!(printed, ["2\t0", "4\t1"]);
+}
+
+#[test]
+fn a_dedup_id_that_is_not_sent_gets_one_warning() {
+    let node = Node::serving(TOPOLOGY);
+    let warnings = |line: &str| {
+        let (code, _, stderr) = node.run(&JSON, line.repeat(2).as_bytes());
+        assert_eq!(code, Some(0), "{stderr}");
+        stderr.matches("dedup_id").count()
+    };
+    assert_eq!(warnings("{\"payload\": \"1\", \"dedup_id\": \"a\"}\n"), 1);
+    assert_eq!(warnings("{\"payload\": \"dedup_id\"}\n"), 0);
+}
+
+fn queue(spec: &str) -> String {
+    format!("apiVersion: millrace.dev/v1alpha1\nkind: Queue\nmetadata: {{name: q}}\nspec: {spec}\n")
+}
+
+#[test]
+fn a_delayed_message_is_cancelled_by_the_offset_that_publish_tells() {
+    let node = Node::serving(&queue("{durability: Replicated}"));
+    let publish = ["publish", "queue/q", "--message", "a"];
+    let first = node.text(&[&publish[..], &["--print-offsets"]].concat(), b"");
+    assert_eq!(first, "0\n");
+    let (_, _, stderr) = node.run(&[&publish[..], &["--delay", "1h"]].concat(), b"");
+    assert!(
+        stderr.contains("millrace cancel queue/default/q 1"),
+        "{stderr}"
+    );
+    node.text(&["cancel", "queue/q", "1"], b"");
+    assert_eq!(node.stat("queue/q", "delayed"), 0);
+}
+
+#[test]
+fn no_message_follows_one_of_its_key_that_a_full_queue_has_refused() {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::process::Stdio;
+
+    let node = Node::serving(&queue("{ordering: Key, limits: {maxMessages: 1}}"));
+    node.text(&["publish", "queue/q", "--message", "filler"], b"");
+    let mut command = crate::node::millrace(&JSON);
+    command.args(["--server", &node.server()]);
+    let piped = command.stdin(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = piped.spawn().unwrap();
+    let mut input = child.stdin.take().unwrap();
+    let mut told = BufReader::new(child.stderr.take().unwrap()).lines();
+    let mut send = |key: &str, text: &str| {
+        writeln!(input, r#"{{"key": "{key}", "payload": "{text}"}}"#).unwrap();
+    };
+    send("a", "a1");
+    let refusal = told.next().unwrap().unwrap();
+    assert!(refusal.contains("QUEUE_FULL"), "{refusal}");
+    assert_eq!(node.consume("1"), ["filler"]);
+
+    send("a", "a2");
+    send("b", "b1");
+    drop(input);
+
+    let told: String = told.map(Result::unwrap).collect();
+    assert_eq!(child.wait().unwrap().code(), Some(1));
+    assert!(told.contains("line 2: the message was not sent"), "{told}");
+    assert_eq!(node.consume("1"), ["b1"]);
+}

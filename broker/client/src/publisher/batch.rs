@@ -36,6 +36,8 @@ pub(super) struct Item {
     pub(super) record: Bytes,
     /// Key of the message, if that chooses the partition. All messages of a batch have the same.
     pub(super) key: Option<Vec<u8>>,
+    /// Key of the message, if its failure stops the later messages with that key.
+    pub(super) order_key: Option<Vec<u8>>,
     /// Bytes reserved in the publisher's buffer until the message has an outcome.
     pub(super) cost: u32,
     /// When the message was handed over.
@@ -259,6 +261,7 @@ mod tests {
             ..Message::default()
         };
         Item {
+            order_key: None,
             number,
             record: record(&message),
             key: (!key.is_empty()).then(|| key.into()),

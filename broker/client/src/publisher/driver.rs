@@ -17,6 +17,7 @@ use super::batch::{
     Batch, Credit, FRAME_BYTES_MAX, FRAME_MESSAGES_MAX, Item, Sent, Unsent, next_frame,
 };
 use super::producer::Producer;
+use super::stopped_keys::StoppedKeys;
 use super::{Ack, Durability, PublisherOptions};
 use crate::backoff::Backoff;
 use crate::client::Client;
@@ -63,6 +64,7 @@ pub(super) struct PublishDriver {
     /// The last temporary refusal of the server. Messages that have waited too long are reported
     /// with it.
     refused: Option<Error>,
+    stopped: StoppedKeys,
 }
 
 /// State of one stream.
@@ -111,6 +113,7 @@ impl PublishDriver {
             next_number: 0,
             has_decided: false,
             refused: None,
+            stopped: StoppedKeys::default(),
         }
     }
 
@@ -170,6 +173,7 @@ impl PublishDriver {
         let mut leader_watch = self.client.leader_watch(route);
         let mut renewal = pin!(self.client.renewal());
         loop {
+            self.fail_stopped();
             if self.waiting.is_empty() && self.sent.is_empty() && !self.inbox_open {
                 return PublishEnd::Done;
             }
@@ -218,6 +222,22 @@ impl PublishDriver {
         self.next_number += 1;
         self.waiting_bytes += item.record.len();
         self.waiting.items.push_back(item);
+    }
+
+    /// Reports the waiting messages whose keys are stopped.
+    fn fail_stopped(&mut self) {
+        if self.stopped.is_empty() {
+            return;
+        }
+        for item in std::mem::take(&mut self.waiting.items) {
+            match self.stopped.check(&item) {
+                Some(error) => {
+                    self.waiting_bytes -= item.record.len();
+                    self.answer(item, Err(error));
+                }
+                None => self.waiting.items.push_back(item),
+            }
+        }
     }
 
     fn frame(&mut self, connection: &mut Connection) -> Option<PublishFrame> {
@@ -434,7 +454,13 @@ impl PublishDriver {
         self.client.pause(route, delay).await;
     }
 
-    fn answer(&self, item: Item, outcome: Result<Ack, Error>) {
+    fn answer(&mut self, mut item: Item, outcome: Result<Ack, Error>) {
+        if outcome
+            .as_ref()
+            .is_err_and(|it| it.code != Code::InvalidArgument)
+        {
+            self.stopped.stop(&mut item);
+        }
         self.room.add_permits(item.cost as usize);
         // Sending fails if the caller dropped the handle, and does not need the outcome.
         drop(item.answer.send(outcome));
