@@ -8,8 +8,9 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Operator pods. One works, elected by a Lease; the others wait for it to go away.
-replicas: 1
+# Operator pods. One works, elected by a Lease; the others wait for it to go away. Clients with a new
+# right wait while none works. With more than one, a PodDisruptionBudget lets one be evicted at a time.
+replicas: 2
 
 watch:
   # `cluster`: all namespaces, with a ClusterRole. `namespaces`: those below, with a Role in each and no
@@ -22,12 +23,14 @@ watch:
 # cluster, queue and topic. Set to false where another release, or someone else, brings them.
 crds:
   enabled: true
+  # A ValidatingAdmissionPolicy refuses definitions of an older version, which `helm rollback` would apply.
+  refuseOlder: true
 
 rbac:
   # Set to false to bind the operator's ServiceAccount to rights of your own. `helm test` brings its own.
   create: true
   # Adds clusters, queues and topics to Kubernetes' own roles: `view` reads them, `edit` and `admin` also
-  # write them. Only with scope `cluster`.
+  # write them, and `admin` has all rights to messages, so that it can grant them. Only with scope `cluster`.
   aggregate: true
 serviceAccount:
   create: true

@@ -264,7 +264,8 @@ reasons! {
         "Create it, or correct `spec.clusterRef`.";
     CLUSTER_AMBIGUOUS = "ClusterAmbiguous", [READY, SYNCED, DRAINED],
         "The namespace has several BrokerClusters, and `spec.clusterRef` names none of them.",
-        "Set `spec.clusterRef`.";
+        "Set `spec.clusterRef`. One that has messages returns to its cluster when that is the only \
+         one.";
     NAMESPACE_NOT_ALLOWED = "NamespaceNotAllowed", [READY, SYNCED, DRAINED],
         "The BrokerCluster is in another namespace and does not allow this one. The queue or \
          topic is frozen with its messages.",

@@ -28,7 +28,7 @@ use crate::topology::declared::{Declares, address_of};
 
 pub(crate) use place::ClusterLookup;
 use place::{figures, place};
-pub(crate) use standing::{Previous, Standing, standing};
+pub(crate) use standing::{NO_CLUSTER, Previous, Standing, standing};
 
 /// Longest time between two reconciliations, in case an event was missed.
 const RESYNC: Duration = Duration::from_secs(600);

@@ -109,3 +109,36 @@ podAntiAffinity:
 {{- first $namespaces }}
 {{- end }}
 {{- end }}
+
+{{/*
+The values, as YAML, with the defaults that chart 0.1.0 did not have: `--reuse-values` takes the defaults of the
+installed chart in place of values.yaml. Otherwise a value that is missing was set to null, and stays away.
+*/}}
+{{- define "millrace.values" -}}
+{{- $values := deepCopy .Values }}
+{{- if not (and (hasKey .Values "extraEnv") (hasKey .Values.rbac "aggregate")) }}
+{{- $values = mergeOverwrite (include "millrace.laterDefaults" . | fromYaml) $values }}
+{{- end }}
+{{- toYaml $values }}
+{{- end }}
+
+{{/* The same as in values.yaml; a test compares what both render. */}}
+{{- define "millrace.laterDefaults" -}}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  runAsNonRoot: true
+  capabilities: {drop: [ALL]}
+  seccompProfile: {type: RuntimeDefault}
+selfTest:
+  resources:
+    requests: {cpu: 50m, memory: 128Mi}
+    limits: {cpu: "1", memory: 256Mi}
+{{- end }}

@@ -1,4 +1,4 @@
-{{- if and .Values.rbac.create .Values.rbac.aggregate (eq .Values.watch.scope "cluster") }}
+{{- if and .Values.rbac.create (ne (toString .Values.rbac.aggregate) "false") (eq .Values.watch.scope "cluster") }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -31,4 +31,17 @@ rules:
 - apiGroups: [millrace.dev]
   resources: [brokerclusters/scale]
   verbs: [update, patch]
+---
+{{- /* Kubernetes lets people grant only the rights that they have. */}}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ include "millrace.clusterRoleName" . }}-admin
+  labels:
+    {{- include "millrace.labels" . | nindent 4 }}
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+rules:
+- apiGroups: [millrace.dev]
+  resources: [queues/messages, topics/messages]
+  verbs: [publish, consume, browse, manage]
 {{- end }}

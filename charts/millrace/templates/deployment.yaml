@@ -1,3 +1,4 @@
+{{- $values := include "millrace.values" . | fromYaml -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -22,7 +23,7 @@ spec:
       serviceAccountName: {{ include "millrace.serviceAccountName" . }}
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
-      {{- with .Values.podSecurityContext }}
+      {{- with $values.podSecurityContext }}
       securityContext:
         {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -69,7 +70,7 @@ spec:
           httpGet: {path: /readyz, port: http}
           periodSeconds: 2
           timeoutSeconds: 2
-        {{- with .Values.securityContext }}
+        {{- with $values.securityContext }}
         securityContext:
           {{- toYaml . | nindent 10 }}
         {{- end }}

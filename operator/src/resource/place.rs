@@ -12,7 +12,7 @@ use crate::owner::is_foreign;
 use crate::reasons;
 use crate::topology::declared::Declares;
 use crate::topology::report::Report;
-use crate::topology::resolve::{Unresolved, resolve, target};
+use crate::topology::resolve::{Unresolved, preferring, resolve, target};
 
 /// Result of resolving a resource's reference to its cluster.
 #[derive(Clone, Debug)]
@@ -47,7 +47,8 @@ pub(super) fn place<K: Declares>(
         return unseen(namespace, previous);
     }
     let candidates = ctx.stores.candidates(namespace, home);
-    let cluster = match resolve(named, home, &candidates) {
+    let candidates = preferring(named, readable.cluster_found(), &candidates);
+    let cluster = match resolve(named, home, candidates) {
         Ok(cluster) => cluster,
         Err(unresolved) => return Some(ClusterLookup::Nowhere(unresolved)),
     };

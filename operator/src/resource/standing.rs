@@ -15,7 +15,7 @@ use crate::topology::declared::{Declares, Duplicate};
 use crate::topology::report::{BrokerContact, ObjectOnBroker, Report};
 
 /// Value of `status.cluster` while no cluster is known; the same as the default in the schema.
-pub(super) const NO_CLUSTER: &str = "unknown";
+pub(crate) const NO_CLUSTER: &str = "unknown";
 
 /// Status of a Queue or Topic; both have the same fields.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -162,7 +162,9 @@ fn decided(
         address: Some(address.to_owned()),
         cluster: match place {
             ClusterLookup::In { cluster, .. } => shown(cluster, namespace),
-            ClusterLookup::Invalid(_) | ClusterLookup::Nowhere(_) => NO_CLUSTER.to_owned(),
+            // A mistake in the spec must not part a resource from its cluster.
+            ClusterLookup::Invalid(_) => before.map_or(NO_CLUSTER, |it| &it.cluster).to_owned(),
+            ClusterLookup::Nowhere(_) => NO_CLUSTER.to_owned(),
         },
         figures,
     }

@@ -9,10 +9,11 @@ use millrace_crds::{ClusterRef, Queue, Topic};
 use millrace_proto::v1::topology_object::Spec;
 use millrace_proto::v1::{DeletionPolicy, TopologyObject};
 
-use super::resolve::{Choice, resolve, target};
+use super::resolve::{Choice, preferring, resolve, target};
 use crate::cluster::facts::ReplicationWish;
 use crate::names::ClusterKey;
 use crate::reasons;
+use crate::resource::NO_CLUSTER;
 
 /// Kinds of resources that brokers hold. Topics sort before queues, and are sent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,6 +72,9 @@ pub trait Declares: Resource<DynamicType = ()> + Clone {
     /// The reference to a cluster in the spec; `None` means the only cluster in the namespace.
     fn cluster_ref(&self) -> Option<&ClusterRef>;
 
+    /// The cluster that status names.
+    fn cluster_found(&self) -> Option<&str>;
+
     /// The name for clients in the spec; `None` means the name of the resource.
     fn name_for_clients(&self) -> Option<&str>;
 
@@ -88,6 +92,11 @@ impl Declares for Queue {
         self.spec.cluster_ref.as_ref()
     }
 
+    fn cluster_found(&self) -> Option<&str> {
+        let found = self.status.as_ref().map(|status| status.cluster.as_str());
+        found.filter(|name| *name != NO_CLUSTER)
+    }
+
     fn name_for_clients(&self) -> Option<&str> {
         self.spec.name.as_deref()
     }
@@ -102,6 +111,11 @@ impl Declares for Topic {
 
     fn cluster_ref(&self) -> Option<&ClusterRef> {
         self.spec.cluster_ref.as_ref()
+    }
+
+    fn cluster_found(&self) -> Option<&str> {
+        let found = self.status.as_ref().map(|status| status.cluster.as_str());
+        found.filter(|name| *name != NO_CLUSTER)
     }
 
     fn name_for_clients(&self) -> Option<&str> {
@@ -187,7 +201,8 @@ impl Declared {
             if !known.contains_key(namespace) {
                 known.insert(namespace.to_owned(), candidates(namespace));
             }
-            match resolve(named, namespace, &known[namespace]) {
+            let choices = preferring(named, resource.cluster_found(), &known[namespace]);
+            match resolve(named, namespace, choices) {
                 Ok(found) if found != *cluster => {}
                 Ok(_) => match resource.compile() {
                     Ok(object) => match names.get(&address).cloned() {

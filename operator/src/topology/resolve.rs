@@ -87,6 +87,21 @@ pub fn resolve(
     }
 }
 
+/// Narrows the candidates for a resource without a reference to the cluster in its status, as long
+/// as that one stays. So a second cluster in the namespace takes no queue from the first.
+#[must_use]
+pub fn preferring<'a>(
+    named: Option<&ClusterRef>,
+    found_before: Option<&str>,
+    candidates: &'a [Choice],
+) -> &'a [Choice] {
+    let is_own = |it: &&Choice| Some(it.name.as_str()) == found_before && !it.leaving;
+    match (named, candidates.iter().find(is_own)) {
+        (None, Some(own)) => std::slice::from_ref(own),
+        _ => candidates,
+    }
+}
+
 /// The only cluster in the namespace. Clusters that are being deleted count only if there is no
 /// other one.
 fn only(candidates: &[Choice]) -> Result<Option<&Choice>, Unresolved> {
@@ -99,8 +114,9 @@ fn only(candidates: &[Choice]) -> Result<Option<&Choice>, Unresolved> {
             Err(Unresolved {
                 reason: reasons::CLUSTER_AMBIGUOUS,
                 message: format!(
-                    "several BrokerClusters exist; name one in spec.clusterRef: {}; an object that \
-                     was in a cluster before must be created anew for that",
+                    "several BrokerClusters exist; name one in spec.clusterRef: {}; do not delete \
+                     an object that has messages: it returns to its cluster when that is the only \
+                     one, and then stays with it",
                     names.join(", ")
                 ),
             })
@@ -154,6 +170,21 @@ mod tests {
             let expected = expected.map(|name| ClusterKey::new(namespace, name));
             let resolved = resolved.map_err(|unresolved| unresolved.reason);
             assert_eq!(resolved, expected, "{named:?} among {clusters:?}");
+        }
+    }
+
+    #[test]
+    fn a_resource_without_a_reference_stays_with_its_cluster() {
+        for (before, clusters, expected) in [
+            ("a", there(&["a", "b"]), Ok("a")),
+            ("b", there(&["a", "b"]), Ok("b")),
+            ("a", there(&["-a", "b"]), Ok("b")),
+            ("c", there(&["a", "b"]), Err(reasons::CLUSTER_AMBIGUOUS)),
+        ] {
+            let resolved = resolve(None, "shop", preferring(None, Some(before), &clusters));
+
+            let expected = expected.map(|name| ClusterKey::new("shop", name));
+            assert_eq!(resolved.map_err(|it| it.reason), expected, "{clusters:?}");
         }
     }
 }

@@ -1,4 +1,27 @@
 ---
+# Source: millrace/templates/budget.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: main-millrace-operator
+  namespace: system
+  labels:
+    app.kubernetes.io/name: millrace
+    app.kubernetes.io/instance: main
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: millrace
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: millrace-0.3.0
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: millrace
+      app.kubernetes.io/instance: main
+      app.kubernetes.io/component: operator
+---
 # Source: millrace/templates/serviceaccount.yaml
 apiVersion: v1
 kind: ServiceAccount
@@ -60,6 +83,25 @@ rules:
 - apiGroups: [millrace.dev]
   resources: [brokerclusters/scale]
   verbs: [update, patch]
+---
+# Source: millrace/templates/aggregated.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: system-main-millrace-admin
+  labels:
+    app.kubernetes.io/name: millrace
+    app.kubernetes.io/instance: main
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: millrace
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: millrace-0.3.0
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+rules:
+- apiGroups: [millrace.dev]
+  resources: [queues/messages, topics/messages]
+  verbs: [publish, consume, browse, manage]
 ---
 # Source: millrace/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -206,7 +248,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: millrace-0.3.0
 spec:
-  replicas: 1
+  replicas: 2
   selector:
     matchLabels:
       app.kubernetes.io/name: millrace

@@ -188,7 +188,7 @@ fn write_chart_crds(house: &House, out: &Path) -> Result<()> {
         let template = chart_template(&yaml).with_context(|| format!("crds/yaml/{name}"))?;
         fs::write(out.join(&name), template)?;
     }
-    for written_by_hand in ["_helpers.tpl", "roles.yaml"] {
+    for written_by_hand in ["_helpers.tpl", "refuse-older.yaml", "roles.yaml"] {
         let file = house.root().join(CHART_CRDS).join(written_by_hand);
         fs::copy(&file, out.join(written_by_hand))
             .with_context(|| format!("{} is missing", file.display()))?;

@@ -1,2 +1,4 @@
 # Read by the chart above, as the condition of this one.
 enabled: true
+# Whether an admission policy refuses definitions of an older version.
+refuseOlder: true

@@ -1,4 +1,5 @@
 {{- if .Values.selfTest.enabled }}
+{{- $values := include "millrace.values" . | fromYaml }}
 {{- $name := printf "%s-self-test" (include "millrace.fullname" .) }}
 {{- $namespace := include "millrace.selfTestNamespace" . }}
 apiVersion: v1
@@ -66,7 +67,7 @@ spec:
   restartPolicy: Never
   serviceAccountName: {{ $name }}
   enableServiceLinks: false
-  {{- with .Values.podSecurityContext }}
+  {{- with $values.podSecurityContext }}
   securityContext:
     {{- toYaml . | nindent 4 }}
   {{- end }}
@@ -86,11 +87,11 @@ spec:
     {{- with .Values.selfTest.storageClassName }}
     - --storage-class={{ . }}
     {{- end }}
-    {{- with .Values.securityContext }}
+    {{- with $values.securityContext }}
     securityContext:
       {{- toYaml . | nindent 6 }}
     {{- end }}
-    {{- with .Values.selfTest.resources }}
+    {{- with $values.selfTest.resources }}
     resources:
       {{- toYaml . | nindent 6 }}
     {{- end }}

@@ -39,6 +39,11 @@ pub(super) const CASES: &[Case] = &[
         run: labels,
     },
     Case {
+        name: "values that an upgrade reuses from 0.1.0 render the same objects",
+        need: Need::None,
+        run: reused_values,
+    },
+    Case {
         name: "the chart gives the operator the rights it declares, and no others",
         need: Need::None,
         run: rights,
@@ -130,6 +135,23 @@ fn definitions_kept(world: &mut World) -> Result<Verdict> {
     ensure!(
         !without.iter().any(is_once),
         "crds.enabled=false renders what a second release cannot have"
+    );
+    Ok(Verdict::Holds)
+}
+
+/// Setting a value to null removes it, as if the chart had no default for it.
+fn reused_values(world: &mut World) -> Result<Verdict> {
+    let missing = [
+        "extraEnv=null",
+        "rbac.aggregate=null",
+        "podSecurityContext=null",
+        "securityContext=null",
+        "selfTest.resources=null",
+    ];
+    let is_same = operator(world, &missing)? == operator(world, &[])?;
+    ensure!(
+        is_same,
+        "the defaults in _helpers.tpl are not those of values.yaml"
     );
     Ok(Verdict::Holds)
 }

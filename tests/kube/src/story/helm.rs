@@ -100,7 +100,25 @@ fn upgraded(world: &mut World, helm: &str) -> Result<Verdict> {
     world.wait_for(SHOP, OBJECT, "Stable", LIMIT)?;
     ensure!(uid(world)? == before, "the broker was restarted");
     take_numbered(world, "before the upgrade", 20)?;
+    refuses_older(world)?;
     Ok(Verdict::Holds)
+}
+
+/// Tries the change of a definition's version that a rollback makes, without storing it.
+fn refuses_older(world: &World) -> Result<()> {
+    let label = |version: &str| {
+        let version = format!("app.kubernetes.io/version={version}");
+        let label = ["label", "crd/queues.millrace.dev", &version];
+        let dry = ["--overwrite", "--dry-run=server"];
+        world.shell.kubectl(&[&label[..], &dry].concat())
+    };
+    label("0.100.0")?;
+    let refusal = label("0.2.0")
+        .err()
+        .context("older definitions are taken")?;
+    let said = format!("{refusal:#}");
+    ensure!(said.contains("stay at their newer version"), "{said}");
+    Ok(())
 }
 
 /// Alternates between `kubectl scale` and `helm upgrade`. Only the field matters, so the pods of

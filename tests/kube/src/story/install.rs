@@ -13,12 +13,18 @@ pub(super) const CASES: &[Case] = &[Case {
     run: install,
 }];
 
-pub(super) fn install(world: &mut World) -> Result<Verdict> {
+fn install(world: &mut World) -> Result<Verdict> {
     let notes = helm_install(world, RELEASE, SYSTEM, &[])?;
     ensure!(
         notes.contains("kubectl apply"),
         "the notes do not say what to do next: {notes}"
     );
+    Ok(Verdict::Holds)
+}
+
+/// Installs two operators, as the chart does by default.
+pub(super) fn install_two(world: &mut World) -> Result<Verdict> {
+    helm_install(world, RELEASE, SYSTEM, &["--set", "replicas=2"])?;
     Ok(Verdict::Holds)
 }
 
@@ -89,6 +95,9 @@ pub(super) fn install_chart(
         &repository,
         "--set",
         &tag,
+        // Cases that count requests or stop the operator expect a single one.
+        "--set",
+        "replicas=1",
     ]);
     arguments.extend(more);
     world.shell.helm(&arguments)

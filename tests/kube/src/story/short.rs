@@ -14,9 +14,9 @@ const GONE_LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) const CASES: &[Case] = &[
     Case {
-        name: "helm installs the operator and it is ready",
+        name: "helm installs two operators and they are ready",
         need: Need::All,
-        run: install::install,
+        run: install::install_two,
     },
     Case {
         name: "three brokers and their queues become ready from YAML",

@@ -1,7 +1,6 @@
 {{- /*
-Rights to messages, for RoleBindings. None is part of `view`, `edit` or `admin`: whoever may write the YAML of
-a queue may not read its messages by that. Kept like the definitions, because clients use them without the
-operator.
+Rights to messages, for RoleBindings. None is part of `view` or `edit`: whoever may write the YAML of a queue
+may not read its messages by that. Kept like the definitions, because clients use them without the operator.
 */ -}}
 {{- $verbs := dict
   "millrace-publisher" (list "publish")
