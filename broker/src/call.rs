@@ -78,6 +78,29 @@ pub(crate) async fn reach(
     }
 }
 
+/// Like [`reach`], for commands whose users need no right to browse: brokers would log and count a
+/// refusal for each run.
+pub(crate) async fn find(
+    client: &Client,
+    target: &Target,
+    timeout: Duration,
+) -> Result<Address, Failure> {
+    let address = target.address()?;
+    let mut patience = Patience::new(client, timeout);
+    loop {
+        match client.admin().exists(&address.to_string()).await {
+            Ok(true) => return Ok(address),
+            Err(error) if is_away(&error) => {
+                if !patience.again(&error).await {
+                    return Err(Failure::call(&address, client.url(), &error));
+                }
+            }
+            // `reach` says what is wrong, and knows dead-letter queues and older brokers.
+            Ok(false) | Err(_) => return reach(client, target, timeout).await,
+        }
+    }
+}
+
 /// Makes a call that can be repeated, for up to `timeout` while the server is away. `doing` names
 /// the call in an error.
 pub(crate) async fn repeat<T, A>(

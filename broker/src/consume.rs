@@ -135,7 +135,7 @@ Examples:
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     args.target.queue()?;
     let client = args.connection.client()?;
-    let address = call::reach(&client, &args.target, args.timeout).await?;
+    let address = call::find(&client, &args.target, args.timeout).await?;
     let is_dead = matches!(address, Address::DeadLetter { .. });
     if is_dead && args.reject {
         return Err(Failure::usage(format_args!(

@@ -99,8 +99,17 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     } else {
         args.namespace.as_deref().unwrap_or(DEFAULT_NAMESPACE)
     };
-    let items = client.admin().list(kind, namespace).await;
-    let items = items.map_err(|error| Failure::call("cannot list", client.url(), &error))?;
+    let listed = client.admin().listing(kind, namespace).await;
+    let listed = listed.map_err(|error| Failure::call("cannot list", client.url(), &error))?;
+    let items = listed.items;
+    if listed.filtered {
+        tell::line(format_args!(
+            "only queues and topics that you may browse are listed"
+        ));
+        if items.is_empty() && args.output == ListFormat::Table {
+            return Ok(());
+        }
+    }
     warn_of_missing_figures(&items);
     if args.output == ListFormat::Json {
         let items: Vec<Value> = items.iter().map(summary).collect();

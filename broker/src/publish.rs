@@ -141,7 +141,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     args.target.address()?;
     args.check()?;
     let client = args.connection.client()?;
-    let address = call::reach(&client, &args.target, args.timeout).await?;
+    let address = call::find(&client, &args.target, args.timeout).await?;
     // Only a message that is on disk has an offset.
     let synced = args.print_offsets.then_some(Acknowledge::Synced);
     let options = PublisherOptions {

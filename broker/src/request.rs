@@ -42,7 +42,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     args.target.address()?;
     let client = args.connection.client()?;
-    let address = call::reach(&client, &args.target, args.timeout).await?;
+    let address = call::find(&client, &args.target, args.timeout).await?;
     let payload = match args.message {
         Some(text) => text.into_bytes(),
         None => input::whole().map_err(|error| Failure::local("cannot read stdin", &error))?,

@@ -21,8 +21,12 @@ pub use reading::Author;
 pub struct AccessFile {
     /// What happens to calls that are not allowed. Default: Enforce.
     pub mode: Mode,
-    /// Whether ServiceAccounts may publish to and consume from the queues and topics of their own
-    /// namespace without any other right. Default: Allow.
+    /// Set by the operator if the BrokerCluster names no mode. Such a file does not open a broker
+    /// that enforces rights.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub mode_is_assumed: bool,
+    /// Whether ServiceAccounts may publish to, consume from and browse the queues and topics of
+    /// their own namespace without any other right. Default: Allow.
     pub same_namespace: SameNamespace,
     /// How long the last answer that allowed something counts while no new answer can be had.
     /// Default 24h.
@@ -52,6 +56,7 @@ impl Default for AccessFile {
     fn default() -> Self {
         Self {
             mode: Mode::default(),
+            mode_is_assumed: false,
             same_namespace: SameNamespace::default(),
             fail_static_for: Span::new("24h"),
             decisions: Decisions::default(),
@@ -81,7 +86,7 @@ pub enum Mode {
 /// Whether ServiceAccounts have rights in their own namespace without being given any.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum SameNamespace {
-    /// ServiceAccounts may publish and consume in their own namespace.
+    /// ServiceAccounts may publish, consume and browse in their own namespace.
     #[default]
     Allow,
     /// ServiceAccounts need a right for everything.
@@ -108,6 +113,9 @@ pub struct ServiceAccounts {
     /// How long tokens are accepted beyond their end while the API server cannot issue new ones.
     /// Default 4h.
     pub outage_grace: Span,
+    /// Tokens that were issued for a longer time are refused. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_lifetime: Option<Span>,
     /// Issuers whose tokens are accepted, with their keys.
     pub issuers: Vec<Issuer>,
 }
@@ -117,6 +125,7 @@ impl Default for ServiceAccounts {
         Self {
             audiences: Vec::new(),
             outage_grace: Span::new("4h"),
+            max_lifetime: None,
             issuers: Vec::new(),
         }
     }

@@ -147,8 +147,8 @@ spec:
                   sameNamespace:
                     default: Allow
                     description: |-
-                      Whether ServiceAccounts may publish to and consume from the queues and topics of their own
-                      namespace without a RoleBinding. Default: Allow.
+                      Whether ServiceAccounts may publish to, consume from and browse the queues and topics of
+                      their own namespace without a RoleBinding. Default: Allow.
                     enum:
                     - Allow
                     - Deny
@@ -169,6 +169,19 @@ spec:
                           type: string
                         maxItems: 8
                         type: array
+                      maxLifetime:
+                        description: |-
+                          Tokens that were issued for a longer time are refused. Those of pods last for an hour,
+                          unless their volume sets `expirationSeconds`. A duration, 1h to 87600h. Default: no limit.
+                        maxLength: 20
+                        type: string
+                        x-kubernetes-validations:
+                        - message: >-
+                            must be 1h to 87600h, in hours, minutes and seconds like 36h, 1h30m or 500ms (a
+                            day is 24h, a week 168h)
+                          rule: >-
+                            self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
+                            duration('1h') && duration(self) <= duration('87600h')
                       outageGrace:
                         default: 4h
                         description: |-

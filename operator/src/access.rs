@@ -17,6 +17,7 @@ use crate::cluster::facts::{Pod, TokenKeys};
 use crate::names::{self, ClusterKey};
 use crate::scope::Scope;
 
+mod accounts;
 mod desk;
 mod desks;
 mod keys;

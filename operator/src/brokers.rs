@@ -10,6 +10,7 @@ mod wire;
 use futures::future::{BoxFuture, join_all};
 use millrace_crds::FoundingStatus;
 use millrace_crds::access::Issuer;
+use millrace_proto::v1::{AccountId, CheckAccountsRequest};
 
 use crate::access::{BrokerNeeds, Ruling};
 use crate::access_keys::SigningKeys;
@@ -76,6 +77,18 @@ pub(crate) trait Brokers: Send + Sync {
     /// Gives a broker the newest keys for tokens. Most fakes need none.
     async fn renew_keys(&self, _: IpAddr, _: &Token, _: &[Issuer]) -> Result<(), Unanswered> {
         Ok(())
+    }
+
+    /// Tells a broker which ServiceAccounts exist, and returns those that it wants to have checked
+    /// next. If there are none, it answers after the duration.
+    async fn check_accounts(
+        &self,
+        _: IpAddr,
+        _: &Token,
+        _: CheckAccountsRequest,
+        _: Duration,
+    ) -> Result<Vec<AccountId>, Unanswered> {
+        Err(Unanswered("the broker checks no accounts".to_owned()))
     }
 
     /// Replaces all access keys of a broker.

@@ -60,7 +60,7 @@ pub const OPERATOR: &[Rule] = &[
         resources: &["configmaps", "serviceaccounts", "services"],
         names: NONE,
         verbs: &["get", "list", "watch", "create", "patch"],
-        reason: "what broker pods refer to, and what clients connect to",
+        reason: "what broker pods refer to, what clients connect to, and whose tokens count",
     },
     Rule {
         group: "policy",

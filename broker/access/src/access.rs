@@ -1,5 +1,7 @@
 //! The handle that the node's fronts and the cluster API share. Cheap to clone.
 
+mod account_checks;
+mod control_calls;
 mod passwords;
 mod signers;
 
@@ -14,9 +16,11 @@ use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::sync::futures::OwnedNotified;
 use tokio::sync::{Notify, watch};
 
-use crate::audit::{Event, Source, Trail};
+use crate::accounts::Accounts;
+use crate::audit::{Event, RefusedLogin, Source, Trail};
 use crate::certificate::{ClientCertificate, Credential};
 use crate::decisions::{Change, DecisionMemory, Opinion, Question};
+use crate::failed_logins::FailedLogins;
 use crate::figures::{Count, Counter, DecisionCounter, Judged};
 use crate::fingerprint::{Fingerprint, Fingerprints};
 use crate::key_search::KeySearch;
@@ -25,6 +29,7 @@ use crate::principal::{Principal, Proof};
 use crate::tokens::KnownTokens;
 use crate::verifier::{TOLERANCE, Unproven};
 
+pub use account_checks::CheckedAccounts;
 pub use signers::{AccountKey, DayKey, Signer, SigningSecret};
 
 /// When this many questions have waiting calls, questions whose callers have given up are removed.
@@ -128,6 +133,12 @@ struct Shared {
     /// For each open question, notifies the calls that wait for its answer.
     waiting: Mutex<HashMap<Question, Arc<Notify>>>,
     keys: KeySearch,
+    accounts: Mutex<Accounts>,
+    /// Notified at the first use of a ServiceAccount.
+    account_used: Notify,
+    /// Notified when the operator has checked ServiceAccounts.
+    accounts_checked: Notify,
+    failed: Mutex<FailedLogins>,
     /// Notified when there is a question for the operator.
     asked: Notify,
     /// Grows with each change that may take away the right of an open stream.
@@ -171,6 +182,10 @@ impl Access {
             decisions: Mutex::new(DecisionMemory::new(now)),
             waiting: Mutex::default(),
             keys: KeySearch::default(),
+            accounts: Mutex::default(),
+            account_used: Notify::new(),
+            accounts_checked: Notify::new(),
+            failed: Mutex::default(),
             asked: Notify::new(),
             changes: watch::Sender::new(0),
             trail: Mutex::default(),
@@ -285,6 +300,14 @@ impl Access {
 
     fn verify(&self, policy: &Policy, token: &[u8], now: Moment) -> Result<Principal, Unproven> {
         let verified = policy.verifier().verify(token, now.wall)?;
+        let since = verified.issued.unwrap_or(now.wall);
+        let lifetime = verified.principal.until.unwrap_or(0).saturating_sub(since);
+        if policy
+            .token_lifetime_max
+            .is_some_and(|max| lifetime > max.as_secs())
+        {
+            return Err(Unproven::Lifetime);
+        }
         if let Some(issued) = verified.issued {
             // A new token shows that the API server works.
             let age = Duration::from_secs(now.wall.saturating_sub(issued));
@@ -297,7 +320,7 @@ impl Access {
     /// Whether the credential of a principal has expired or is denied.
     ///
     /// # Errors
-    /// `Expired` or `Denied`.
+    /// `Expired`, `Denied` or `Deleted`.
     pub fn is_over(&self, principal: &Principal, now: Moment) -> Result<(), Unproven> {
         let policy = self.policy();
         if policy.denies(principal) {
@@ -305,6 +328,12 @@ impl Access {
         }
         if principal.proof == Proof::AccessKey && !self.has_key_of(principal) {
             return Err(Unproven::Unknown);
+        }
+        if policy.asks_operator
+            && let Some(account) = &principal.account
+            && self.is_deleted(account, now.clock)
+        {
+            return Err(Unproven::Deleted);
         }
         let Some(until) = principal.until else {
             return Ok(());
@@ -324,6 +353,12 @@ impl Access {
             true => Ok(()),
             false => Err(Unproven::Expired),
         }
+    }
+
+    /// Whether the access file itself grants a right.
+    #[must_use]
+    pub fn grants(&self, principal: &Principal, verb: Verb, address: &Address) -> bool {
+        self.policy().grounds(principal, verb, address).is_some()
     }
 
     /// Whether a principal has a right, as far as it is known. Asks the operator if necessary,
@@ -524,7 +559,16 @@ impl Access {
         }
         let fingerprint = credential.bytes().map(|it| self.0.fingerprints.of(it));
         let fingerprint = fingerprint.map(|it| it.to_string());
-        lock(&self.0.trail).unproven(fingerprint.as_deref(), why, source, now.clock);
+        let decision = match self.mode() {
+            Mode::Audit => "would_refuse",
+            Mode::Open | Mode::Enforce => "refused",
+        };
+        let login = RefusedLogin {
+            credential: fingerprint.as_deref(),
+            why,
+            decision,
+        };
+        lock(&self.0.trail).unproven(login, source, now.clock);
     }
 
     /// Logins by method and result.

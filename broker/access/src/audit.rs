@@ -32,6 +32,28 @@ pub struct Source<'a> {
     pub address: Option<SocketAddr>,
     /// Position in a distributed trace (`traceparent`).
     pub trace: Option<&'a str>,
+    /// What the call does, such as `purge`, if its verb allows several things.
+    pub action: Option<&'a str>,
+}
+
+/// A call at the control port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum ControlCall<'a> {
+    /// A call of this name that changes the cluster. Each has a line.
+    Change(&'a str),
+    /// A call that only reads, or that the operator repeats all the time. These have a line an
+    /// hour for each client.
+    Routine,
+}
+
+/// A credential that proves no identity.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RefusedLogin<'a> {
+    /// The fingerprint of the token or certificate, or the id of the access key.
+    pub(crate) credential: Option<&'a str>,
+    pub(crate) why: Unproven,
+    /// `refused`, or `would_refuse` in mode `Audit`.
+    pub(crate) decision: &'static str,
 }
 
 /// What a line of the audit log is about.
@@ -152,6 +174,7 @@ impl Trail {
             client = source.address.map(tracing::field::display),
             trace = source.trace,
             verb = verb_name(verb),
+            action = source.action,
             object = %object,
             decision,
             reason,
@@ -160,17 +183,56 @@ impl Trail {
         );
     }
 
-    /// Writes the line of a refused login, unless an equal one was written recently. `credential`
-    /// is the fingerprint of the token or certificate, or the id of the access key.
-    pub(crate) fn unproven(
-        &mut self,
-        credential: Option<&str>,
-        why: Unproven,
-        source: Source<'_>,
-        now: Instant,
-    ) {
+    /// Writes the line of a call at the control port.
+    pub(crate) fn control_call(&mut self, call: ControlCall<'_>, source: Source<'_>, now: Instant) {
+        let (action, every) = match call {
+            ControlCall::Change(name) => (Some(name), Duration::ZERO),
+            ControlCall::Routine => (None, USE_EVERY),
+        };
         let client = source.address.map(|address| address.ip());
-        let Some(left_out) = self.note((client, why), REFUSAL_EVERY, now) else {
+        let Some(left_out) = self.note((client, call), every, now) else {
+            return;
+        };
+        tracing::info!(
+            target: "audit",
+            cluster = self.cluster(),
+            node = self.node(),
+            client = source.address.map(tracing::field::display),
+            action,
+            decision = "allowed",
+            left_out,
+            "control"
+        );
+    }
+
+    /// Writes the line of a refusal at the control port, unless an equal one was written recently.
+    pub(crate) fn control_refused(&mut self, why: Unproven, source: Source<'_>, now: Instant) {
+        let client = source.address.map(|address| address.ip());
+        let Some(left_out) = self.note(("control", client, why), REFUSAL_EVERY, now) else {
+            return;
+        };
+        tracing::info!(
+            target: "audit",
+            cluster = self.cluster(),
+            node = self.node(),
+            port = "control",
+            client = source.address.map(tracing::field::display),
+            decision = "refused",
+            reason = why.cause(),
+            left_out,
+            "login"
+        );
+    }
+
+    /// Writes the line of a refused login, unless an equal one was written recently.
+    pub(crate) fn unproven(&mut self, login: RefusedLogin<'_>, source: Source<'_>, now: Instant) {
+        let RefusedLogin {
+            credential,
+            why,
+            decision,
+        } = login;
+        let client = source.address.map(|address| address.ip());
+        let Some(left_out) = self.note((client, why, decision), REFUSAL_EVERY, now) else {
             return;
         };
         tracing::info!(
@@ -180,7 +242,7 @@ impl Trail {
             token = credential,
             client = source.address.map(tracing::field::display),
             trace = source.trace,
-            decision = "refused",
+            decision,
             reason = why.cause(),
             left_out,
             "login"

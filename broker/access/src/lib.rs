@@ -6,11 +6,13 @@
 //! so that tests can choose it. The cluster API decides when to ask it.
 
 mod access;
+mod accounts;
 mod audit;
 mod authorities;
 mod certificate;
 mod decisions;
 mod distinguished_name;
+mod failed_logins;
 mod figures;
 mod fingerprint;
 #[cfg(any(test, feature = "test-util"))]
@@ -25,9 +27,11 @@ mod tokens;
 mod verifier;
 
 pub use access::{
-    Access, AccountKey, Answered, DayKey, Look, Moment, Names, Signer, SigningSecret,
+    Access, AccountKey, Answered, CheckedAccounts, DayKey, Look, Moment, Names, Signer,
+    SigningSecret,
 };
-pub use audit::Source;
+pub use accounts::AccountId;
+pub use audit::{ControlCall, Source};
 pub use certificate::{ClientCertificate, Credential};
 pub use decisions::{Question, Resource};
 pub use figures::Count;

@@ -68,6 +68,7 @@ pub struct Policy {
     pub(crate) asks_operator: bool,
     pub(crate) fail_static_for: Duration,
     pub(crate) outage_grace: Duration,
+    pub(crate) token_lifetime_max: Option<Duration>,
     pub(crate) authorities: Authorities,
     /// The users that have an access key.
     pub(crate) signers: HashSet<Arc<Subject>>,
@@ -124,6 +125,7 @@ impl Policy {
             asks_operator: file.decisions == Decisions::Operator,
             fail_static_for: duration(&file.fail_static_for),
             outage_grace: duration(&file.service_accounts.outage_grace),
+            token_lifetime_max: file.service_accounts.max_lifetime.as_ref().map(duration),
             verifier: RwLock::new(Arc::new(verifier)),
             authorities,
             same_namespace: file.same_namespace == SameNamespace::Allow,
@@ -233,7 +235,7 @@ impl Policy {
             return Some(Grounds::Manager);
         }
         if self.same_namespace
-            && matches!(verb, Verb::Publish | Verb::Consume)
+            && matches!(verb, Verb::Publish | Verb::Consume | Verb::Browse)
             && principal.namespace() == Some(address.namespace())
         {
             return Some(Grounds::Namespace);

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use crate::accounts::AccountId;
+
 /// Beginning of the user name of a ServiceAccount.
 const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 /// User name of a caller that showed the control token.
@@ -48,6 +50,8 @@ pub struct Principal {
     pub serial: Option<String>,
     /// The pod that the token was issued for, if the token names one.
     pub pod: Option<String>,
+    /// The ServiceAccount that the token was issued for, if the token has its uid.
+    pub account: Option<AccountId>,
 }
 
 impl Proof {
@@ -77,6 +81,7 @@ impl Principal {
             token_id: None,
             serial: None,
             pod: None,
+            account: None,
         }
     }
 

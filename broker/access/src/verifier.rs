@@ -18,6 +18,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use self::es512::{Es512Key, TokenHeader};
+use crate::accounts::AccountId;
 use crate::principal::{Principal, Proof, service_account};
 
 /// How far the clocks of issuers and brokers may differ.
@@ -72,6 +73,12 @@ pub enum Unproven {
     /// The principal, the token or the certificate is in `deny`.
     #[error("the credential is denied")]
     Denied,
+    /// The ServiceAccount of the token does not exist any more.
+    #[error("the ServiceAccount of the token was deleted")]
+    Deleted,
+    /// The token was issued for longer than the cluster allows.
+    #[error("the token was issued for longer than serviceAccounts.maxLifetime")]
+    Lifetime,
 }
 
 impl Unproven {
@@ -92,6 +99,8 @@ impl Unproven {
             Self::Early => "early",
             Self::Expired => "expired",
             Self::Denied => "denied",
+            Self::Deleted => "deleted",
+            Self::Lifetime => "lifetime",
         }
     }
 
@@ -150,6 +159,12 @@ enum Audiences {
 #[derive(Debug, Default, Deserialize)]
 struct Kubernetes {
     pod: Option<Pod>,
+    serviceaccount: Option<Account>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Account {
+    uid: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -249,7 +264,12 @@ impl Verifier {
         let Some((namespace, name)) = service_account(&claims.sub) else {
             return Err(Unproven::Unknown);
         };
+        let uid = claims.kubernetes.serviceaccount.and_then(|it| it.uid);
         let principal = Principal {
+            account: uid.map(|uid| AccountId {
+                namespace: namespace.to_owned(),
+                uid,
+            }),
             until: Some(claims.exp),
             token_id: claims.jti,
             pod: claims.kubernetes.pod.map(|pod| pod.name),

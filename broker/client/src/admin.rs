@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use millrace_proto::v1::{
     BindRequest, BindResponse, DeclareRequest, DeclareResponse, DeleteRequest, DescribeRequest,
-    DescribeResponse, ListRequest, NamespaceQuotas, QuotasRequest, Summary, list_request::Kind,
+    DescribeResponse, ListRequest, ListResponse, LocateRequest, NamespaceQuotas, QuotasRequest,
+    Summary, list_request::Kind,
 };
 
 use tonic::Request;
@@ -50,6 +51,15 @@ impl Admin {
     /// # Errors
     /// When no server can be reached, or the server refuses the call.
     pub async fn list(&self, kind: Kind, namespace: &str) -> Result<Vec<Summary>, Error> {
+        Ok(self.listing(kind, namespace).await?.items)
+    }
+
+    /// Like `list`, and tells in `filtered` whether the client's rights may hide some objects. The
+    /// answer has the items of all pages.
+    ///
+    /// # Errors
+    /// When no server can be reached, or the server refuses the call.
+    pub async fn listing(&self, kind: Kind, namespace: &str) -> Result<ListResponse, Error> {
         self.pages(ListRequest {
             kind: kind.into(),
             namespace: namespace.to_owned(),
@@ -69,9 +79,10 @@ impl Admin {
             ..ListRequest::default()
         })
         .await
+        .map(|all| all.items)
     }
 
-    async fn pages(&self, list: ListRequest) -> Result<Vec<Summary>, Error> {
+    async fn pages(&self, list: ListRequest) -> Result<ListResponse, Error> {
         let mut items = Vec::new();
         let mut page_token = String::new();
         loop {
@@ -87,13 +98,28 @@ impl Admin {
             let page = self.client.call(None, Duration::ZERO, ask).await?;
             items.extend(page.items);
             if page.next_page_token.is_empty() {
-                return Ok(items);
+                return Ok(ListResponse { items, ..page });
             }
             if page.next_page_token == page_token {
                 return Err(Error::protocol("the list does not come to an end"));
             }
             page_token = page.next_page_token;
         }
+    }
+
+    /// Whether a queue or topic exists and the client has any right to it. Unlike `describe`, this
+    /// needs no right to browse.
+    ///
+    /// # Errors
+    /// When no server can be reached, or the server refuses the call.
+    pub async fn exists(&self, address: &str) -> Result<bool, Error> {
+        let ask = |route: Route| {
+            let addresses = vec![address.to_owned()];
+            let request = self.request(LocateRequest { addresses });
+            async move { route.routing().locate(request).await }
+        };
+        let answer = self.client.call(None, Duration::ZERO, ask).await?;
+        Ok(answer.located.iter().any(|it| it.refused.is_none()))
     }
 
     /// Returns the declaration and the current state of a queue or topic.

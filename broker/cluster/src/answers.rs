@@ -28,7 +28,7 @@ use crate::door::Lapse;
 use crate::publish::{Entries, Published};
 use crate::tasks::{Kind, Stop, draining};
 use forwarding::RemoteAnswers;
-use mailboxes::{MailboxKey, NextAnswer};
+use mailboxes::{MailboxKey, NextAnswer, Owner};
 
 pub use address::AnswerAddress;
 pub(crate) use mailboxes::Mailboxes;
@@ -127,7 +127,14 @@ impl Cluster {
                 },
                 secret: random()?,
             };
-            let key = self.mailboxes().open(owned.address.token, owned.secret)?;
+            // A team can make any number of ServiceAccounts, so they have one share together.
+            let owner = caller.principal().map(|it| match it.namespace() {
+                Some(namespace) => Owner::Namespace(namespace.to_owned()),
+                None => Owner::User(it.user().to_owned()),
+            });
+            let key = self
+                .mailboxes()
+                .open(owned.address.token, owned.secret, owner)?;
             (owned, key)
         } else {
             let owned = Ownership::decode(session).ok_or_else(expired)?;

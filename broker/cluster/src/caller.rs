@@ -40,6 +40,8 @@ pub struct Caller {
     decided: Option<Mode>,
     /// Address of the client, for the audit log.
     client: Option<SocketAddr>,
+    /// What the call does, for the audit log.
+    action: Option<&'static str>,
     trace: Trace,
     until: Option<Instant>,
     leader_wait: Option<LeaderWait>,
@@ -119,6 +121,14 @@ impl Caller {
     pub fn traced(mut self, trace: Trace) -> Self {
         self.trace = trace;
         self
+    }
+
+    /// This caller, with the name that the audit log gives to its call.
+    pub(crate) fn doing(&self, action: &'static str) -> Self {
+        Self {
+            action: Some(action),
+            ..self.clone()
+        }
     }
 
     /// Sets the deadline to `limit` from now.
@@ -225,6 +235,7 @@ impl Caller {
         let trace = self.trace.parent.as_deref();
         Source {
             address: self.client,
+            action: self.action,
             trace: trace.and_then(|trace| std::str::from_utf8(trace).ok()),
         }
     }

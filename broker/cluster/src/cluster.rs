@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use crate::answers::Mailboxes;
 use crate::caller::Recipient;
 use crate::declare::ClientQuotas;
+use crate::door::PendingAudits;
 use crate::pool::Pool;
 use crate::quotas::Quotas;
 use crate::redrive::Redrives;
@@ -32,6 +33,7 @@ struct ClusterParts {
     access: Access,
     quotas: Quotas,
     redrives: Redrives,
+    pending_audits: PendingAudits,
 }
 
 impl Cluster {
@@ -58,6 +60,7 @@ impl Cluster {
             access,
             quotas: Quotas::default(),
             redrives: Redrives::default(),
+            pending_audits: PendingAudits::default(),
         }))
     }
 
@@ -97,6 +100,10 @@ impl Cluster {
     /// What namespaces may use of the cluster, and what they use.
     pub(crate) fn quotas(&self) -> &Quotas {
         &self.0.quotas
+    }
+
+    pub(crate) fn pending_audits(&self) -> &PendingAudits {
+        &self.0.pending_audits
     }
 
     pub(crate) fn broker(&self) -> &Broker {

@@ -53,6 +53,7 @@ impl Cluster {
         caller: &Caller,
         objects: Vec<v1::TopologyObject>,
     ) -> Result<Vec<Warning>, Refusal> {
+        let caller = &caller.doing("declare");
         check_count("objects", objects.len())?;
         let (mut wanted, mut quotas) = (Vec::with_capacity(objects.len()), BTreeMap::new());
         let mut warnings = Vec::new();
@@ -87,6 +88,7 @@ impl Cluster {
         address: &Address,
         change: impl Fn(&mut v1::QueueSpec) + Send + Sync,
     ) -> Result<(), Refusal> {
+        let caller = &caller.doing("change");
         let address = topology::declarable(&address.to_string())?;
         self.admit_owner(caller, &address).await?;
         self.quota(address.namespace())?;
@@ -133,6 +135,7 @@ impl Cluster {
         addresses: &[String],
         deletion: Deletion,
     ) -> Result<Vec<String>, Refusal> {
+        let caller = &caller.doing("delete");
         check_count("addresses", addresses.len())?;
         let addresses = addresses.iter().map(|text| topology::declarable(text));
         let addresses: Vec<_> = addresses.collect::<Result<_, _>>()?;
@@ -158,8 +161,8 @@ impl Cluster {
     /// also where clients may no longer make any.
     ///
     /// # Errors
-    /// `NOT_ALLOWED`, `NO_SUCH_QUEUE`, `NO_SUCH_TOPIC`, `INVALID_ARGUMENT`, `LIMIT_REACHED`; a
-    /// retryable refusal as for `declare`.
+    /// `NOT_ALLOWED`, `NO_SUCH_QUEUE`, `NO_SUCH_TOPIC`, `INVALID_ARGUMENT`, `LIMIT_REACHED`,
+    /// `QUOTA_EXCEEDED`; a retryable refusal as for `declare`.
     pub async fn bind(
         &self,
         caller: &Caller,
@@ -173,11 +176,14 @@ impl Cluster {
             decoded.collect::<Result<Vec<_>, _>>()
         };
         let (made, removed) = (decoded("bindings", made)?, decoded("removed", removed)?);
-        for one in made.iter().chain(&removed) {
-            self.admit_owner(caller, &one.queue).await?;
+        for (action, bindings) in [("bind", &made), ("unbind", &removed)] {
+            for one in bindings {
+                self.admit_owner(&caller.doing(action), &one.queue).await?;
+            }
         }
         for one in &made {
             self.quota(one.queue.namespace())?;
+            self.check_binding_quota(caller, one).await?;
             self.admit_reference(caller, one.binding.reference())
                 .await?;
         }

@@ -4,6 +4,8 @@
 //! A call that another node has forwarded passes without a second decision if that node has decided
 //! at least as strictly. Only the peer port believes that ([`crate::headers`]).
 
+mod auditing;
+
 use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
@@ -16,12 +18,15 @@ use millrace_access::{
     Access, Credential, Grounds, Look, Mode, Moment, Names, Principal, TOLERANCE, Unproven, Verb,
     forbidden, hidden, unavailable, unproven,
 };
+use millrace_node::List;
 use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::caller::Caller;
 use crate::cluster::Cluster;
+
+pub(crate) use auditing::PendingAudits;
 
 /// Upper bound of the time that a call waits for a decision of the operator. A caller with a
 /// deadline waits for half of its time at most.
@@ -32,10 +37,14 @@ const CONFIRMATION_WAIT: Duration = Duration::from_secs(2);
 /// up to date.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
-const VERBS: [Verb; 4] = [Verb::Publish, Verb::Consume, Verb::Browse, Verb::Manage];
+/// All rights. A client with any of them to a queue or topic may know of it.
+pub(crate) const VERBS: [Verb; 4] = [Verb::Browse, Verb::Publish, Verb::Consume, Verb::Manage];
 
 /// The rights of which a stream needs one, and the queue or topic that it uses.
 type StreamRight = (&'static [Verb], Address);
+
+/// The right by which a call is allowed and what grants it, or the refusal.
+type Authorization = Result<(Verb, Grounds), Refusal>;
 
 /// Watches the right that an open stream needs. Waiting for its end costs nothing until something
 /// changes.
@@ -101,21 +110,24 @@ impl Cluster {
             Err(refusal) => return Err(refusal),
         };
         self.enter(caller, &principal).await?;
-        let result = match mode {
-            Mode::Enforce => self.decide(caller, &principal, verbs, address).await,
-            Mode::Open | Mode::Audit => match self.foresee(&principal, verbs, address) {
-                Some(result) => result,
-                None => return Ok(Cow::Owned(caller.clone().decided(principal, mode))),
-            },
-        };
-        let verb = verbs.first().copied().unwrap_or(Verb::Manage);
-        let call = (&*principal, verb, address);
-        self.access()
-            .note(call, &result, caller.source(), Moment::now());
-        match result {
-            Err(refusal) if mode == Mode::Enforce => Err(refusal),
-            _ => Ok(Cow::Owned(caller.clone().decided(principal, mode))),
+        if mode == Mode::Enforce {
+            let result = self.decide(caller, &principal, verbs, address).await;
+            self.record(caller, &principal, verbs, address, &result);
+            result?;
+        } else {
+            self.audit(caller, &principal, verbs, address);
         }
+        Ok(Cow::Owned(caller.clone().decided(principal, mode)))
+    }
+
+    /// Checks that a caller has any right to a queue or topic, and so may know where it is and how
+    /// it is declared.
+    pub(crate) async fn admit_lookup(
+        &self,
+        caller: &Caller,
+        address: &Address,
+    ) -> Result<(), Refusal> {
+        self.admit_by(caller, &VERBS, address).await.map(drop)
     }
 
     /// Checks that a caller may manage a queue or topic, which need not exist. A refusal therefore
@@ -176,6 +188,40 @@ impl Cluster {
         allowed.await.is_ok_and(|grounds| grounds.is_some())
     }
 
+    /// Whether a list of a namespace, or of all, may lack objects because of the caller's rights.
+    /// The answer does not depend on what exists, so it gives nothing away.
+    pub async fn filters_list(&self, caller: &Caller, list: &List) -> bool {
+        let access = self.access();
+        if access.mode() != Mode::Enforce {
+            return false;
+        }
+        let Ok(caller) = self.admit_known(caller).await else {
+            return true;
+        };
+        // Only a right to all names covers the name `*`.
+        let all = || "*".to_owned();
+        let namespace = || list.namespace.clone().unwrap_or_else(all);
+        let queues = list.queues.then(|| Address::Queue {
+            namespace: namespace(),
+            name: all(),
+        });
+        let topics = list.topics.then(|| Address::Topic {
+            namespace: namespace(),
+            name: all(),
+        });
+        for address in queues.into_iter().chain(topics) {
+            let sees_all = match (&list.namespace, caller.principal()) {
+                // The operator can be asked about single namespaces only.
+                (None, Some(principal)) => access.grants(principal, Verb::Browse, &address),
+                _ => self.may_see(&caller, &address).await,
+            };
+            if !sees_all {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Determines the identity of a caller, for fronts that return it. All other calls do this
     /// themselves.
     ///
@@ -186,7 +232,8 @@ impl Cluster {
     }
 
     /// Determines the identity of a caller, and checks that its credential has not expired. Waits a
-    /// moment if the issuer of a token may have a new key.
+    /// moment if the issuer of a token may have a new key, or its ServiceAccount is not checked
+    /// yet.
     async fn identify(
         &self,
         caller: &Caller,
@@ -198,14 +245,27 @@ impl Cluster {
         if is_enforced && proven == Err(Unproven::Key) && access.newest_keys().await {
             proven = self.prove(caller, Moment::now());
         }
-        if proven.is_ok() {
-            self.identified(caller);
+        if is_enforced
+            && let Ok(principal) = &proven
+            && access.first_check(principal).await
+        {
+            proven = self.prove(caller, Moment::now());
         }
-        proven.map_err(|why| {
-            let failed = (caller.credential(), why);
-            access.note_unproven(failed, object, caller.source(), Moment::now());
-            unproven(why, &access.audiences())
-        })
+        let why = match proven {
+            Ok(principal) => {
+                self.identified(caller);
+                return Ok(principal);
+            }
+            Err(why) => why,
+        };
+        let (failed, now) = ((caller.credential(), why), Moment::now());
+        access.note_unproven(failed, object, caller.source(), now);
+        // Only the tokens of users and the control token can be guessed.
+        if is_enforced && why == Unproven::Unknown {
+            let delay = access.delay_refusal(caller.source(), now.clock);
+            sleep(delay.min(patience(caller))).await;
+        }
+        Err(unproven(why, &access.audiences()))
     }
 
     /// Adds the identity in a caller's certificate, without a decision about the call. Unlike a
@@ -247,7 +307,7 @@ impl Cluster {
         principal: &Principal,
         verbs: &[Verb],
         address: &Address,
-    ) -> Result<Grounds, Refusal> {
+    ) -> Authorization {
         let until = Instant::now() + patience(caller);
         let access = self.access();
         let mut refusal = None;
@@ -255,7 +315,7 @@ impl Cluster {
         for names in [Names::Known, Names::Asked] {
             for verb in verbs {
                 match may(access, principal, (*verb, address, names), until).await {
-                    Ok(Some(grounds)) => return Ok(grounds),
+                    Ok(Some(grounds)) => return Ok((*verb, grounds)),
                     Ok(None) => {}
                     Err(unknown) => refusal = Some(unknown),
                 }
@@ -280,28 +340,6 @@ impl Cluster {
             true => forbidden(principal, verb, address),
             false => hidden(principal, address),
         })
-    }
-
-    /// What [`Cluster::decide`] would decide with the decisions that are known now. `None` if one
-    /// of the operator is missing.
-    fn foresee(
-        &self,
-        principal: &Principal,
-        verbs: &[Verb],
-        address: &Address,
-    ) -> Option<Result<Grounds, Refusal>> {
-        let mut refusal = None;
-        for verb in verbs {
-            match self
-                .access()
-                .look(principal, (*verb, address, Names::Asked), Moment::now())
-            {
-                Look::Allowed(grounds) => return Some(Ok(grounds)),
-                Look::Refused => refusal = Some(forbidden(principal, *verb, address)),
-                Look::Asked { .. } => return None,
-            }
-        }
-        refusal.map(Err)
     }
 
     /// Watches the right that a stream needs. `right` is `None` if the stream is not about a single
@@ -366,8 +404,8 @@ async fn watch_over(
     loop {
         let look = async {
             match cluster.access().mode() {
-                Mode::Enforce => sleep(next_look(&caller)).await,
-                Mode::Open | Mode::Audit => std::future::pending().await,
+                Mode::Enforce | Mode::Audit => sleep(next_look(&caller)).await,
+                Mode::Open => std::future::pending().await,
             }
         };
         tokio::select! {
@@ -376,10 +414,10 @@ async fn watch_over(
             },
             () = look => {}
         }
-        if cluster.access().mode() != Mode::Enforce {
-            continue;
-        }
-        if let Err(refusal) = cluster.look_again(&caller, right.as_ref()).await {
+        // In mode `Audit`, the check only counts what would be refused.
+        if let Err(refusal) = cluster.look_again(&caller, right.as_ref()).await
+            && cluster.access().mode() == Mode::Enforce
+        {
             return refusal;
         }
     }
@@ -404,7 +442,11 @@ impl Cluster {
         caller: &Caller,
         right: Option<&StreamRight>,
     ) -> Result<(), Refusal> {
-        if caller.is_vouched_for() && caller.was_decided(Mode::Enforce) {
+        let mode = self.access().mode();
+        if mode == Mode::Open {
+            return Ok(());
+        }
+        if caller.is_vouched_for() && caller.was_decided(mode) {
             // The node to which the client is connected watches the right.
             return Ok(());
         }

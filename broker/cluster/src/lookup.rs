@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use millrace_access::Verb;
 use millrace_engine::catalogue::Origin;
 use millrace_node::CatalogueView;
 use millrace_proto::v1;
@@ -13,9 +12,6 @@ use prost::Message as _;
 
 use crate::caller::Caller;
 use crate::cluster::Cluster;
-
-/// A client with any of these rights to a queue may see its declaration.
-pub(crate) const ANY: [Verb; 4] = [Verb::Consume, Verb::Publish, Verb::Browse, Verb::Manage];
 
 /// A queue as its resource, topology file or client declares it.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,7 +57,7 @@ impl Cluster {
             found.find(&is_accepted)
         };
         if let Some(found) = look() {
-            self.admit_by(caller, &ANY, &found.address).await?;
+            self.admit_lookup(caller, &found.address).await?;
             return Ok(found);
         }
         let mut unknown = None;
@@ -77,7 +73,7 @@ impl Cluster {
             let none = || Refusal::new(ErrorCode::NoSuchQueue, "the queue is not declared");
             unknown.unwrap_or_else(none)
         })?;
-        self.admit_by(caller, &ANY, &found.address).await?;
+        self.admit_lookup(caller, &found.address).await?;
         Ok(found)
     }
 

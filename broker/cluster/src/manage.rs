@@ -37,6 +37,7 @@ impl Cluster {
         address: &Address,
         options: PurgeOptions,
     ) -> Result<Purged, Refusal> {
+        let caller = &caller.doing("purge");
         let caller = &self.admit(caller, Verb::Manage, address).await?;
         let bindings = self.describe_queue(caller, address).await?.bindings;
         let lag = bindings.iter().map(|binding| binding.lag).sum();
@@ -65,6 +66,7 @@ impl Cluster {
         address: &Address,
         paused: Paused,
     ) -> Result<(), Refusal> {
+        let caller = &caller.doing("pause");
         let change = Change::Pause(paused);
         self.manage(caller, address, change).await.map(|_| ())
     }
@@ -80,6 +82,7 @@ impl Cluster {
         address: &Address,
         offsets: Vec<Offset>,
     ) -> Result<Vec<Offset>, Refusal> {
+        let caller = &caller.doing("cancel");
         self.change_each(caller, address, offsets, |offset| Change::Cancel { offset })
             .await
     }
@@ -96,6 +99,7 @@ impl Cluster {
         address: &Address,
         offsets: Vec<Offset>,
     ) -> Result<(u64, Vec<Offset>), Refusal> {
+        let caller = &caller.doing("retry");
         if offsets.is_empty() {
             let all = Change::Retry { offset: None };
             return Ok((self.manage(caller, address, all).await?, Vec::new()));
@@ -147,6 +151,7 @@ impl Cluster {
         to: &Address,
         offsets: Vec<Offset>,
     ) -> Result<u64, Refusal> {
+        let caller = &caller.doing("send_on");
         if !(1..=SENT_MAX).contains(&offsets.len()) {
             return Err(over("offsets", SENT_MAX, offsets.len()));
         }

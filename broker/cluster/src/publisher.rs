@@ -184,7 +184,7 @@ impl Publisher {
                 return Box::pin(std::future::ready(decided));
             }
         };
-        let charged = cluster.charge(&self.0.client, &target.address, &entries);
+        let charged = cluster.charge_frame(&self.0.client, &target.address, &entries);
         if let Err(refusal) = charged.await {
             return self.refuse(refusal, count);
         }

@@ -23,8 +23,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use millrace_engine::catalogue::{DeclaredBinding, QueueBinding};
 use millrace_node::ClientUsage;
-use millrace_types::{Address, Refusal};
+use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
@@ -43,6 +44,11 @@ pub use limits::{NamespaceQuotas, QuotaLimits};
 /// Upper bound of the time that a call waits for a new measurement. It has room for a node that
 /// does not answer.
 const MEASURED_WITHIN: Duration = Duration::from_secs(2);
+/// A call may always have this many messages, as a full batch of Amazon SQS has.
+const CALL_MESSAGES_MIN: u64 = 10;
+/// A large frame of a stream pays in parts of the limit divided by this, so that the other clients
+/// of its namespace get their turn in between.
+const PARTS_A_SECOND: u64 = 4;
 /// Upper bound of the namespaces in one answer.
 const NAMESPACES_MAX: usize = 1_000;
 
@@ -190,6 +196,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `QUOTA_EXCEEDED`, with `retry_after` if the namespace only publishes too fast.
+    /// `INVALID_ARGUMENT` if the call alone has more messages than a second allows.
     pub(crate) async fn charge(
         &self,
         caller: &Caller,
@@ -201,10 +208,86 @@ impl Cluster {
             return Ok(());
         }
         let amount = Amount::of_checked(batches);
-        let charged = self
-            .quotas()
-            .charge(address.namespace(), amount, patience(caller));
+        let (namespace, messages) = (address.namespace(), u64::from(amount.messages));
+        let limit = self.quotas().book().rate_limit(namespace);
+        if let Some(limit) = limit.filter(|limit| messages > CALL_MESSAGES_MIN.max(*limit)) {
+            let text = format!(
+                "namespace {namespace} may publish {limit} messages a second, and this call alone \
+                 has {messages}; none was stored: send smaller calls, or use a stream"
+            );
+            return Err(Refusal::new(ErrorCode::InvalidArgument, text)
+                .with("namespace", namespace)
+                .with("limit", limit.to_string())
+                .with("actual", messages.to_string()));
+        }
+        let charged = self.quotas().charge(namespace, amount, patience(caller));
         charged.await
+    }
+
+    /// Like `charge`, for a frame of a stream. A frame with more messages than a second allows is
+    /// not refused, because clients that split a batch lose the order of its messages. It waits
+    /// until it has paid for all of them.
+    ///
+    /// # Errors
+    /// `QUOTA_EXCEEDED`.
+    pub(crate) async fn charge_frame(
+        &self,
+        caller: &Caller,
+        address: &Address,
+        batches: &[OutgoingBatch],
+    ) -> Result<(), Refusal> {
+        let (quotas, namespace) = (self.quotas(), address.namespace());
+        if !quotas.are_enforced() || caller.is_of_node() {
+            return Ok(());
+        }
+        // The limit is read for each part, so that a higher one ends the wait.
+        let part = |unpaid: u32| match quotas.book().rate_limit(namespace) {
+            Some(limit) if u64::from(unpaid) > limit => {
+                u32::try_from(limit.div_ceil(PARTS_A_SECOND)).map_or(unpaid, |part| part.max(1))
+            }
+            _ => unpaid,
+        };
+        let whole = Amount::of_checked(batches);
+        let messages = part(whole.messages);
+        let first = Amount { messages, ..whole };
+        quotas.charge(namespace, first, patience(caller)).await?;
+        let mut unpaid = whole.messages - messages;
+        while unpaid > 0 {
+            let messages = part(unpaid);
+            let turn = (Instant::now(), Duration::MAX);
+            let wait = quotas.book().pace(namespace, messages.into(), turn)?;
+            sleep(wait).await;
+            unpaid -= messages;
+        }
+        Ok(())
+    }
+
+    /// Refuses a new binding in a namespace that keeps more than its quota: copies for bound queues
+    /// are never refused, so each binding would multiply what it keeps.
+    ///
+    /// # Errors
+    /// `QUOTA_EXCEEDED`.
+    pub(crate) async fn check_binding_quota(
+        &self,
+        caller: &Caller,
+        wanted: &QueueBinding,
+    ) -> Result<(), Refusal> {
+        if !self.quotas().are_enforced() {
+            return Ok(());
+        }
+        // Clients repeat their bindings at each start, and have to get to consuming.
+        let view = self.broker().catalogue().borrow().clone();
+        let is_same = |made: &DeclaredBinding| {
+            made.topic == wanted.binding.topic && made.filter == wanted.binding.filter
+        };
+        if view
+            .lookup(&wanted.queue)
+            .is_some_and(|queue| queue.bindings.iter().any(is_same))
+        {
+            return Ok(());
+        }
+        let keep = |book: &mut QuotaBook, known| book.keep(wanted.queue.namespace(), 0, known);
+        self.quotas().decide(patience(caller), keep).await
     }
 }
 

@@ -22,7 +22,7 @@ use millrace_types::{Address, AddressError, ErrorCode, NOTE_BYTES_MAX, NodeId, R
 use crate::argument::{self, invalid, length};
 use crate::caller::Caller;
 use crate::cluster::Cluster;
-use crate::lookup::ANY;
+use crate::door::VERBS;
 use crate::manage::SENDING;
 use crate::operation::{Operation, Place};
 pub(crate) use choose::ChooseLetters;
@@ -48,6 +48,7 @@ impl Cluster {
         mut request: v1::StartRedriveRequest,
     ) -> Result<v1::Redrive, Refusal> {
         let (source, target) = check(&mut request)?;
+        let caller = &caller.doing("redrive");
         let admitted = &self.admit(caller, Verb::Manage, &source).await?;
         let log = self.live_queue(admitted, &source).await?;
         if let Some(target) = &target {
@@ -100,7 +101,7 @@ impl Cluster {
     ) -> Result<v1::ListRedrivesResponse, Refusal> {
         let source = argument::address(&request.address)?;
         length("id", &request.id, ID_BYTES_MAX)?;
-        let caller = &self.admit_by(caller, &ANY, &source).await?;
+        let caller = &self.admit_by(caller, &VERBS, &source).await?;
         request.address = source.to_string();
         for task in self.own_redrives().find(Some(&source), &request.id) {
             if !request.id.is_empty() {
@@ -134,6 +135,7 @@ impl Cluster {
             return Ok(None);
         };
         let source = argument::address(&request.address)?;
+        let caller = &caller.doing("cancel_redrive");
         let caller = &self.admit(caller, Verb::Manage, &source).await?;
         let cancel = self.operate::<CancelRedrive>(caller, place, v1::CancelRedriveRequest { id });
         Ok(cancel.await?.redrive)

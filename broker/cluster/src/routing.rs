@@ -1,7 +1,6 @@
 //! Leaders of the shards and addresses of the nodes, for clients that connect to leaders directly.
 //! Both can change at any time.
 
-use millrace_access::Verb;
 use millrace_node::{Map, MapChanges};
 use millrace_types::{Address, Refusal, ShardId};
 
@@ -35,8 +34,7 @@ impl Cluster {
         caller: &Caller,
         address: &Address,
     ) -> Result<Vec<ShardId>, Refusal> {
-        let any = [Verb::Consume, Verb::Publish, Verb::Browse, Verb::Manage];
-        self.admit_by(caller, &any, address).await?;
+        self.admit_lookup(caller, address).await?;
         self.broker().shards_of(address).await
     }
 }

@@ -3,7 +3,8 @@
 //!
 //! Promises: after an error, the last good file stays in use. If the operator's file has an error
 //! at the start of the node, only clients with the control token may do anything, because the
-//! broker cannot know what the file restricts.
+//! broker cannot know what the file restricts. Once the operator's file has had the mode `Enforce`,
+//! only a file that names another mode ends that.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -14,6 +15,8 @@ use millrace_access::{Access, AccessFile, Author, Policy, Sensitive};
 use millrace_cluster::{Cluster, NamespaceQuotas, QuotaLimits, Stop};
 use millrace_crds::{EncodingError, Quotas, Report};
 use tracing::warn;
+
+use crate::enforced_file::EnforcedFile;
 
 /// Interval at which the file is checked for changes. The kubelet itself takes a minute or more to
 /// write a change.
@@ -29,7 +32,7 @@ pub enum AccessSource {
     /// A file that a person wrote. It has to exist.
     Person(PathBuf),
     /// The file that the operator writes into the mounted settings. If it does not exist, every
-    /// client may do everything.
+    /// client may do everything, unless the broker has enforced rights before.
     Operator(PathBuf),
 }
 
@@ -81,6 +84,8 @@ pub(crate) struct AccessWatch {
     /// Obeys the quotas; `None` until the broker runs.
     cluster: Option<Cluster>,
     source: AccessSource,
+    /// `None` for the file of a person.
+    enforced: Option<EnforcedFile>,
     /// Content at the last check; `None` if there was no file.
     seen: Option<Content>,
     /// Text of the last error, which is logged once.
@@ -121,17 +126,28 @@ impl AccessWatch {
     ///
     /// # Errors
     /// If a person's file cannot be used.
-    pub(crate) fn open(access: &Access, source: AccessSource) -> Result<Self, AccessFileError> {
+    pub(crate) fn open(
+        access: &Access,
+        source: AccessSource,
+        data_dir: &Path,
+    ) -> Result<Self, AccessFileError> {
+        let is_operators = source.author() == Author::Operator;
         let mut watch = Self {
             access: access.clone(),
             quotas: NamespaceQuotas::default(),
             cluster: None,
             source,
+            enforced: is_operators.then(|| EnforcedFile::open(data_dir)),
             seen: None,
             error: None,
         };
         match (watch.look(), &watch.source) {
-            (Ok(()), _) => {}
+            (Ok(()), _) if watch.seen.is_some() => {}
+            (Ok(()), _) => {
+                if let Some(kept) = watch.enforced.as_ref().and_then(EnforcedFile::fallback) {
+                    watch.apply(&kept.clone())?;
+                }
+            }
             (Err(error), AccessSource::Person(_)) => return Err(error),
             (Err(error), AccessSource::Operator(_)) => {
                 let (nobody, _) = access.prepare(&AccessFile::default());
@@ -150,7 +166,14 @@ impl AccessWatch {
     ) -> Result<(), std::convert::Infallible> {
         cluster.set_quotas(self.quotas.clone());
         self.cluster = Some(cluster);
+        let mut is_unstored = false;
         loop {
+            // The copy is small and rarely changes, so that writing it does not hold up the thread.
+            let stored = self.enforced.as_mut().map_or(Ok(()), EnforcedFile::store);
+            if let (Err(error), false) = (&stored, is_unstored) {
+                warn!(%error, "the copy of the access file cannot be written");
+            }
+            is_unstored = stored.is_err();
             tokio::select! {
                 biased;
                 () = stop.ended() => return Ok(()),
@@ -211,9 +234,17 @@ impl AccessWatch {
         if self.seen.as_ref() == Some(&content) {
             return Ok(());
         }
-        let policy = self.usable(&file)?;
-        self.access.replace(policy);
+        if let Some(enforced) = &mut self.enforced {
+            file = enforced.choose(file);
+        }
+        self.apply(&file)?;
         self.seen = Some(content);
+        Ok(())
+    }
+
+    fn apply(&mut self, file: &AccessFile) -> Result<(), AccessFileError> {
+        let policy = self.usable(file)?;
+        self.access.replace(policy);
         self.quotas = file.quotas.as_ref().map(quotas).unwrap_or_default();
         if let Some(cluster) = &self.cluster {
             cluster.set_quotas(self.quotas.clone());
@@ -303,7 +334,7 @@ mod tests {
         fs::write(&path, "users: [{name: ann, tokenFile: ann.token}]\n").unwrap();
         let access = access();
         let source = AccessSource::Person(path.clone());
-        let mut watch = AccessWatch::open(&access, source).unwrap();
+        let mut watch = AccessWatch::open(&access, source, dir.path()).unwrap();
         assert_eq!(access.mode(), Mode::Enforce);
         let known = |token: &str| access.identify(token.as_bytes(), Moment::now());
         assert_eq!(known("first").unwrap().user(), "ann");
@@ -335,9 +366,10 @@ mod tests {
     fn a_missing_file_is_an_error_for_a_person_and_an_open_door_without_an_operators_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("access");
-        AccessWatch::open(&access(), AccessSource::Person(path.clone())).unwrap_err();
+        AccessWatch::open(&access(), AccessSource::Person(path.clone()), dir.path()).unwrap_err();
         let access = access();
-        let mut watch = AccessWatch::open(&access, AccessSource::Operator(path.clone())).unwrap();
+        let mut watch =
+            AccessWatch::open(&access, AccessSource::Operator(path.clone()), dir.path()).unwrap();
         assert_eq!(access.mode(), Mode::Open);
         fs::write(&path, r#"{"mode": "Audit", "newer": 1}"#).unwrap();
         watch.look().unwrap();
@@ -353,7 +385,36 @@ mod tests {
         let path = dir.path().join("access");
         fs::write(&path, "mode: Newest\n").unwrap();
         let access = access();
-        AccessWatch::open(&access, AccessSource::Operator(path)).unwrap();
+        AccessWatch::open(&access, AccessSource::Operator(path), dir.path()).unwrap();
         assert_eq!(access.mode(), Mode::Enforce);
+    }
+
+    #[test]
+    fn a_broker_that_enforces_opens_only_when_a_file_names_another_mode() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("access");
+        let restart = |text: Option<&str>| {
+            match text {
+                Some(text) => fs::write(&path, text).unwrap(),
+                None => fs::remove_file(&path).unwrap(),
+            }
+            let (access, source) = (access(), AccessSource::Operator(path.clone()));
+            let watch = AccessWatch::open(&access, source, dir.path()).unwrap();
+            watch.enforced.unwrap().store().unwrap();
+            let knows_ann = access.identify(b"a", Moment::now()).is_ok();
+            (access.mode(), knows_ann)
+        };
+        let enforcing = "{mode: Enforce, users: [{name: ann, token: a}]}";
+        let assumed = "{mode: Open, modeIsAssumed: true}";
+        assert_eq!(restart(Some(assumed)), (Mode::Open, false));
+        assert_eq!(restart(Some(enforcing)), (Mode::Enforce, true));
+        assert_eq!(restart(None), (Mode::Enforce, true));
+        assert_eq!(restart(Some(assumed)), (Mode::Enforce, true));
+
+        fs::write(dir.path().join("access-enforced.json"), "{").unwrap();
+        assert_eq!(restart(None), (Mode::Enforce, false));
+
+        assert_eq!(restart(Some("mode: Open")), (Mode::Open, false));
+        assert_eq!(restart(None), (Mode::Open, false));
     }
 }

@@ -1,14 +1,15 @@
 //! The `Access` service: the operator calls it on the control port, with the token. Each call
 //! fetches the broker's questions about rights, and brings the decisions of the API server. It also
 //! brings the newest keys for tokens, if the broker misses one. Another call brings the access keys
-//! of ServiceAccounts.
+//! of ServiceAccounts, and a third one says which ServiceAccounts were deleted.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_access::{
-    Access, AccountKey, DayKey, Issuer, Moment, Question, Resource, Subject, Verb,
+    Access, AccountId, AccountKey, CheckedAccounts, DayKey, Issuer, Moment, Question, Resource,
+    Subject, Verb,
 };
 use millrace_cluster::Stop;
 use millrace_cluster::argument::{invalid, millis};
@@ -68,6 +69,32 @@ impl v1::access_server::Access for DecidingService {
             questions: questions.into_iter().map(wire_question).collect(),
             misses_key: self.access.misses_key(),
         }))
+    }
+
+    async fn check_accounts(
+        &self,
+        request: Request<v1::CheckAccountsRequest>,
+    ) -> Result<Response<v1::CheckAccountsResponse>, Status> {
+        let v1::CheckAccountsRequest {
+            valid,
+            deleted,
+            wait,
+        } = request.into_inner();
+        let wait = wait.as_ref().map(|wait| millis("wait", wait, WAIT_MAX));
+        let wait = Duration::from_millis(wait.transpose().map_err(status)?.unwrap_or(0));
+        let read = |v1::AccountId { namespace, uid }| AccountId { namespace, uid };
+        self.access.note_accounts(&CheckedAccounts {
+            valid: valid.into_iter().map(read).collect(),
+            deleted: deleted.into_iter().map(read).collect(),
+        });
+        let accounts = tokio::select! {
+            biased;
+            () = self.stop.draining() => Vec::new(),
+            accounts = self.access.accounts_to_check(wait) => accounts,
+        };
+        let write = |AccountId { namespace, uid }| v1::AccountId { namespace, uid };
+        let accounts = accounts.into_iter().map(write).collect();
+        Ok(Response::new(v1::CheckAccountsResponse { accounts }))
     }
 
     async fn set_access_keys(

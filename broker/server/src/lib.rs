@@ -8,8 +8,10 @@ mod access_keys;
 mod certificates;
 mod connections;
 mod control;
+mod control_audit;
 mod convert;
 mod deciding;
+mod enforced_file;
 mod file_identity;
 mod founding;
 #[cfg(feature = "test-util")]

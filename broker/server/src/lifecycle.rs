@@ -318,7 +318,7 @@ fn access(config: &Config) -> Result<(Access, Option<AccessWatch>), StartError> 
     })?;
     let access = Access::open(key, std::time::Instant::now());
     let source = config.access.clone();
-    let watch = source.map(|source| AccessWatch::open(&access, source));
+    let watch = source.map(|source| AccessWatch::open(&access, source, &config.data_dir));
     Ok((access, watch.transpose()?))
 }
 

@@ -24,6 +24,7 @@ use crate::access_keys::AccessKeyStore;
 use crate::certificates::CertificatesService;
 use crate::connections::{FromClient, FromNode, FromOperator, Recognition};
 use crate::control;
+use crate::control_audit::{self, ControlAudit};
 use crate::deciding::DecidingService;
 use crate::founding::alone::AloneService;
 use crate::founding::asking::Asking;
@@ -168,6 +169,11 @@ pub(crate) fn control(
     };
     let router = routes.axum_router_mut();
     *router = std::mem::take(router).layer(from_fn_with_state(lists, list));
+    let audit = ControlAudit {
+        access: front.cluster.access().clone(),
+        guard: Arc::clone(guard),
+    };
+    *router = std::mem::take(router).layer(from_fn_with_state(audit, control_audit::record));
     control_server(routes, guard)
 }
 

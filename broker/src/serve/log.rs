@@ -2,10 +2,14 @@
 //! `RUST_LOG` sets the filter; the default is `info`. The filter can be changed while the node
 //! runs.
 //!
-//! The audit log goes to stdout, always as JSON lines, and no filter applies to it.
+//! The audit log goes to stdout, always as JSON lines, and no filter applies to it. A reader of
+//! either that stalls does not stop the node.
+
+mod outlet;
 
 use std::env::{self, VarError};
 use std::io::{self, IsTerminal as _};
+use std::sync::Arc;
 
 use millrace_crds::log_filter;
 use tracing::{Metadata, Subscriber};
@@ -15,6 +19,8 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::reload::{self, Handle};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer, fmt, registry};
+
+use outlet::Outlet;
 
 /// Millrace's own variable. An invalid filter is an error.
 const MILLRACE_LOG: &str = "MILLRACE_LOG";
@@ -94,7 +100,10 @@ pub(super) fn start(format: LogFormat) -> Result<Filter, String> {
         LogFormat::Text => false,
         LogFormat::Json => true,
     };
-    let log = fmt::layer().with_writer(io::stderr);
+    let no_thread = |error| format!("cannot start a thread for the log: {error}");
+    let stderr = Outlet::start(io::stderr(), if json { json_gap } else { text_gap });
+    let stdout = Outlet::start(io::stdout(), audit_gap).map_err(no_thread)?;
+    let log = fmt::layer().with_writer(stderr.map_err(no_thread)?);
     let log = match json {
         true => log.json().flatten_event(true).boxed(),
         false => log.with_ansi(terminal).with_target(false).boxed(),
@@ -102,7 +111,7 @@ pub(super) fn start(format: LogFormat) -> Result<Filter, String> {
     let (filter, handle) = reload::Layer::new(filter);
     let log = log.with_filter(filter.and(filter_fn(|line| !is_audit(line))));
     // Fails only if the process already has a log, which then stays in use.
-    registry().with(log).with(audit()).try_init().ok();
+    registry().with(log).with(audit(stdout)).try_init().ok();
     let filter = Filter::of(handle);
     if let Some(why) = ignored {
         tracing::warn!(why, "the log is written as by default");
@@ -114,7 +123,28 @@ fn is_audit(line: &Metadata<'_>) -> bool {
     line.target() == AUDIT
 }
 
-fn audit<S: Subscriber + for<'a> LookupSpan<'a>>() -> impl Layer<S> {
+fn audit<S: Subscriber + for<'a> LookupSpan<'a>>(stdout: Arc<Outlet>) -> impl Layer<S> {
     let log = fmt::layer().json().flatten_event(true);
-    log.with_writer(io::stdout).with_filter(filter_fn(is_audit))
+    log.with_writer(stdout).with_filter(filter_fn(is_audit))
+}
+
+/// The message of the line that stands for dropped ones.
+const GAP: &str = "lines were dropped because the log was not read";
+
+fn text_gap(lines: u64) -> String {
+    format!("WARN {GAP} lines={lines}\n")
+}
+
+fn json_gap(lines: u64) -> String {
+    gap_for("millrace", lines)
+}
+
+fn audit_gap(lines: u64) -> String {
+    gap_for(AUDIT, lines)
+}
+
+fn gap_for(target: &str, lines: u64) -> String {
+    let line =
+        serde_json::json!({"level": "WARN", "message": GAP, "lines": lines, "target": target});
+    format!("{line}\n")
 }

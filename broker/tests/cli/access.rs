@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::node::{Node, TOPOLOGY, eventually, refused};
+use crate::node::{Node, TOPOLOGY, eventually, millrace, refused};
 
 const ACCESS: &str = "\
 users:
@@ -83,6 +83,41 @@ fn a_token_file_opens_what_the_access_file_grants_and_no_log_has_a_secret() {
     let place = all.find("planted");
     let around = place.map(|at| all.get(at.saturating_sub(300)..at + 30));
     assert!(place.is_none(), "a secret is in: {around:?}");
+}
+
+#[test]
+fn the_audit_log_says_what_was_done_and_nothing_else() {
+    let node = node();
+    let by = |who: &str, arguments: &[&str]| {
+        let token = node.path(&format!("{who}.token"));
+        node.text(&[arguments, &["--token-file", &token]].concat(), b"x")
+    };
+    by("ann", &["publish", "queue/q"]);
+    by("control", &["pause", "queue/q"]);
+    let control = format!("http://{}", node.broker().addresses().control);
+    let mut nodes = millrace(&["nodes", "--control", &control]);
+    nodes.env("MILLRACE_CONTROL_TOKEN_FILE", node.path("eve.token"));
+    refused(&mut nodes, 1, &["control token is wrong"]);
+
+    let has = |parts: &[&str]| {
+        let audit = node.disk.last_audit_log();
+        let mut lines = audit.lines();
+        lines.any(|line| parts.iter().all(|part| line.contains(part)))
+    };
+    eventually("the wrong control token has a line", || {
+        has(&[r#""port":"control""#, r#""decision":"refused""#])
+    });
+    assert!(has(&[r#""verb":"manage""#, r#""action":"pause""#]));
+    assert!(has(&[r#""principal":"ann""#, r#""verb":"publish""#]));
+    assert!(!has(&[r#""principal":"ann""#, "refused"]));
+
+    let token = node.path("ann.token");
+    let (code, _, told) = node.run(&["list", "--token-file", &token], b"");
+    assert_eq!(code, Some(0), "{told}");
+    assert!(
+        told.contains("may browse") && !told.contains("there are no"),
+        "{told}"
+    );
 }
 
 #[test]

@@ -70,7 +70,9 @@ impl AccessFile {
                 &self.service_accounts.outage_grace,
             ),
         ];
-        let wrong = spans.into_iter().filter_map(|(at, span)| {
+        let lifetime = self.service_accounts.max_lifetime.iter();
+        let lifetime = lifetime.map(|span| (accounts.field("maxLifetime"), span));
+        let wrong = spans.into_iter().chain(lifetime).filter_map(|(at, span)| {
             let error = span.duration().err()?;
             Some(Violation::invalid(at, error.to_string()))
         });

@@ -33,8 +33,8 @@ pub struct Auth {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "mode")]
     pub mode: Option<Mode>,
-    /// Whether ServiceAccounts may publish to and consume from the queues and topics of their own
-    /// namespace without a RoleBinding. Default: Allow.
+    /// Whether ServiceAccounts may publish to, consume from and browse the queues and topics of
+    /// their own namespace without a RoleBinding. Default: Allow.
     #[serde(default)]
     pub same_namespace: SameNamespace,
     /// How tokens of ServiceAccounts are checked.
@@ -82,6 +82,11 @@ pub struct AccountTokens {
     #[serde(default = "outage_grace")]
     #[x_kube(validation = between("0s", "24h"))]
     pub outage_grace: Span,
+    /// Tokens that were issued for a longer time are refused. Those of pods last for an hour,
+    /// unless their volume sets `expirationSeconds`. A duration, 1h to 87600h. Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = between("1h", "87600h"))]
+    pub max_lifetime: Option<Span>,
 }
 
 /// An authority whose certificates prove who a client is. Its own certificate is the key `ca.crt`
@@ -155,6 +160,7 @@ impl Default for AccountTokens {
         Self {
             audiences: Vec::new(),
             outage_grace: outage_grace(),
+            max_lifetime: None,
         }
     }
 }

@@ -17,7 +17,9 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use kube::Client;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
 
+use super::accounts::AccountChecks;
 use super::keys::Keys;
 use super::office::Office;
 use super::ruling::{BrokerNeeds, RightQuestion, Ruling};
@@ -27,12 +29,12 @@ use crate::cluster::observe::token;
 use crate::names::ClusterKey;
 
 /// Time for which a broker may hold a call before it answers that it has no questions.
-const WAIT: Duration = Duration::from_secs(20);
+pub(super) const WAIT: Duration = Duration::from_secs(20);
 /// Pause before a broker that did not answer is asked again.
-const PAUSE: Duration = Duration::from_secs(5);
+pub(super) const PAUSE: Duration = Duration::from_secs(5);
 /// The control token is read again after this time, together with the authorities by which the
 /// operator trusts the brokers.
-const TOKEN_KEPT: Duration = Duration::from_secs(300);
+pub(super) const TOKEN_KEPT: Duration = Duration::from_secs(300);
 /// Pause before the next call to a broker that answered at once without a new question.
 const BREATH: Duration = Duration::from_millis(500);
 /// Upper bound of questions of one cluster that wait for the API server. Brokers ask again for
@@ -71,6 +73,8 @@ struct Line {
     unsent: Vec<Ruling>,
     /// Questions whose decisions a running call brings to the broker; empty if there is no call.
     being_sent: Vec<RightQuestion>,
+    /// Checks the ServiceAccounts of the broker's clients as long as the line exists.
+    _accounts: AbortOnDropHandle<()>,
 }
 
 impl Line {
@@ -160,7 +164,15 @@ impl Desk {
                 continue;
             }
             self.lines_opened += 1;
+            let accounts = AccountChecks {
+                key: self.key.clone(),
+                at: *at,
+                client: self.client.clone(),
+                brokers: Arc::clone(&self.brokers),
+                office: Arc::clone(&self.office),
+            };
             let line = Line {
+                _accounts: AbortOnDropHandle::new(tokio::spawn(accounts.run())),
                 number: self.lines_opened,
                 token: None,
                 unsent: Vec::new(),
@@ -363,7 +375,7 @@ impl Desk {
     }
 }
 
-async fn control_token(client: &Client, key: &ClusterKey) -> Result<Token, Unanswered> {
+pub(super) async fn control_token(client: &Client, key: &ClusterKey) -> Result<Token, Unanswered> {
     let found = token(client, key).await;
     let found = found.map_err(|error| Unanswered(crate::report(&error)))?;
     found.ok_or_else(|| Unanswered("there is no control token".to_owned()))

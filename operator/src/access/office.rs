@@ -1,15 +1,17 @@
-//! Asks the API server about rights.
+//! Asks the API server about rights and ServiceAccounts.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use k8s_openapi::api::authorization::v1::{
     LocalSubjectAccessReview, ResourceAttributes, SubjectAccessReviewSpec,
 };
-use kube::api::PostParams;
+use k8s_openapi::api::core::v1::ServiceAccount;
+use kube::api::{ListParams, PostParams};
 use kube::{Api, Client};
 
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::ruling::{RightQuestion, Ruling};
 use crate::scope::Scope;
@@ -37,6 +39,32 @@ impl Office {
     pub(super) fn new(scope: Scope) -> Self {
         let turns = Semaphore::new(REVIEWS_MAX);
         Self { scope, turns }
+    }
+
+    /// The uids of the ServiceAccounts of a namespace, without those that are being deleted. `None`
+    /// if the operator does not manage the namespace.
+    ///
+    /// # Errors
+    /// If the API server does not answer within [`LIMIT`], or refuses.
+    pub(super) async fn account_uids(
+        &self,
+        client: &Client,
+        namespace: &str,
+    ) -> Result<Option<BTreeSet<String>>, String> {
+        if namespace.is_empty() || !self.scope.has(namespace) {
+            return Ok(None);
+        }
+        let api: Api<ServiceAccount> = Api::namespaced(client.clone(), namespace);
+        let listed = async {
+            let _turn = self.turns.acquire().await;
+            api.list_metadata(&ListParams::default()).await
+        };
+        let listed = timeout(LIMIT, listed).await;
+        let listed = listed.map_err(|_| format!("no answer within {LIMIT:?}"))?;
+        let accounts = listed.map_err(|error| crate::report(&error))?.items;
+        let accounts = accounts.into_iter().map(|account| account.metadata);
+        let staying = accounts.filter(|meta| meta.deletion_timestamp.is_none());
+        Ok(Some(staying.filter_map(|meta| meta.uid).collect()))
     }
 
     /// Asks the API server to decide a question.

@@ -264,6 +264,23 @@ impl Brokers for Wire {
         })
     }
 
+    async fn check_accounts(
+        &self,
+        at: IpAddr,
+        token: &Token,
+        mut request: v1::CheckAccountsRequest,
+        wait: Duration,
+    ) -> Result<Vec<v1::AccountId>, Unanswered> {
+        request.wait = prost_types::Duration::try_from(wait).ok();
+        let channel = self.channel_for(at, token, CALL_TIMEOUT + wait).await?;
+        let mut client = AccessClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let answer = client.check_accounts(authorized(request, token)?).await;
+        Ok(answer
+            .map_err(|status| refused(&status))?
+            .into_inner()
+            .accounts)
+    }
+
     async fn renew_keys(
         &self,
         at: IpAddr,

@@ -123,12 +123,15 @@ pub(super) fn access_file(
     let (certificates, _) = entries(key, &auth.certificates, &references.client_authorities);
     let file = AccessFile {
         mode: admission.effective(),
+        // The spec may have lost its mode to older definitions, and status to an older operator.
+        mode_is_assumed: !admission.is_declared,
         same_namespace: auth.same_namespace,
         fail_static_for: auth.fail_static_for.clone(),
         decisions: Decisions::Operator,
         service_accounts: ServiceAccounts {
             audiences: auth.audiences(&key.namespace, &key.name),
             outage_grace: auth.service_accounts.outage_grace.clone(),
+            max_lifetime: auth.service_accounts.max_lifetime.clone(),
             issuers: references.keys.issuers.clone(),
         },
         certificates,

@@ -45,6 +45,7 @@ impl Admin for Holding {
             ..Summary::default()
         };
         Ok(Response::new(ListResponse {
+            filtered: false,
             items: vec![summary],
             next_page_token: String::new(),
         }))

@@ -48,7 +48,7 @@ kind: ConfigMap
 data:
   MILLRACE_DRAIN_TIMEOUT: 30s
   MILLRACE_SHARDS: "8"
-  access: "{\"mode\":\"Open\",\"sameNamespace\":\"Allow\",\"failStaticFor\":\"24h\",\"decisions\":\"Operator\",\"serviceAccounts\":{\"audiences\":[\"millrace.dev/shop/orders\"],\"outageGrace\":\"4h\",\"issuers\":[]},\"managers\":[],\"deny\":[],\"users\":[],\"rights\":[]}"
+  access: "{\"mode\":\"Open\",\"modeIsAssumed\":true,\"sameNamespace\":\"Allow\",\"failStaticFor\":\"24h\",\"decisions\":\"Operator\",\"serviceAccounts\":{\"audiences\":[\"millrace.dev/shop/orders\"],\"outageGrace\":\"4h\",\"issuers\":[]},\"managers\":[],\"deny\":[],\"users\":[],\"rights\":[]}"
   feature_level_max: ""
   log: info
 metadata:

@@ -61,6 +61,9 @@ fn a_cluster_that_says_nothing_is_open_and_warned_of() {
 
     let chosen = cluster(&json!({ "mode": "Open" }), json!({}));
     assert_eq!(warning(&validated(&chosen, claimless())), None);
+    // Only the chosen mode opens brokers that enforce.
+    assert!(file(&desired).mode_is_assumed);
+    assert!(!file(&validated(&chosen, claimless())).mode_is_assumed);
 }
 
 #[test]
@@ -119,7 +122,7 @@ fn the_access_file_has_the_audience_and_the_keys_of_the_cluster() {
         "sameNamespace": "Deny",
         "deny": ["jti:1"],
         "managers": ["system:serviceaccount:ops:admin"],
-        "serviceAccounts": { "outageGrace": "1h" },
+        "serviceAccounts": { "outageGrace": "1h", "maxLifetime": "24h" },
     });
 
     let file = file(&validated(&cluster(&auth, json!({})), references));
@@ -128,6 +131,7 @@ fn the_access_file_has_the_audience_and_the_keys_of_the_cluster() {
     assert_eq!(accounts.audiences, ["millrace.dev/shop/orders"]);
     assert_eq!(accounts.issuers, [issuer]);
     assert_eq!(accounts.outage_grace.as_str(), "1h");
+    assert_eq!(accounts.max_lifetime.as_ref().unwrap().as_str(), "24h");
     assert_eq!(file.decisions, Decisions::Operator);
     assert_eq!(file.deny, ["jti:1"]);
     assert_eq!(file.managers, ["system:serviceaccount:ops:admin"]);

@@ -90,6 +90,32 @@ pub struct DaySigningKey {
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CheckAccountsRequest {
+    /// Accounts whose tokens count: they exist, or the operator may not look at their namespace.
+    #[prost(message, repeated, tag = "1")]
+    pub valid: ::prost::alloc::vec::Vec<AccountId>,
+    /// Accounts that were deleted, also if there is a new one of the same name.
+    #[prost(message, repeated, tag = "2")]
+    pub deleted: ::prost::alloc::vec::Vec<AccountId>,
+    /// At most 60 seconds; unset: do not wait.
+    #[prost(message, optional, tag = "3")]
+    pub wait: ::core::option::Option<::prost_types::Duration>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CheckAccountsResponse {
+    /// At most 10000.
+    #[prost(message, repeated, tag = "1")]
+    pub accounts: ::prost::alloc::vec::Vec<AccountId>,
+}
+/// A ServiceAccount, as its tokens name it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AccountId {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub uid: ::prost::alloc::string::String,
+}
 /// Generated client implementations.
 pub mod access_client {
     #![allow(
@@ -219,6 +245,32 @@ pub mod access_client {
                 .insert(GrpcMethod::new("millrace.v1.Access", "SetAccessKeys"));
             self.inner.unary(req, path, codec).await
         }
+        /// Tells the broker which ServiceAccounts still exist, and returns those that it wants to have
+        /// checked next. Waits for up to `wait` while there are none.
+        pub async fn check_accounts(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckAccountsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckAccountsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Access/CheckAccounts",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Access", "CheckAccounts"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -247,6 +299,15 @@ pub mod access_server {
             request: tonic::Request<super::SetAccessKeysRequest>,
         ) -> std::result::Result<
             tonic::Response<super::SetAccessKeysResponse>,
+            tonic::Status,
+        >;
+        /// Tells the broker which ServiceAccounts still exist, and returns those that it wants to have
+        /// checked next. Waits for up to `wait` while there are none.
+        async fn check_accounts(
+            &self,
+            request: tonic::Request<super::CheckAccountsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckAccountsResponse>,
             tonic::Status,
         >;
     }
@@ -400,6 +461,51 @@ pub mod access_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetAccessKeysSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Access/CheckAccounts" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckAccountsSvc<T: Access>(pub Arc<T>);
+                    impl<
+                        T: Access,
+                    > tonic::server::UnaryService<super::CheckAccountsRequest>
+                    for CheckAccountsSvc<T> {
+                        type Response = super::CheckAccountsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CheckAccountsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Access>::check_accounts(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckAccountsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -1520,6 +1626,10 @@ pub struct ListResponse {
     /// Empty at the end.
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
+    /// The caller may not browse everything that it has asked for, so objects may be missing. Does not
+    /// say whether any are.
+    #[prost(bool, tag = "70")]
+    pub filtered: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Summary {

@@ -3,13 +3,13 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use millrace_crds::access::Sensitive;
 use serde::{Deserialize, Serialize};
 
 use super::{Access, lock};
-use crate::audit::Source;
+use crate::audit::{RefusedLogin, Source};
 use crate::principal::{Principal, Proof};
 use crate::verifier::Unproven;
 
@@ -97,14 +97,30 @@ impl Access {
     }
 
     /// Notes a signed request that proves no identity. The audit log names only an access key that
-    /// exists: a client may have sent its secret in place of the id.
-    pub fn note_bad_signature(&self, key_id: &str, address: Option<SocketAddr>, now: Instant) {
+    /// exists: a client may have sent its secret in place of the id. Returns how long the refusal
+    /// has to wait.
+    #[must_use]
+    pub fn note_bad_signature(
+        &self,
+        key_id: &str,
+        address: Option<SocketAddr>,
+        now: Instant,
+    ) -> Duration {
         let (named, why) = match self.signer(key_id) {
             Some(_) => (Some(key_id), Unproven::Signature),
             None => (None, Unproven::Unknown),
         };
         self.0.logins.add(&[Proof::AccessKey.name(), why.cause()]);
-        let trace = None;
-        lock(&self.0.trail).unproven(named, why, Source { address, trace }, now);
+        let source = Source {
+            address,
+            ..Source::default()
+        };
+        let login = RefusedLogin {
+            credential: named,
+            why,
+            decision: "refused",
+        };
+        lock(&self.0.trail).unproven(login, source, now);
+        self.delay_refusal(source, now)
     }
 }

@@ -54,7 +54,11 @@ fn a_service_account_uses_its_own_namespace_unless_the_file_forbids_it() {
         may(Verb::Consume, "topic/shop/a"),
         Look::Allowed(Grounds::Namespace)
     ));
-    assert!(matches!(may(Verb::Browse, "queue/shop/a"), Look::Refused));
+    assert!(matches!(
+        may(Verb::Browse, "queue/shop/a"),
+        Look::Allowed(Grounds::Namespace)
+    ));
+    assert!(matches!(may(Verb::Manage, "queue/shop/a"), Look::Refused));
     assert!(matches!(may(Verb::Publish, "queue/other/a"), Look::Refused));
     using(&access, &accepting(&key, "sameNamespace: Deny\n"));
     assert!(matches!(may(Verb::Publish, "queue/shop/a"), Look::Refused));

@@ -1,5 +1,7 @@
 //! The answers that wait on this node for their clients. Each address has a mailbox, in memory
 //! only. Everything is bounded: the addresses, and the answers and bytes that wait.
+//!
+//! No owner gets more of the node's addresses or bytes than it leaves free for the others.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
@@ -29,9 +31,27 @@ struct Shelf {
     mailboxes: HashMap<u128, Mailbox>,
     /// Bytes of all answers that wait.
     bytes: usize,
+    /// What each owner of a mailbox holds.
+    shares: HashMap<Owner, Share>,
+}
+
+/// Whose share a mailbox counts for.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Owner {
+    /// All ServiceAccounts of a namespace.
+    Namespace(String),
+    User(String),
+}
+
+#[derive(Default)]
+struct Share {
+    addresses: usize,
+    bytes: usize,
 }
 
 struct Mailbox {
+    /// `None` if the client is not known, as in mode `Open`.
+    owner: Option<Owner>,
     /// Proves that a client is the owner of the address.
     secret: u128,
     waiting: VecDeque<Bytes>,
@@ -70,7 +90,12 @@ impl Mailboxes {
     ///
     /// # Errors
     /// `LIMIT_REACHED`.
-    pub(super) fn open(&self, token: u128, secret: u128) -> Result<MailboxKey, Refusal> {
+    pub(super) fn open(
+        &self,
+        token: u128,
+        secret: u128,
+        owner: Option<Owner>,
+    ) -> Result<MailboxKey, Refusal> {
         let mut shelf = self.shelf();
         if shelf.mailboxes.len() >= ADDRESSES_MAX {
             let text = format!("this node has {ADDRESSES_MAX} addresses for answers, and no more");
@@ -78,7 +103,19 @@ impl Mailboxes {
                 .with("limit", ADDRESSES_MAX.to_string())
                 .retry_after_millis(RETRY_AFTER_MS));
         }
+        if let Some(owner) = &owner {
+            let free = ADDRESSES_MAX - shelf.mailboxes.len();
+            let share = shelf.shares.entry(owner.clone()).or_default();
+            let held = share.addresses;
+            if held >= free {
+                let text =
+                    format!("{owner} has {held} addresses for answers on this node, and no more");
+                return Err(full(Refusal::new(ErrorCode::LimitReached, text), held));
+            }
+            share.addresses += 1;
+        }
         let mailbox = Mailbox {
+            owner,
             secret,
             waiting: VecDeque::new(),
             bytes: 0,
@@ -106,7 +143,11 @@ impl Mailboxes {
     /// `QUEUE_FULL`, `OVERLOADED`; the error is `None` if there is no such mailbox.
     pub(super) fn put(&self, token: u128, answers: Vec<Bytes>) -> Result<(), Option<Refusal>> {
         let mut shelf = self.shelf();
-        let Shelf { mailboxes, bytes } = &mut *shelf;
+        let Shelf {
+            mailboxes,
+            bytes,
+            shares,
+        } = &mut *shelf;
         let Some(mailbox) = mailboxes.get_mut(&token) else {
             return Err(None);
         };
@@ -116,6 +157,17 @@ impl Mailboxes {
             let text = format!("{bytes} bytes of answers wait on this node for their clients");
             let refusal = Refusal::new(ErrorCode::Overloaded, text);
             return Err(Some(full(refusal, NODE_BYTES_MAX)));
+        }
+        if let Some(owner) = &mailbox.owner
+            && let Some(share) = shares.get_mut(owner)
+        {
+            let (held, left) = (share.bytes, NODE_BYTES_MAX - *bytes - more);
+            // A single answer fits as long as the node has room for it.
+            if held > 0 && held + more > left {
+                let text = format!("{held} bytes of answers wait for the owner of this address");
+                return Err(Some(full(Refusal::new(ErrorCode::QueueFull, text), left)));
+            }
+            share.bytes += more;
         }
         *bytes += more;
         mailbox.bytes += more;
@@ -127,7 +179,11 @@ impl Mailboxes {
     /// Takes the next answer out.
     pub(super) fn take(&self, key: &MailboxKey) -> NextAnswer {
         let mut shelf = self.shelf();
-        let Shelf { mailboxes, bytes } = &mut *shelf;
+        let Shelf {
+            mailboxes,
+            bytes,
+            shares,
+        } = &mut *shelf;
         let mailbox = mailboxes.get_mut(&key.token);
         let Some(mailbox) = mailbox.filter(|mailbox| mailbox.reader == key.reader) else {
             return NextAnswer::TakenOver;
@@ -137,6 +193,9 @@ impl Mailboxes {
         };
         *bytes -= answer.len();
         mailbox.bytes -= answer.len();
+        if let Some(share) = mailbox.owner.as_ref().and_then(|it| shares.get_mut(it)) {
+            share.bytes -= answer.len();
+        }
         NextAnswer::Answer(answer)
     }
 
@@ -148,12 +207,30 @@ impl Mailboxes {
             && let Some(mailbox) = shelf.mailboxes.remove(&key.token)
         {
             shelf.bytes -= mailbox.bytes;
+            if let Some(owner) = &mailbox.owner
+                && let Some(share) = shelf.shares.get_mut(owner)
+            {
+                share.bytes -= mailbox.bytes;
+                share.addresses -= 1;
+                if share.addresses == 0 {
+                    shelf.shares.remove(owner);
+                }
+            }
         }
     }
 
     fn shelf(&self) -> MutexGuard<'_, Shelf> {
         // No code panics while it holds this lock.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Namespace(namespace) => write!(f, "namespace {namespace}"),
+            Self::User(user) => write!(f, "user {user}"),
+        }
     }
 }
 
@@ -197,7 +274,7 @@ mod tests {
     #[test]
     fn answers_wait_for_the_stream_that_came_last() {
         let mailboxes = Mailboxes::default();
-        let first = mailboxes.open(1, 2).unwrap();
+        let first = mailboxes.open(1, 2, None).unwrap();
         mailboxes.put(1, vec![Bytes::from_static(b"a")]).unwrap();
         assert!(mailboxes.resume(1, 3).is_none(), "a wrong secret was taken");
         let second = mailboxes.resume(1, 2).unwrap();
@@ -215,7 +292,7 @@ mod tests {
     #[test]
     fn a_client_that_does_not_read_gets_a_limited_number_of_answers() {
         let mailboxes = Mailboxes::default();
-        let key = mailboxes.open(1, 2).unwrap();
+        let key = mailboxes.open(1, 2, None).unwrap();
         mailboxes.put(1, vec![Bytes::new(); ANSWERS_MAX]).unwrap();
         let refusal = mailboxes.put(1, vec![Bytes::new()]).unwrap_err().unwrap();
         assert_eq!(refusal.code, ErrorCode::QueueFull);
@@ -230,7 +307,7 @@ mod tests {
         let large = || vec![Bytes::from(vec![0; BYTES_MAX])];
         let count = NODE_BYTES_MAX / BYTES_MAX;
         let keys: Vec<_> = (0..=count as u128)
-            .map(|token| mailboxes.open(token, 0).unwrap())
+            .map(|token| mailboxes.open(token, 0, None).unwrap())
             .collect();
         mailboxes.put(0, large()).unwrap();
         assert_eq!(code(mailboxes.put(0, large())), ErrorCode::QueueFull);
@@ -247,10 +324,33 @@ mod tests {
     fn a_node_has_a_limited_number_of_addresses() {
         let mailboxes = Mailboxes::default();
         for token in 0..ADDRESSES_MAX as u128 {
-            mailboxes.open(token, 0).unwrap();
+            mailboxes.open(token, 0, None).unwrap();
         }
-        let refusal = mailboxes.open(u128::MAX, 0).err().unwrap();
+        let refusal = mailboxes.open(u128::MAX, 0, None).err().unwrap();
         assert_eq!(refusal.code, ErrorCode::LimitReached);
         assert_eq!(refusal.metadata["limit"], ADDRESSES_MAX.to_string());
+    }
+
+    #[test]
+    fn one_owner_leaves_bytes_and_addresses_for_the_others() {
+        let mailboxes = Mailboxes::default();
+        let user = |name: &str| Some(Owner::User(name.to_owned()));
+        let open = |token| mailboxes.open(token, 0, user("greedy")).ok();
+        let keys: Vec<_> = (0..).map_while(open).collect();
+        assert_eq!(keys.len(), ADDRESSES_MAX / 2);
+        let large = || vec![Bytes::from(vec![0; BYTES_MAX])];
+        let filled = keys
+            .iter()
+            .take_while(|key| mailboxes.put(key.token, large()).is_ok());
+        assert_eq!(filled.count() * BYTES_MAX, NODE_BYTES_MAX / 2);
+
+        let other = mailboxes.open(u128::MAX, 0, user("other")).unwrap();
+        mailboxes.put(other.token, large()).unwrap();
+
+        mailboxes.take(&other);
+        mailboxes.take(&keys[0]);
+        mailboxes.put(keys[0].token, large()).unwrap();
+        keys.iter().for_each(|key| mailboxes.remove(key));
+        assert_eq!(mailboxes.shelf().shares.len(), 1);
     }
 }

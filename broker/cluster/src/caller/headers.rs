@@ -96,6 +96,7 @@ fn read(headers: &HeaderMap, authorization: &str) -> Caller {
         principal: None,
         decided: None,
         client: None,
+        action: None,
         trace: Trace {
             parent: value(TRACE_PARENT),
             state: value(TRACE_STATE),

@@ -159,8 +159,13 @@ impl QuotaBook {
         Some(paced)
     }
 
+    /// Messages a second that a namespace may publish.
+    pub(super) fn rate_limit(&self, namespace: &str) -> Option<u64> {
+        self.quotas.of(namespace).messages_per_second
+    }
+
     /// Decides whether a namespace may keep more bytes.
-    fn keep(&mut self, namespace: &str, bytes: u64, known: Knowledge) -> Verdict {
+    pub(super) fn keep(&mut self, namespace: &str, bytes: u64, known: Knowledge) -> Verdict {
         let (limit, nodes) = (self.quotas.of(namespace).bytes, self.nodes);
         let Some(limit) = limit else {
             return Some(Ok(()));
@@ -178,7 +183,7 @@ impl QuotaBook {
 
     /// Decides whether clients may publish messages to a namespace, and how long they have to wait
     /// for their turn. That is at most `wait_max`.
-    fn pace(
+    pub(super) fn pace(
         &mut self,
         namespace: &str,
         messages: u64,

@@ -113,8 +113,9 @@ impl Client {
     ) -> Result<Self, Fault> {
         let signature = signature.ok_or_else(unsigned)?;
         let (access, now) = (front.cluster.access(), SystemTime::now());
-        let refused = |fault| {
-            access.note_bad_signature(signature.key, origin.address, Instant::now());
+        let refused = |fault: Fault| async move {
+            let delay = access.note_bad_signature(signature.key, origin.address, Instant::now());
+            tokio::time::sleep(delay).await;
             fault
         };
         let Some(signer) = access.signer(signature.key) else {
@@ -123,13 +124,15 @@ impl Client {
                 return Err(Fault::new(Shape::ServiceUnavailable, text));
             }
             let text = format!("The access key {} does not exist.", signature.key);
-            return Err(refused(Fault::new(Shape::InvalidClientTokenId, text)));
+            return Err(refused(Fault::new(Shape::InvalidClientTokenId, text)).await);
         };
         let verified = match &signer.secret {
             SigningSecret::Whole(secret) => signature.verify(secret.reveal(), request, now),
             SigningSecret::Daily(days) => signature.verify_by_day(days, request, now),
         };
-        verified.map_err(refused)?;
+        if let Err(fault) = verified {
+            return Err(refused(fault).await);
+        }
         let caller = origin.caller().proven(signer.principal);
         // Refuses a principal that is denied.
         let principal = front.cluster.identity(&caller).await?;

@@ -38,13 +38,13 @@ pub(crate) fn using(node: &Node, file: &str) {
     access.replace(policy);
 }
 
-async fn enforcing(file: &str) -> Node {
+pub(crate) async fn enforcing(file: &str) -> Node {
     let node = Node::declaring(vec![queue("orders"), queue("other"), topic("events", 1)]).await;
     using(&node, file);
     node
 }
 
-async fn publish(node: &Node, token: &str, address: &str) -> Result<(), (Code, String)> {
+pub(crate) async fn publish(node: &Node, token: &str, address: &str) -> Result<(), (Code, String)> {
     let request = by(token, publish_request(address, vec![message("a")]));
     match node.publisher().await.publish(request).await {
         Ok(answer) => match &answer.into_inner().results[0].outcome {
@@ -128,7 +128,7 @@ async fn an_address_for_answers_needs_a_known_client_and_an_answer_only_the_addr
     assert_eq!(publish(&node, "nobody", &opened.address).await, Ok(()));
 }
 
-fn declare(token: &str, address: &str) -> Request<v1::DeclareRequest> {
+pub(crate) fn declare(token: &str, address: &str) -> Request<v1::DeclareRequest> {
     let object = v1::TopologyObject {
         address: address.to_owned(),
         ..Default::default()
@@ -138,7 +138,7 @@ fn declare(token: &str, address: &str) -> Request<v1::DeclareRequest> {
 }
 
 /// Binds a queue to the topic `events`.
-fn bind(token: &str, queue: &str) -> Request<v1::BindRequest> {
+pub(crate) fn bind(token: &str, queue: &str) -> Request<v1::BindRequest> {
     let binding = v1::Binding {
         topic: "topic/test/events".to_owned(),
         ..Default::default()
@@ -251,7 +251,7 @@ async fn the_control_token_opens_the_client_port_too() {
 }
 
 /// Opens a session, and returns its replies after the first one.
-async fn consume(
+pub(crate) async fn consume(
     node: &Node,
     token: &str,
     session: Vec<u8>,
@@ -352,7 +352,10 @@ async fn a_token_that_ends_ends_its_stream_and_not_its_session() {
 }
 
 /// Acts as the operator: answers all questions about rights with a function, until the test ends.
-async fn operator(node: &Node, decide: impl Fn(&v1::AccessQuestion) -> bool + Send + 'static) {
+pub(crate) async fn operator(
+    node: &Node,
+    decide: impl Fn(&v1::AccessQuestion) -> bool + Send + 'static,
+) {
     let control = node.running().addresses().control.to_string();
     let mut access = AccessClient::new(channel(control).await);
     tokio::spawn(async move {

@@ -6,6 +6,7 @@
 )]
 
 mod access;
+mod access_accounts;
 mod access_bounds;
 mod admin;
 mod answers;

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::access::{accepting, using};
+use crate::access::{accepting, bind, declare, using};
 use crate::elsewhere::{QUEUE, TOPIC, leader, three};
 use crate::sqs::{ORDERS, ask, json_head, listening};
 use crate::support::*;
@@ -130,9 +130,12 @@ async fn a_namespace_that_publishes_too_fast_learns_when_to_go_on() {
         messages_per_second: Some(messages_per_second),
         ..NONE
     };
-    limit(&nodes, fast(100)).await;
+    limit(&nodes, fast(1)).await;
     let [node] = &nodes;
-    let many = publish_request(QUEUE, vec![message("a"); 1000]);
+    let too_many = publish_request(QUEUE, vec![message("a"); 11]);
+    let error = send(&mut node.publisher().await, "", too_many).await;
+    assert_eq!(error.unwrap_err().reason, "INVALID_ARGUMENT");
+    let many = publish_request(QUEUE, vec![message("a"); 10]);
     send(&mut node.publisher().await, "", many).await.unwrap();
 
     let error = publish(node, QUEUE, "b").await.unwrap_err();
@@ -158,6 +161,75 @@ async fn a_namespace_that_publishes_too_fast_learns_when_to_go_on() {
 
     limit(&nodes, fast(100_000)).await;
     publish(node, QUEUE, "d").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_frame_waits_for_its_turn_and_lets_other_clients_pass() {
+    let nodes = [Node::declaring(vec![queue("orders")]).await];
+    let fast = |messages_per_second| QuotaLimits {
+        messages_per_second: Some(messages_per_second),
+        ..NONE
+    };
+    limit(&nodes, fast(8)).await;
+    let [node] = &nodes;
+    let (sender, stream) = frames();
+    let replies = within(node.publisher().await.publish_stream(stream)).await;
+    let mut replies = replies.unwrap().into_inner();
+    let frame = v1::PublishFrame {
+        sequence: 1,
+        address: QUEUE.to_owned(),
+        messages: vec![message("a"); 1000],
+        ..Default::default()
+    };
+    sender.send(frame).await.unwrap();
+    eventually("the frame pays", || async {
+        node.running().cluster().quota_use()[0].messages_per_second > 0
+    })
+    .await;
+
+    publish(node, QUEUE, "b").await.unwrap();
+
+    limit(&nodes, fast(100_000)).await;
+    let results = loop {
+        if let Some(v1::publish_reply::Reply::Decision(decision)) = next(&mut replies).await.reply {
+            break decision.results;
+        }
+    };
+    let Some(v1::publish_result::Outcome::Acknowledged(first)) = &results[0].outcome else {
+        panic!("{:?}", results[0]);
+    };
+    assert_eq!(
+        first.offsets.unwrap().first,
+        1,
+        "the single message came first"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_namespace_above_its_quota_gets_no_new_binding() {
+    let all = millrace_server::config::ClientQuotas::everywhere(10);
+    let nodes = [Node::with(|config| config.client_quotas = all).await];
+    let [node] = &nodes;
+    node.declare(vec![topic("events", 1)]).await;
+    let (old, new) = ("queue/test/old", "queue/test/new");
+    let mut admin = node.admin().await;
+    for address in [old, new] {
+        admin.declare(declare("", address)).await.unwrap();
+    }
+    admin.bind(bind("", old)).await.unwrap();
+    publish(node, TOPIC, &"x".repeat(2_000)).await.unwrap();
+    limit(
+        &nodes,
+        QuotaLimits {
+            bytes: Some(1_000),
+            ..NONE
+        },
+    )
+    .await;
+
+    let refused = admin.bind(bind("", new)).await;
+    assert_refused(refused, Code::ResourceExhausted, "QUOTA_EXCEEDED");
+    admin.bind(bind("", old)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -127,8 +127,9 @@ pub async fn the_batch_of_a_dead_consumer_goes_to_its_successor<F: Front>() -> R
     .await
 }
 
-/// In mode `Enforce` without any rights, a ServiceAccount of the queue's namespace publishes and
-/// consumes. One of another namespace, and a client that has not logged in, can do nothing.
+/// In mode `Enforce` without any rights, a ServiceAccount of the queue's namespace publishes, sees
+/// the backlog and consumes. One of another namespace, and a client that has not logged in, can do
+/// nothing.
 pub async fn default_rights_admit_only_the_own_namespace<F: Front>() -> Result<()> {
     run::<F>(json!({"mode": "Enforce"}), async |_, fixture| {
         let mut member = fixture.account(STRICT, NAMESPACE).await?;
@@ -140,6 +141,8 @@ pub async fn default_rights_admit_only_the_own_namespace<F: Front>() -> Result<(
         can_do_nothing(&mut anonymous, F::HABITS.unauthenticated).await?;
         let stored = fixture.stored(STRICT).await?;
         ensure!(stored == BATCH as u64, "{stored} messages are stored");
+        let backlog = member.driver.backlog(STRICT).await?;
+        ensure!(backlog == Ok(BATCH as u64), "the member sees {backlog:?}");
 
         let batch = member.gather(BATCH).await?;
         member.fail(&batch).await?;

@@ -29,7 +29,9 @@ impl Admin for AdminService {
         let request = request.into_inner();
         let with_declarations = request.with_declarations;
         let list = list(request).map_err(status)?;
-        let listed = self.0.cluster.list(&caller, list).await.map_err(status)?;
+        let listed = self.0.cluster.list(&caller, list.clone()).await;
+        let listed = listed.map_err(status)?;
+        let filtered = self.0.cluster.filters_list(&caller, &list).await;
         let items = listed.items.into_iter();
         let items = items.map(|item| match with_declarations {
             true => facts::declared_summary(item),
@@ -38,6 +40,7 @@ impl Admin for AdminService {
         Ok(Response::new(v1::ListResponse {
             items: items.collect::<Result<_, _>>().map_err(status)?,
             next_page_token: listed.next.map(|next| next.to_string()).unwrap_or_default(),
+            filtered,
         }))
     }
 

@@ -549,6 +549,167 @@ func (x *DaySigningKey) GetKey() []byte {
 	return nil
 }
 
+type CheckAccountsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Accounts whose tokens count: they exist, or the operator may not look at their namespace.
+	Valid []*AccountId `protobuf:"bytes,1,rep,name=valid,proto3" json:"valid,omitempty"`
+	// Accounts that were deleted, also if there is a new one of the same name.
+	Deleted []*AccountId `protobuf:"bytes,2,rep,name=deleted,proto3" json:"deleted,omitempty"`
+	// At most 60 seconds; unset: do not wait.
+	Wait          *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckAccountsRequest) Reset() {
+	*x = CheckAccountsRequest{}
+	mi := &file_millrace_v1_access_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckAccountsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckAccountsRequest) ProtoMessage() {}
+
+func (x *CheckAccountsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_access_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckAccountsRequest.ProtoReflect.Descriptor instead.
+func (*CheckAccountsRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_access_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *CheckAccountsRequest) GetValid() []*AccountId {
+	if x != nil {
+		return x.Valid
+	}
+	return nil
+}
+
+func (x *CheckAccountsRequest) GetDeleted() []*AccountId {
+	if x != nil {
+		return x.Deleted
+	}
+	return nil
+}
+
+func (x *CheckAccountsRequest) GetWait() *durationpb.Duration {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
+}
+
+type CheckAccountsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most 10000.
+	Accounts      []*AccountId `protobuf:"bytes,1,rep,name=accounts,proto3" json:"accounts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckAccountsResponse) Reset() {
+	*x = CheckAccountsResponse{}
+	mi := &file_millrace_v1_access_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckAccountsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckAccountsResponse) ProtoMessage() {}
+
+func (x *CheckAccountsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_access_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckAccountsResponse.ProtoReflect.Descriptor instead.
+func (*CheckAccountsResponse) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_access_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *CheckAccountsResponse) GetAccounts() []*AccountId {
+	if x != nil {
+		return x.Accounts
+	}
+	return nil
+}
+
+// A ServiceAccount, as its tokens name it.
+type AccountId struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Uid           string                 `protobuf:"bytes,2,opt,name=uid,proto3" json:"uid,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccountId) Reset() {
+	*x = AccountId{}
+	mi := &file_millrace_v1_access_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccountId) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccountId) ProtoMessage() {}
+
+func (x *AccountId) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_v1_access_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AccountId.ProtoReflect.Descriptor instead.
+func (*AccountId) Descriptor() ([]byte, []int) {
+	return file_millrace_v1_access_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *AccountId) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *AccountId) GetUid() string {
+	if x != nil {
+		return x.Uid
+	}
+	return ""
+}
+
 var File_millrace_v1_access_proto protoreflect.FileDescriptor
 
 const file_millrace_v1_access_proto_rawDesc = "" +
@@ -586,10 +747,20 @@ const file_millrace_v1_access_proto_rawDesc = "" +
 	"\x04days\x18\x04 \x03(\v2\x1a.millrace.v1.DaySigningKeyR\x04days\"5\n" +
 	"\rDaySigningKey\x12\x12\n" +
 	"\x04date\x18\x01 \x01(\tR\x04date\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\fR\x03key2\xa3\x01\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\"\xa5\x01\n" +
+	"\x14CheckAccountsRequest\x12,\n" +
+	"\x05valid\x18\x01 \x03(\v2\x16.millrace.v1.AccountIdR\x05valid\x120\n" +
+	"\adeleted\x18\x02 \x03(\v2\x16.millrace.v1.AccountIdR\adeleted\x12-\n" +
+	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"K\n" +
+	"\x15CheckAccountsResponse\x122\n" +
+	"\baccounts\x18\x01 \x03(\v2\x16.millrace.v1.AccountIdR\baccounts\";\n" +
+	"\tAccountId\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
+	"\x03uid\x18\x02 \x01(\tR\x03uid2\xfb\x01\n" +
 	"\x06Access\x12A\n" +
 	"\x06Decide\x12\x1a.millrace.v1.DecideRequest\x1a\x1b.millrace.v1.DecideResponse\x12V\n" +
-	"\rSetAccessKeys\x12!.millrace.v1.SetAccessKeysRequest\x1a\".millrace.v1.SetAccessKeysResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"\rSetAccessKeys\x12!.millrace.v1.SetAccessKeysRequest\x1a\".millrace.v1.SetAccessKeysResponse\x12V\n" +
+	"\rCheckAccounts\x12!.millrace.v1.CheckAccountsRequest\x1a\".millrace.v1.CheckAccountsResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
 	file_millrace_v1_access_proto_rawDescOnce sync.Once
@@ -603,7 +774,7 @@ func file_millrace_v1_access_proto_rawDescGZIP() []byte {
 	return file_millrace_v1_access_proto_rawDescData
 }
 
-var file_millrace_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_millrace_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_millrace_v1_access_proto_goTypes = []any{
 	(*DecideRequest)(nil),         // 0: millrace.v1.DecideRequest
 	(*DecideResponse)(nil),        // 1: millrace.v1.DecideResponse
@@ -614,25 +785,34 @@ var file_millrace_v1_access_proto_goTypes = []any{
 	(*SetAccessKeysResponse)(nil), // 6: millrace.v1.SetAccessKeysResponse
 	(*ServiceAccountKey)(nil),     // 7: millrace.v1.ServiceAccountKey
 	(*DaySigningKey)(nil),         // 8: millrace.v1.DaySigningKey
-	(*durationpb.Duration)(nil),   // 9: google.protobuf.Duration
+	(*CheckAccountsRequest)(nil),  // 9: millrace.v1.CheckAccountsRequest
+	(*CheckAccountsResponse)(nil), // 10: millrace.v1.CheckAccountsResponse
+	(*AccountId)(nil),             // 11: millrace.v1.AccountId
+	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
 }
 var file_millrace_v1_access_proto_depIdxs = []int32{
-	4, // 0: millrace.v1.DecideRequest.decisions:type_name -> millrace.v1.AccessDecision
-	9, // 1: millrace.v1.DecideRequest.wait:type_name -> google.protobuf.Duration
-	2, // 2: millrace.v1.DecideRequest.issuers:type_name -> millrace.v1.TokenIssuer
-	3, // 3: millrace.v1.DecideResponse.questions:type_name -> millrace.v1.AccessQuestion
-	3, // 4: millrace.v1.AccessDecision.question:type_name -> millrace.v1.AccessQuestion
-	7, // 5: millrace.v1.SetAccessKeysRequest.keys:type_name -> millrace.v1.ServiceAccountKey
-	8, // 6: millrace.v1.ServiceAccountKey.days:type_name -> millrace.v1.DaySigningKey
-	0, // 7: millrace.v1.Access.Decide:input_type -> millrace.v1.DecideRequest
-	5, // 8: millrace.v1.Access.SetAccessKeys:input_type -> millrace.v1.SetAccessKeysRequest
-	1, // 9: millrace.v1.Access.Decide:output_type -> millrace.v1.DecideResponse
-	6, // 10: millrace.v1.Access.SetAccessKeys:output_type -> millrace.v1.SetAccessKeysResponse
-	9, // [9:11] is the sub-list for method output_type
-	7, // [7:9] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	4,  // 0: millrace.v1.DecideRequest.decisions:type_name -> millrace.v1.AccessDecision
+	12, // 1: millrace.v1.DecideRequest.wait:type_name -> google.protobuf.Duration
+	2,  // 2: millrace.v1.DecideRequest.issuers:type_name -> millrace.v1.TokenIssuer
+	3,  // 3: millrace.v1.DecideResponse.questions:type_name -> millrace.v1.AccessQuestion
+	3,  // 4: millrace.v1.AccessDecision.question:type_name -> millrace.v1.AccessQuestion
+	7,  // 5: millrace.v1.SetAccessKeysRequest.keys:type_name -> millrace.v1.ServiceAccountKey
+	8,  // 6: millrace.v1.ServiceAccountKey.days:type_name -> millrace.v1.DaySigningKey
+	11, // 7: millrace.v1.CheckAccountsRequest.valid:type_name -> millrace.v1.AccountId
+	11, // 8: millrace.v1.CheckAccountsRequest.deleted:type_name -> millrace.v1.AccountId
+	12, // 9: millrace.v1.CheckAccountsRequest.wait:type_name -> google.protobuf.Duration
+	11, // 10: millrace.v1.CheckAccountsResponse.accounts:type_name -> millrace.v1.AccountId
+	0,  // 11: millrace.v1.Access.Decide:input_type -> millrace.v1.DecideRequest
+	5,  // 12: millrace.v1.Access.SetAccessKeys:input_type -> millrace.v1.SetAccessKeysRequest
+	9,  // 13: millrace.v1.Access.CheckAccounts:input_type -> millrace.v1.CheckAccountsRequest
+	1,  // 14: millrace.v1.Access.Decide:output_type -> millrace.v1.DecideResponse
+	6,  // 15: millrace.v1.Access.SetAccessKeys:output_type -> millrace.v1.SetAccessKeysResponse
+	10, // 16: millrace.v1.Access.CheckAccounts:output_type -> millrace.v1.CheckAccountsResponse
+	14, // [14:17] is the sub-list for method output_type
+	11, // [11:14] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_millrace_v1_access_proto_init() }
@@ -646,7 +826,7 @@ func file_millrace_v1_access_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_access_proto_rawDesc), len(file_millrace_v1_access_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

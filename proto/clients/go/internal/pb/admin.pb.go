@@ -908,6 +908,9 @@ type ListResponse struct {
 	Items []*Summary `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
 	// Empty at the end.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// The caller may not browse everything that it has asked for, so objects may be missing. Does not
+	// say whether any are.
+	Filtered      bool `protobuf:"varint,70,opt,name=filtered,proto3" json:"filtered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -954,6 +957,13 @@ func (x *ListResponse) GetNextPageToken() string {
 		return x.NextPageToken
 	}
 	return ""
+}
+
+func (x *ListResponse) GetFiltered() bool {
+	if x != nil {
+		return x.Filtered
+	}
+	return false
 }
 
 type Summary struct {
@@ -2873,10 +2883,11 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05QUEUE\x10\x01\x12\t\n" +
-	"\x05TOPIC\x10\x02\"b\n" +
+	"\x05TOPIC\x10\x02\"~\n" +
 	"\fListResponse\x12*\n" +
 	"\x05items\x18\x01 \x03(\v2\x14.millrace.v1.SummaryR\x05items\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xdc\x02\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1a\n" +
+	"\bfiltered\x18F \x01(\bR\bfiltered\"\xdc\x02\n" +
 	"\aSummary\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1a\n" +
 	"\borphaned\x18\x02 \x01(\bR\borphaned\x12/\n" +

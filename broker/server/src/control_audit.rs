@@ -1,0 +1,72 @@
+//! Writes the calls of the control port to the audit log, and delays the refusal of a wrong token.
+//! The services themselves refuse it.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::Response;
+use millrace_access::{Access, ControlCall, Source, Unproven};
+use tonic::transport::server::TcpConnectInfo;
+
+use crate::token::Guard;
+
+/// The calls that change the cluster, by the last part of their path.
+const CHANGES: [&str; 14] = [
+    "ApplyTopology",
+    "DrainNode",
+    "UndrainNode",
+    "CordonNode",
+    "UncordonNode",
+    "ForgetNode",
+    "TransferLeader",
+    "MoveReplica",
+    "SetReplication",
+    "Install",
+    "RequireEncryption",
+    "Bootstrap",
+    "Recover",
+    "Restore",
+];
+
+/// What the layer needs.
+#[derive(Clone)]
+pub(crate) struct ControlAudit {
+    pub(crate) access: Access,
+    pub(crate) guard: Arc<Guard>,
+}
+
+/// The layer in front of the services of the control port.
+pub(crate) async fn record(
+    State(audit): State<ControlAudit>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let ControlAudit { access, guard } = &audit;
+    let connection = request.extensions().get::<TcpConnectInfo>();
+    let source = Source {
+        address: connection.and_then(TcpConnectInfo::remote_addr),
+        ..Source::default()
+    };
+    let authorization = request.headers().get("authorization");
+    let authorization = authorization.map(|value| value.as_bytes());
+    let now = Instant::now();
+    match (guard.check(authorization), authorization) {
+        (Ok(()), _) => {
+            let method = request.uri().path().rsplit('/').next();
+            let change = method.filter(|method| CHANGES.contains(method));
+            let call = change.map_or(ControlCall::Routine, ControlCall::Change);
+            // Without a token, routine calls prove nothing about anybody.
+            if guard.has_token() || change.is_some() {
+                access.note_control_call(call, source, now);
+            }
+        }
+        (Err(_), None) => access.note_control_refusal(Unproven::Missing, source, now),
+        (Err(_), Some(_)) => {
+            access.note_control_refusal(Unproven::Unknown, source, now);
+            tokio::time::sleep(access.delay_refusal(source, now)).await;
+        }
+    }
+    next.run(request).await
+}
