@@ -5,6 +5,7 @@ pub(crate) mod api;
 pub(crate) mod clients;
 mod consume;
 mod declare;
+mod delays;
 pub(crate) mod facts;
 mod find;
 pub(crate) mod gate;

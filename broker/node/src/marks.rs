@@ -96,6 +96,13 @@ pub(crate) fn of_batch(
     )
 }
 
+/// True if a message of a batch names a time for its delivery.
+pub(crate) fn has_due_time(batch: &Bytes) -> bool {
+    let is_due_later =
+        |message: &[u8]| Asked::decode(message).is_ok_and(|it| it.deliver_at.is_some());
+    records::borrowed(batch).any(is_due_later)
+}
+
 /// Combines the marks of messages into those of a batch, for a queue with this ordering.
 pub(crate) fn collect(marks: impl IntoIterator<Item = Mark>, ordering: Ordering) -> Marks {
     match ordering {

@@ -30,6 +30,7 @@ mod restore;
 mod sqs;
 mod start_error;
 mod state;
+mod state_memory;
 mod tls;
 mod token;
 mod topology_file;

@@ -151,9 +151,9 @@ impl Server {
         };
         let (broker, seat, topology) = (opened.broker, opened.seat, opened.topology);
         metrics.watch(&broker);
-
         let cluster = cluster(&broker, &guard, access, &config);
         follow(watch, &cluster, &pages);
+        crate::state_memory::start(&broker, config.memory_limit, &pages);
         certificates.follow(&pages);
         let front = front(&cluster, &metrics, &config);
         calls.open(&front, addresses.into());

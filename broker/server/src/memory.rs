@@ -67,15 +67,24 @@ impl Shares {
 /// The default for `--memory-limit`, in bytes.
 #[must_use]
 pub(crate) fn limit_default() -> u64 {
-    let cgroup = cgroup_limit(Path::new("/sys/fs/cgroup"), Path::new("/proc/self/cgroup"));
-    let machine = fs::read_to_string("/proc/meminfo")
-        .ok()
-        .and_then(|text| total_of(&text));
     let place = match std::env::var_os(POD_VARIABLE) {
         Some(_) => Environment::Pod,
         None => Environment::Machine,
     };
-    planned(cgroup, machine, place)
+    planned(of_cgroup(), of_machine(), place)
+}
+
+/// The memory above which the process is killed, in bytes.
+pub(crate) fn available() -> Option<u64> {
+    of_cgroup().into_iter().chain(of_machine()).min()
+}
+
+fn of_cgroup() -> Option<u64> {
+    cgroup_limit(Path::new("/sys/fs/cgroup"), Path::new("/proc/self/cgroup"))
+}
+
+fn of_machine() -> Option<u64> {
+    total_of(&fs::read_to_string("/proc/meminfo").ok()?)
 }
 
 /// The environment of the broker.

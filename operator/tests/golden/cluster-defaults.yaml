@@ -68,7 +68,7 @@ metadata:
     name: orders
     uid: 11111111-2222-3333-4444-555555555555
   annotations:
-    millrace.dev/applied-hash: 5f60c3822ba924a4
+    millrace.dev/applied-hash: 67515349a1ebf4a0
 ---
 apiVersion: v1
 kind: Service

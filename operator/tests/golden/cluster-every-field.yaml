@@ -68,7 +68,7 @@ metadata:
     name: orders
     uid: 11111111-2222-3333-4444-555555555555
   annotations:
-    millrace.dev/applied-hash: 82de44a9c61c64d0
+    millrace.dev/applied-hash: 0fcaf5e92c03f9e1
 ---
 apiVersion: v1
 kind: Service

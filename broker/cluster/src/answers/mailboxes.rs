@@ -35,7 +35,7 @@ struct Shelf {
     shares: HashMap<Owner, Share>,
 }
 
-/// Whose share a mailbox counts for.
+/// The client for whose share a mailbox counts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Owner {
     /// All ServiceAccounts of a namespace.

@@ -1,7 +1,7 @@
 //! State that is shared by the calls of all clients.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 
 use tokio::sync::Semaphore;
 
@@ -15,6 +15,8 @@ pub(crate) struct Clients {
     pub(crate) lobby: Arc<Lobby>,
     /// Bounds how many calls may look up unknown addresses at the same time.
     pub(crate) seekers: Semaphore,
+    /// The limit of memory because of which delayed messages are refused; 0 while they are not.
+    pub(crate) delays_refused_at: AtomicU64,
 }
 
 impl Default for Clients {
@@ -23,6 +25,7 @@ impl Default for Clients {
             spread: AtomicU32::new(0),
             lobby: Arc::default(),
             seekers: Semaphore::new(NAMES_SOUGHT_MAX),
+            delays_refused_at: AtomicU64::new(0),
         }
     }
 }

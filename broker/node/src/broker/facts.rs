@@ -297,6 +297,8 @@ pub struct Stats {
     pub disk_free_bytes: u64,
     /// Publishes are refused if fewer bytes are free.
     pub disk_reserve_bytes: u64,
+    /// Approximate memory for the state of the replicas, without message bodies.
+    pub state_memory_bytes: u64,
     /// `Receive` calls that wait for messages.
     pub waiting_receives: u64,
     /// Published messages in acknowledged batches.

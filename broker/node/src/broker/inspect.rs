@@ -350,6 +350,7 @@ impl Broker {
             journal: self.journal_facts(),
             disk_free_bytes: self.node.disk_free_bytes(),
             disk_reserve_bytes: self.node.disk_reserve_bytes(),
+            state_memory_bytes: self.node.state_memory_bytes(),
             published_messages: figures.published_messages.get(),
             published_bytes: figures.published_bytes.get(),
             delivered_messages: figures.delivered_messages.get(),

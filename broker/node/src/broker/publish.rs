@@ -182,6 +182,7 @@ impl Broker {
         let object = view.require(address)?;
         let (partition, shard, log) = self.place(address, &object, &batch)?;
         check(address, &object, &batch)?;
+        self.check_delays(address, &object, &batch)?;
         Ok(Checked {
             partition,
             shard,

@@ -15,6 +15,9 @@ const KEPT_FACTOR: u64 = 2;
 /// The reserve grows with a checkpoint in steps of this size, so that it is the configured one
 /// unless a state is large.
 const STATE_STEP_BYTES: u64 = 1 << 20;
+/// State takes about this many times as much memory as it takes in a checkpoint: a delayed message
+/// has 33 and 12 bytes.
+const STATE_MEMORY_FACTOR: u64 = 3;
 
 impl Node {
     /// Admits a publish with this many bytes.
@@ -58,6 +61,11 @@ impl Node {
         let largest = self.slots.used().map(Slot::state_bytes).max().unwrap_or(0);
         let state_bytes = largest - largest % STATE_STEP_BYTES;
         self.options.disk_reserve_bytes.saturating_add(state_bytes)
+    }
+
+    /// Approximate memory for the state of all replicas, as of their last checkpoints.
+    pub(crate) fn state_memory_bytes(&self) -> u64 {
+        self.slots.used().map(Slot::state_bytes).sum::<u64>() * STATE_MEMORY_FACTOR
     }
 
     /// Whether the disk has less free space than the reserve, so that publishes are refused.

@@ -131,3 +131,25 @@ async fn the_disk_reserve_has_room_for_the_checkpoint_of_many_delayed_messages()
     let running = running.restarted().await;
     assert_eq!(running.broker.disk().reserve_bytes, 1 << 20);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_short_of_memory_refuses_only_delayed_messages() {
+    let running = running_with_queues(vec![queue(ORDERS)]).await;
+    let delayed = [Message {
+        deliver_at: Some(prost_types::Timestamp {
+            seconds: 4_000_000_000,
+            nanos: 0,
+        }),
+        ..Message::default()
+    }];
+
+    running.broker.refuse_delays(Some(1 << 30));
+    let refusal = running.try_send(ORDERS, &delayed).await.unwrap_err();
+    assert_eq!(refusal.code, millrace_types::ErrorCode::LimitReached);
+    running.publish(ORDERS, &["plain"]).await;
+
+    running.broker.refuse_delays(None);
+    running.try_send(ORDERS, &delayed).await.unwrap();
+    running.broker.drain().await;
+    assert!(running.broker.state_memory_bytes() > 0);
+}

@@ -52,7 +52,7 @@ const fn gauge<T>(
 }
 
 /// Metrics of the whole node. The name of a counter gets the suffix `_total`.
-pub(super) const NODE: [Metric<Stats>; 24] = [
+pub(super) const NODE: [Metric<Stats>; 25] = [
     counter(
         "published_messages",
         "Messages that publishers sent and this node acknowledged",
@@ -128,6 +128,11 @@ pub(super) const NODE: [Metric<Stats>; 24] = [
         "disk_reserve_bytes",
         "Bytes of free space below which publishes are refused",
         |s| count(s.disk_reserve_bytes),
+    ),
+    gauge(
+        "state_memory_bytes",
+        "Approximate memory for delayed messages, dedup ids and other state of the shards",
+        |s| count(s.state_memory_bytes),
     ),
     counter(
         "snapshots_sent",

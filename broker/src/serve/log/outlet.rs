@@ -19,12 +19,12 @@ const WINDOW: Duration = Duration::from_secs(20);
 
 /// The way to one output. Each `write` has to be a whole line.
 pub(super) struct Outlet {
-    state: Mutex<Lines>,
+    state: Mutex<WaitingLines>,
     queued: Condvar,
     written: Condvar,
 }
 
-struct Lines {
+struct WaitingLines {
     /// Each line, with the number of lines that were dropped after it.
     waiting: VecDeque<(Vec<u8>, u64)>,
     bytes: usize,
@@ -43,7 +43,7 @@ impl Outlet {
         gap: fn(u64) -> String,
     ) -> io::Result<Arc<Self>> {
         let outlet = Arc::new(Self {
-            state: Mutex::new(Lines {
+            state: Mutex::new(WaitingLines {
                 waiting: VecDeque::new(),
                 bytes: 0,
                 queued: 0,
@@ -70,7 +70,7 @@ impl Outlet {
         Ok(outlet)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Lines> {
+    fn lock(&self) -> MutexGuard<'_, WaitingLines> {
         // No code panics while it holds this lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -111,7 +111,7 @@ impl Write for &Outlet {
         }
         let patience = PATIENCE.saturating_sub(lines.waited);
         if !lines.is_stalled && !patience.is_zero() {
-            let is_waiting = |lines: &mut Lines| lines.written < number;
+            let is_waiting = |lines: &mut WaitingLines| lines.written < number;
             let waited = self.written.wait_timeout_while(lines, patience, is_waiting);
             let (mut lines, result) = waited.unwrap_or_else(PoisonError::into_inner);
             lines.waited += start.elapsed();
