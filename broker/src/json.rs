@@ -132,7 +132,7 @@ fn content(object: &mut Map<String, Value>, message: &Message) {
 }
 
 fn death(death: &Death) -> Value {
-    json!({
+    let mut object = json!({
         "queue": death.queue,
         "offset": death.offset,
         "reason": death.reason().as_str_name(),
@@ -140,7 +140,13 @@ fn death(death: &Death) -> Value {
         "attempts": death.attempts,
         "count": death.count,
         "died_at": time(millrace_client::timestamp(death.died_at)),
-    })
+    });
+    // Brokers below feature level 4 record neither.
+    if death.first_stored_at.is_some() {
+        object["first_stored_at"] = time(millrace_client::timestamp(death.first_stored_at)).into();
+        object["deliveries"] = death.deliveries.into();
+    }
+    object
 }
 
 fn origin(origin: &Origin) -> Value {

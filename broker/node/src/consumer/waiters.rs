@@ -127,11 +127,11 @@ impl Waiters {
         Count::try_from(calls).unwrap_or(Count::MAX)
     }
 
-    /// Whether a call waits at a queue.
-    pub(crate) fn waits(&self, queue: LogId) -> bool {
-        self.queues
-            .get(&queue)
-            .is_some_and(|calls| !calls.is_empty())
+    /// True if a call waits at a queue that could get a message. With `ready` 0, the queue has only
+    /// suspects that may not be delivered alone now.
+    pub(crate) fn waits(&self, queue: LogId, ready: u64) -> bool {
+        let mut calls = self.queues.get(&queue).into_iter().flatten();
+        calls.any(|(_, call)| ready > 0 || call.policy != FailurePolicy::Suspect)
     }
 
     /// Removes the calls whose time is over.
@@ -221,6 +221,21 @@ mod tests {
         // Every answer was dropped with the iterator, so all calls were cancelled.
         assert!(waiters.take(queue, 9).is_empty());
         assert_eq!(waiters.len(), 0);
+    }
+
+    #[test]
+    fn suspects_wake_only_the_calls_that_take_them_like_any_message() {
+        let (now, queue) = (Instant::now(), LogId::new(1));
+        let (mut waiters, mut answers) = (Waiters::default(), Vec::new());
+        for (owner, policy) in (1..).zip([FailurePolicy::Suspect, FailurePolicy::Count]) {
+            assert!(!waiters.waits(queue, 0));
+            let (waiter, answer) = waiter(owner, now);
+            waiters.park(queue, Waiter { policy, ..waiter }).unwrap();
+            answers.push(answer);
+        }
+        assert!(waiters.waits(queue, 0));
+        assert_eq!(owners(&waiters.take_tolerant(queue, 9)), [2]);
+        assert_eq!((waiters.len(), waiters.len_at(queue)), (1, 1));
     }
 
     #[test]

@@ -1,9 +1,12 @@
 //! Tests of features that wait until all brokers of the cluster support them.
 
 use millrace_engine::command::Command;
-use millrace_types::{ErrorCode, SESSION_LEASE_LEVEL, SessionId, ShardId};
+use millrace_types::{
+    DELAY_MS_MAX, ErrorCode, RULES_LEVEL, SESSION_LEASE_LEVEL, SessionId, ShardId,
+};
 
 use super::*;
+use crate::FailurePolicy;
 use crate::peers::calls::Question;
 
 const QUEUE: &str = "queue/test/orders";
@@ -50,6 +53,43 @@ async fn a_lease_of_its_own_is_refused_until_every_broker_can_read_it() {
     running.publish(QUEUE, &["one"]).await;
     let delivered = deliveries(&mut events).await;
     assert!(delivered[0].lease <= LEASE, "{delivered:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn below_the_level_of_policies_a_leader_decides_alone_or_refuses() {
+    let running = running_with(|options| options.feature_level_max = RULES_LEVEL - 1);
+    let eager = queue_with(QUEUE, |queue| {
+        (queue.backoff_initial_ms, queue.backoff_max_ms) = (0, 0)
+    });
+    running.declare(vec![eager]).await;
+    has_come_to(&running, RULES_LEVEL - 1).await;
+    running.publish(QUEUE, &["one", "two"]).await;
+    let call = |policy| Receive {
+        policy,
+        lease: Some(Duration::from_secs(1)),
+        ..receive(QUEUE, 9, LEASE)
+    };
+
+    // The first loss makes no suspects, and with `Count` each message has failed.
+    for policy in [FailurePolicy::Suspect, FailurePolicy::Count] {
+        let lost = in_time(running.broker.receive(call(policy))).await.unwrap();
+        assert_eq!(
+            lost.iter().map(|it| it.attempts).collect::<Vec<_>>(),
+            [0, 0]
+        );
+    }
+    let got = running.receive(QUEUE, 2).await;
+    assert_eq!(got.iter().map(|it| it.attempts).collect::<Vec<_>>(), [1, 1]);
+
+    let requeuing = call(FailurePolicy::Requeue);
+    let refusal = in_time(running.broker.receive_shard(&requeuing)).await;
+    assert_eq!(refusal.unwrap_err().metadata["feature_level"], "4");
+    let delay_ms = DELAY_MS_MAX + 1;
+    let results = running.settle(&got, Settle::Release { delay_ms }).await;
+    assert_eq!(
+        results[0].as_ref().unwrap_err().metadata["feature_level"],
+        "4"
+    );
 }
 
 #[test]

@@ -139,3 +139,27 @@ async fn who_is_late_is_heard_as_long_as_nobody_else_has_the_message() {
     running.accept(&got).await;
     assert!(running.look(QUEUE).await.is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_consumer_keeps_its_turn_when_the_broker_that_passed_it_on_is_lost() {
+    let running = running_with(|_| {});
+    let has_level = || async { running.broker.feature_level() >= millrace_types::RULES_LEVEL };
+    until("the cluster has the present rules", has_level).await;
+    let single = queue_with(QUEUE, |queue| queue.rules.single_consumer = true);
+    running.declare(vec![single]).await;
+    running.publish(QUEUE, &["one"]).await;
+    let (consumer, events, got) = take(&running, 1).await;
+    let session = consumer.session();
+    consumer.relay();
+    drop((consumer, events));
+
+    let (_successor, mut waiting) = running.open(QUEUE, plenty()).await;
+    let held = vec![got[0].tag.clone()];
+    let back = OpenConsumer {
+        resume: Some(crate::Resume { session, held }),
+        ..open(QUEUE, plenty())
+    };
+    drop(in_time(running.broker.open_consumer(back)).await.unwrap());
+    let handed_over = deliveries(&mut waiting).await;
+    assert_eq!((handed_over[0].acquired, handed_over[0].attempts), (2, 1));
+}

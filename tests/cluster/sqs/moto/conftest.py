@@ -26,7 +26,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             reason = line
     for item in items:
         if item.name in reasons:
-            item.add_marker(pytest.mark.xfail(reason=reasons[item.name], strict=True))
+            reason = reasons[item.name]
+            must_fail = not reason.startswith("Sometimes")
+            item.add_marker(pytest.mark.xfail(reason=reason, strict=must_fail))
 
 
 @pytest.fixture(scope="session")

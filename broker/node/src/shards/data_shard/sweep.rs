@@ -125,8 +125,8 @@ impl DataShard {
             // Only leaders carry out effects, with one exception: this node may lead queues that
             // are bound to a partition which it only follows.
             effect if !self.log.leads() && !matches!(effect, Effect::Appended { .. }) => false,
-            Effect::Available { queue, .. } => {
-                let waited_for = self.work.waiters.waits(queue);
+            Effect::Available { queue, ready } => {
+                let waited_for = self.work.waiters.waits(queue, ready);
                 if waited_for {
                     self.carry_out(effect, now);
                 }
