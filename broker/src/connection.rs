@@ -101,7 +101,11 @@ impl Connection {
             direct: !self.no_direct,
             ..usual
         };
-        Client::connect(options).map_err(|error| {
+        let client = match &self.tls_authorities {
+            Some(file) => Client::connect_trusting(options, file),
+            None => Client::connect(options),
+        };
+        client.map_err(|error| {
             let is_tls = self.tls_authorities.is_none() && error.message.contains("TLS");
             let hint = match is_tls {
                 true => "; --tls-authorities FILE names the authorities to trust",

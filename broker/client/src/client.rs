@@ -13,7 +13,7 @@ use crate::admin::Admin;
 use crate::consumer::{Consumer, ConsumerOptions};
 use crate::error::{Applied, Error};
 use crate::health::Cohorts;
-use crate::identity::ClientIdentity;
+use crate::identity::{ClientIdentity, Pem};
 use crate::publisher::{Publisher, PublisherOptions};
 use crate::reader::Reader;
 use crate::requests::Requests;
@@ -117,8 +117,22 @@ impl Client {
     /// # Errors
     /// When the URL or the certificates of the authorities are malformed.
     pub fn connect(options: impl Into<ClientOptions>) -> Result<Self, Error> {
-        let options = options.into();
-        let routing = Arc::new(Routing::new(&options)?);
+        Self::create(options.into(), None)
+    }
+
+    /// As `connect`, and trusts the authorities in a PEM file, which is read again when it changes.
+    ///
+    /// # Errors
+    /// As `connect`, and when the file cannot be read.
+    pub fn connect_trusting(
+        options: impl Into<ClientOptions>,
+        authorities: impl Into<PathBuf>,
+    ) -> Result<Self, Error> {
+        Self::create(options.into(), Some(authorities.into()))
+    }
+
+    fn create(options: ClientOptions, authorities: Option<PathBuf>) -> Result<Self, Error> {
+        let routing = Arc::new(Routing::new(&options, authorities)?);
         Ok(Self {
             options,
             routing,
@@ -307,7 +321,7 @@ impl Client {
 pub(crate) fn endpoint(
     url: &str,
     connect_timeout: Duration,
-    (options, identity): (&ClientOptions, Option<Identity>),
+    (options, files): (&ClientOptions, Pem),
 ) -> Result<Endpoint, Error> {
     let invalid = |why: &dyn Display| {
         let text = format!("server URL {url:?}: {why}");
@@ -339,20 +353,24 @@ pub(crate) fn endpoint(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES_MAX);
     if !is_tls {
-        return match identity {
+        return match files.identity {
             Some(_) => Err(invalid(&"a client certificate needs https://")),
             None => Ok(endpoint),
         };
     }
-    let mut tls = match &options.tls_authorities {
+    let mut tls = match files
+        .authorities
+        .as_ref()
+        .or(options.tls_authorities.as_ref())
+    {
         Some(pem) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)),
         None => ClientTlsConfig::new().with_native_roots(),
     };
     if let Some(name) = &options.tls_server_name {
         tls = tls.domain_name(name);
     }
-    if let Some(identity) = identity {
-        tls = tls.identity(identity);
+    if let Some((certificate, key)) = files.identity {
+        tls = tls.identity(Identity::from_pem(certificate, key));
     }
     endpoint.tls_config(tls).map_err(|error| {
         let cause = std::error::Error::source(&error);

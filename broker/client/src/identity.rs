@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tonic::Code;
-use tonic::transport::Identity;
 
 use crate::error::{Applied, Error};
 
@@ -31,21 +30,29 @@ pub struct ClientIdentity {
     pub key: PathBuf,
 }
 
-/// The files of a client's identity, and their content as last read.
+/// The files of a client's identity and authorities, and their content as last read.
 #[derive(Clone, Default)]
 pub(crate) struct IdentityFiles(Option<Arc<WatchedFiles>>);
 
 struct WatchedFiles {
-    files: ClientIdentity,
+    files: Option<ClientIdentity>,
+    authorities: Option<PathBuf>,
     read: Mutex<Option<(Instant, FileContent)>>,
 }
 
 #[derive(Clone)]
 struct FileContent {
-    certificate: Vec<u8>,
-    key: Vec<u8>,
+    pem: Pem,
     /// Grows with each change of the files.
     revision: u64,
+}
+
+/// The content of a client's files.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct Pem {
+    /// The certificate and its key.
+    pub(crate) identity: Option<(Vec<u8>, Vec<u8>)>,
+    pub(crate) authorities: Option<Vec<u8>>,
 }
 
 impl fmt::Debug for IdentityFiles {
@@ -56,27 +63,27 @@ impl fmt::Debug for IdentityFiles {
 }
 
 impl IdentityFiles {
-    pub(crate) fn new(files: Option<&ClientIdentity>) -> Self {
-        Self(files.map(|files| {
+    pub(crate) fn new(files: Option<&ClientIdentity>, authorities: Option<PathBuf>) -> Self {
+        Self((files.is_some() || authorities.is_some()).then(|| {
             Arc::new(WatchedFiles {
-                files: files.clone(),
+                files: files.cloned(),
+                authorities,
                 read: Mutex::default(),
             })
         }))
     }
 
-    /// The identity for new connections, with a number that grows when it changes. `None` and 0 if
-    /// the client has no certificate.
+    /// The content for new connections, with a number that grows when it changes; 0 if the client
+    /// has no files.
     ///
     /// # Errors
     /// When the files could never be read.
-    pub(crate) fn current(&self) -> Result<(u64, Option<Identity>), Error> {
+    pub(crate) fn current(&self) -> Result<(u64, Pem), Error> {
         let Some(watched) = &self.0 else {
-            return Ok((0, None));
+            return Ok((0, Pem::default()));
         };
         let content = watched.content(Instant::now())?;
-        let identity = Identity::from_pem(content.certificate, content.key);
-        Ok((content.revision, Some(identity)))
+        Ok((content.revision, content.pem))
     }
 
     /// Resolves when a stream that is opened now has to be opened anew, because the client has
@@ -111,7 +118,6 @@ impl WatchedFiles {
         {
             return Ok(content.clone());
         }
-        let ClientIdentity { certificate, key } = &self.files;
         let file = |path: &PathBuf| {
             std::fs::read(path).map_err(|error| {
                 let text = format!("cannot read {}: {error}", path.display());
@@ -123,16 +129,18 @@ impl WatchedFiles {
                 )
             })
         };
-        let files = file(certificate).and_then(|certificate| Ok((certificate, file(key)?)));
-        let content = match (files, read.take()) {
-            (Ok((certificate, key)), Some((_, last)))
-                if (&certificate, &key) == (&last.certificate, &last.key) =>
-            {
-                last
-            }
-            (Ok((certificate, key)), last) => FileContent {
-                certificate,
-                key,
+        let files = || {
+            let both =
+                |it: &ClientIdentity| Ok::<_, Error>((file(&it.certificate)?, file(&it.key)?));
+            Ok::<_, Error>(Pem {
+                identity: self.files.as_ref().map(both).transpose()?,
+                authorities: self.authorities.as_ref().map(file).transpose()?,
+            })
+        };
+        let content = match (files(), read.take()) {
+            (Ok(pem), Some((_, last))) if pem == last.pem => last,
+            (Ok(pem), last) => FileContent {
+                pem,
                 revision: last.map_or(0, |(_, last)| last.revision) + 1,
             },
             (Err(_), Some((_, last))) => last,
@@ -148,13 +156,27 @@ mod tests {
     use super::*;
 
     #[test]
+    fn new_authorities_are_used_for_new_connections() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("ca.crt");
+        let watched = IdentityFiles::new(None, Some(file.clone())).0.unwrap();
+        let start = Instant::now();
+        for (revision, pem) in [(1, "first"), (2, "second")] {
+            std::fs::write(&file, pem).unwrap();
+            let content = watched.content(start + KEPT_FOR * revision).unwrap();
+            assert_eq!(content.revision, u64::from(revision));
+            assert_eq!(content.pem.authorities.as_deref(), Some(pem.as_bytes()));
+        }
+    }
+
+    #[test]
     fn a_new_certificate_is_used_for_new_connections() {
         let dir = tempfile::tempdir().unwrap();
         let files = ClientIdentity {
             certificate: dir.path().join("tls.crt"),
             key: dir.path().join("tls.key"),
         };
-        let identity = IdentityFiles::new(Some(&files));
+        let identity = IdentityFiles::new(Some(&files), None);
         assert!(identity.current().is_err());
         std::fs::write(&files.certificate, "first").unwrap();
         std::fs::write(&files.key, "key").unwrap();

@@ -109,9 +109,12 @@ impl Routing {
     ///
     /// # Errors
     /// When a URL is malformed.
-    pub(crate) fn new(options: &ClientOptions) -> Result<Self, Error> {
+    pub(crate) fn new(
+        options: &ClientOptions,
+        authorities: Option<std::path::PathBuf>,
+    ) -> Result<Self, Error> {
         let urls = options.url.split(',').map(str::trim);
-        let identity = IdentityFiles::new(options.tls_identity.as_ref());
+        let identity = IdentityFiles::new(options.tls_identity.as_ref(), authorities);
         let server = |url: &str| {
             let connection = connect(url, options.connect_timeout, (options, &identity))?;
             Ok(ConfiguredServer {

@@ -28,6 +28,7 @@ type broker struct {
 	test    *testing.T
 	place   string
 	listen  string
+	options []string
 	process *exec.Cmd
 }
 
@@ -54,6 +55,7 @@ func (broker *broker) start() {
 		"--data-dir="+filepath.Join(broker.place, "data"), "--topology="+filepath.Join(broker.place, "topology.yaml"),
 		"--listen="+broker.listen, "--control-listen=127.0.0.1:0", "--metrics-listen=127.0.0.1:0",
 		"--ready-file="+ready)
+	broker.process.Args = append(broker.process.Args, broker.options...)
 	if err := broker.process.Start(); err != nil {
 		broker.test.Fatal(err)
 	}

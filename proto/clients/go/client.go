@@ -12,8 +12,6 @@ package millrace
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -29,7 +27,6 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/protobuf/proto"
@@ -51,7 +48,7 @@ const (
 type Client struct {
 	servers   []string
 	namespace string
-	roots     *x509.CertPool
+	tls       *certificates
 	timeout   time.Duration
 	log       *slog.Logger
 	tracer    Tracer // nil without tracing
@@ -80,18 +77,6 @@ type Option func(*Client) error
 func Namespace(name string) Option {
 	return func(client *Client) error {
 		client.namespace = name
-		return nil
-	}
-}
-
-// TLSAuthorities sets the certificate authorities, in PEM, that are trusted for `https://` servers. By
-// default, those of this machine are trusted.
-func TLSAuthorities(pem []byte) Option {
-	return func(client *Client) error {
-		client.roots = x509.NewCertPool()
-		if !client.roots.AppendCertsFromPEM(pem) {
-			return errors.New("TLSAuthorities: no certificate in PEM")
-		}
 		return nil
 	}
 }
@@ -129,6 +114,7 @@ func Dial(server string, options ...Option) (*Client, error) {
 	client := &Client{
 		namespace:  fallback(os.Getenv("MILLRACE_NAMESPACE"), "default"),
 		timeout:    time.Minute,
+		tls:        &certificates{shown: map[*shownConn]struct{}{}},
 		log:        slog.Default(),
 		conns:      map[string]*grpc.ClientConn{},
 		publishers: map[string]*Publisher{},
@@ -233,7 +219,7 @@ func (client *Client) given() (*route, error) {
 func (client *Client) connect(address string, isSecure bool, timeout, again time.Duration) (*grpc.ClientConn, error) {
 	transport := insecure.NewCredentials()
 	if isSecure {
-		transport = credentials.NewTLS(&tls.Config{RootCAs: client.roots, MinVersion: tls.VersionTLS12})
+		transport = client.tls.transport()
 	}
 	return grpc.NewClient(
 		"dns:///"+address,

@@ -9,6 +9,8 @@ import (
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
+
+	"millrace.dev/client/internal/renamed"
 )
 
 // Run `go run ./internal/generate` after each change of the protocol. It writes internal/pb.
@@ -21,8 +23,9 @@ func TestTheGeneratedCodeIsThatOfTheProtocol(test *testing.T) {
 	if err := proto.Unmarshal(encoded, files); err != nil {
 		test.Fatal(err)
 	}
+	renamed.Files(files.File)
 	for _, wanted := range files.GetFile() {
-		if !strings.HasPrefix(wanted.GetName(), "millrace/") {
+		if !strings.HasPrefix(wanted.GetName(), renamed.Folder) {
 			continue
 		}
 		file, err := protoregistry.GlobalFiles.FindFileByPath(wanted.GetName())
@@ -33,5 +36,11 @@ func TestTheGeneratedCodeIsThatOfTheProtocol(test *testing.T) {
 		if !proto.Equal(protodesc.ToFileDescriptorProto(file), wanted) {
 			test.Errorf("%s has changed: go run ./internal/generate", wanted.GetName())
 		}
+	}
+}
+
+func TestTheNamesOfTheProtocolAreLeftToGeneratedCode(test *testing.T) {
+	if _, err := protoregistry.GlobalTypes.FindMessageByName("millrace.v1.Message"); err == nil {
+		test.Error("a program with code of its own for the protocol would panic")
 	}
 }

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"millrace.dev/client/internal/pb"
 )
@@ -162,8 +164,9 @@ func fromStatus(err error) error {
 	if !ok {
 		return err
 	}
-	for _, detail := range told.Details() {
-		if wire, ok := detail.(*pb.Error); ok {
+	for _, detail := range told.Proto().GetDetails() {
+		wire := &pb.Error{}
+		if strings.HasSuffix(detail.GetTypeUrl(), "/millrace.v1.Error") && proto.Unmarshal(detail.GetValue(), wire) == nil {
 			return fromWire(wire)
 		}
 	}
@@ -172,7 +175,8 @@ func fromStatus(err error) error {
 		return context.Canceled
 	case codes.DeadlineExceeded:
 		return context.DeadlineExceeded
-	case codes.Unavailable:
+	// A proxy resets the stream when its server dies, which is Internal. The broker's own errors have details.
+	case codes.Unavailable, codes.Internal:
 		return &Error{Reason: ConnectionLost, Message: told.Message(), Applied: Unknown}
 	}
 	return &Error{Reason: told.Code().String(), Message: told.Message(), Applied: Unknown}

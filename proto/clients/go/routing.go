@@ -374,6 +374,9 @@ func (client *Client) succeeded(route *route) {
 
 // failed notes the error of a call or stream, so that the next one takes another route if that can help.
 func (client *Client) failed(route *route, err error) {
+	if errors.Is(err, &Error{Reason: credentialExpired}) {
+		client.tls.closeOutdated()
+	}
 	routing := &client.routing
 	routing.mu.Lock()
 	defer routing.mu.Unlock()

@@ -15,6 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"millrace.dev/client/internal/pb"
 )
 
@@ -247,5 +250,12 @@ func TestErrorsCanBeToldApart(test *testing.T) {
 	full := fmt.Errorf("order 7: %w", &Error{Reason: "QUEUE_FULL", Metadata: map[string]string{"limit": "5"}})
 	if !errors.Is(full, ErrQueueFull) || errors.Is(full, ErrNoSuchQueue) {
 		test.Errorf("%v", full)
+	}
+}
+
+func TestAStreamThatAProxyResetsIsOpenedAgain(test *testing.T) {
+	reset := status.Error(codes.Internal, "stream terminated by RST_STREAM with error code: INTERNAL_ERROR")
+	if err := fromStatus(reset); !isTransient(err) {
+		test.Errorf("%v ends a worker", err)
 	}
 }

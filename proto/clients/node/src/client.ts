@@ -1,29 +1,27 @@
 import { hostname } from "node:os";
 
 import { type Kind, complete } from "./address";
+import { span, wrong } from "./arguments";
 import { Connection, servers } from "./connection";
 import type { Delivery } from "./delivery";
 import { called, closed } from "./errors";
-import { type Logger, SILENT } from "./log";
+import { type Logger, STDERR } from "./log";
 import { type Taking, each } from "./mailbox";
 import type { Event, Fields, Message, Payload, Receipt } from "./message";
 import { Publisher } from "./publisher";
 import { type Position, Reader } from "./reader";
 import { Requester } from "./requester";
 import { Session } from "./session";
+import { Tls, type TlsOptions } from "./tls";
 import type { Tracing } from "./tracing";
 import { type Handler, type WorkOptions, Worker } from "./worker";
 
-export interface ClientOptions {
+export interface ClientOptions extends TlsOptions {
   /** Namespace for addresses without one. The default is `MILLRACE_NAMESPACE`, or `default`. */
   namespace?: string;
-  /**
-   * Trusted certificate authorities for `https://` servers, in PEM. The default are those of Node.
-   */
-  tlsAuthorities?: string | Uint8Array;
   /** Time in milliseconds for which a publish or call is retried while no server accepts it. */
   timeout?: number;
-  /** Logger for the client's reports. By default, the client logs nothing. */
+  /** Logger for the client's reports. By default, failures go to stderr. */
   logger?: Logger;
   /**
    * With `false`, the client connects to the given server only, which forwards its calls. By
@@ -112,13 +110,16 @@ export class Client {
   constructor(server?: string, options: ClientOptions = {}) {
     const { MILLRACE_SERVER, MILLRACE_NAMESPACE } = process.env;
     const urls = servers(server || MILLRACE_SERVER || "http://127.0.0.1:7070");
-    const { tlsAuthorities, logger = SILENT, timeout = 60_000 } = options;
-    const authorities = tlsAuthorities === undefined ? null : Buffer.from(tlsAuthorities);
+    const { logger = STDERR, timeout = 60_000 } = options;
+    if (options.tlsIdentity !== undefined && urls.some((url) => url.protocol !== "https:")) {
+      throw new TypeError("tlsIdentity needs a server with https://");
+    }
+    const tls = new Tls(options);
     this.#namespace = options.namespace || MILLRACE_NAMESPACE || "default";
     this.#timeout = timeout;
     this.#tracing = options.tracing;
     const isDirect = options.direct ?? true;
-    this.#connection = new Connection({ servers: urls, authorities, isDirect, log: logger });
+    this.#connection = new Connection({ servers: urls, tls, isDirect, log: logger });
     this.#requester = new Requester(this.#connection);
   }
 
@@ -158,6 +159,11 @@ export class Client {
    */
   async work(address: string, handler: Handler, options: WorkOptions = {}): Promise<void> {
     positive({ concurrency: options.concurrency });
+    span("timeout", options.timeout);
+    span("grace", options.grace);
+    if (typeof handler !== "function") {
+      throw wrong("handler", handler, "a function");
+    }
     const session = this.#session(this.#address(address, "queue"), options);
     const tracing = this.#tracing;
     const traced: Handler =

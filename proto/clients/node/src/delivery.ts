@@ -1,5 +1,6 @@
 /** A message that is leased to this client until it is settled. */
 
+import { span, text } from "./arguments";
 import { Reject, Retry } from "./errors";
 import * as protocol from "./generated/protocol";
 import type { Lease } from "./lease";
@@ -91,7 +92,7 @@ export class Delivery extends Message {
    * `delay` milliseconds.
    */
   release(delay?: number): PromiseLike<void> {
-    return this.#lease.settle({ outcome: RELEASE, delay, note: "" });
+    return this.#lease.settle({ outcome: RELEASE, delay: span("delay", delay), note: "" });
   }
 
   /**
@@ -99,7 +100,7 @@ export class Delivery extends Message {
    * after the queue's backoff.
    */
   retry(delay?: number, reason = ""): PromiseLike<void> {
-    return this.#lease.settle({ outcome: RETRY, delay, note: short(reason) });
+    return this.#lease.settle({ outcome: RETRY, delay: span("delay", delay), note: short(reason) });
   }
 
   /** Turns the message into a dead letter, because handling it can never succeed. */
@@ -125,7 +126,7 @@ export class Delivery extends Message {
 }
 
 function short(note: string): string {
-  if (Buffer.byteLength(note) <= NOTE_BYTES_MAX) {
+  if (Buffer.byteLength(text("reason", note)) <= NOTE_BYTES_MAX) {
     return note;
   }
   // Remove the rest of a character that was cut in two.

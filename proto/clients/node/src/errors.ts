@@ -2,6 +2,7 @@
 
 import { type Metadata, type StatusObject, status } from "@grpc/grpc-js";
 
+import { span } from "./arguments";
 import * as protocol from "./generated/protocol";
 import { Reader, decode } from "./wire";
 
@@ -94,7 +95,7 @@ export class Retry extends Error {
 
   constructor(reason = "", options: ErrorOptions & { delay?: number } = {}) {
     super(reason, options);
-    this.delay = options.delay;
+    this.delay = span("delay", options.delay);
   }
 }
 
@@ -154,6 +155,10 @@ export function fromStatus(failure: StatusObject): MillraceError {
     // If there was a connection, gRPC does not tell whether the server has received the call.
     const applied = text === failure.details ? "unknown" : "no";
     return new MillraceError(CONNECTION_LOST, text, { applied });
+  }
+  if (failure.code === status.INTERNAL) {
+    // A proxy resets the stream when its server dies. The broker's own errors have details.
+    return new MillraceError(CONNECTION_LOST, failure.details, { applied: "unknown" });
   }
   return new MillraceError(status[failure.code], failure.details, { applied: "unknown" });
 }

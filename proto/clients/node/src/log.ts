@@ -5,6 +5,13 @@ export interface Logger {
   error(text: string, facts?: object): void;
 }
 
-const ignore = (): void => undefined;
-
-export const SILENT: Logger = { info: ignore, warn: ignore, error: ignore };
+/** Writes failures to stderr, and nothing to stdout. */
+export const STDERR: Logger = {
+  info: () => undefined,
+  warn: (text, facts) => {
+    console.warn(text, facts ?? "");
+  },
+  error: (text, facts) => {
+    console.error(text, facts ?? "");
+  },
+};

@@ -2,6 +2,7 @@
 
 import { isUtf8 } from "node:buffer";
 
+import * as check from "./arguments";
 import * as protocol from "./generated/protocol";
 import { type HeaderValue, type Headers, headerFromWire, headersToWire } from "./headers";
 import { date, duration, milliseconds, timestamp } from "./time";
@@ -165,38 +166,87 @@ export const NO_MESSAGE = decode(protocol.readMessage, Buffer.alloc(0));
 
 const NO_HEADERS: Message["headers"] = [];
 
+const TEXT_FIELDS = [
+  "subject",
+  "id",
+  "type",
+  "contentType",
+  "contentEncoding",
+  "correlationId",
+  "replyTo",
+  "appId",
+  "userId",
+  "traceparent",
+  "dedupId",
+] as const;
+const OTHER_FIELDS = ["key", "headers", "priority", "ttl", "deliverAt", "producedAt", "origin"];
+/** The other properties of a received message, which a program may pass on as the fields. */
+const RECEIVED = new Set([
+  "payload",
+  "hasPayload",
+  "partition",
+  "offset",
+  "attempts",
+  "enqueuedAt",
+  "storedAt",
+  "death",
+]);
+const PRIORITY_MAX = 255;
+
 /** Converts a message for the protocol. A payload of `null` means that there is none. */
 export function toWire(payload: Payload | null, fields: Fields): Draft<protocol.Message> {
-  const { headers, key, ttl, deliverAt, producedAt, ...same } = fields;
   const body = typeof payload === "string" ? Buffer.from(payload) : payload;
   if (body !== null && !(body instanceof Uint8Array)) {
     throw new TypeError("a payload is a string, a Buffer, a Uint8Array or null");
   }
-  const message: Draft<protocol.Message> = { ...same, ...keyToWire(key) };
-  if (body === null) {
-    message.noPayload = true;
-  } else {
-    message.payload = body;
-  }
-  if (headers !== undefined) {
-    message.headers = headersToWire(headers);
-  }
-  if (ttl !== undefined) {
-    message.ttl = duration(ttl);
-  }
-  if (deliverAt !== undefined) {
-    message.deliverAt = timestamp(deliverAt);
-  }
-  if (producedAt !== undefined) {
-    message.producedAt = timestamp(producedAt);
+  const message: Draft<protocol.Message> = body === null ? { noPayload: true } : { payload: body };
+  for (const [name, value] of Object.entries<unknown>({ ...fields })) {
+    if (value !== undefined && value !== null) {
+      Object.assign(message, fieldToWire(name, value));
+    }
   }
   return message;
+}
+
+function fieldToWire(name: string, value: unknown): Draft<protocol.Message> {
+  switch (name) {
+    case "key":
+      return keyToWire(value instanceof Uint8Array ? value : check.text(name, value));
+    case "headers":
+      if (typeof value !== "object") {
+        throw check.wrong(name, value, "an object, or a list of pairs");
+      }
+      return { headers: headersToWire(value as Headers) };
+    case "priority": {
+      const priority = check.numeric(value);
+      if (!Number.isInteger(priority) || priority < 0 || priority > PRIORITY_MAX) {
+        throw check.wrong(name, value, `a whole number from 0 to ${PRIORITY_MAX}`);
+      }
+      return { priority };
+    }
+    case "ttl":
+      return { ttl: duration(check.span(name, value) ?? 0) };
+    case "deliverAt":
+    case "producedAt":
+      return { [name]: timestamp(check.moment(name, value)) };
+    case "origin":
+      return { origin: value as Origin };
+    default:
+  }
+  if (TEXT_FIELDS.some((known) => known === name)) {
+    return { [name]: check.text(name, value) };
+  }
+  if (RECEIVED.has(name)) {
+    return {};
+  }
+  const known = [...TEXT_FIELDS, ...OTHER_FIELDS].sort().join(", ");
+  throw new TypeError(`a message has no ${JSON.stringify(name)}, but it can have ${known}`);
 }
 
 /**
  * Writes texts to the field that all brokers and clients support, and other keys to the new one.
  */
-function keyToWire(key: string | Uint8Array = ""): Draft<protocol.Message> {
+function keyToWire(key: string | Uint8Array): Draft<protocol.Message> {
   // UTF-8 has at most three bytes for each UTF-16 unit of a string.
   if (typeof key === "string" && key.length * 3 <= TEXT_KEY_BYTES_MAX) {
     return { key };

@@ -5,6 +5,7 @@ import { createConnection } from "node:net";
 import * as grpc from "@grpc/grpc-js";
 
 import { fromStatus } from "./errors";
+import type { Tls } from "./tls";
 import { type Draft, type Reader, type Writer, decode, encode } from "./wire";
 
 /** A method of the protocol: its path, and functions that encode requests and decode answers. */
@@ -65,10 +66,8 @@ export function recipient(node: string, cluster: string): string {
 }
 
 /** Creates the connection to a server. The first call opens it. */
-export function connect(host: string, isSecure: boolean, authorities: Buffer | null): grpc.Client {
-  const credentials = isSecure
-    ? grpc.credentials.createSsl(authorities)
-    : grpc.credentials.createInsecure();
+export function connect(host: string, tls: Tls | undefined): grpc.Client {
+  const credentials = tls?.credentials ?? grpc.credentials.createInsecure();
   return new grpc.Client(`dns:${host}`, credentials, OPTIONS);
 }
 

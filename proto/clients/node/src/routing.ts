@@ -13,6 +13,7 @@ import * as protocol from "./generated/protocol";
 import type { Logger } from "./log";
 import { type Cancellable, type Method, type Route, ask, connect, probe, recipient } from "./route";
 import { Stream } from "./stream";
+import type { Tls } from "./tls";
 import { TokenFile } from "./token";
 import { type Node, View } from "./view";
 
@@ -58,7 +59,7 @@ export interface Subject {
 
 export interface RoutingOptions {
   readonly servers: readonly URL[];
-  readonly authorities: Buffer | null;
+  readonly tls: Tls;
   /** Whether the client connects to the leaders. If not, the configured server forwards all. */
   readonly isDirect: boolean;
   readonly log: Logger;
@@ -228,8 +229,15 @@ export class Routing {
     if (this.#isClosed) {
       throw closed();
     }
-    const known = this.#clients.get(host);
-    const client = known ?? connect(host, this.#isSecure, this.#options.authorities);
+    const tls = this.#isSecure ? this.#options.tls : undefined;
+    if (tls?.refresh() === true) {
+      // Calls that are under way keep their connections until they end.
+      for (const client of this.#clients.values()) {
+        client.close();
+      }
+      this.#clients.clear();
+    }
+    const client = this.#clients.get(host) ?? connect(host, tls);
     this.#clients.set(host, client);
     return client;
   }

@@ -14,7 +14,7 @@ export interface Call<Frame, Reply> {
   send(reply: Draft<Reply>): void;
   /** Ends the call normally, or as a lost connection does. */
   end(): void;
-  fail(): void;
+  fail(code?: grpc.status): void;
 }
 
 type Answer<Frame, Reply> = (frame: Frame, call: Call<Frame, Reply>) => void;
@@ -133,8 +133,8 @@ function serve<Frame, Reply>(
       authorization: stream.metadata.get("authorization")[0],
       send: (reply) => stream.write(reply),
       end: () => stream.end(),
-      fail: () => {
-        stream.emit("error", { code: grpc.status.UNAVAILABLE, details: "gone" });
+      fail: (code = grpc.status.UNAVAILABLE) => {
+        stream.emit("error", { code, details: "gone" });
       },
     };
     calls.push(call);

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 import threading
 import time
+from typing import Any
 
 import pytest
 from fake import FakeQueue
@@ -70,3 +72,47 @@ def test_a_blocking_worker_whose_handlers_all_hang_ends_after_its_grace() -> Non
 def test_an_unknown_order_is_named() -> None:
     with sync.Client() as client, pytest.raises(ValueError, match="order_by 'subject'"):
         client.work("queue/billing", print, order_by="subject")  # type: ignore[arg-type]
+
+
+def test_a_signal_ends_all_workers() -> None:
+    async def story() -> None:
+        queues, begun = [FakeQueue(), FakeQueue()], []
+
+        def handler(delivery: Delivery) -> None:
+            begun.append(delivery)
+            if len(begun) == len(queues):
+                signal.raise_signal(signal.SIGUSR1)
+
+        async def hold(delivery: Delivery) -> None:
+            handler(delivery)
+            await asyncio.sleep(60)
+
+        async with Client(queues[0].url) as one, Client(queues[1].url) as two:
+            workers = [it.work("queue/a", hold, until=signal.SIGUSR1, grace=0) for it in (one, two)]
+            await asyncio.wait_for(asyncio.gather(*workers), 30)
+        for queue in queues:
+            assert (RELEASE, b"held") in queue.settled
+            queue.stop()
+
+    asyncio.run(story())
+
+
+def test_a_delay_of_a_wrong_type_fails_its_handler_and_not_the_worker() -> None:
+    queue, stop = FakeQueue(), threading.Event()
+
+    def handler(delivery: Delivery) -> None:
+        stop.set()
+        delivery.release("5m")  # type: ignore[arg-type]
+
+    with sync.Client(queue.url) as client:
+        client.work("queue/billing", handler, until=stop)
+    assert queue.settled[0] == (RETRY, b"held")
+    queue.stop()
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("ttl", "1h"), ("id", 7), ("key", 7), ("deliver_at", 5), ("priority", "9")]
+)
+def test_a_field_of_a_wrong_type_is_named(name: str, value: Any) -> None:
+    with sync.Client() as client, pytest.raises(TypeError, match=f"^{name} {value!r}: want"):
+        client.publish("queue/billing", b"", **{name: value})

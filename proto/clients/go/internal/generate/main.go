@@ -14,6 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/pluginpb"
+
+	"millrace.dev/client/internal/renamed"
 )
 
 const (
@@ -36,10 +38,11 @@ func run() error {
 	if err := proto.Unmarshal(encoded, files); err != nil {
 		return err
 	}
+	renamed.Files(files.File)
 	request := &pluginpb.CodeGeneratorRequest{ProtoFile: files.File}
 	parameters := []string{"paths=source_relative"}
 	for _, file := range files.File {
-		if strings.HasPrefix(file.GetName(), "millrace/") {
+		if strings.HasPrefix(file.GetName(), renamed.Folder) {
 			request.FileToGenerate = append(request.FileToGenerate, file.GetName())
 			parameters = append(parameters, fmt.Sprintf("M%s=millrace.dev/client/internal/pb;pb", file.GetName()))
 		}

@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.6
 // 	protoc        (unknown)
-// source: millrace/v1/access.proto
+// source: millrace_go_client/v1/access.proto
 
 package pb
 
@@ -36,7 +36,7 @@ type DecideRequest struct {
 
 func (x *DecideRequest) Reset() {
 	*x = DecideRequest{}
-	mi := &file_millrace_v1_access_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -48,7 +48,7 @@ func (x *DecideRequest) String() string {
 func (*DecideRequest) ProtoMessage() {}
 
 func (x *DecideRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_access_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -61,7 +61,7 @@ func (x *DecideRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecideRequest.ProtoReflect.Descriptor instead.
 func (*DecideRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_access_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *DecideRequest) GetDecisions() []*AccessDecision {
@@ -97,7 +97,7 @@ type DecideResponse struct {
 
 func (x *DecideResponse) Reset() {
 	*x = DecideResponse{}
-	mi := &file_millrace_v1_access_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -109,7 +109,7 @@ func (x *DecideResponse) String() string {
 func (*DecideResponse) ProtoMessage() {}
 
 func (x *DecideResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_access_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -122,7 +122,7 @@ func (x *DecideResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecideResponse.ProtoReflect.Descriptor instead.
 func (*DecideResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_access_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *DecideResponse) GetQuestions() []*AccessQuestion {
@@ -152,7 +152,7 @@ type TokenIssuer struct {
 
 func (x *TokenIssuer) Reset() {
 	*x = TokenIssuer{}
-	mi := &file_millrace_v1_access_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -164,7 +164,7 @@ func (x *TokenIssuer) String() string {
 func (*TokenIssuer) ProtoMessage() {}
 
 func (x *TokenIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_access_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -177,7 +177,7 @@ func (x *TokenIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenIssuer.ProtoReflect.Descriptor instead.
 func (*TokenIssuer) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_access_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *TokenIssuer) GetIssuer() string {
@@ -212,7 +212,7 @@ type AccessQuestion struct {
 
 func (x *AccessQuestion) Reset() {
 	*x = AccessQuestion{}
-	mi := &file_millrace_v1_access_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -224,7 +224,7 @@ func (x *AccessQuestion) String() string {
 func (*AccessQuestion) ProtoMessage() {}
 
 func (x *AccessQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_access_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -237,7 +237,7 @@ func (x *AccessQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessQuestion.ProtoReflect.Descriptor instead.
 func (*AccessQuestion) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_access_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *AccessQuestion) GetUser() string {
@@ -294,7 +294,7 @@ type AccessDecision struct {
 
 func (x *AccessDecision) Reset() {
 	*x = AccessDecision{}
-	mi := &file_millrace_v1_access_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -306,7 +306,7 @@ func (x *AccessDecision) String() string {
 func (*AccessDecision) ProtoMessage() {}
 
 func (x *AccessDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_access_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -319,7 +319,7 @@ func (x *AccessDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessDecision.ProtoReflect.Descriptor instead.
 func (*AccessDecision) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_access_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *AccessDecision) GetQuestion() *AccessQuestion {
@@ -352,7 +352,7 @@ type SetAccessKeysRequest struct {
 
 func (x *SetAccessKeysRequest) Reset() {
 	*x = SetAccessKeysRequest{}
-	mi := &file_millrace_v1_access_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -364,7 +364,7 @@ func (x *SetAccessKeysRequest) String() string {
 func (*SetAccessKeysRequest) ProtoMessage() {}
 
 func (x *SetAccessKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_access_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -377,7 +377,7 @@ func (x *SetAccessKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAccessKeysRequest.ProtoReflect.Descriptor instead.
 func (*SetAccessKeysRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_access_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SetAccessKeysRequest) GetKeys() []*ServiceAccountKey {
@@ -395,7 +395,7 @@ type SetAccessKeysResponse struct {
 
 func (x *SetAccessKeysResponse) Reset() {
 	*x = SetAccessKeysResponse{}
-	mi := &file_millrace_v1_access_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -407,7 +407,7 @@ func (x *SetAccessKeysResponse) String() string {
 func (*SetAccessKeysResponse) ProtoMessage() {}
 
 func (x *SetAccessKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_access_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -420,7 +420,7 @@ func (x *SetAccessKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAccessKeysResponse.ProtoReflect.Descriptor instead.
 func (*SetAccessKeysResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_access_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{6}
 }
 
 // An access key that stands for a ServiceAccount. Brokers never get its password.
@@ -438,7 +438,7 @@ type ServiceAccountKey struct {
 
 func (x *ServiceAccountKey) Reset() {
 	*x = ServiceAccountKey{}
-	mi := &file_millrace_v1_access_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -450,7 +450,7 @@ func (x *ServiceAccountKey) String() string {
 func (*ServiceAccountKey) ProtoMessage() {}
 
 func (x *ServiceAccountKey) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_access_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -463,7 +463,7 @@ func (x *ServiceAccountKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceAccountKey.ProtoReflect.Descriptor instead.
 func (*ServiceAccountKey) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_access_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ServiceAccountKey) GetId() string {
@@ -507,7 +507,7 @@ type DaySigningKey struct {
 
 func (x *DaySigningKey) Reset() {
 	*x = DaySigningKey{}
-	mi := &file_millrace_v1_access_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -519,7 +519,7 @@ func (x *DaySigningKey) String() string {
 func (*DaySigningKey) ProtoMessage() {}
 
 func (x *DaySigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_access_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -532,7 +532,7 @@ func (x *DaySigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DaySigningKey.ProtoReflect.Descriptor instead.
 func (*DaySigningKey) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_access_proto_rawDescGZIP(), []int{8}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DaySigningKey) GetDate() string {
@@ -563,7 +563,7 @@ type CheckAccountsRequest struct {
 
 func (x *CheckAccountsRequest) Reset() {
 	*x = CheckAccountsRequest{}
-	mi := &file_millrace_v1_access_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -575,7 +575,7 @@ func (x *CheckAccountsRequest) String() string {
 func (*CheckAccountsRequest) ProtoMessage() {}
 
 func (x *CheckAccountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_access_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -588,7 +588,7 @@ func (x *CheckAccountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckAccountsRequest.ProtoReflect.Descriptor instead.
 func (*CheckAccountsRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_access_proto_rawDescGZIP(), []int{9}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CheckAccountsRequest) GetValid() []*AccountId {
@@ -622,7 +622,7 @@ type CheckAccountsResponse struct {
 
 func (x *CheckAccountsResponse) Reset() {
 	*x = CheckAccountsResponse{}
-	mi := &file_millrace_v1_access_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -634,7 +634,7 @@ func (x *CheckAccountsResponse) String() string {
 func (*CheckAccountsResponse) ProtoMessage() {}
 
 func (x *CheckAccountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_access_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -647,7 +647,7 @@ func (x *CheckAccountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckAccountsResponse.ProtoReflect.Descriptor instead.
 func (*CheckAccountsResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_access_proto_rawDescGZIP(), []int{10}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CheckAccountsResponse) GetAccounts() []*AccountId {
@@ -668,7 +668,7 @@ type AccountId struct {
 
 func (x *AccountId) Reset() {
 	*x = AccountId{}
-	mi := &file_millrace_v1_access_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -680,7 +680,7 @@ func (x *AccountId) String() string {
 func (*AccountId) ProtoMessage() {}
 
 func (x *AccountId) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_access_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -693,7 +693,7 @@ func (x *AccountId) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccountId.ProtoReflect.Descriptor instead.
 func (*AccountId) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_access_proto_rawDescGZIP(), []int{11}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AccountId) GetNamespace() string {
@@ -710,17 +710,17 @@ func (x *AccountId) GetUid() string {
 	return ""
 }
 
-var File_millrace_v1_access_proto protoreflect.FileDescriptor
+var File_millrace_go_client_v1_access_proto protoreflect.FileDescriptor
 
-const file_millrace_v1_access_proto_rawDesc = "" +
+const file_millrace_go_client_v1_access_proto_rawDesc = "" +
 	"\n" +
-	"\x18millrace/v1/access.proto\x12\vmillrace.v1\x1a\x1egoogle/protobuf/duration.proto\"\xad\x01\n" +
-	"\rDecideRequest\x129\n" +
-	"\tdecisions\x18\x01 \x03(\v2\x1b.millrace.v1.AccessDecisionR\tdecisions\x12-\n" +
-	"\x04wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x122\n" +
-	"\aissuers\x18\x03 \x03(\v2\x18.millrace.v1.TokenIssuerR\aissuers\"j\n" +
-	"\x0eDecideResponse\x129\n" +
-	"\tquestions\x18\x01 \x03(\v2\x1b.millrace.v1.AccessQuestionR\tquestions\x12\x1d\n" +
+	"\"millrace_go_client/v1/access.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\"\xc1\x01\n" +
+	"\rDecideRequest\x12C\n" +
+	"\tdecisions\x18\x01 \x03(\v2%.millrace_go_client.v1.AccessDecisionR\tdecisions\x12-\n" +
+	"\x04wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12<\n" +
+	"\aissuers\x18\x03 \x03(\v2\".millrace_go_client.v1.TokenIssuerR\aissuers\"t\n" +
+	"\x0eDecideResponse\x12C\n" +
+	"\tquestions\x18\x01 \x03(\v2%.millrace_go_client.v1.AccessQuestionR\tquestions\x12\x1d\n" +
 	"\n" +
 	"misses_key\x18\x02 \x01(\bR\tmissesKey\"9\n" +
 	"\vTokenIssuer\x12\x16\n" +
@@ -732,82 +732,82 @@ const file_millrace_v1_access_proto_rawDesc = "" +
 	"\x04verb\x18\x03 \x01(\tR\x04verb\x12\x1a\n" +
 	"\bresource\x18\x04 \x01(\tR\bresource\x12\x1c\n" +
 	"\tnamespace\x18\x05 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x06 \x01(\tR\x04name\"{\n" +
-	"\x0eAccessDecision\x127\n" +
-	"\bquestion\x18\x01 \x01(\v2\x1b.millrace.v1.AccessQuestionR\bquestion\x12\x18\n" +
+	"\x04name\x18\x06 \x01(\tR\x04name\"\x85\x01\n" +
+	"\x0eAccessDecision\x12A\n" +
+	"\bquestion\x18\x01 \x01(\v2%.millrace_go_client.v1.AccessQuestionR\bquestion\x12\x18\n" +
 	"\aallowed\x18\x02 \x01(\bR\aallowed\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"J\n" +
-	"\x14SetAccessKeysRequest\x122\n" +
-	"\x04keys\x18\x01 \x03(\v2\x1e.millrace.v1.ServiceAccountKeyR\x04keys\"\x17\n" +
-	"\x15SetAccessKeysResponse\"\x9a\x01\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"T\n" +
+	"\x14SetAccessKeysRequest\x12<\n" +
+	"\x04keys\x18\x01 \x03(\v2(.millrace_go_client.v1.ServiceAccountKeyR\x04keys\"\x17\n" +
+	"\x15SetAccessKeysResponse\"\xa4\x01\n" +
 	"\x11ServiceAccountKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12'\n" +
-	"\x0fservice_account\x18\x03 \x01(\tR\x0eserviceAccount\x12.\n" +
-	"\x04days\x18\x04 \x03(\v2\x1a.millrace.v1.DaySigningKeyR\x04days\"5\n" +
+	"\x0fservice_account\x18\x03 \x01(\tR\x0eserviceAccount\x128\n" +
+	"\x04days\x18\x04 \x03(\v2$.millrace_go_client.v1.DaySigningKeyR\x04days\"5\n" +
 	"\rDaySigningKey\x12\x12\n" +
 	"\x04date\x18\x01 \x01(\tR\x04date\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\fR\x03key\"\xa5\x01\n" +
-	"\x14CheckAccountsRequest\x12,\n" +
-	"\x05valid\x18\x01 \x03(\v2\x16.millrace.v1.AccountIdR\x05valid\x120\n" +
-	"\adeleted\x18\x02 \x03(\v2\x16.millrace.v1.AccountIdR\adeleted\x12-\n" +
-	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"K\n" +
-	"\x15CheckAccountsResponse\x122\n" +
-	"\baccounts\x18\x01 \x03(\v2\x16.millrace.v1.AccountIdR\baccounts\";\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\"\xb9\x01\n" +
+	"\x14CheckAccountsRequest\x126\n" +
+	"\x05valid\x18\x01 \x03(\v2 .millrace_go_client.v1.AccountIdR\x05valid\x12:\n" +
+	"\adeleted\x18\x02 \x03(\v2 .millrace_go_client.v1.AccountIdR\adeleted\x12-\n" +
+	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"U\n" +
+	"\x15CheckAccountsResponse\x12<\n" +
+	"\baccounts\x18\x01 \x03(\v2 .millrace_go_client.v1.AccountIdR\baccounts\";\n" +
 	"\tAccountId\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
-	"\x03uid\x18\x02 \x01(\tR\x03uid2\xfb\x01\n" +
-	"\x06Access\x12A\n" +
-	"\x06Decide\x12\x1a.millrace.v1.DecideRequest\x1a\x1b.millrace.v1.DecideResponse\x12V\n" +
-	"\rSetAccessKeys\x12!.millrace.v1.SetAccessKeysRequest\x1a\".millrace.v1.SetAccessKeysResponse\x12V\n" +
-	"\rCheckAccounts\x12!.millrace.v1.CheckAccountsRequest\x1a\".millrace.v1.CheckAccountsResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"\x03uid\x18\x02 \x01(\tR\x03uid2\xb7\x02\n" +
+	"\x06Access\x12U\n" +
+	"\x06Decide\x12$.millrace_go_client.v1.DecideRequest\x1a%.millrace_go_client.v1.DecideResponse\x12j\n" +
+	"\rSetAccessKeys\x12+.millrace_go_client.v1.SetAccessKeysRequest\x1a,.millrace_go_client.v1.SetAccessKeysResponse\x12j\n" +
+	"\rCheckAccounts\x12+.millrace_go_client.v1.CheckAccountsRequest\x1a,.millrace_go_client.v1.CheckAccountsResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
-	file_millrace_v1_access_proto_rawDescOnce sync.Once
-	file_millrace_v1_access_proto_rawDescData []byte
+	file_millrace_go_client_v1_access_proto_rawDescOnce sync.Once
+	file_millrace_go_client_v1_access_proto_rawDescData []byte
 )
 
-func file_millrace_v1_access_proto_rawDescGZIP() []byte {
-	file_millrace_v1_access_proto_rawDescOnce.Do(func() {
-		file_millrace_v1_access_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_v1_access_proto_rawDesc), len(file_millrace_v1_access_proto_rawDesc)))
+func file_millrace_go_client_v1_access_proto_rawDescGZIP() []byte {
+	file_millrace_go_client_v1_access_proto_rawDescOnce.Do(func() {
+		file_millrace_go_client_v1_access_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_access_proto_rawDesc), len(file_millrace_go_client_v1_access_proto_rawDesc)))
 	})
-	return file_millrace_v1_access_proto_rawDescData
+	return file_millrace_go_client_v1_access_proto_rawDescData
 }
 
-var file_millrace_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
-var file_millrace_v1_access_proto_goTypes = []any{
-	(*DecideRequest)(nil),         // 0: millrace.v1.DecideRequest
-	(*DecideResponse)(nil),        // 1: millrace.v1.DecideResponse
-	(*TokenIssuer)(nil),           // 2: millrace.v1.TokenIssuer
-	(*AccessQuestion)(nil),        // 3: millrace.v1.AccessQuestion
-	(*AccessDecision)(nil),        // 4: millrace.v1.AccessDecision
-	(*SetAccessKeysRequest)(nil),  // 5: millrace.v1.SetAccessKeysRequest
-	(*SetAccessKeysResponse)(nil), // 6: millrace.v1.SetAccessKeysResponse
-	(*ServiceAccountKey)(nil),     // 7: millrace.v1.ServiceAccountKey
-	(*DaySigningKey)(nil),         // 8: millrace.v1.DaySigningKey
-	(*CheckAccountsRequest)(nil),  // 9: millrace.v1.CheckAccountsRequest
-	(*CheckAccountsResponse)(nil), // 10: millrace.v1.CheckAccountsResponse
-	(*AccountId)(nil),             // 11: millrace.v1.AccountId
+var file_millrace_go_client_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_millrace_go_client_v1_access_proto_goTypes = []any{
+	(*DecideRequest)(nil),         // 0: millrace_go_client.v1.DecideRequest
+	(*DecideResponse)(nil),        // 1: millrace_go_client.v1.DecideResponse
+	(*TokenIssuer)(nil),           // 2: millrace_go_client.v1.TokenIssuer
+	(*AccessQuestion)(nil),        // 3: millrace_go_client.v1.AccessQuestion
+	(*AccessDecision)(nil),        // 4: millrace_go_client.v1.AccessDecision
+	(*SetAccessKeysRequest)(nil),  // 5: millrace_go_client.v1.SetAccessKeysRequest
+	(*SetAccessKeysResponse)(nil), // 6: millrace_go_client.v1.SetAccessKeysResponse
+	(*ServiceAccountKey)(nil),     // 7: millrace_go_client.v1.ServiceAccountKey
+	(*DaySigningKey)(nil),         // 8: millrace_go_client.v1.DaySigningKey
+	(*CheckAccountsRequest)(nil),  // 9: millrace_go_client.v1.CheckAccountsRequest
+	(*CheckAccountsResponse)(nil), // 10: millrace_go_client.v1.CheckAccountsResponse
+	(*AccountId)(nil),             // 11: millrace_go_client.v1.AccountId
 	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
 }
-var file_millrace_v1_access_proto_depIdxs = []int32{
-	4,  // 0: millrace.v1.DecideRequest.decisions:type_name -> millrace.v1.AccessDecision
-	12, // 1: millrace.v1.DecideRequest.wait:type_name -> google.protobuf.Duration
-	2,  // 2: millrace.v1.DecideRequest.issuers:type_name -> millrace.v1.TokenIssuer
-	3,  // 3: millrace.v1.DecideResponse.questions:type_name -> millrace.v1.AccessQuestion
-	3,  // 4: millrace.v1.AccessDecision.question:type_name -> millrace.v1.AccessQuestion
-	7,  // 5: millrace.v1.SetAccessKeysRequest.keys:type_name -> millrace.v1.ServiceAccountKey
-	8,  // 6: millrace.v1.ServiceAccountKey.days:type_name -> millrace.v1.DaySigningKey
-	11, // 7: millrace.v1.CheckAccountsRequest.valid:type_name -> millrace.v1.AccountId
-	11, // 8: millrace.v1.CheckAccountsRequest.deleted:type_name -> millrace.v1.AccountId
-	12, // 9: millrace.v1.CheckAccountsRequest.wait:type_name -> google.protobuf.Duration
-	11, // 10: millrace.v1.CheckAccountsResponse.accounts:type_name -> millrace.v1.AccountId
-	0,  // 11: millrace.v1.Access.Decide:input_type -> millrace.v1.DecideRequest
-	5,  // 12: millrace.v1.Access.SetAccessKeys:input_type -> millrace.v1.SetAccessKeysRequest
-	9,  // 13: millrace.v1.Access.CheckAccounts:input_type -> millrace.v1.CheckAccountsRequest
-	1,  // 14: millrace.v1.Access.Decide:output_type -> millrace.v1.DecideResponse
-	6,  // 15: millrace.v1.Access.SetAccessKeys:output_type -> millrace.v1.SetAccessKeysResponse
-	10, // 16: millrace.v1.Access.CheckAccounts:output_type -> millrace.v1.CheckAccountsResponse
+var file_millrace_go_client_v1_access_proto_depIdxs = []int32{
+	4,  // 0: millrace_go_client.v1.DecideRequest.decisions:type_name -> millrace_go_client.v1.AccessDecision
+	12, // 1: millrace_go_client.v1.DecideRequest.wait:type_name -> google.protobuf.Duration
+	2,  // 2: millrace_go_client.v1.DecideRequest.issuers:type_name -> millrace_go_client.v1.TokenIssuer
+	3,  // 3: millrace_go_client.v1.DecideResponse.questions:type_name -> millrace_go_client.v1.AccessQuestion
+	3,  // 4: millrace_go_client.v1.AccessDecision.question:type_name -> millrace_go_client.v1.AccessQuestion
+	7,  // 5: millrace_go_client.v1.SetAccessKeysRequest.keys:type_name -> millrace_go_client.v1.ServiceAccountKey
+	8,  // 6: millrace_go_client.v1.ServiceAccountKey.days:type_name -> millrace_go_client.v1.DaySigningKey
+	11, // 7: millrace_go_client.v1.CheckAccountsRequest.valid:type_name -> millrace_go_client.v1.AccountId
+	11, // 8: millrace_go_client.v1.CheckAccountsRequest.deleted:type_name -> millrace_go_client.v1.AccountId
+	12, // 9: millrace_go_client.v1.CheckAccountsRequest.wait:type_name -> google.protobuf.Duration
+	11, // 10: millrace_go_client.v1.CheckAccountsResponse.accounts:type_name -> millrace_go_client.v1.AccountId
+	0,  // 11: millrace_go_client.v1.Access.Decide:input_type -> millrace_go_client.v1.DecideRequest
+	5,  // 12: millrace_go_client.v1.Access.SetAccessKeys:input_type -> millrace_go_client.v1.SetAccessKeysRequest
+	9,  // 13: millrace_go_client.v1.Access.CheckAccounts:input_type -> millrace_go_client.v1.CheckAccountsRequest
+	1,  // 14: millrace_go_client.v1.Access.Decide:output_type -> millrace_go_client.v1.DecideResponse
+	6,  // 15: millrace_go_client.v1.Access.SetAccessKeys:output_type -> millrace_go_client.v1.SetAccessKeysResponse
+	10, // 16: millrace_go_client.v1.Access.CheckAccounts:output_type -> millrace_go_client.v1.CheckAccountsResponse
 	14, // [14:17] is the sub-list for method output_type
 	11, // [11:14] is the sub-list for method input_type
 	11, // [11:11] is the sub-list for extension type_name
@@ -815,26 +815,26 @@ var file_millrace_v1_access_proto_depIdxs = []int32{
 	0,  // [0:11] is the sub-list for field type_name
 }
 
-func init() { file_millrace_v1_access_proto_init() }
-func file_millrace_v1_access_proto_init() {
-	if File_millrace_v1_access_proto != nil {
+func init() { file_millrace_go_client_v1_access_proto_init() }
+func file_millrace_go_client_v1_access_proto_init() {
+	if File_millrace_go_client_v1_access_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_access_proto_rawDesc), len(file_millrace_v1_access_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_access_proto_rawDesc), len(file_millrace_go_client_v1_access_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_millrace_v1_access_proto_goTypes,
-		DependencyIndexes: file_millrace_v1_access_proto_depIdxs,
-		MessageInfos:      file_millrace_v1_access_proto_msgTypes,
+		GoTypes:           file_millrace_go_client_v1_access_proto_goTypes,
+		DependencyIndexes: file_millrace_go_client_v1_access_proto_depIdxs,
+		MessageInfos:      file_millrace_go_client_v1_access_proto_msgTypes,
 	}.Build()
-	File_millrace_v1_access_proto = out.File
-	file_millrace_v1_access_proto_goTypes = nil
-	file_millrace_v1_access_proto_depIdxs = nil
+	File_millrace_go_client_v1_access_proto = out.File
+	file_millrace_go_client_v1_access_proto_goTypes = nil
+	file_millrace_go_client_v1_access_proto_depIdxs = nil
 }

@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.6
 // 	protoc        (unknown)
-// source: millrace/v1/admin.proto
+// source: millrace_go_client/v1/admin.proto
 
 package pb
 
@@ -55,11 +55,11 @@ func (x ListRequest_Kind) String() string {
 }
 
 func (ListRequest_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_admin_proto_enumTypes[0].Descriptor()
+	return file_millrace_go_client_v1_admin_proto_enumTypes[0].Descriptor()
 }
 
 func (ListRequest_Kind) Type() protoreflect.EnumType {
-	return &file_millrace_v1_admin_proto_enumTypes[0]
+	return &file_millrace_go_client_v1_admin_proto_enumTypes[0]
 }
 
 func (x ListRequest_Kind) Number() protoreflect.EnumNumber {
@@ -68,7 +68,7 @@ func (x ListRequest_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ListRequest_Kind.Descriptor instead.
 func (ListRequest_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{13, 0}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{13, 0}
 }
 
 type Redrive_State int32
@@ -113,11 +113,11 @@ func (x Redrive_State) String() string {
 }
 
 func (Redrive_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_admin_proto_enumTypes[1].Descriptor()
+	return file_millrace_go_client_v1_admin_proto_enumTypes[1].Descriptor()
 }
 
 func (Redrive_State) Type() protoreflect.EnumType {
-	return &file_millrace_v1_admin_proto_enumTypes[1]
+	return &file_millrace_go_client_v1_admin_proto_enumTypes[1]
 }
 
 func (x Redrive_State) Number() protoreflect.EnumNumber {
@@ -126,7 +126,7 @@ func (x Redrive_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Redrive_State.Descriptor instead.
 func (Redrive_State) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{26, 0}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{26, 0}
 }
 
 type DeclareRequest struct {
@@ -140,7 +140,7 @@ type DeclareRequest struct {
 
 func (x *DeclareRequest) Reset() {
 	*x = DeclareRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -152,7 +152,7 @@ func (x *DeclareRequest) String() string {
 func (*DeclareRequest) ProtoMessage() {}
 
 func (x *DeclareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -165,7 +165,7 @@ func (x *DeclareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareRequest.ProtoReflect.Descriptor instead.
 func (*DeclareRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *DeclareRequest) GetObjects() []*TopologyObject {
@@ -185,7 +185,7 @@ type DeclareResponse struct {
 
 func (x *DeclareResponse) Reset() {
 	*x = DeclareResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -197,7 +197,7 @@ func (x *DeclareResponse) String() string {
 func (*DeclareResponse) ProtoMessage() {}
 
 func (x *DeclareResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -210,7 +210,7 @@ func (x *DeclareResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareResponse.ProtoReflect.Descriptor instead.
 func (*DeclareResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *DeclareResponse) GetWarnings() []*Warning {
@@ -234,7 +234,7 @@ type Warning struct {
 
 func (x *Warning) Reset() {
 	*x = Warning{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -246,7 +246,7 @@ func (x *Warning) String() string {
 func (*Warning) ProtoMessage() {}
 
 func (x *Warning) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -259,7 +259,7 @@ func (x *Warning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Warning.ProtoReflect.Descriptor instead.
 func (*Warning) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Warning) GetAddress() string {
@@ -295,7 +295,7 @@ type DeleteRequest struct {
 
 func (x *DeleteRequest) Reset() {
 	*x = DeleteRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -307,7 +307,7 @@ func (x *DeleteRequest) String() string {
 func (*DeleteRequest) ProtoMessage() {}
 
 func (x *DeleteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -320,7 +320,7 @@ func (x *DeleteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *DeleteRequest) GetAddresses() []string {
@@ -347,7 +347,7 @@ type DeleteResponse struct {
 
 func (x *DeleteResponse) Reset() {
 	*x = DeleteResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -359,7 +359,7 @@ func (x *DeleteResponse) String() string {
 func (*DeleteResponse) ProtoMessage() {}
 
 func (x *DeleteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -372,7 +372,7 @@ func (x *DeleteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteResponse.ProtoReflect.Descriptor instead.
 func (*DeleteResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *DeleteResponse) GetDeleted() []string {
@@ -394,7 +394,7 @@ type BindRequest struct {
 
 func (x *BindRequest) Reset() {
 	*x = BindRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -406,7 +406,7 @@ func (x *BindRequest) String() string {
 func (*BindRequest) ProtoMessage() {}
 
 func (x *BindRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -419,7 +419,7 @@ func (x *BindRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindRequest.ProtoReflect.Descriptor instead.
 func (*BindRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *BindRequest) GetBindings() []*QueueBinding {
@@ -448,7 +448,7 @@ type QueueBinding struct {
 
 func (x *QueueBinding) Reset() {
 	*x = QueueBinding{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -460,7 +460,7 @@ func (x *QueueBinding) String() string {
 func (*QueueBinding) ProtoMessage() {}
 
 func (x *QueueBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -473,7 +473,7 @@ func (x *QueueBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueBinding.ProtoReflect.Descriptor instead.
 func (*QueueBinding) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *QueueBinding) GetQueue() string {
@@ -502,7 +502,7 @@ type BindResponse struct {
 
 func (x *BindResponse) Reset() {
 	*x = BindResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -514,7 +514,7 @@ func (x *BindResponse) String() string {
 func (*BindResponse) ProtoMessage() {}
 
 func (x *BindResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -527,7 +527,7 @@ func (x *BindResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindResponse.ProtoReflect.Descriptor instead.
 func (*BindResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *BindResponse) GetWarnings() []*Warning {
@@ -557,7 +557,7 @@ type Replay struct {
 
 func (x *Replay) Reset() {
 	*x = Replay{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -569,7 +569,7 @@ func (x *Replay) String() string {
 func (*Replay) ProtoMessage() {}
 
 func (x *Replay) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -582,7 +582,7 @@ func (x *Replay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replay.ProtoReflect.Descriptor instead.
 func (*Replay) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Replay) GetQueue() string {
@@ -616,7 +616,7 @@ type QuotasRequest struct {
 
 func (x *QuotasRequest) Reset() {
 	*x = QuotasRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -628,7 +628,7 @@ func (x *QuotasRequest) String() string {
 func (*QuotasRequest) ProtoMessage() {}
 
 func (x *QuotasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -641,7 +641,7 @@ func (x *QuotasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotasRequest.ProtoReflect.Descriptor instead.
 func (*QuotasRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *QuotasRequest) GetNamespace() string {
@@ -661,7 +661,7 @@ type QuotasResponse struct {
 
 func (x *QuotasResponse) Reset() {
 	*x = QuotasResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -673,7 +673,7 @@ func (x *QuotasResponse) String() string {
 func (*QuotasResponse) ProtoMessage() {}
 
 func (x *QuotasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -686,7 +686,7 @@ func (x *QuotasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotasResponse.ProtoReflect.Descriptor instead.
 func (*QuotasResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *QuotasResponse) GetNamespaces() []*NamespaceQuotas {
@@ -712,7 +712,7 @@ type NamespaceQuotas struct {
 
 func (x *NamespaceQuotas) Reset() {
 	*x = NamespaceQuotas{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -724,7 +724,7 @@ func (x *NamespaceQuotas) String() string {
 func (*NamespaceQuotas) ProtoMessage() {}
 
 func (x *NamespaceQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -737,7 +737,7 @@ func (x *NamespaceQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceQuotas.ProtoReflect.Descriptor instead.
 func (*NamespaceQuotas) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *NamespaceQuotas) GetNamespace() string {
@@ -779,7 +779,7 @@ type QuotaLevel struct {
 
 func (x *QuotaLevel) Reset() {
 	*x = QuotaLevel{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -791,7 +791,7 @@ func (x *QuotaLevel) String() string {
 func (*QuotaLevel) ProtoMessage() {}
 
 func (x *QuotaLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -804,7 +804,7 @@ func (x *QuotaLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLevel.ProtoReflect.Descriptor instead.
 func (*QuotaLevel) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *QuotaLevel) GetUsed() uint64 {
@@ -824,7 +824,7 @@ func (x *QuotaLevel) GetLimit() uint64 {
 type ListRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Unspecified lists both.
-	Kind ListRequest_Kind `protobuf:"varint,1,opt,name=kind,proto3,enum=millrace.v1.ListRequest_Kind" json:"kind,omitempty"`
+	Kind ListRequest_Kind `protobuf:"varint,1,opt,name=kind,proto3,enum=millrace_go_client.v1.ListRequest_Kind" json:"kind,omitempty"`
 	// Empty lists all namespaces.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// 1..=1000; 0 means 100.
@@ -839,7 +839,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -851,7 +851,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -864,7 +864,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListRequest) GetKind() ListRequest_Kind {
@@ -917,7 +917,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -929,7 +929,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -942,7 +942,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListResponse) GetItems() []*Summary {
@@ -975,7 +975,7 @@ type Summary struct {
 	//	*Summary_Queue
 	//	*Summary_Topic
 	Stats      isSummary_Stats `protobuf_oneof:"stats"`
-	DeclaredBy DeclaredBy      `protobuf:"varint,5,opt,name=declared_by,json=declaredBy,proto3,enum=millrace.v1.DeclaredBy" json:"declared_by,omitempty"`
+	DeclaredBy DeclaredBy      `protobuf:"varint,5,opt,name=declared_by,json=declaredBy,proto3,enum=millrace_go_client.v1.DeclaredBy" json:"declared_by,omitempty"`
 	// Bindings of a queue that clients have made, beside those of its declaration. Each has the start
 	// that counts, as in `DescribeResponse.declared_bindings`.
 	ClientBindings []*Binding `protobuf:"bytes,6,rep,name=client_bindings,json=clientBindings,proto3" json:"client_bindings,omitempty"`
@@ -987,7 +987,7 @@ type Summary struct {
 
 func (x *Summary) Reset() {
 	*x = Summary{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -999,7 +999,7 @@ func (x *Summary) String() string {
 func (*Summary) ProtoMessage() {}
 
 func (x *Summary) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1012,7 +1012,7 @@ func (x *Summary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Summary.ProtoReflect.Descriptor instead.
 func (*Summary) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Summary) GetAddress() string {
@@ -1116,7 +1116,7 @@ type QueueStats struct {
 
 func (x *QueueStats) Reset() {
 	*x = QueueStats{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[16]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1128,7 +1128,7 @@ func (x *QueueStats) String() string {
 func (*QueueStats) ProtoMessage() {}
 
 func (x *QueueStats) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[16]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1141,7 +1141,7 @@ func (x *QueueStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueStats.ProtoReflect.Descriptor instead.
 func (*QueueStats) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *QueueStats) GetReady() uint64 {
@@ -1235,7 +1235,7 @@ type RemovedMessages struct {
 
 func (x *RemovedMessages) Reset() {
 	*x = RemovedMessages{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[17]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1247,7 +1247,7 @@ func (x *RemovedMessages) String() string {
 func (*RemovedMessages) ProtoMessage() {}
 
 func (x *RemovedMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[17]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1260,7 +1260,7 @@ func (x *RemovedMessages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovedMessages.ProtoReflect.Descriptor instead.
 func (*RemovedMessages) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RemovedMessages) GetAccepted() uint64 {
@@ -1330,7 +1330,7 @@ type TopicStats struct {
 
 func (x *TopicStats) Reset() {
 	*x = TopicStats{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[18]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1342,7 +1342,7 @@ func (x *TopicStats) String() string {
 func (*TopicStats) ProtoMessage() {}
 
 func (x *TopicStats) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[18]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1355,7 +1355,7 @@ func (x *TopicStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicStats.ProtoReflect.Descriptor instead.
 func (*TopicStats) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TopicStats) GetPartitions() uint32 {
@@ -1388,7 +1388,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[19]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1400,7 +1400,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[19]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1413,7 +1413,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DescribeRequest) GetAddress() string {
@@ -1442,7 +1442,7 @@ type DescribeResponse struct {
 
 func (x *DescribeResponse) Reset() {
 	*x = DescribeResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[20]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1454,7 @@ func (x *DescribeResponse) String() string {
 func (*DescribeResponse) ProtoMessage() {}
 
 func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[20]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1467,7 @@ func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeResponse.ProtoReflect.Descriptor instead.
 func (*DescribeResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DescribeResponse) GetSummary() *Summary {
@@ -1530,7 +1530,7 @@ func (x *DescribeResponse) GetWarnings() []*Warning {
 type QueueCondition struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// What is stopped, by the declaration or by `Queues.Pause`.
-	Paused Paused `protobuf:"varint,1,opt,name=paused,proto3,enum=millrace.v1.Paused" json:"paused,omitempty"`
+	Paused Paused `protobuf:"varint,1,opt,name=paused,proto3,enum=millrace_go_client.v1.Paused" json:"paused,omitempty"`
 	// Messages that are known to wait for an earlier one with the same key.
 	Blocked uint64 `protobuf:"varint,2,opt,name=blocked,proto3" json:"blocked,omitempty"`
 	// Messages that may have made their consumers vanish, and are delivered alone.
@@ -1541,7 +1541,7 @@ type QueueCondition struct {
 
 func (x *QueueCondition) Reset() {
 	*x = QueueCondition{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[21]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1553,7 +1553,7 @@ func (x *QueueCondition) String() string {
 func (*QueueCondition) ProtoMessage() {}
 
 func (x *QueueCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[21]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1566,7 +1566,7 @@ func (x *QueueCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueCondition.ProtoReflect.Descriptor instead.
 func (*QueueCondition) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *QueueCondition) GetPaused() Paused {
@@ -1603,7 +1603,7 @@ type ConsumerInfo struct {
 
 func (x *ConsumerInfo) Reset() {
 	*x = ConsumerInfo{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[22]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1615,7 +1615,7 @@ func (x *ConsumerInfo) String() string {
 func (*ConsumerInfo) ProtoMessage() {}
 
 func (x *ConsumerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[22]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1628,7 +1628,7 @@ func (x *ConsumerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerInfo.ProtoReflect.Descriptor instead.
 func (*ConsumerInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ConsumerInfo) GetName() string {
@@ -1676,7 +1676,7 @@ type BindingInfo struct {
 
 func (x *BindingInfo) Reset() {
 	*x = BindingInfo{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[23]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1688,7 +1688,7 @@ func (x *BindingInfo) String() string {
 func (*BindingInfo) ProtoMessage() {}
 
 func (x *BindingInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[23]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1701,7 +1701,7 @@ func (x *BindingInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindingInfo.ProtoReflect.Descriptor instead.
 func (*BindingInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *BindingInfo) GetTopic() string {
@@ -1752,7 +1752,7 @@ type PartitionInfo struct {
 
 func (x *PartitionInfo) Reset() {
 	*x = PartitionInfo{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[24]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1764,7 +1764,7 @@ func (x *PartitionInfo) String() string {
 func (*PartitionInfo) ProtoMessage() {}
 
 func (x *PartitionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[24]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1777,7 +1777,7 @@ func (x *PartitionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionInfo.ProtoReflect.Descriptor instead.
 func (*PartitionInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PartitionInfo) GetPartition() uint32 {
@@ -1830,7 +1830,7 @@ type StartRedriveRequest struct {
 	// Only messages that died in this queue.
 	DiedIn *string `protobuf:"bytes,5,opt,name=died_in,json=diedIn,proto3,oneof" json:"died_in,omitempty"`
 	// Only messages that died for this reason.
-	Reason *Death_Reason `protobuf:"varint,6,opt,name=reason,proto3,enum=millrace.v1.Death_Reason,oneof" json:"reason,omitempty"`
+	Reason *Death_Reason `protobuf:"varint,6,opt,name=reason,proto3,enum=millrace_go_client.v1.Death_Reason,oneof" json:"reason,omitempty"`
 	// Only messages with this subject.
 	Subject *string `protobuf:"bytes,7,opt,name=subject,proto3,oneof" json:"subject,omitempty"`
 	// Only messages whose `death.note` contains this text, of at most 1 KiB.
@@ -1844,7 +1844,7 @@ type StartRedriveRequest struct {
 
 func (x *StartRedriveRequest) Reset() {
 	*x = StartRedriveRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[25]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1856,7 +1856,7 @@ func (x *StartRedriveRequest) String() string {
 func (*StartRedriveRequest) ProtoMessage() {}
 
 func (x *StartRedriveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[25]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1869,7 +1869,7 @@ func (x *StartRedriveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRedriveRequest.ProtoReflect.Descriptor instead.
 func (*StartRedriveRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StartRedriveRequest) GetAddress() string {
@@ -1940,7 +1940,7 @@ type Redrive struct {
 	// Opaque.
 	Id        string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Request   *StartRedriveRequest   `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
-	State     Redrive_State          `protobuf:"varint,3,opt,name=state,proto3,enum=millrace.v1.Redrive_State" json:"state,omitempty"`
+	State     Redrive_State          `protobuf:"varint,3,opt,name=state,proto3,enum=millrace_go_client.v1.Redrive_State" json:"state,omitempty"`
 	StartedAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
 	// Messages in the queue at the start.
 	Total uint64 `protobuf:"varint,5,opt,name=total,proto3" json:"total,omitempty"`
@@ -1956,7 +1956,7 @@ type Redrive struct {
 
 func (x *Redrive) Reset() {
 	*x = Redrive{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[26]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1968,7 +1968,7 @@ func (x *Redrive) String() string {
 func (*Redrive) ProtoMessage() {}
 
 func (x *Redrive) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[26]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1981,7 +1981,7 @@ func (x *Redrive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redrive.ProtoReflect.Descriptor instead.
 func (*Redrive) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Redrive) GetId() string {
@@ -2053,7 +2053,7 @@ type RedriveTarget struct {
 
 func (x *RedriveTarget) Reset() {
 	*x = RedriveTarget{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[27]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2065,7 +2065,7 @@ func (x *RedriveTarget) String() string {
 func (*RedriveTarget) ProtoMessage() {}
 
 func (x *RedriveTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[27]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2078,7 +2078,7 @@ func (x *RedriveTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveTarget.ProtoReflect.Descriptor instead.
 func (*RedriveTarget) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RedriveTarget) GetAddress() string {
@@ -2114,7 +2114,7 @@ type ListRedrivesRequest struct {
 
 func (x *ListRedrivesRequest) Reset() {
 	*x = ListRedrivesRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[28]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2126,7 +2126,7 @@ func (x *ListRedrivesRequest) String() string {
 func (*ListRedrivesRequest) ProtoMessage() {}
 
 func (x *ListRedrivesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[28]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2139,7 +2139,7 @@ func (x *ListRedrivesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRedrivesRequest.ProtoReflect.Descriptor instead.
 func (*ListRedrivesRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListRedrivesRequest) GetAddress() string {
@@ -2169,7 +2169,7 @@ type ListRedrivesResponse struct {
 
 func (x *ListRedrivesResponse) Reset() {
 	*x = ListRedrivesResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[29]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2181,7 +2181,7 @@ func (x *ListRedrivesResponse) String() string {
 func (*ListRedrivesResponse) ProtoMessage() {}
 
 func (x *ListRedrivesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[29]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2194,7 +2194,7 @@ func (x *ListRedrivesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRedrivesResponse.ProtoReflect.Descriptor instead.
 func (*ListRedrivesResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListRedrivesResponse) GetRedrives() []*Redrive {
@@ -2220,7 +2220,7 @@ type CancelRedriveRequest struct {
 
 func (x *CancelRedriveRequest) Reset() {
 	*x = CancelRedriveRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[30]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2232,7 +2232,7 @@ func (x *CancelRedriveRequest) String() string {
 func (*CancelRedriveRequest) ProtoMessage() {}
 
 func (x *CancelRedriveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[30]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2245,7 +2245,7 @@ func (x *CancelRedriveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRedriveRequest.ProtoReflect.Descriptor instead.
 func (*CancelRedriveRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CancelRedriveRequest) GetId() string {
@@ -2265,7 +2265,7 @@ type CancelRedriveResponse struct {
 
 func (x *CancelRedriveResponse) Reset() {
 	*x = CancelRedriveResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[31]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2277,7 +2277,7 @@ func (x *CancelRedriveResponse) String() string {
 func (*CancelRedriveResponse) ProtoMessage() {}
 
 func (x *CancelRedriveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[31]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2290,7 +2290,7 @@ func (x *CancelRedriveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRedriveResponse.ProtoReflect.Descriptor instead.
 func (*CancelRedriveResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CancelRedriveResponse) GetRedrive() *Redrive {
@@ -2316,7 +2316,7 @@ type PurgeRequest struct {
 
 func (x *PurgeRequest) Reset() {
 	*x = PurgeRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[32]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2328,7 +2328,7 @@ func (x *PurgeRequest) String() string {
 func (*PurgeRequest) ProtoMessage() {}
 
 func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[32]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2341,7 +2341,7 @@ func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PurgeRequest) GetAddress() string {
@@ -2383,7 +2383,7 @@ type PurgeResponse struct {
 
 func (x *PurgeResponse) Reset() {
 	*x = PurgeResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[33]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2395,7 +2395,7 @@ func (x *PurgeResponse) String() string {
 func (*PurgeResponse) ProtoMessage() {}
 
 func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[33]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2408,7 +2408,7 @@ func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeResponse.ProtoReflect.Descriptor instead.
 func (*PurgeResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PurgeResponse) GetRemoved() uint64 {
@@ -2429,14 +2429,14 @@ type PauseRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Address string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
 	// What is stopped from now on; `NOTHING_PAUSED` resumes the queue.
-	Paused        Paused `protobuf:"varint,2,opt,name=paused,proto3,enum=millrace.v1.Paused" json:"paused,omitempty"`
+	Paused        Paused `protobuf:"varint,2,opt,name=paused,proto3,enum=millrace_go_client.v1.Paused" json:"paused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PauseRequest) Reset() {
 	*x = PauseRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[34]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2448,7 +2448,7 @@ func (x *PauseRequest) String() string {
 func (*PauseRequest) ProtoMessage() {}
 
 func (x *PauseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[34]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2461,7 +2461,7 @@ func (x *PauseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRequest.ProtoReflect.Descriptor instead.
 func (*PauseRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PauseRequest) GetAddress() string {
@@ -2486,7 +2486,7 @@ type PauseResponse struct {
 
 func (x *PauseResponse) Reset() {
 	*x = PauseResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[35]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2498,7 +2498,7 @@ func (x *PauseResponse) String() string {
 func (*PauseResponse) ProtoMessage() {}
 
 func (x *PauseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[35]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2511,7 +2511,7 @@ func (x *PauseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseResponse.ProtoReflect.Descriptor instead.
 func (*PauseResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{35}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{35}
 }
 
 type CancelRequest struct {
@@ -2525,7 +2525,7 @@ type CancelRequest struct {
 
 func (x *CancelRequest) Reset() {
 	*x = CancelRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[36]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2537,7 +2537,7 @@ func (x *CancelRequest) String() string {
 func (*CancelRequest) ProtoMessage() {}
 
 func (x *CancelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[36]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2550,7 +2550,7 @@ func (x *CancelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRequest.ProtoReflect.Descriptor instead.
 func (*CancelRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{36}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CancelRequest) GetAddress() string {
@@ -2577,7 +2577,7 @@ type CancelResponse struct {
 
 func (x *CancelResponse) Reset() {
 	*x = CancelResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[37]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2589,7 +2589,7 @@ func (x *CancelResponse) String() string {
 func (*CancelResponse) ProtoMessage() {}
 
 func (x *CancelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[37]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2602,7 +2602,7 @@ func (x *CancelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResponse.ProtoReflect.Descriptor instead.
 func (*CancelResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CancelResponse) GetMissed() []uint64 {
@@ -2623,7 +2623,7 @@ type RetryRequest struct {
 
 func (x *RetryRequest) Reset() {
 	*x = RetryRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[38]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2635,7 +2635,7 @@ func (x *RetryRequest) String() string {
 func (*RetryRequest) ProtoMessage() {}
 
 func (x *RetryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[38]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2648,7 +2648,7 @@ func (x *RetryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
 func (*RetryRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{38}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RetryRequest) GetAddress() string {
@@ -2676,7 +2676,7 @@ type RetryResponse struct {
 
 func (x *RetryResponse) Reset() {
 	*x = RetryResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[39]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2688,7 +2688,7 @@ func (x *RetryResponse) String() string {
 func (*RetryResponse) ProtoMessage() {}
 
 func (x *RetryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[39]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2701,7 +2701,7 @@ func (x *RetryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResponse.ProtoReflect.Descriptor instead.
 func (*RetryResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{39}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RetryResponse) GetRetried() uint64 {
@@ -2731,7 +2731,7 @@ type SendRequest struct {
 
 func (x *SendRequest) Reset() {
 	*x = SendRequest{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[40]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2743,7 +2743,7 @@ func (x *SendRequest) String() string {
 func (*SendRequest) ProtoMessage() {}
 
 func (x *SendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[40]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2756,7 +2756,7 @@ func (x *SendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendRequest.ProtoReflect.Descriptor instead.
 func (*SendRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{40}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SendRequest) GetAddress() string {
@@ -2790,7 +2790,7 @@ type SendResponse struct {
 
 func (x *SendResponse) Reset() {
 	*x = SendResponse{}
-	mi := &file_millrace_v1_admin_proto_msgTypes[41]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2802,7 +2802,7 @@ func (x *SendResponse) String() string {
 func (*SendResponse) ProtoMessage() {}
 
 func (x *SendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_admin_proto_msgTypes[41]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2815,7 +2815,7 @@ func (x *SendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendResponse.ProtoReflect.Descriptor instead.
 func (*SendResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_admin_proto_rawDescGZIP(), []int{41}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SendResponse) GetSent() uint64 {
@@ -2825,15 +2825,15 @@ func (x *SendResponse) GetSent() uint64 {
 	return 0
 }
 
-var File_millrace_v1_admin_proto protoreflect.FileDescriptor
+var File_millrace_go_client_v1_admin_proto protoreflect.FileDescriptor
 
-const file_millrace_v1_admin_proto_rawDesc = "" +
+const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x17millrace/v1/admin.proto\x12\vmillrace.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17millrace/v1/error.proto\x1a\x19millrace/v1/message.proto\x1a\x1amillrace/v1/topology.proto\"G\n" +
-	"\x0eDeclareRequest\x125\n" +
-	"\aobjects\x18\x01 \x03(\v2\x1b.millrace.v1.TopologyObjectR\aobjects\"C\n" +
-	"\x0fDeclareResponse\x120\n" +
-	"\bwarnings\x18( \x03(\v2\x14.millrace.v1.WarningR\bwarnings\"U\n" +
+	"!millrace_go_client/v1/admin.proto\x12\x15millrace_go_client.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a$millrace_go_client/v1/topology.proto\"Q\n" +
+	"\x0eDeclareRequest\x12?\n" +
+	"\aobjects\x18\x01 \x03(\v2%.millrace_go_client.v1.TopologyObjectR\aobjects\"M\n" +
+	"\x0fDeclareResponse\x12:\n" +
+	"\bwarnings\x18( \x03(\v2\x1e.millrace_go_client.v1.WarningR\bwarnings\"U\n" +
 	"\aWarning\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
@@ -2842,39 +2842,39 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\taddresses\x18\x01 \x03(\tR\taddresses\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\"*\n" +
 	"\x0eDeleteResponse\x12\x18\n" +
-	"\adeleted\x18\x01 \x03(\tR\adeleted\"y\n" +
-	"\vBindRequest\x125\n" +
-	"\bbindings\x18\x01 \x03(\v2\x19.millrace.v1.QueueBindingR\bbindings\x123\n" +
-	"\aremoved\x18\x02 \x03(\v2\x19.millrace.v1.QueueBindingR\aremoved\"T\n" +
+	"\adeleted\x18\x01 \x03(\tR\adeleted\"\x8d\x01\n" +
+	"\vBindRequest\x12?\n" +
+	"\bbindings\x18\x01 \x03(\v2#.millrace_go_client.v1.QueueBindingR\bbindings\x12=\n" +
+	"\aremoved\x18\x02 \x03(\v2#.millrace_go_client.v1.QueueBindingR\aremoved\"^\n" +
 	"\fQueueBinding\x12\x14\n" +
-	"\x05queue\x18\x01 \x01(\tR\x05queue\x12.\n" +
-	"\abinding\x18\x02 \x01(\v2\x14.millrace.v1.BindingR\abinding\"o\n" +
-	"\fBindResponse\x120\n" +
-	"\bwarnings\x18( \x03(\v2\x14.millrace.v1.WarningR\bwarnings\x12-\n" +
-	"\areplays\x18) \x03(\v2\x13.millrace.v1.ReplayR\areplays\"b\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x128\n" +
+	"\abinding\x18\x02 \x01(\v2\x1e.millrace_go_client.v1.BindingR\abinding\"\x83\x01\n" +
+	"\fBindResponse\x12:\n" +
+	"\bwarnings\x18( \x03(\v2\x1e.millrace_go_client.v1.WarningR\bwarnings\x127\n" +
+	"\areplays\x18) \x03(\v2\x1d.millrace_go_client.v1.ReplayR\areplays\"b\n" +
 	"\x06Replay\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\tR\x05topic\x12\x1f\n" +
 	"\bmessages\x18\x03 \x01(\x04H\x00R\bmessages\x88\x01\x01B\v\n" +
 	"\t_messages\"-\n" +
 	"\rQuotasRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"N\n" +
-	"\x0eQuotasResponse\x12<\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"X\n" +
+	"\x0eQuotasResponse\x12F\n" +
 	"\n" +
-	"namespaces\x18\x01 \x03(\v2\x1c.millrace.v1.NamespaceQuotasR\n" +
-	"namespaces\"\xe2\x01\n" +
+	"namespaces\x18\x01 \x03(\v2&.millrace_go_client.v1.NamespaceQuotasR\n" +
+	"namespaces\"\x80\x02\n" +
 	"\x0fNamespaceQuotas\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12-\n" +
-	"\x05bytes\x18\x02 \x01(\v2\x17.millrace.v1.QuotaLevelR\x05bytes\x12G\n" +
-	"\x13messages_per_second\x18\x03 \x01(\v2\x17.millrace.v1.QuotaLevelR\x11messagesPerSecond\x129\n" +
-	"\vconnections\x18\x04 \x01(\v2\x17.millrace.v1.QuotaLevelR\vconnections\"E\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x127\n" +
+	"\x05bytes\x18\x02 \x01(\v2!.millrace_go_client.v1.QuotaLevelR\x05bytes\x12Q\n" +
+	"\x13messages_per_second\x18\x03 \x01(\v2!.millrace_go_client.v1.QuotaLevelR\x11messagesPerSecond\x12C\n" +
+	"\vconnections\x18\x04 \x01(\v2!.millrace_go_client.v1.QuotaLevelR\vconnections\"E\n" +
 	"\n" +
 	"QuotaLevel\x12\x12\n" +
 	"\x04used\x18\x01 \x01(\x04R\x04used\x12\x19\n" +
 	"\x05limit\x18\x02 \x01(\x04H\x00R\x05limit\x88\x01\x01B\b\n" +
-	"\x06_limit\"\xfb\x01\n" +
-	"\vListRequest\x121\n" +
-	"\x04kind\x18\x01 \x01(\x0e2\x1d.millrace.v1.ListRequest.KindR\x04kind\x12\x1c\n" +
+	"\x06_limit\"\x85\x02\n" +
+	"\vListRequest\x12;\n" +
+	"\x04kind\x18\x01 \x01(\x0e2'.millrace_go_client.v1.ListRequest.KindR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
@@ -2883,21 +2883,21 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05QUEUE\x10\x01\x12\t\n" +
-	"\x05TOPIC\x10\x02\"~\n" +
-	"\fListResponse\x12*\n" +
-	"\x05items\x18\x01 \x03(\v2\x14.millrace.v1.SummaryR\x05items\x12&\n" +
+	"\x05TOPIC\x10\x02\"\x88\x01\n" +
+	"\fListResponse\x124\n" +
+	"\x05items\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.SummaryR\x05items\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1a\n" +
-	"\bfiltered\x18F \x01(\bR\bfiltered\"\xdc\x02\n" +
+	"\bfiltered\x18F \x01(\bR\bfiltered\"\x8e\x03\n" +
 	"\aSummary\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1a\n" +
-	"\borphaned\x18\x02 \x01(\bR\borphaned\x12/\n" +
-	"\x05queue\x18\x03 \x01(\v2\x17.millrace.v1.QueueStatsH\x00R\x05queue\x12/\n" +
-	"\x05topic\x18\x04 \x01(\v2\x17.millrace.v1.TopicStatsH\x00R\x05topic\x128\n" +
-	"\vdeclared_by\x18\x05 \x01(\x0e2\x17.millrace.v1.DeclaredByR\n" +
-	"declaredBy\x12=\n" +
-	"\x0fclient_bindings\x18\x06 \x03(\v2\x14.millrace.v1.BindingR\x0eclientBindings\x127\n" +
-	"\bdeclared\x18\a \x01(\v2\x1b.millrace.v1.TopologyObjectR\bdeclaredB\a\n" +
-	"\x05stats\"\xcc\x02\n" +
+	"\borphaned\x18\x02 \x01(\bR\borphaned\x129\n" +
+	"\x05queue\x18\x03 \x01(\v2!.millrace_go_client.v1.QueueStatsH\x00R\x05queue\x129\n" +
+	"\x05topic\x18\x04 \x01(\v2!.millrace_go_client.v1.TopicStatsH\x00R\x05topic\x12B\n" +
+	"\vdeclared_by\x18\x05 \x01(\x0e2!.millrace_go_client.v1.DeclaredByR\n" +
+	"declaredBy\x12G\n" +
+	"\x0fclient_bindings\x18\x06 \x03(\v2\x1e.millrace_go_client.v1.BindingR\x0eclientBindings\x12A\n" +
+	"\bdeclared\x18\a \x01(\v2%.millrace_go_client.v1.TopologyObjectR\bdeclaredB\a\n" +
+	"\x05stats\"\xd6\x02\n" +
 	"\n" +
 	"QueueStats\x12\x14\n" +
 	"\x05ready\x18\x01 \x01(\x04R\x05ready\x12\x1b\n" +
@@ -2908,8 +2908,8 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\x06oldest\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x12\x1c\n" +
 	"\tconsumers\x18\a \x01(\rR\tconsumers\x12\x14\n" +
 	"\x05dying\x18\b \x01(\x04R\x05dying\x12\x16\n" +
-	"\x06parked\x18\t \x01(\x04R\x06parked\x126\n" +
-	"\aremoved\x18\x14 \x01(\v2\x1c.millrace.v1.RemovedMessagesR\aremoved\"\xdf\x01\n" +
+	"\x06parked\x18\t \x01(\x04R\x06parked\x12@\n" +
+	"\aremoved\x18\x14 \x01(\v2&.millrace_go_client.v1.RemovedMessagesR\aremoved\"\xdf\x01\n" +
 	"\x0fRemovedMessages\x12\x1a\n" +
 	"\baccepted\x18\x01 \x01(\x04R\baccepted\x12\x12\n" +
 	"\x04dead\x18\x02 \x01(\x04R\x04dead\x12\x14\n" +
@@ -2927,21 +2927,21 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\bmessages\x18\x02 \x01(\x04R\bmessages\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\"+\n" +
 	"\x0fDescribeRequest\x12\x18\n" +
-	"\aaddress\x18\x01 \x01(\tR\aaddress\"\xd6\x03\n" +
-	"\x10DescribeResponse\x12.\n" +
-	"\asummary\x18\x01 \x01(\v2\x14.millrace.v1.SummaryR\asummary\x127\n" +
-	"\bdeclared\x18\x02 \x01(\v2\x1b.millrace.v1.TopologyObjectR\bdeclared\x127\n" +
-	"\tconsumers\x18\x03 \x03(\v2\x19.millrace.v1.ConsumerInfoR\tconsumers\x124\n" +
-	"\bbindings\x18\x04 \x03(\v2\x18.millrace.v1.BindingInfoR\bbindings\x12:\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\"\xa6\x04\n" +
+	"\x10DescribeResponse\x128\n" +
+	"\asummary\x18\x01 \x01(\v2\x1e.millrace_go_client.v1.SummaryR\asummary\x12A\n" +
+	"\bdeclared\x18\x02 \x01(\v2%.millrace_go_client.v1.TopologyObjectR\bdeclared\x12A\n" +
+	"\tconsumers\x18\x03 \x03(\v2#.millrace_go_client.v1.ConsumerInfoR\tconsumers\x12>\n" +
+	"\bbindings\x18\x04 \x03(\v2\".millrace_go_client.v1.BindingInfoR\bbindings\x12D\n" +
 	"\n" +
-	"partitions\x18\x05 \x03(\v2\x1a.millrace.v1.PartitionInfoR\n" +
-	"partitions\x129\n" +
+	"partitions\x18\x05 \x03(\v2$.millrace_go_client.v1.PartitionInfoR\n" +
+	"partitions\x12C\n" +
 	"\tcondition\x18\n" +
-	" \x01(\v2\x1b.millrace.v1.QueueConditionR\tcondition\x12A\n" +
-	"\x11declared_bindings\x18( \x03(\v2\x14.millrace.v1.BindingR\x10declaredBindings\x120\n" +
-	"\bwarnings\x18) \x03(\v2\x14.millrace.v1.WarningR\bwarnings\"s\n" +
-	"\x0eQueueCondition\x12+\n" +
-	"\x06paused\x18\x01 \x01(\x0e2\x13.millrace.v1.PausedR\x06paused\x12\x18\n" +
+	" \x01(\v2%.millrace_go_client.v1.QueueConditionR\tcondition\x12K\n" +
+	"\x11declared_bindings\x18( \x03(\v2\x1e.millrace_go_client.v1.BindingR\x10declaredBindings\x12:\n" +
+	"\bwarnings\x18) \x03(\v2\x1e.millrace_go_client.v1.WarningR\bwarnings\"}\n" +
+	"\x0eQueueCondition\x125\n" +
+	"\x06paused\x18\x01 \x01(\x0e2\x1d.millrace_go_client.v1.PausedR\x06paused\x12\x18\n" +
 	"\ablocked\x18\x02 \x01(\x04R\ablocked\x12\x1a\n" +
 	"\bsuspects\x18\x03 \x01(\x04R\bsuspects\"w\n" +
 	"\fConsumerInfo\x12\x12\n" +
@@ -2954,20 +2954,20 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x16\n" +
 	"\x06cursor\x18\x03 \x01(\x04R\x06cursor\x12\x10\n" +
 	"\x03lag\x18\x04 \x01(\x04R\x03lag\x12\x18\n" +
-	"\astalled\x18\x05 \x01(\tR\astalled\"\xc1\x01\n" +
+	"\astalled\x18\x05 \x01(\tR\astalled\"\xcb\x01\n" +
 	"\rPartitionInfo\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard\x122\n" +
-	"\aoffsets\x18\x03 \x01(\v2\x18.millrace.v1.OffsetRangeR\aoffsets\x12\x14\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard\x12<\n" +
+	"\aoffsets\x18\x03 \x01(\v2\".millrace_go_client.v1.OffsetRangeR\aoffsets\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x122\n" +
-	"\x06oldest\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\"\x80\x03\n" +
+	"\x06oldest\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\"\x8a\x03\n" +
 	"\x13StartRedriveRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12&\n" +
 	"\fmessages_max\x18\x03 \x01(\x04H\x00R\vmessagesMax\x88\x01\x01\x12.\n" +
 	"\x13messages_per_second\x18\x04 \x01(\x04R\x11messagesPerSecond\x12\x1c\n" +
-	"\adied_in\x18\x05 \x01(\tH\x01R\x06diedIn\x88\x01\x01\x126\n" +
-	"\x06reason\x18\x06 \x01(\x0e2\x19.millrace.v1.Death.ReasonH\x02R\x06reason\x88\x01\x01\x12\x1d\n" +
+	"\adied_in\x18\x05 \x01(\tH\x01R\x06diedIn\x88\x01\x01\x12@\n" +
+	"\x06reason\x18\x06 \x01(\x0e2#.millrace_go_client.v1.Death.ReasonH\x02R\x06reason\x88\x01\x01\x12\x1d\n" +
 	"\asubject\x18\a \x01(\tH\x03R\asubject\x88\x01\x01\x12\x17\n" +
 	"\x04note\x18\b \x01(\tH\x04R\x04note\x88\x01\x01\x12\x1c\n" +
 	"\texclusive\x18\t \x01(\bR\texclusiveB\x0f\n" +
@@ -2977,17 +2977,17 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\a_reasonB\n" +
 	"\n" +
 	"\b_subjectB\a\n" +
-	"\x05_note\"\xbb\x03\n" +
+	"\x05_note\"\xe3\x03\n" +
 	"\aRedrive\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
-	"\arequest\x18\x02 \x01(\v2 .millrace.v1.StartRedriveRequestR\arequest\x120\n" +
-	"\x05state\x18\x03 \x01(\x0e2\x1a.millrace.v1.Redrive.StateR\x05state\x129\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12D\n" +
+	"\arequest\x18\x02 \x01(\v2*.millrace_go_client.v1.StartRedriveRequestR\arequest\x12:\n" +
+	"\x05state\x18\x03 \x01(\x0e2$.millrace_go_client.v1.Redrive.StateR\x05state\x129\n" +
 	"\n" +
 	"started_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\x12\x14\n" +
 	"\x05total\x18\x05 \x01(\x04R\x05total\x12\x1a\n" +
-	"\bexamined\x18\x06 \x01(\x04R\bexamined\x124\n" +
-	"\atargets\x18\a \x03(\v2\x1a.millrace.v1.RedriveTargetR\atargets\x12(\n" +
-	"\x05error\x18\b \x01(\v2\x12.millrace.v1.ErrorR\x05error\"e\n" +
+	"\bexamined\x18\x06 \x01(\x04R\bexamined\x12>\n" +
+	"\atargets\x18\a \x03(\v2$.millrace_go_client.v1.RedriveTargetR\atargets\x122\n" +
+	"\x05error\x18\b \x01(\v2\x1c.millrace_go_client.v1.ErrorR\x05error\"e\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aRUNNING\x10\x01\x12\x0e\n" +
@@ -2996,21 +2996,21 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\tCANCELLED\x10\x03\x12\r\n" +
 	"\tCOMPLETED\x10\x04\x12\n" +
 	"\n" +
-	"\x06FAILED\x10\x05\"g\n" +
+	"\x06FAILED\x10\x05\"q\n" +
 	"\rRedriveTarget\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
-	"\x04sent\x18\x02 \x01(\x04R\x04sent\x12(\n" +
-	"\x05error\x18\x03 \x01(\v2\x12.millrace.v1.ErrorR\x05error\"?\n" +
+	"\x04sent\x18\x02 \x01(\x04R\x04sent\x122\n" +
+	"\x05error\x18\x03 \x01(\v2\x1c.millrace_go_client.v1.ErrorR\x05error\"?\n" +
 	"\x13ListRedrivesRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"k\n" +
-	"\x14ListRedrivesResponse\x120\n" +
-	"\bredrives\x18\x01 \x03(\v2\x14.millrace.v1.RedriveR\bredrives\x12!\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"u\n" +
+	"\x14ListRedrivesResponse\x12:\n" +
+	"\bredrives\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.RedriveR\bredrives\x12!\n" +
 	"\fsilent_nodes\x18\x02 \x03(\tR\vsilentNodes\"&\n" +
 	"\x14CancelRedriveRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"G\n" +
-	"\x15CancelRedriveResponse\x12.\n" +
-	"\aredrive\x18\x01 \x01(\v2\x14.millrace.v1.RedriveR\aredrive\"z\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"Q\n" +
+	"\x15CancelRedriveResponse\x128\n" +
+	"\aredrive\x18\x01 \x01(\v2\x1e.millrace_go_client.v1.RedriveR\aredrive\"z\n" +
 	"\fPurgeRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1b\n" +
 	"\tin_flight\x18\x14 \x01(\bR\binFlight\x12\x1b\n" +
@@ -3018,10 +3018,10 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\x06copies\x18\x16 \x01(\bR\x06copies\"O\n" +
 	"\rPurgeResponse\x12\x18\n" +
 	"\aremoved\x18\x01 \x01(\x04R\aremoved\x12$\n" +
-	"\x0eleft_in_topics\x18\x14 \x01(\x04R\fleftInTopics\"U\n" +
+	"\x0eleft_in_topics\x18\x14 \x01(\x04R\fleftInTopics\"_\n" +
 	"\fPauseRequest\x12\x18\n" +
-	"\aaddress\x18\x01 \x01(\tR\aaddress\x12+\n" +
-	"\x06paused\x18\x02 \x01(\x0e2\x13.millrace.v1.PausedR\x06paused\"\x0f\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x125\n" +
+	"\x06paused\x18\x02 \x01(\x0e2\x1d.millrace_go_client.v1.PausedR\x06paused\"\x0f\n" +
 	"\rPauseResponse\"C\n" +
 	"\rCancelRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x18\n" +
@@ -3039,162 +3039,162 @@ const file_millrace_v1_admin_proto_rawDesc = "" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x18\n" +
 	"\aoffsets\x18\x03 \x03(\x04R\aoffsets\"\"\n" +
 	"\fSendResponse\x12\x12\n" +
-	"\x04sent\x18\x01 \x01(\x04R\x04sent2\x96\x03\n" +
-	"\x05Admin\x12;\n" +
-	"\x04List\x12\x18.millrace.v1.ListRequest\x1a\x19.millrace.v1.ListResponse\x12G\n" +
-	"\bDescribe\x12\x1c.millrace.v1.DescribeRequest\x1a\x1d.millrace.v1.DescribeResponse\x12D\n" +
-	"\aDeclare\x12\x1b.millrace.v1.DeclareRequest\x1a\x1c.millrace.v1.DeclareResponse\x12A\n" +
-	"\x06Delete\x12\x1a.millrace.v1.DeleteRequest\x1a\x1b.millrace.v1.DeleteResponse\x12;\n" +
-	"\x04Bind\x12\x18.millrace.v1.BindRequest\x1a\x19.millrace.v1.BindResponse\x12A\n" +
-	"\x06Quotas\x12\x1a.millrace.v1.QuotasRequest\x1a\x1b.millrace.v1.QuotasResponse2\xbd\x04\n" +
-	"\x06Queues\x12>\n" +
-	"\x05Purge\x12\x19.millrace.v1.PurgeRequest\x1a\x1a.millrace.v1.PurgeResponse\x12>\n" +
-	"\x05Pause\x12\x19.millrace.v1.PauseRequest\x1a\x1a.millrace.v1.PauseResponse\x12A\n" +
-	"\x06Cancel\x12\x1a.millrace.v1.CancelRequest\x1a\x1b.millrace.v1.CancelResponse\x12>\n" +
-	"\x05Retry\x12\x19.millrace.v1.RetryRequest\x1a\x1a.millrace.v1.RetryResponse\x12;\n" +
-	"\x04Send\x12\x18.millrace.v1.SendRequest\x1a\x19.millrace.v1.SendResponse\x12F\n" +
-	"\fStartRedrive\x12 .millrace.v1.StartRedriveRequest\x1a\x14.millrace.v1.Redrive\x12S\n" +
-	"\fListRedrives\x12 .millrace.v1.ListRedrivesRequest\x1a!.millrace.v1.ListRedrivesResponse\x12V\n" +
-	"\rCancelRedrive\x12!.millrace.v1.CancelRedriveRequest\x1a\".millrace.v1.CancelRedriveResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"\x04sent\x18\x01 \x01(\x04R\x04sent2\x8e\x04\n" +
+	"\x05Admin\x12O\n" +
+	"\x04List\x12\".millrace_go_client.v1.ListRequest\x1a#.millrace_go_client.v1.ListResponse\x12[\n" +
+	"\bDescribe\x12&.millrace_go_client.v1.DescribeRequest\x1a'.millrace_go_client.v1.DescribeResponse\x12X\n" +
+	"\aDeclare\x12%.millrace_go_client.v1.DeclareRequest\x1a&.millrace_go_client.v1.DeclareResponse\x12U\n" +
+	"\x06Delete\x12$.millrace_go_client.v1.DeleteRequest\x1a%.millrace_go_client.v1.DeleteResponse\x12O\n" +
+	"\x04Bind\x12\".millrace_go_client.v1.BindRequest\x1a#.millrace_go_client.v1.BindResponse\x12U\n" +
+	"\x06Quotas\x12$.millrace_go_client.v1.QuotasRequest\x1a%.millrace_go_client.v1.QuotasResponse2\xdd\x05\n" +
+	"\x06Queues\x12R\n" +
+	"\x05Purge\x12#.millrace_go_client.v1.PurgeRequest\x1a$.millrace_go_client.v1.PurgeResponse\x12R\n" +
+	"\x05Pause\x12#.millrace_go_client.v1.PauseRequest\x1a$.millrace_go_client.v1.PauseResponse\x12U\n" +
+	"\x06Cancel\x12$.millrace_go_client.v1.CancelRequest\x1a%.millrace_go_client.v1.CancelResponse\x12R\n" +
+	"\x05Retry\x12#.millrace_go_client.v1.RetryRequest\x1a$.millrace_go_client.v1.RetryResponse\x12O\n" +
+	"\x04Send\x12\".millrace_go_client.v1.SendRequest\x1a#.millrace_go_client.v1.SendResponse\x12Z\n" +
+	"\fStartRedrive\x12*.millrace_go_client.v1.StartRedriveRequest\x1a\x1e.millrace_go_client.v1.Redrive\x12g\n" +
+	"\fListRedrives\x12*.millrace_go_client.v1.ListRedrivesRequest\x1a+.millrace_go_client.v1.ListRedrivesResponse\x12j\n" +
+	"\rCancelRedrive\x12+.millrace_go_client.v1.CancelRedriveRequest\x1a,.millrace_go_client.v1.CancelRedriveResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
-	file_millrace_v1_admin_proto_rawDescOnce sync.Once
-	file_millrace_v1_admin_proto_rawDescData []byte
+	file_millrace_go_client_v1_admin_proto_rawDescOnce sync.Once
+	file_millrace_go_client_v1_admin_proto_rawDescData []byte
 )
 
-func file_millrace_v1_admin_proto_rawDescGZIP() []byte {
-	file_millrace_v1_admin_proto_rawDescOnce.Do(func() {
-		file_millrace_v1_admin_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_v1_admin_proto_rawDesc), len(file_millrace_v1_admin_proto_rawDesc)))
+func file_millrace_go_client_v1_admin_proto_rawDescGZIP() []byte {
+	file_millrace_go_client_v1_admin_proto_rawDescOnce.Do(func() {
+		file_millrace_go_client_v1_admin_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_admin_proto_rawDesc), len(file_millrace_go_client_v1_admin_proto_rawDesc)))
 	})
-	return file_millrace_v1_admin_proto_rawDescData
+	return file_millrace_go_client_v1_admin_proto_rawDescData
 }
 
-var file_millrace_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_millrace_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
-var file_millrace_v1_admin_proto_goTypes = []any{
-	(ListRequest_Kind)(0),         // 0: millrace.v1.ListRequest.Kind
-	(Redrive_State)(0),            // 1: millrace.v1.Redrive.State
-	(*DeclareRequest)(nil),        // 2: millrace.v1.DeclareRequest
-	(*DeclareResponse)(nil),       // 3: millrace.v1.DeclareResponse
-	(*Warning)(nil),               // 4: millrace.v1.Warning
-	(*DeleteRequest)(nil),         // 5: millrace.v1.DeleteRequest
-	(*DeleteResponse)(nil),        // 6: millrace.v1.DeleteResponse
-	(*BindRequest)(nil),           // 7: millrace.v1.BindRequest
-	(*QueueBinding)(nil),          // 8: millrace.v1.QueueBinding
-	(*BindResponse)(nil),          // 9: millrace.v1.BindResponse
-	(*Replay)(nil),                // 10: millrace.v1.Replay
-	(*QuotasRequest)(nil),         // 11: millrace.v1.QuotasRequest
-	(*QuotasResponse)(nil),        // 12: millrace.v1.QuotasResponse
-	(*NamespaceQuotas)(nil),       // 13: millrace.v1.NamespaceQuotas
-	(*QuotaLevel)(nil),            // 14: millrace.v1.QuotaLevel
-	(*ListRequest)(nil),           // 15: millrace.v1.ListRequest
-	(*ListResponse)(nil),          // 16: millrace.v1.ListResponse
-	(*Summary)(nil),               // 17: millrace.v1.Summary
-	(*QueueStats)(nil),            // 18: millrace.v1.QueueStats
-	(*RemovedMessages)(nil),       // 19: millrace.v1.RemovedMessages
-	(*TopicStats)(nil),            // 20: millrace.v1.TopicStats
-	(*DescribeRequest)(nil),       // 21: millrace.v1.DescribeRequest
-	(*DescribeResponse)(nil),      // 22: millrace.v1.DescribeResponse
-	(*QueueCondition)(nil),        // 23: millrace.v1.QueueCondition
-	(*ConsumerInfo)(nil),          // 24: millrace.v1.ConsumerInfo
-	(*BindingInfo)(nil),           // 25: millrace.v1.BindingInfo
-	(*PartitionInfo)(nil),         // 26: millrace.v1.PartitionInfo
-	(*StartRedriveRequest)(nil),   // 27: millrace.v1.StartRedriveRequest
-	(*Redrive)(nil),               // 28: millrace.v1.Redrive
-	(*RedriveTarget)(nil),         // 29: millrace.v1.RedriveTarget
-	(*ListRedrivesRequest)(nil),   // 30: millrace.v1.ListRedrivesRequest
-	(*ListRedrivesResponse)(nil),  // 31: millrace.v1.ListRedrivesResponse
-	(*CancelRedriveRequest)(nil),  // 32: millrace.v1.CancelRedriveRequest
-	(*CancelRedriveResponse)(nil), // 33: millrace.v1.CancelRedriveResponse
-	(*PurgeRequest)(nil),          // 34: millrace.v1.PurgeRequest
-	(*PurgeResponse)(nil),         // 35: millrace.v1.PurgeResponse
-	(*PauseRequest)(nil),          // 36: millrace.v1.PauseRequest
-	(*PauseResponse)(nil),         // 37: millrace.v1.PauseResponse
-	(*CancelRequest)(nil),         // 38: millrace.v1.CancelRequest
-	(*CancelResponse)(nil),        // 39: millrace.v1.CancelResponse
-	(*RetryRequest)(nil),          // 40: millrace.v1.RetryRequest
-	(*RetryResponse)(nil),         // 41: millrace.v1.RetryResponse
-	(*SendRequest)(nil),           // 42: millrace.v1.SendRequest
-	(*SendResponse)(nil),          // 43: millrace.v1.SendResponse
-	(*TopologyObject)(nil),        // 44: millrace.v1.TopologyObject
-	(*Binding)(nil),               // 45: millrace.v1.Binding
-	(DeclaredBy)(0),               // 46: millrace.v1.DeclaredBy
+var file_millrace_go_client_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_millrace_go_client_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_millrace_go_client_v1_admin_proto_goTypes = []any{
+	(ListRequest_Kind)(0),         // 0: millrace_go_client.v1.ListRequest.Kind
+	(Redrive_State)(0),            // 1: millrace_go_client.v1.Redrive.State
+	(*DeclareRequest)(nil),        // 2: millrace_go_client.v1.DeclareRequest
+	(*DeclareResponse)(nil),       // 3: millrace_go_client.v1.DeclareResponse
+	(*Warning)(nil),               // 4: millrace_go_client.v1.Warning
+	(*DeleteRequest)(nil),         // 5: millrace_go_client.v1.DeleteRequest
+	(*DeleteResponse)(nil),        // 6: millrace_go_client.v1.DeleteResponse
+	(*BindRequest)(nil),           // 7: millrace_go_client.v1.BindRequest
+	(*QueueBinding)(nil),          // 8: millrace_go_client.v1.QueueBinding
+	(*BindResponse)(nil),          // 9: millrace_go_client.v1.BindResponse
+	(*Replay)(nil),                // 10: millrace_go_client.v1.Replay
+	(*QuotasRequest)(nil),         // 11: millrace_go_client.v1.QuotasRequest
+	(*QuotasResponse)(nil),        // 12: millrace_go_client.v1.QuotasResponse
+	(*NamespaceQuotas)(nil),       // 13: millrace_go_client.v1.NamespaceQuotas
+	(*QuotaLevel)(nil),            // 14: millrace_go_client.v1.QuotaLevel
+	(*ListRequest)(nil),           // 15: millrace_go_client.v1.ListRequest
+	(*ListResponse)(nil),          // 16: millrace_go_client.v1.ListResponse
+	(*Summary)(nil),               // 17: millrace_go_client.v1.Summary
+	(*QueueStats)(nil),            // 18: millrace_go_client.v1.QueueStats
+	(*RemovedMessages)(nil),       // 19: millrace_go_client.v1.RemovedMessages
+	(*TopicStats)(nil),            // 20: millrace_go_client.v1.TopicStats
+	(*DescribeRequest)(nil),       // 21: millrace_go_client.v1.DescribeRequest
+	(*DescribeResponse)(nil),      // 22: millrace_go_client.v1.DescribeResponse
+	(*QueueCondition)(nil),        // 23: millrace_go_client.v1.QueueCondition
+	(*ConsumerInfo)(nil),          // 24: millrace_go_client.v1.ConsumerInfo
+	(*BindingInfo)(nil),           // 25: millrace_go_client.v1.BindingInfo
+	(*PartitionInfo)(nil),         // 26: millrace_go_client.v1.PartitionInfo
+	(*StartRedriveRequest)(nil),   // 27: millrace_go_client.v1.StartRedriveRequest
+	(*Redrive)(nil),               // 28: millrace_go_client.v1.Redrive
+	(*RedriveTarget)(nil),         // 29: millrace_go_client.v1.RedriveTarget
+	(*ListRedrivesRequest)(nil),   // 30: millrace_go_client.v1.ListRedrivesRequest
+	(*ListRedrivesResponse)(nil),  // 31: millrace_go_client.v1.ListRedrivesResponse
+	(*CancelRedriveRequest)(nil),  // 32: millrace_go_client.v1.CancelRedriveRequest
+	(*CancelRedriveResponse)(nil), // 33: millrace_go_client.v1.CancelRedriveResponse
+	(*PurgeRequest)(nil),          // 34: millrace_go_client.v1.PurgeRequest
+	(*PurgeResponse)(nil),         // 35: millrace_go_client.v1.PurgeResponse
+	(*PauseRequest)(nil),          // 36: millrace_go_client.v1.PauseRequest
+	(*PauseResponse)(nil),         // 37: millrace_go_client.v1.PauseResponse
+	(*CancelRequest)(nil),         // 38: millrace_go_client.v1.CancelRequest
+	(*CancelResponse)(nil),        // 39: millrace_go_client.v1.CancelResponse
+	(*RetryRequest)(nil),          // 40: millrace_go_client.v1.RetryRequest
+	(*RetryResponse)(nil),         // 41: millrace_go_client.v1.RetryResponse
+	(*SendRequest)(nil),           // 42: millrace_go_client.v1.SendRequest
+	(*SendResponse)(nil),          // 43: millrace_go_client.v1.SendResponse
+	(*TopologyObject)(nil),        // 44: millrace_go_client.v1.TopologyObject
+	(*Binding)(nil),               // 45: millrace_go_client.v1.Binding
+	(DeclaredBy)(0),               // 46: millrace_go_client.v1.DeclaredBy
 	(*timestamppb.Timestamp)(nil), // 47: google.protobuf.Timestamp
-	(Paused)(0),                   // 48: millrace.v1.Paused
-	(*OffsetRange)(nil),           // 49: millrace.v1.OffsetRange
-	(Death_Reason)(0),             // 50: millrace.v1.Death.Reason
-	(*Error)(nil),                 // 51: millrace.v1.Error
+	(Paused)(0),                   // 48: millrace_go_client.v1.Paused
+	(*OffsetRange)(nil),           // 49: millrace_go_client.v1.OffsetRange
+	(Death_Reason)(0),             // 50: millrace_go_client.v1.Death.Reason
+	(*Error)(nil),                 // 51: millrace_go_client.v1.Error
 }
-var file_millrace_v1_admin_proto_depIdxs = []int32{
-	44, // 0: millrace.v1.DeclareRequest.objects:type_name -> millrace.v1.TopologyObject
-	4,  // 1: millrace.v1.DeclareResponse.warnings:type_name -> millrace.v1.Warning
-	8,  // 2: millrace.v1.BindRequest.bindings:type_name -> millrace.v1.QueueBinding
-	8,  // 3: millrace.v1.BindRequest.removed:type_name -> millrace.v1.QueueBinding
-	45, // 4: millrace.v1.QueueBinding.binding:type_name -> millrace.v1.Binding
-	4,  // 5: millrace.v1.BindResponse.warnings:type_name -> millrace.v1.Warning
-	10, // 6: millrace.v1.BindResponse.replays:type_name -> millrace.v1.Replay
-	13, // 7: millrace.v1.QuotasResponse.namespaces:type_name -> millrace.v1.NamespaceQuotas
-	14, // 8: millrace.v1.NamespaceQuotas.bytes:type_name -> millrace.v1.QuotaLevel
-	14, // 9: millrace.v1.NamespaceQuotas.messages_per_second:type_name -> millrace.v1.QuotaLevel
-	14, // 10: millrace.v1.NamespaceQuotas.connections:type_name -> millrace.v1.QuotaLevel
-	0,  // 11: millrace.v1.ListRequest.kind:type_name -> millrace.v1.ListRequest.Kind
-	17, // 12: millrace.v1.ListResponse.items:type_name -> millrace.v1.Summary
-	18, // 13: millrace.v1.Summary.queue:type_name -> millrace.v1.QueueStats
-	20, // 14: millrace.v1.Summary.topic:type_name -> millrace.v1.TopicStats
-	46, // 15: millrace.v1.Summary.declared_by:type_name -> millrace.v1.DeclaredBy
-	45, // 16: millrace.v1.Summary.client_bindings:type_name -> millrace.v1.Binding
-	44, // 17: millrace.v1.Summary.declared:type_name -> millrace.v1.TopologyObject
-	47, // 18: millrace.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
-	19, // 19: millrace.v1.QueueStats.removed:type_name -> millrace.v1.RemovedMessages
-	17, // 20: millrace.v1.DescribeResponse.summary:type_name -> millrace.v1.Summary
-	44, // 21: millrace.v1.DescribeResponse.declared:type_name -> millrace.v1.TopologyObject
-	24, // 22: millrace.v1.DescribeResponse.consumers:type_name -> millrace.v1.ConsumerInfo
-	25, // 23: millrace.v1.DescribeResponse.bindings:type_name -> millrace.v1.BindingInfo
-	26, // 24: millrace.v1.DescribeResponse.partitions:type_name -> millrace.v1.PartitionInfo
-	23, // 25: millrace.v1.DescribeResponse.condition:type_name -> millrace.v1.QueueCondition
-	45, // 26: millrace.v1.DescribeResponse.declared_bindings:type_name -> millrace.v1.Binding
-	4,  // 27: millrace.v1.DescribeResponse.warnings:type_name -> millrace.v1.Warning
-	48, // 28: millrace.v1.QueueCondition.paused:type_name -> millrace.v1.Paused
-	49, // 29: millrace.v1.PartitionInfo.offsets:type_name -> millrace.v1.OffsetRange
-	47, // 30: millrace.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
-	50, // 31: millrace.v1.StartRedriveRequest.reason:type_name -> millrace.v1.Death.Reason
-	27, // 32: millrace.v1.Redrive.request:type_name -> millrace.v1.StartRedriveRequest
-	1,  // 33: millrace.v1.Redrive.state:type_name -> millrace.v1.Redrive.State
-	47, // 34: millrace.v1.Redrive.started_at:type_name -> google.protobuf.Timestamp
-	29, // 35: millrace.v1.Redrive.targets:type_name -> millrace.v1.RedriveTarget
-	51, // 36: millrace.v1.Redrive.error:type_name -> millrace.v1.Error
-	51, // 37: millrace.v1.RedriveTarget.error:type_name -> millrace.v1.Error
-	28, // 38: millrace.v1.ListRedrivesResponse.redrives:type_name -> millrace.v1.Redrive
-	28, // 39: millrace.v1.CancelRedriveResponse.redrive:type_name -> millrace.v1.Redrive
-	48, // 40: millrace.v1.PauseRequest.paused:type_name -> millrace.v1.Paused
-	15, // 41: millrace.v1.Admin.List:input_type -> millrace.v1.ListRequest
-	21, // 42: millrace.v1.Admin.Describe:input_type -> millrace.v1.DescribeRequest
-	2,  // 43: millrace.v1.Admin.Declare:input_type -> millrace.v1.DeclareRequest
-	5,  // 44: millrace.v1.Admin.Delete:input_type -> millrace.v1.DeleteRequest
-	7,  // 45: millrace.v1.Admin.Bind:input_type -> millrace.v1.BindRequest
-	11, // 46: millrace.v1.Admin.Quotas:input_type -> millrace.v1.QuotasRequest
-	34, // 47: millrace.v1.Queues.Purge:input_type -> millrace.v1.PurgeRequest
-	36, // 48: millrace.v1.Queues.Pause:input_type -> millrace.v1.PauseRequest
-	38, // 49: millrace.v1.Queues.Cancel:input_type -> millrace.v1.CancelRequest
-	40, // 50: millrace.v1.Queues.Retry:input_type -> millrace.v1.RetryRequest
-	42, // 51: millrace.v1.Queues.Send:input_type -> millrace.v1.SendRequest
-	27, // 52: millrace.v1.Queues.StartRedrive:input_type -> millrace.v1.StartRedriveRequest
-	30, // 53: millrace.v1.Queues.ListRedrives:input_type -> millrace.v1.ListRedrivesRequest
-	32, // 54: millrace.v1.Queues.CancelRedrive:input_type -> millrace.v1.CancelRedriveRequest
-	16, // 55: millrace.v1.Admin.List:output_type -> millrace.v1.ListResponse
-	22, // 56: millrace.v1.Admin.Describe:output_type -> millrace.v1.DescribeResponse
-	3,  // 57: millrace.v1.Admin.Declare:output_type -> millrace.v1.DeclareResponse
-	6,  // 58: millrace.v1.Admin.Delete:output_type -> millrace.v1.DeleteResponse
-	9,  // 59: millrace.v1.Admin.Bind:output_type -> millrace.v1.BindResponse
-	12, // 60: millrace.v1.Admin.Quotas:output_type -> millrace.v1.QuotasResponse
-	35, // 61: millrace.v1.Queues.Purge:output_type -> millrace.v1.PurgeResponse
-	37, // 62: millrace.v1.Queues.Pause:output_type -> millrace.v1.PauseResponse
-	39, // 63: millrace.v1.Queues.Cancel:output_type -> millrace.v1.CancelResponse
-	41, // 64: millrace.v1.Queues.Retry:output_type -> millrace.v1.RetryResponse
-	43, // 65: millrace.v1.Queues.Send:output_type -> millrace.v1.SendResponse
-	28, // 66: millrace.v1.Queues.StartRedrive:output_type -> millrace.v1.Redrive
-	31, // 67: millrace.v1.Queues.ListRedrives:output_type -> millrace.v1.ListRedrivesResponse
-	33, // 68: millrace.v1.Queues.CancelRedrive:output_type -> millrace.v1.CancelRedriveResponse
+var file_millrace_go_client_v1_admin_proto_depIdxs = []int32{
+	44, // 0: millrace_go_client.v1.DeclareRequest.objects:type_name -> millrace_go_client.v1.TopologyObject
+	4,  // 1: millrace_go_client.v1.DeclareResponse.warnings:type_name -> millrace_go_client.v1.Warning
+	8,  // 2: millrace_go_client.v1.BindRequest.bindings:type_name -> millrace_go_client.v1.QueueBinding
+	8,  // 3: millrace_go_client.v1.BindRequest.removed:type_name -> millrace_go_client.v1.QueueBinding
+	45, // 4: millrace_go_client.v1.QueueBinding.binding:type_name -> millrace_go_client.v1.Binding
+	4,  // 5: millrace_go_client.v1.BindResponse.warnings:type_name -> millrace_go_client.v1.Warning
+	10, // 6: millrace_go_client.v1.BindResponse.replays:type_name -> millrace_go_client.v1.Replay
+	13, // 7: millrace_go_client.v1.QuotasResponse.namespaces:type_name -> millrace_go_client.v1.NamespaceQuotas
+	14, // 8: millrace_go_client.v1.NamespaceQuotas.bytes:type_name -> millrace_go_client.v1.QuotaLevel
+	14, // 9: millrace_go_client.v1.NamespaceQuotas.messages_per_second:type_name -> millrace_go_client.v1.QuotaLevel
+	14, // 10: millrace_go_client.v1.NamespaceQuotas.connections:type_name -> millrace_go_client.v1.QuotaLevel
+	0,  // 11: millrace_go_client.v1.ListRequest.kind:type_name -> millrace_go_client.v1.ListRequest.Kind
+	17, // 12: millrace_go_client.v1.ListResponse.items:type_name -> millrace_go_client.v1.Summary
+	18, // 13: millrace_go_client.v1.Summary.queue:type_name -> millrace_go_client.v1.QueueStats
+	20, // 14: millrace_go_client.v1.Summary.topic:type_name -> millrace_go_client.v1.TopicStats
+	46, // 15: millrace_go_client.v1.Summary.declared_by:type_name -> millrace_go_client.v1.DeclaredBy
+	45, // 16: millrace_go_client.v1.Summary.client_bindings:type_name -> millrace_go_client.v1.Binding
+	44, // 17: millrace_go_client.v1.Summary.declared:type_name -> millrace_go_client.v1.TopologyObject
+	47, // 18: millrace_go_client.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
+	19, // 19: millrace_go_client.v1.QueueStats.removed:type_name -> millrace_go_client.v1.RemovedMessages
+	17, // 20: millrace_go_client.v1.DescribeResponse.summary:type_name -> millrace_go_client.v1.Summary
+	44, // 21: millrace_go_client.v1.DescribeResponse.declared:type_name -> millrace_go_client.v1.TopologyObject
+	24, // 22: millrace_go_client.v1.DescribeResponse.consumers:type_name -> millrace_go_client.v1.ConsumerInfo
+	25, // 23: millrace_go_client.v1.DescribeResponse.bindings:type_name -> millrace_go_client.v1.BindingInfo
+	26, // 24: millrace_go_client.v1.DescribeResponse.partitions:type_name -> millrace_go_client.v1.PartitionInfo
+	23, // 25: millrace_go_client.v1.DescribeResponse.condition:type_name -> millrace_go_client.v1.QueueCondition
+	45, // 26: millrace_go_client.v1.DescribeResponse.declared_bindings:type_name -> millrace_go_client.v1.Binding
+	4,  // 27: millrace_go_client.v1.DescribeResponse.warnings:type_name -> millrace_go_client.v1.Warning
+	48, // 28: millrace_go_client.v1.QueueCondition.paused:type_name -> millrace_go_client.v1.Paused
+	49, // 29: millrace_go_client.v1.PartitionInfo.offsets:type_name -> millrace_go_client.v1.OffsetRange
+	47, // 30: millrace_go_client.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
+	50, // 31: millrace_go_client.v1.StartRedriveRequest.reason:type_name -> millrace_go_client.v1.Death.Reason
+	27, // 32: millrace_go_client.v1.Redrive.request:type_name -> millrace_go_client.v1.StartRedriveRequest
+	1,  // 33: millrace_go_client.v1.Redrive.state:type_name -> millrace_go_client.v1.Redrive.State
+	47, // 34: millrace_go_client.v1.Redrive.started_at:type_name -> google.protobuf.Timestamp
+	29, // 35: millrace_go_client.v1.Redrive.targets:type_name -> millrace_go_client.v1.RedriveTarget
+	51, // 36: millrace_go_client.v1.Redrive.error:type_name -> millrace_go_client.v1.Error
+	51, // 37: millrace_go_client.v1.RedriveTarget.error:type_name -> millrace_go_client.v1.Error
+	28, // 38: millrace_go_client.v1.ListRedrivesResponse.redrives:type_name -> millrace_go_client.v1.Redrive
+	28, // 39: millrace_go_client.v1.CancelRedriveResponse.redrive:type_name -> millrace_go_client.v1.Redrive
+	48, // 40: millrace_go_client.v1.PauseRequest.paused:type_name -> millrace_go_client.v1.Paused
+	15, // 41: millrace_go_client.v1.Admin.List:input_type -> millrace_go_client.v1.ListRequest
+	21, // 42: millrace_go_client.v1.Admin.Describe:input_type -> millrace_go_client.v1.DescribeRequest
+	2,  // 43: millrace_go_client.v1.Admin.Declare:input_type -> millrace_go_client.v1.DeclareRequest
+	5,  // 44: millrace_go_client.v1.Admin.Delete:input_type -> millrace_go_client.v1.DeleteRequest
+	7,  // 45: millrace_go_client.v1.Admin.Bind:input_type -> millrace_go_client.v1.BindRequest
+	11, // 46: millrace_go_client.v1.Admin.Quotas:input_type -> millrace_go_client.v1.QuotasRequest
+	34, // 47: millrace_go_client.v1.Queues.Purge:input_type -> millrace_go_client.v1.PurgeRequest
+	36, // 48: millrace_go_client.v1.Queues.Pause:input_type -> millrace_go_client.v1.PauseRequest
+	38, // 49: millrace_go_client.v1.Queues.Cancel:input_type -> millrace_go_client.v1.CancelRequest
+	40, // 50: millrace_go_client.v1.Queues.Retry:input_type -> millrace_go_client.v1.RetryRequest
+	42, // 51: millrace_go_client.v1.Queues.Send:input_type -> millrace_go_client.v1.SendRequest
+	27, // 52: millrace_go_client.v1.Queues.StartRedrive:input_type -> millrace_go_client.v1.StartRedriveRequest
+	30, // 53: millrace_go_client.v1.Queues.ListRedrives:input_type -> millrace_go_client.v1.ListRedrivesRequest
+	32, // 54: millrace_go_client.v1.Queues.CancelRedrive:input_type -> millrace_go_client.v1.CancelRedriveRequest
+	16, // 55: millrace_go_client.v1.Admin.List:output_type -> millrace_go_client.v1.ListResponse
+	22, // 56: millrace_go_client.v1.Admin.Describe:output_type -> millrace_go_client.v1.DescribeResponse
+	3,  // 57: millrace_go_client.v1.Admin.Declare:output_type -> millrace_go_client.v1.DeclareResponse
+	6,  // 58: millrace_go_client.v1.Admin.Delete:output_type -> millrace_go_client.v1.DeleteResponse
+	9,  // 59: millrace_go_client.v1.Admin.Bind:output_type -> millrace_go_client.v1.BindResponse
+	12, // 60: millrace_go_client.v1.Admin.Quotas:output_type -> millrace_go_client.v1.QuotasResponse
+	35, // 61: millrace_go_client.v1.Queues.Purge:output_type -> millrace_go_client.v1.PurgeResponse
+	37, // 62: millrace_go_client.v1.Queues.Pause:output_type -> millrace_go_client.v1.PauseResponse
+	39, // 63: millrace_go_client.v1.Queues.Cancel:output_type -> millrace_go_client.v1.CancelResponse
+	41, // 64: millrace_go_client.v1.Queues.Retry:output_type -> millrace_go_client.v1.RetryResponse
+	43, // 65: millrace_go_client.v1.Queues.Send:output_type -> millrace_go_client.v1.SendResponse
+	28, // 66: millrace_go_client.v1.Queues.StartRedrive:output_type -> millrace_go_client.v1.Redrive
+	31, // 67: millrace_go_client.v1.Queues.ListRedrives:output_type -> millrace_go_client.v1.ListRedrivesResponse
+	33, // 68: millrace_go_client.v1.Queues.CancelRedrive:output_type -> millrace_go_client.v1.CancelRedriveResponse
 	55, // [55:69] is the sub-list for method output_type
 	41, // [41:55] is the sub-list for method input_type
 	41, // [41:41] is the sub-list for extension type_name
@@ -3202,37 +3202,37 @@ var file_millrace_v1_admin_proto_depIdxs = []int32{
 	0,  // [0:41] is the sub-list for field type_name
 }
 
-func init() { file_millrace_v1_admin_proto_init() }
-func file_millrace_v1_admin_proto_init() {
-	if File_millrace_v1_admin_proto != nil {
+func init() { file_millrace_go_client_v1_admin_proto_init() }
+func file_millrace_go_client_v1_admin_proto_init() {
+	if File_millrace_go_client_v1_admin_proto != nil {
 		return
 	}
-	file_millrace_v1_error_proto_init()
-	file_millrace_v1_message_proto_init()
-	file_millrace_v1_topology_proto_init()
-	file_millrace_v1_admin_proto_msgTypes[8].OneofWrappers = []any{}
-	file_millrace_v1_admin_proto_msgTypes[12].OneofWrappers = []any{}
-	file_millrace_v1_admin_proto_msgTypes[15].OneofWrappers = []any{
+	file_millrace_go_client_v1_error_proto_init()
+	file_millrace_go_client_v1_message_proto_init()
+	file_millrace_go_client_v1_topology_proto_init()
+	file_millrace_go_client_v1_admin_proto_msgTypes[8].OneofWrappers = []any{}
+	file_millrace_go_client_v1_admin_proto_msgTypes[12].OneofWrappers = []any{}
+	file_millrace_go_client_v1_admin_proto_msgTypes[15].OneofWrappers = []any{
 		(*Summary_Queue)(nil),
 		(*Summary_Topic)(nil),
 	}
-	file_millrace_v1_admin_proto_msgTypes[25].OneofWrappers = []any{}
+	file_millrace_go_client_v1_admin_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_admin_proto_rawDesc), len(file_millrace_v1_admin_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_admin_proto_rawDesc), len(file_millrace_go_client_v1_admin_proto_rawDesc)),
 			NumEnums:      2,
 			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   2,
 		},
-		GoTypes:           file_millrace_v1_admin_proto_goTypes,
-		DependencyIndexes: file_millrace_v1_admin_proto_depIdxs,
-		EnumInfos:         file_millrace_v1_admin_proto_enumTypes,
-		MessageInfos:      file_millrace_v1_admin_proto_msgTypes,
+		GoTypes:           file_millrace_go_client_v1_admin_proto_goTypes,
+		DependencyIndexes: file_millrace_go_client_v1_admin_proto_depIdxs,
+		EnumInfos:         file_millrace_go_client_v1_admin_proto_enumTypes,
+		MessageInfos:      file_millrace_go_client_v1_admin_proto_msgTypes,
 	}.Build()
-	File_millrace_v1_admin_proto = out.File
-	file_millrace_v1_admin_proto_goTypes = nil
-	file_millrace_v1_admin_proto_depIdxs = nil
+	File_millrace_go_client_v1_admin_proto = out.File
+	file_millrace_go_client_v1_admin_proto_goTypes = nil
+	file_millrace_go_client_v1_admin_proto_depIdxs = nil
 }

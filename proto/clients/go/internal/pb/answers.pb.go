@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.6
 // 	protoc        (unknown)
-// source: millrace/v1/answers.proto
+// source: millrace_go_client/v1/answers.proto
 
 package pb
 
@@ -33,7 +33,7 @@ type OpenAnswersRequest struct {
 
 func (x *OpenAnswersRequest) Reset() {
 	*x = OpenAnswersRequest{}
-	mi := &file_millrace_v1_answers_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_answers_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -45,7 +45,7 @@ func (x *OpenAnswersRequest) String() string {
 func (*OpenAnswersRequest) ProtoMessage() {}
 
 func (x *OpenAnswersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_answers_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_answers_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -58,7 +58,7 @@ func (x *OpenAnswersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenAnswersRequest.ProtoReflect.Descriptor instead.
 func (*OpenAnswersRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_answers_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_answers_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *OpenAnswersRequest) GetSession() []byte {
@@ -82,7 +82,7 @@ type AnswersReply struct {
 
 func (x *AnswersReply) Reset() {
 	*x = AnswersReply{}
-	mi := &file_millrace_v1_answers_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_answers_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -94,7 +94,7 @@ func (x *AnswersReply) String() string {
 func (*AnswersReply) ProtoMessage() {}
 
 func (x *AnswersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_answers_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_answers_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -107,7 +107,7 @@ func (x *AnswersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnswersReply.ProtoReflect.Descriptor instead.
 func (*AnswersReply) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_answers_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_answers_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *AnswersReply) GetReply() isAnswersReply_Reply {
@@ -182,7 +182,7 @@ type AnswersOpened struct {
 
 func (x *AnswersOpened) Reset() {
 	*x = AnswersOpened{}
-	mi := &file_millrace_v1_answers_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_answers_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -194,7 +194,7 @@ func (x *AnswersOpened) String() string {
 func (*AnswersOpened) ProtoMessage() {}
 
 func (x *AnswersOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_answers_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_answers_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -207,7 +207,7 @@ func (x *AnswersOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnswersOpened.ProtoReflect.Descriptor instead.
 func (*AnswersOpened) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_answers_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_answers_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *AnswersOpened) GetAddress() string {
@@ -240,7 +240,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_millrace_v1_answers_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_answers_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -252,7 +252,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_answers_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_answers_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -265,7 +265,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_answers_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_answers_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Answer) GetMessage() *Message {
@@ -275,58 +275,58 @@ func (x *Answer) GetMessage() *Message {
 	return nil
 }
 
-var File_millrace_v1_answers_proto protoreflect.FileDescriptor
+var File_millrace_go_client_v1_answers_proto protoreflect.FileDescriptor
 
-const file_millrace_v1_answers_proto_rawDesc = "" +
+const file_millrace_go_client_v1_answers_proto_rawDesc = "" +
 	"\n" +
-	"\x19millrace/v1/answers.proto\x12\vmillrace.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x19millrace/v1/message.proto\x1a\x1bmillrace/v1/publisher.proto\".\n" +
+	"#millrace_go_client/v1/answers.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a#millrace_go_client/v1/message.proto\x1a%millrace_go_client/v1/publisher.proto\".\n" +
 	"\x12OpenAnswersRequest\x12\x18\n" +
-	"\asession\x18\x01 \x01(\fR\asession\"\xa8\x01\n" +
-	"\fAnswersReply\x124\n" +
-	"\x06opened\x18\x01 \x01(\v2\x1a.millrace.v1.AnswersOpenedH\x00R\x06opened\x12-\n" +
-	"\x06answer\x18\x02 \x01(\v2\x13.millrace.v1.AnswerH\x00R\x06answer\x12*\n" +
-	"\x05drain\x18\x03 \x01(\v2\x12.millrace.v1.DrainH\x00R\x05drainB\a\n" +
+	"\asession\x18\x01 \x01(\fR\asession\"\xc6\x01\n" +
+	"\fAnswersReply\x12>\n" +
+	"\x06opened\x18\x01 \x01(\v2$.millrace_go_client.v1.AnswersOpenedH\x00R\x06opened\x127\n" +
+	"\x06answer\x18\x02 \x01(\v2\x1d.millrace_go_client.v1.AnswerH\x00R\x06answer\x124\n" +
+	"\x05drain\x18\x03 \x01(\v2\x1c.millrace_go_client.v1.DrainH\x00R\x05drainB\a\n" +
 	"\x05reply\"\x7f\n" +
 	"\rAnswersOpened\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x18\n" +
 	"\asession\x18\x02 \x01(\fR\asession\x12:\n" +
 	"\vsession_ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"sessionTtl\"8\n" +
-	"\x06Answer\x12.\n" +
-	"\amessage\x18\x01 \x01(\v2\x14.millrace.v1.MessageR\amessage2O\n" +
-	"\aAnswers\x12D\n" +
-	"\x04Open\x12\x1f.millrace.v1.OpenAnswersRequest\x1a\x19.millrace.v1.AnswersReply0\x01B\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"sessionTtl\"B\n" +
+	"\x06Answer\x128\n" +
+	"\amessage\x18\x01 \x01(\v2\x1e.millrace_go_client.v1.MessageR\amessage2c\n" +
+	"\aAnswers\x12X\n" +
+	"\x04Open\x12).millrace_go_client.v1.OpenAnswersRequest\x1a#.millrace_go_client.v1.AnswersReply0\x01B\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
-	file_millrace_v1_answers_proto_rawDescOnce sync.Once
-	file_millrace_v1_answers_proto_rawDescData []byte
+	file_millrace_go_client_v1_answers_proto_rawDescOnce sync.Once
+	file_millrace_go_client_v1_answers_proto_rawDescData []byte
 )
 
-func file_millrace_v1_answers_proto_rawDescGZIP() []byte {
-	file_millrace_v1_answers_proto_rawDescOnce.Do(func() {
-		file_millrace_v1_answers_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_v1_answers_proto_rawDesc), len(file_millrace_v1_answers_proto_rawDesc)))
+func file_millrace_go_client_v1_answers_proto_rawDescGZIP() []byte {
+	file_millrace_go_client_v1_answers_proto_rawDescOnce.Do(func() {
+		file_millrace_go_client_v1_answers_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_answers_proto_rawDesc), len(file_millrace_go_client_v1_answers_proto_rawDesc)))
 	})
-	return file_millrace_v1_answers_proto_rawDescData
+	return file_millrace_go_client_v1_answers_proto_rawDescData
 }
 
-var file_millrace_v1_answers_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
-var file_millrace_v1_answers_proto_goTypes = []any{
-	(*OpenAnswersRequest)(nil),  // 0: millrace.v1.OpenAnswersRequest
-	(*AnswersReply)(nil),        // 1: millrace.v1.AnswersReply
-	(*AnswersOpened)(nil),       // 2: millrace.v1.AnswersOpened
-	(*Answer)(nil),              // 3: millrace.v1.Answer
-	(*Drain)(nil),               // 4: millrace.v1.Drain
+var file_millrace_go_client_v1_answers_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_millrace_go_client_v1_answers_proto_goTypes = []any{
+	(*OpenAnswersRequest)(nil),  // 0: millrace_go_client.v1.OpenAnswersRequest
+	(*AnswersReply)(nil),        // 1: millrace_go_client.v1.AnswersReply
+	(*AnswersOpened)(nil),       // 2: millrace_go_client.v1.AnswersOpened
+	(*Answer)(nil),              // 3: millrace_go_client.v1.Answer
+	(*Drain)(nil),               // 4: millrace_go_client.v1.Drain
 	(*durationpb.Duration)(nil), // 5: google.protobuf.Duration
-	(*Message)(nil),             // 6: millrace.v1.Message
+	(*Message)(nil),             // 6: millrace_go_client.v1.Message
 }
-var file_millrace_v1_answers_proto_depIdxs = []int32{
-	2, // 0: millrace.v1.AnswersReply.opened:type_name -> millrace.v1.AnswersOpened
-	3, // 1: millrace.v1.AnswersReply.answer:type_name -> millrace.v1.Answer
-	4, // 2: millrace.v1.AnswersReply.drain:type_name -> millrace.v1.Drain
-	5, // 3: millrace.v1.AnswersOpened.session_ttl:type_name -> google.protobuf.Duration
-	6, // 4: millrace.v1.Answer.message:type_name -> millrace.v1.Message
-	0, // 5: millrace.v1.Answers.Open:input_type -> millrace.v1.OpenAnswersRequest
-	1, // 6: millrace.v1.Answers.Open:output_type -> millrace.v1.AnswersReply
+var file_millrace_go_client_v1_answers_proto_depIdxs = []int32{
+	2, // 0: millrace_go_client.v1.AnswersReply.opened:type_name -> millrace_go_client.v1.AnswersOpened
+	3, // 1: millrace_go_client.v1.AnswersReply.answer:type_name -> millrace_go_client.v1.Answer
+	4, // 2: millrace_go_client.v1.AnswersReply.drain:type_name -> millrace_go_client.v1.Drain
+	5, // 3: millrace_go_client.v1.AnswersOpened.session_ttl:type_name -> google.protobuf.Duration
+	6, // 4: millrace_go_client.v1.Answer.message:type_name -> millrace_go_client.v1.Message
+	0, // 5: millrace_go_client.v1.Answers.Open:input_type -> millrace_go_client.v1.OpenAnswersRequest
+	1, // 6: millrace_go_client.v1.Answers.Open:output_type -> millrace_go_client.v1.AnswersReply
 	6, // [6:7] is the sub-list for method output_type
 	5, // [5:6] is the sub-list for method input_type
 	5, // [5:5] is the sub-list for extension type_name
@@ -334,14 +334,14 @@ var file_millrace_v1_answers_proto_depIdxs = []int32{
 	0, // [0:5] is the sub-list for field type_name
 }
 
-func init() { file_millrace_v1_answers_proto_init() }
-func file_millrace_v1_answers_proto_init() {
-	if File_millrace_v1_answers_proto != nil {
+func init() { file_millrace_go_client_v1_answers_proto_init() }
+func file_millrace_go_client_v1_answers_proto_init() {
+	if File_millrace_go_client_v1_answers_proto != nil {
 		return
 	}
-	file_millrace_v1_message_proto_init()
-	file_millrace_v1_publisher_proto_init()
-	file_millrace_v1_answers_proto_msgTypes[1].OneofWrappers = []any{
+	file_millrace_go_client_v1_message_proto_init()
+	file_millrace_go_client_v1_publisher_proto_init()
+	file_millrace_go_client_v1_answers_proto_msgTypes[1].OneofWrappers = []any{
 		(*AnswersReply_Opened)(nil),
 		(*AnswersReply_Answer)(nil),
 		(*AnswersReply_Drain)(nil),
@@ -350,17 +350,17 @@ func file_millrace_v1_answers_proto_init() {
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_answers_proto_rawDesc), len(file_millrace_v1_answers_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_answers_proto_rawDesc), len(file_millrace_go_client_v1_answers_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_millrace_v1_answers_proto_goTypes,
-		DependencyIndexes: file_millrace_v1_answers_proto_depIdxs,
-		MessageInfos:      file_millrace_v1_answers_proto_msgTypes,
+		GoTypes:           file_millrace_go_client_v1_answers_proto_goTypes,
+		DependencyIndexes: file_millrace_go_client_v1_answers_proto_depIdxs,
+		MessageInfos:      file_millrace_go_client_v1_answers_proto_msgTypes,
 	}.Build()
-	File_millrace_v1_answers_proto = out.File
-	file_millrace_v1_answers_proto_goTypes = nil
-	file_millrace_v1_answers_proto_depIdxs = nil
+	File_millrace_go_client_v1_answers_proto = out.File
+	file_millrace_go_client_v1_answers_proto_goTypes = nil
+	file_millrace_go_client_v1_answers_proto_depIdxs = nil
 }

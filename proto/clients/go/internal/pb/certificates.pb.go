@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.6
 // 	protoc        (unknown)
-// source: millrace/v1/certificates.proto
+// source: millrace_go_client/v1/certificates.proto
 
 package pb
 
@@ -30,7 +30,7 @@ type DescribeCertificateRequest struct {
 
 func (x *DescribeCertificateRequest) Reset() {
 	*x = DescribeCertificateRequest{}
-	mi := &file_millrace_v1_certificates_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_certificates_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -42,7 +42,7 @@ func (x *DescribeCertificateRequest) String() string {
 func (*DescribeCertificateRequest) ProtoMessage() {}
 
 func (x *DescribeCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_certificates_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_certificates_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -55,7 +55,7 @@ func (x *DescribeCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeCertificateRequest.ProtoReflect.Descriptor instead.
 func (*DescribeCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_certificates_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_certificates_proto_rawDescGZIP(), []int{0}
 }
 
 type InstallCertificateRequest struct {
@@ -71,7 +71,7 @@ type InstallCertificateRequest struct {
 
 func (x *InstallCertificateRequest) Reset() {
 	*x = InstallCertificateRequest{}
-	mi := &file_millrace_v1_certificates_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_certificates_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -83,7 +83,7 @@ func (x *InstallCertificateRequest) String() string {
 func (*InstallCertificateRequest) ProtoMessage() {}
 
 func (x *InstallCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_certificates_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_certificates_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -96,7 +96,7 @@ func (x *InstallCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstallCertificateRequest.ProtoReflect.Descriptor instead.
 func (*InstallCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_certificates_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_certificates_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *InstallCertificateRequest) GetChain() [][]byte {
@@ -122,7 +122,7 @@ type RequireEncryptionRequest struct {
 
 func (x *RequireEncryptionRequest) Reset() {
 	*x = RequireEncryptionRequest{}
-	mi := &file_millrace_v1_certificates_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_certificates_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -134,7 +134,7 @@ func (x *RequireEncryptionRequest) String() string {
 func (*RequireEncryptionRequest) ProtoMessage() {}
 
 func (x *RequireEncryptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_certificates_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_certificates_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -147,7 +147,7 @@ func (x *RequireEncryptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequireEncryptionRequest.ProtoReflect.Descriptor instead.
 func (*RequireEncryptionRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_certificates_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_certificates_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *RequireEncryptionRequest) GetRequired() bool {
@@ -177,7 +177,7 @@ type CertificateState struct {
 
 func (x *CertificateState) Reset() {
 	*x = CertificateState{}
-	mi := &file_millrace_v1_certificates_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_certificates_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -189,7 +189,7 @@ func (x *CertificateState) String() string {
 func (*CertificateState) ProtoMessage() {}
 
 func (x *CertificateState) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_certificates_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_certificates_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -202,7 +202,7 @@ func (x *CertificateState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateState.ProtoReflect.Descriptor instead.
 func (*CertificateState) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_certificates_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_certificates_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *CertificateState) GetSigningRequest() []byte {
@@ -254,11 +254,11 @@ func (x *CertificateState) GetEncryptionRequired() bool {
 	return false
 }
 
-var File_millrace_v1_certificates_proto protoreflect.FileDescriptor
+var File_millrace_go_client_v1_certificates_proto protoreflect.FileDescriptor
 
-const file_millrace_v1_certificates_proto_rawDesc = "" +
+const file_millrace_go_client_v1_certificates_proto_rawDesc = "" +
 	"\n" +
-	"\x1emillrace/v1/certificates.proto\x12\vmillrace.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x1c\n" +
+	"(millrace_go_client/v1/certificates.proto\x12\x15millrace_go_client.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x1c\n" +
 	"\x1aDescribeCertificateRequest\"S\n" +
 	"\x19InstallCertificateRequest\x12\x14\n" +
 	"\x05chain\x18\x01 \x03(\fR\x05chain\x12 \n" +
@@ -274,40 +274,40 @@ const file_millrace_v1_certificates_proto_rawDesc = "" +
 	"\x0fencrypted_peers\x18\x05 \x01(\rR\x0eencryptedPeers\x12\x1f\n" +
 	"\vplain_peers\x18\x06 \x01(\rR\n" +
 	"plainPeers\x12/\n" +
-	"\x13encryption_required\x18\a \x01(\bR\x12encryptionRequired2\x8f\x02\n" +
-	"\fCertificates\x12R\n" +
-	"\bDescribe\x12'.millrace.v1.DescribeCertificateRequest\x1a\x1d.millrace.v1.CertificateState\x12P\n" +
-	"\aInstall\x12&.millrace.v1.InstallCertificateRequest\x1a\x1d.millrace.v1.CertificateState\x12Y\n" +
-	"\x11RequireEncryption\x12%.millrace.v1.RequireEncryptionRequest\x1a\x1d.millrace.v1.CertificateStateB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"\x13encryption_required\x18\a \x01(\bR\x12encryptionRequired2\xcb\x02\n" +
+	"\fCertificates\x12f\n" +
+	"\bDescribe\x121.millrace_go_client.v1.DescribeCertificateRequest\x1a'.millrace_go_client.v1.CertificateState\x12d\n" +
+	"\aInstall\x120.millrace_go_client.v1.InstallCertificateRequest\x1a'.millrace_go_client.v1.CertificateState\x12m\n" +
+	"\x11RequireEncryption\x12/.millrace_go_client.v1.RequireEncryptionRequest\x1a'.millrace_go_client.v1.CertificateStateB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
-	file_millrace_v1_certificates_proto_rawDescOnce sync.Once
-	file_millrace_v1_certificates_proto_rawDescData []byte
+	file_millrace_go_client_v1_certificates_proto_rawDescOnce sync.Once
+	file_millrace_go_client_v1_certificates_proto_rawDescData []byte
 )
 
-func file_millrace_v1_certificates_proto_rawDescGZIP() []byte {
-	file_millrace_v1_certificates_proto_rawDescOnce.Do(func() {
-		file_millrace_v1_certificates_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_v1_certificates_proto_rawDesc), len(file_millrace_v1_certificates_proto_rawDesc)))
+func file_millrace_go_client_v1_certificates_proto_rawDescGZIP() []byte {
+	file_millrace_go_client_v1_certificates_proto_rawDescOnce.Do(func() {
+		file_millrace_go_client_v1_certificates_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_certificates_proto_rawDesc), len(file_millrace_go_client_v1_certificates_proto_rawDesc)))
 	})
-	return file_millrace_v1_certificates_proto_rawDescData
+	return file_millrace_go_client_v1_certificates_proto_rawDescData
 }
 
-var file_millrace_v1_certificates_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
-var file_millrace_v1_certificates_proto_goTypes = []any{
-	(*DescribeCertificateRequest)(nil), // 0: millrace.v1.DescribeCertificateRequest
-	(*InstallCertificateRequest)(nil),  // 1: millrace.v1.InstallCertificateRequest
-	(*RequireEncryptionRequest)(nil),   // 2: millrace.v1.RequireEncryptionRequest
-	(*CertificateState)(nil),           // 3: millrace.v1.CertificateState
+var file_millrace_go_client_v1_certificates_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_millrace_go_client_v1_certificates_proto_goTypes = []any{
+	(*DescribeCertificateRequest)(nil), // 0: millrace_go_client.v1.DescribeCertificateRequest
+	(*InstallCertificateRequest)(nil),  // 1: millrace_go_client.v1.InstallCertificateRequest
+	(*RequireEncryptionRequest)(nil),   // 2: millrace_go_client.v1.RequireEncryptionRequest
+	(*CertificateState)(nil),           // 3: millrace_go_client.v1.CertificateState
 	(*timestamppb.Timestamp)(nil),      // 4: google.protobuf.Timestamp
 }
-var file_millrace_v1_certificates_proto_depIdxs = []int32{
-	4, // 0: millrace.v1.CertificateState.expires_at:type_name -> google.protobuf.Timestamp
-	0, // 1: millrace.v1.Certificates.Describe:input_type -> millrace.v1.DescribeCertificateRequest
-	1, // 2: millrace.v1.Certificates.Install:input_type -> millrace.v1.InstallCertificateRequest
-	2, // 3: millrace.v1.Certificates.RequireEncryption:input_type -> millrace.v1.RequireEncryptionRequest
-	3, // 4: millrace.v1.Certificates.Describe:output_type -> millrace.v1.CertificateState
-	3, // 5: millrace.v1.Certificates.Install:output_type -> millrace.v1.CertificateState
-	3, // 6: millrace.v1.Certificates.RequireEncryption:output_type -> millrace.v1.CertificateState
+var file_millrace_go_client_v1_certificates_proto_depIdxs = []int32{
+	4, // 0: millrace_go_client.v1.CertificateState.expires_at:type_name -> google.protobuf.Timestamp
+	0, // 1: millrace_go_client.v1.Certificates.Describe:input_type -> millrace_go_client.v1.DescribeCertificateRequest
+	1, // 2: millrace_go_client.v1.Certificates.Install:input_type -> millrace_go_client.v1.InstallCertificateRequest
+	2, // 3: millrace_go_client.v1.Certificates.RequireEncryption:input_type -> millrace_go_client.v1.RequireEncryptionRequest
+	3, // 4: millrace_go_client.v1.Certificates.Describe:output_type -> millrace_go_client.v1.CertificateState
+	3, // 5: millrace_go_client.v1.Certificates.Install:output_type -> millrace_go_client.v1.CertificateState
+	3, // 6: millrace_go_client.v1.Certificates.RequireEncryption:output_type -> millrace_go_client.v1.CertificateState
 	4, // [4:7] is the sub-list for method output_type
 	1, // [1:4] is the sub-list for method input_type
 	1, // [1:1] is the sub-list for extension type_name
@@ -315,26 +315,26 @@ var file_millrace_v1_certificates_proto_depIdxs = []int32{
 	0, // [0:1] is the sub-list for field type_name
 }
 
-func init() { file_millrace_v1_certificates_proto_init() }
-func file_millrace_v1_certificates_proto_init() {
-	if File_millrace_v1_certificates_proto != nil {
+func init() { file_millrace_go_client_v1_certificates_proto_init() }
+func file_millrace_go_client_v1_certificates_proto_init() {
+	if File_millrace_go_client_v1_certificates_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_certificates_proto_rawDesc), len(file_millrace_v1_certificates_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_certificates_proto_rawDesc), len(file_millrace_go_client_v1_certificates_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_millrace_v1_certificates_proto_goTypes,
-		DependencyIndexes: file_millrace_v1_certificates_proto_depIdxs,
-		MessageInfos:      file_millrace_v1_certificates_proto_msgTypes,
+		GoTypes:           file_millrace_go_client_v1_certificates_proto_goTypes,
+		DependencyIndexes: file_millrace_go_client_v1_certificates_proto_depIdxs,
+		MessageInfos:      file_millrace_go_client_v1_certificates_proto_msgTypes,
 	}.Build()
-	File_millrace_v1_certificates_proto = out.File
-	file_millrace_v1_certificates_proto_goTypes = nil
-	file_millrace_v1_certificates_proto_depIdxs = nil
+	File_millrace_go_client_v1_certificates_proto = out.File
+	file_millrace_go_client_v1_certificates_proto_goTypes = nil
+	file_millrace_go_client_v1_certificates_proto_depIdxs = nil
 }

@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.6
 // 	protoc        (unknown)
-// source: millrace/v1/cluster.proto
+// source: millrace_go_client/v1/cluster.proto
 
 package pb
 
@@ -37,7 +37,7 @@ type MetadataRequest struct {
 
 func (x *MetadataRequest) Reset() {
 	*x = MetadataRequest{}
-	mi := &file_millrace_v1_cluster_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_cluster_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -49,7 +49,7 @@ func (x *MetadataRequest) String() string {
 func (*MetadataRequest) ProtoMessage() {}
 
 func (x *MetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_cluster_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_cluster_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -62,7 +62,7 @@ func (x *MetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetadataRequest.ProtoReflect.Descriptor instead.
 func (*MetadataRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_cluster_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_cluster_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *MetadataRequest) GetKnown() []byte {
@@ -102,7 +102,7 @@ type MetadataResponse struct {
 
 func (x *MetadataResponse) Reset() {
 	*x = MetadataResponse{}
-	mi := &file_millrace_v1_cluster_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_cluster_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -114,7 +114,7 @@ func (x *MetadataResponse) String() string {
 func (*MetadataResponse) ProtoMessage() {}
 
 func (x *MetadataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_cluster_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_cluster_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -127,7 +127,7 @@ func (x *MetadataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetadataResponse.ProtoReflect.Descriptor instead.
 func (*MetadataResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_cluster_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_cluster_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *MetadataResponse) GetClusterId() string {
@@ -186,7 +186,7 @@ type TopologyState struct {
 
 func (x *TopologyState) Reset() {
 	*x = TopologyState{}
-	mi := &file_millrace_v1_cluster_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_cluster_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -198,7 +198,7 @@ func (x *TopologyState) String() string {
 func (*TopologyState) ProtoMessage() {}
 
 func (x *TopologyState) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_cluster_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_cluster_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -211,7 +211,7 @@ func (x *TopologyState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopologyState.ProtoReflect.Descriptor instead.
 func (*TopologyState) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_cluster_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_cluster_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *TopologyState) GetRevision() uint64 {
@@ -269,7 +269,7 @@ type ObjectState struct {
 	Problems []*ObjectProblem `protobuf:"bytes,6,rep,name=problems,proto3" json:"problems,omitempty"`
 	// When an orphan and its messages go, unless its resource returns; unset: not by themselves.
 	ExpiresAt  *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
-	DeclaredBy DeclaredBy             `protobuf:"varint,8,opt,name=declared_by,json=declaredBy,proto3,enum=millrace.v1.DeclaredBy" json:"declared_by,omitempty"`
+	DeclaredBy DeclaredBy             `protobuf:"varint,8,opt,name=declared_by,json=declaredBy,proto3,enum=millrace_go_client.v1.DeclaredBy" json:"declared_by,omitempty"`
 	// A client had declared it first; its messages were kept.
 	Adopted       bool `protobuf:"varint,9,opt,name=adopted,proto3" json:"adopted,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -278,7 +278,7 @@ type ObjectState struct {
 
 func (x *ObjectState) Reset() {
 	*x = ObjectState{}
-	mi := &file_millrace_v1_cluster_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_cluster_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -290,7 +290,7 @@ func (x *ObjectState) String() string {
 func (*ObjectState) ProtoMessage() {}
 
 func (x *ObjectState) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_cluster_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_cluster_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -303,7 +303,7 @@ func (x *ObjectState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObjectState.ProtoReflect.Descriptor instead.
 func (*ObjectState) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_cluster_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ObjectState) GetAddress() string {
@@ -380,7 +380,7 @@ type ObjectProblem struct {
 
 func (x *ObjectProblem) Reset() {
 	*x = ObjectProblem{}
-	mi := &file_millrace_v1_cluster_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_cluster_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -392,7 +392,7 @@ func (x *ObjectProblem) String() string {
 func (*ObjectProblem) ProtoMessage() {}
 
 func (x *ObjectProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_cluster_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_cluster_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -405,7 +405,7 @@ func (x *ObjectProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObjectProblem.ProtoReflect.Descriptor instead.
 func (*ObjectProblem) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ObjectProblem) GetReason() string {
@@ -438,7 +438,7 @@ type ApplyTopologyRequest struct {
 
 func (x *ApplyTopologyRequest) Reset() {
 	*x = ApplyTopologyRequest{}
-	mi := &file_millrace_v1_cluster_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -450,7 +450,7 @@ func (x *ApplyTopologyRequest) String() string {
 func (*ApplyTopologyRequest) ProtoMessage() {}
 
 func (x *ApplyTopologyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_cluster_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -463,7 +463,7 @@ func (x *ApplyTopologyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyTopologyRequest.ProtoReflect.Descriptor instead.
 func (*ApplyTopologyRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ApplyTopologyRequest) GetClusterId() string {
@@ -506,7 +506,7 @@ type Removal struct {
 
 func (x *Removal) Reset() {
 	*x = Removal{}
-	mi := &file_millrace_v1_cluster_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -518,7 +518,7 @@ func (x *Removal) String() string {
 func (*Removal) ProtoMessage() {}
 
 func (x *Removal) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_cluster_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -531,7 +531,7 @@ func (x *Removal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Removal.ProtoReflect.Descriptor instead.
 func (*Removal) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Removal) GetAddress() string {
@@ -557,7 +557,7 @@ type ApplyTopologyResponse struct {
 
 func (x *ApplyTopologyResponse) Reset() {
 	*x = ApplyTopologyResponse{}
-	mi := &file_millrace_v1_cluster_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -569,7 +569,7 @@ func (x *ApplyTopologyResponse) String() string {
 func (*ApplyTopologyResponse) ProtoMessage() {}
 
 func (x *ApplyTopologyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_cluster_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -582,7 +582,7 @@ func (x *ApplyTopologyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyTopologyResponse.ProtoReflect.Descriptor instead.
 func (*ApplyTopologyResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ApplyTopologyResponse) GetRevision() uint64 {
@@ -592,29 +592,29 @@ func (x *ApplyTopologyResponse) GetRevision() uint64 {
 	return 0
 }
 
-var File_millrace_v1_cluster_proto protoreflect.FileDescriptor
+var File_millrace_go_client_v1_cluster_proto protoreflect.FileDescriptor
 
-const file_millrace_v1_cluster_proto_rawDesc = "" +
+const file_millrace_go_client_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x19millrace/v1/cluster.proto\x12\vmillrace.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17millrace/v1/error.proto\x1a\x17millrace/v1/nodes.proto\x1a\x1amillrace/v1/topology.proto\"`\n" +
+	"#millrace_go_client/v1/cluster.proto\x12\x15millrace_go_client.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!millrace_go_client/v1/error.proto\x1a!millrace_go_client/v1/nodes.proto\x1a$millrace_go_client/v1/topology.proto\"`\n" +
 	"\x0fMetadataRequest\x12\x14\n" +
 	"\x05known\x18\x01 \x01(\fR\x05known\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\tR\x05after\x12!\n" +
-	"\fwith_clients\x18\x03 \x01(\bR\vwithClients\"\xb4\x01\n" +
+	"\fwith_clients\x18\x03 \x01(\bR\vwithClients\"\xbe\x01\n" +
 	"\x10MetadataResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\tR\aversion\x12\x16\n" +
-	"\x06shards\x18\x04 \x01(\rR\x06shards\x126\n" +
-	"\btopology\x18\x05 \x01(\v2\x1a.millrace.v1.TopologyStateR\btopology\"\xd8\x01\n" +
+	"\x06shards\x18\x04 \x01(\rR\x06shards\x12@\n" +
+	"\btopology\x18\x05 \x01(\v2$.millrace_go_client.v1.TopologyStateR\btopology\"\xe2\x01\n" +
 	"\rTopologyState\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12)\n" +
 	"\x10applied_revision\x18\x02 \x01(\x04R\x0fappliedRevision\x12\x16\n" +
-	"\x06digest\x18\x03 \x01(\fR\x06digest\x122\n" +
-	"\aobjects\x18\x04 \x03(\v2\x18.millrace.v1.ObjectStateR\aobjects\x12 \n" +
+	"\x06digest\x18\x03 \x01(\fR\x06digest\x12<\n" +
+	"\aobjects\x18\x04 \x03(\v2\".millrace_go_client.v1.ObjectStateR\aobjects\x12 \n" +
 	"\vfingerprint\x18\x05 \x01(\fR\vfingerprint\x12\x12\n" +
-	"\x04more\x18\x06 \x01(\bR\x04more\"\xd6\x02\n" +
+	"\x04more\x18\x06 \x01(\bR\x04more\"\xea\x02\n" +
 	"\vObjectState\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\tR\x03uid\x12\x1e\n" +
@@ -622,117 +622,118 @@ const file_millrace_v1_cluster_proto_rawDesc = "" +
 	"generation\x18\x03 \x01(\x03R\n" +
 	"generation\x12\x18\n" +
 	"\aapplied\x18\x04 \x01(\bR\aapplied\x12\x1a\n" +
-	"\borphaned\x18\x05 \x01(\bR\borphaned\x126\n" +
-	"\bproblems\x18\x06 \x03(\v2\x1a.millrace.v1.ObjectProblemR\bproblems\x129\n" +
+	"\borphaned\x18\x05 \x01(\bR\borphaned\x12@\n" +
+	"\bproblems\x18\x06 \x03(\v2$.millrace_go_client.v1.ObjectProblemR\bproblems\x129\n" +
 	"\n" +
-	"expires_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\texpiresAt\x128\n" +
-	"\vdeclared_by\x18\b \x01(\x0e2\x17.millrace.v1.DeclaredByR\n" +
+	"expires_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\texpiresAt\x12B\n" +
+	"\vdeclared_by\x18\b \x01(\x0e2!.millrace_go_client.v1.DeclaredByR\n" +
 	"declaredBy\x12\x18\n" +
 	"\aadopted\x18\t \x01(\bR\aadopted\"A\n" +
 	"\rObjectProblem\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\"\xc3\x01\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"\xd7\x01\n" +
 	"\x14ApplyTopologyRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12#\n" +
-	"\rbase_revision\x18\x02 \x01(\x04R\fbaseRevision\x125\n" +
-	"\aupserts\x18\x03 \x03(\v2\x1b.millrace.v1.TopologyObjectR\aupserts\x120\n" +
-	"\bremovals\x18\x04 \x03(\v2\x14.millrace.v1.RemovalR\bremovals\"5\n" +
+	"\rbase_revision\x18\x02 \x01(\x04R\fbaseRevision\x12?\n" +
+	"\aupserts\x18\x03 \x03(\v2%.millrace_go_client.v1.TopologyObjectR\aupserts\x12:\n" +
+	"\bremovals\x18\x04 \x03(\v2\x1e.millrace_go_client.v1.RemovalR\bremovals\"5\n" +
 	"\aRemoval\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\tR\x03uid\"3\n" +
 	"\x15ApplyTopologyResponse\x12\x1a\n" +
-	"\brevision\x18\x01 \x01(\x04R\brevision2\x8c\b\n" +
-	"\aCluster\x12G\n" +
-	"\bMetadata\x12\x1c.millrace.v1.MetadataRequest\x1a\x1d.millrace.v1.MetadataResponse\x12V\n" +
-	"\rApplyTopology\x12!.millrace.v1.ApplyTopologyRequest\x1a\".millrace.v1.ApplyTopologyResponse\x12>\n" +
-	"\x05Nodes\x12\x19.millrace.v1.NodesRequest\x1a\x1a.millrace.v1.NodesResponse\x12A\n" +
-	"\x06Shards\x12\x1a.millrace.v1.ShardsRequest\x1a\x1b.millrace.v1.ShardsResponse\x12B\n" +
-	"\aCanStop\x12\x18.millrace.v1.NodeRequest\x1a\x1d.millrace.v1.BlockersResponse\x12C\n" +
-	"\bCaughtUp\x12\x18.millrace.v1.NodeRequest\x1a\x1d.millrace.v1.BlockersResponse\x12C\n" +
-	"\tDrainNode\x12\x18.millrace.v1.NodeRequest\x1a\x1c.millrace.v1.OrderedResponse\x12E\n" +
-	"\vUndrainNode\x12\x18.millrace.v1.NodeRequest\x1a\x1c.millrace.v1.OrderedResponse\x12D\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision2\xa4\n" +
 	"\n" +
-	"CordonNode\x12\x18.millrace.v1.NodeRequest\x1a\x1c.millrace.v1.OrderedResponse\x12F\n" +
-	"\fUncordonNode\x12\x18.millrace.v1.NodeRequest\x1a\x1c.millrace.v1.OrderedResponse\x12D\n" +
+	"\aCluster\x12[\n" +
+	"\bMetadata\x12&.millrace_go_client.v1.MetadataRequest\x1a'.millrace_go_client.v1.MetadataResponse\x12j\n" +
+	"\rApplyTopology\x12+.millrace_go_client.v1.ApplyTopologyRequest\x1a,.millrace_go_client.v1.ApplyTopologyResponse\x12R\n" +
+	"\x05Nodes\x12#.millrace_go_client.v1.NodesRequest\x1a$.millrace_go_client.v1.NodesResponse\x12U\n" +
+	"\x06Shards\x12$.millrace_go_client.v1.ShardsRequest\x1a%.millrace_go_client.v1.ShardsResponse\x12V\n" +
+	"\aCanStop\x12\".millrace_go_client.v1.NodeRequest\x1a'.millrace_go_client.v1.BlockersResponse\x12W\n" +
+	"\bCaughtUp\x12\".millrace_go_client.v1.NodeRequest\x1a'.millrace_go_client.v1.BlockersResponse\x12W\n" +
+	"\tDrainNode\x12\".millrace_go_client.v1.NodeRequest\x1a&.millrace_go_client.v1.OrderedResponse\x12Y\n" +
+	"\vUndrainNode\x12\".millrace_go_client.v1.NodeRequest\x1a&.millrace_go_client.v1.OrderedResponse\x12X\n" +
 	"\n" +
-	"ForgetNode\x12\x18.millrace.v1.NodeRequest\x1a\x1c.millrace.v1.OrderedResponse\x12R\n" +
-	"\x0eTransferLeader\x12\".millrace.v1.TransferLeaderRequest\x1a\x1c.millrace.v1.OrderedResponse\x12L\n" +
-	"\vMoveReplica\x12\x1f.millrace.v1.MoveReplicaRequest\x1a\x1c.millrace.v1.OrderedResponse\x12R\n" +
-	"\x0eSetReplication\x12\".millrace.v1.SetReplicationRequest\x1a\x1c.millrace.v1.OrderedResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"CordonNode\x12\".millrace_go_client.v1.NodeRequest\x1a&.millrace_go_client.v1.OrderedResponse\x12Z\n" +
+	"\fUncordonNode\x12\".millrace_go_client.v1.NodeRequest\x1a&.millrace_go_client.v1.OrderedResponse\x12X\n" +
+	"\n" +
+	"ForgetNode\x12\".millrace_go_client.v1.NodeRequest\x1a&.millrace_go_client.v1.OrderedResponse\x12f\n" +
+	"\x0eTransferLeader\x12,.millrace_go_client.v1.TransferLeaderRequest\x1a&.millrace_go_client.v1.OrderedResponse\x12`\n" +
+	"\vMoveReplica\x12).millrace_go_client.v1.MoveReplicaRequest\x1a&.millrace_go_client.v1.OrderedResponse\x12f\n" +
+	"\x0eSetReplication\x12,.millrace_go_client.v1.SetReplicationRequest\x1a&.millrace_go_client.v1.OrderedResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
-	file_millrace_v1_cluster_proto_rawDescOnce sync.Once
-	file_millrace_v1_cluster_proto_rawDescData []byte
+	file_millrace_go_client_v1_cluster_proto_rawDescOnce sync.Once
+	file_millrace_go_client_v1_cluster_proto_rawDescData []byte
 )
 
-func file_millrace_v1_cluster_proto_rawDescGZIP() []byte {
-	file_millrace_v1_cluster_proto_rawDescOnce.Do(func() {
-		file_millrace_v1_cluster_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_v1_cluster_proto_rawDesc), len(file_millrace_v1_cluster_proto_rawDesc)))
+func file_millrace_go_client_v1_cluster_proto_rawDescGZIP() []byte {
+	file_millrace_go_client_v1_cluster_proto_rawDescOnce.Do(func() {
+		file_millrace_go_client_v1_cluster_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_cluster_proto_rawDesc), len(file_millrace_go_client_v1_cluster_proto_rawDesc)))
 	})
-	return file_millrace_v1_cluster_proto_rawDescData
+	return file_millrace_go_client_v1_cluster_proto_rawDescData
 }
 
-var file_millrace_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
-var file_millrace_v1_cluster_proto_goTypes = []any{
-	(*MetadataRequest)(nil),       // 0: millrace.v1.MetadataRequest
-	(*MetadataResponse)(nil),      // 1: millrace.v1.MetadataResponse
-	(*TopologyState)(nil),         // 2: millrace.v1.TopologyState
-	(*ObjectState)(nil),           // 3: millrace.v1.ObjectState
-	(*ObjectProblem)(nil),         // 4: millrace.v1.ObjectProblem
-	(*ApplyTopologyRequest)(nil),  // 5: millrace.v1.ApplyTopologyRequest
-	(*Removal)(nil),               // 6: millrace.v1.Removal
-	(*ApplyTopologyResponse)(nil), // 7: millrace.v1.ApplyTopologyResponse
+var file_millrace_go_client_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_millrace_go_client_v1_cluster_proto_goTypes = []any{
+	(*MetadataRequest)(nil),       // 0: millrace_go_client.v1.MetadataRequest
+	(*MetadataResponse)(nil),      // 1: millrace_go_client.v1.MetadataResponse
+	(*TopologyState)(nil),         // 2: millrace_go_client.v1.TopologyState
+	(*ObjectState)(nil),           // 3: millrace_go_client.v1.ObjectState
+	(*ObjectProblem)(nil),         // 4: millrace_go_client.v1.ObjectProblem
+	(*ApplyTopologyRequest)(nil),  // 5: millrace_go_client.v1.ApplyTopologyRequest
+	(*Removal)(nil),               // 6: millrace_go_client.v1.Removal
+	(*ApplyTopologyResponse)(nil), // 7: millrace_go_client.v1.ApplyTopologyResponse
 	(*timestamppb.Timestamp)(nil), // 8: google.protobuf.Timestamp
-	(DeclaredBy)(0),               // 9: millrace.v1.DeclaredBy
-	(*TopologyObject)(nil),        // 10: millrace.v1.TopologyObject
-	(*NodesRequest)(nil),          // 11: millrace.v1.NodesRequest
-	(*ShardsRequest)(nil),         // 12: millrace.v1.ShardsRequest
-	(*NodeRequest)(nil),           // 13: millrace.v1.NodeRequest
-	(*TransferLeaderRequest)(nil), // 14: millrace.v1.TransferLeaderRequest
-	(*MoveReplicaRequest)(nil),    // 15: millrace.v1.MoveReplicaRequest
-	(*SetReplicationRequest)(nil), // 16: millrace.v1.SetReplicationRequest
-	(*NodesResponse)(nil),         // 17: millrace.v1.NodesResponse
-	(*ShardsResponse)(nil),        // 18: millrace.v1.ShardsResponse
-	(*BlockersResponse)(nil),      // 19: millrace.v1.BlockersResponse
-	(*OrderedResponse)(nil),       // 20: millrace.v1.OrderedResponse
+	(DeclaredBy)(0),               // 9: millrace_go_client.v1.DeclaredBy
+	(*TopologyObject)(nil),        // 10: millrace_go_client.v1.TopologyObject
+	(*NodesRequest)(nil),          // 11: millrace_go_client.v1.NodesRequest
+	(*ShardsRequest)(nil),         // 12: millrace_go_client.v1.ShardsRequest
+	(*NodeRequest)(nil),           // 13: millrace_go_client.v1.NodeRequest
+	(*TransferLeaderRequest)(nil), // 14: millrace_go_client.v1.TransferLeaderRequest
+	(*MoveReplicaRequest)(nil),    // 15: millrace_go_client.v1.MoveReplicaRequest
+	(*SetReplicationRequest)(nil), // 16: millrace_go_client.v1.SetReplicationRequest
+	(*NodesResponse)(nil),         // 17: millrace_go_client.v1.NodesResponse
+	(*ShardsResponse)(nil),        // 18: millrace_go_client.v1.ShardsResponse
+	(*BlockersResponse)(nil),      // 19: millrace_go_client.v1.BlockersResponse
+	(*OrderedResponse)(nil),       // 20: millrace_go_client.v1.OrderedResponse
 }
-var file_millrace_v1_cluster_proto_depIdxs = []int32{
-	2,  // 0: millrace.v1.MetadataResponse.topology:type_name -> millrace.v1.TopologyState
-	3,  // 1: millrace.v1.TopologyState.objects:type_name -> millrace.v1.ObjectState
-	4,  // 2: millrace.v1.ObjectState.problems:type_name -> millrace.v1.ObjectProblem
-	8,  // 3: millrace.v1.ObjectState.expires_at:type_name -> google.protobuf.Timestamp
-	9,  // 4: millrace.v1.ObjectState.declared_by:type_name -> millrace.v1.DeclaredBy
-	10, // 5: millrace.v1.ApplyTopologyRequest.upserts:type_name -> millrace.v1.TopologyObject
-	6,  // 6: millrace.v1.ApplyTopologyRequest.removals:type_name -> millrace.v1.Removal
-	0,  // 7: millrace.v1.Cluster.Metadata:input_type -> millrace.v1.MetadataRequest
-	5,  // 8: millrace.v1.Cluster.ApplyTopology:input_type -> millrace.v1.ApplyTopologyRequest
-	11, // 9: millrace.v1.Cluster.Nodes:input_type -> millrace.v1.NodesRequest
-	12, // 10: millrace.v1.Cluster.Shards:input_type -> millrace.v1.ShardsRequest
-	13, // 11: millrace.v1.Cluster.CanStop:input_type -> millrace.v1.NodeRequest
-	13, // 12: millrace.v1.Cluster.CaughtUp:input_type -> millrace.v1.NodeRequest
-	13, // 13: millrace.v1.Cluster.DrainNode:input_type -> millrace.v1.NodeRequest
-	13, // 14: millrace.v1.Cluster.UndrainNode:input_type -> millrace.v1.NodeRequest
-	13, // 15: millrace.v1.Cluster.CordonNode:input_type -> millrace.v1.NodeRequest
-	13, // 16: millrace.v1.Cluster.UncordonNode:input_type -> millrace.v1.NodeRequest
-	13, // 17: millrace.v1.Cluster.ForgetNode:input_type -> millrace.v1.NodeRequest
-	14, // 18: millrace.v1.Cluster.TransferLeader:input_type -> millrace.v1.TransferLeaderRequest
-	15, // 19: millrace.v1.Cluster.MoveReplica:input_type -> millrace.v1.MoveReplicaRequest
-	16, // 20: millrace.v1.Cluster.SetReplication:input_type -> millrace.v1.SetReplicationRequest
-	1,  // 21: millrace.v1.Cluster.Metadata:output_type -> millrace.v1.MetadataResponse
-	7,  // 22: millrace.v1.Cluster.ApplyTopology:output_type -> millrace.v1.ApplyTopologyResponse
-	17, // 23: millrace.v1.Cluster.Nodes:output_type -> millrace.v1.NodesResponse
-	18, // 24: millrace.v1.Cluster.Shards:output_type -> millrace.v1.ShardsResponse
-	19, // 25: millrace.v1.Cluster.CanStop:output_type -> millrace.v1.BlockersResponse
-	19, // 26: millrace.v1.Cluster.CaughtUp:output_type -> millrace.v1.BlockersResponse
-	20, // 27: millrace.v1.Cluster.DrainNode:output_type -> millrace.v1.OrderedResponse
-	20, // 28: millrace.v1.Cluster.UndrainNode:output_type -> millrace.v1.OrderedResponse
-	20, // 29: millrace.v1.Cluster.CordonNode:output_type -> millrace.v1.OrderedResponse
-	20, // 30: millrace.v1.Cluster.UncordonNode:output_type -> millrace.v1.OrderedResponse
-	20, // 31: millrace.v1.Cluster.ForgetNode:output_type -> millrace.v1.OrderedResponse
-	20, // 32: millrace.v1.Cluster.TransferLeader:output_type -> millrace.v1.OrderedResponse
-	20, // 33: millrace.v1.Cluster.MoveReplica:output_type -> millrace.v1.OrderedResponse
-	20, // 34: millrace.v1.Cluster.SetReplication:output_type -> millrace.v1.OrderedResponse
+var file_millrace_go_client_v1_cluster_proto_depIdxs = []int32{
+	2,  // 0: millrace_go_client.v1.MetadataResponse.topology:type_name -> millrace_go_client.v1.TopologyState
+	3,  // 1: millrace_go_client.v1.TopologyState.objects:type_name -> millrace_go_client.v1.ObjectState
+	4,  // 2: millrace_go_client.v1.ObjectState.problems:type_name -> millrace_go_client.v1.ObjectProblem
+	8,  // 3: millrace_go_client.v1.ObjectState.expires_at:type_name -> google.protobuf.Timestamp
+	9,  // 4: millrace_go_client.v1.ObjectState.declared_by:type_name -> millrace_go_client.v1.DeclaredBy
+	10, // 5: millrace_go_client.v1.ApplyTopologyRequest.upserts:type_name -> millrace_go_client.v1.TopologyObject
+	6,  // 6: millrace_go_client.v1.ApplyTopologyRequest.removals:type_name -> millrace_go_client.v1.Removal
+	0,  // 7: millrace_go_client.v1.Cluster.Metadata:input_type -> millrace_go_client.v1.MetadataRequest
+	5,  // 8: millrace_go_client.v1.Cluster.ApplyTopology:input_type -> millrace_go_client.v1.ApplyTopologyRequest
+	11, // 9: millrace_go_client.v1.Cluster.Nodes:input_type -> millrace_go_client.v1.NodesRequest
+	12, // 10: millrace_go_client.v1.Cluster.Shards:input_type -> millrace_go_client.v1.ShardsRequest
+	13, // 11: millrace_go_client.v1.Cluster.CanStop:input_type -> millrace_go_client.v1.NodeRequest
+	13, // 12: millrace_go_client.v1.Cluster.CaughtUp:input_type -> millrace_go_client.v1.NodeRequest
+	13, // 13: millrace_go_client.v1.Cluster.DrainNode:input_type -> millrace_go_client.v1.NodeRequest
+	13, // 14: millrace_go_client.v1.Cluster.UndrainNode:input_type -> millrace_go_client.v1.NodeRequest
+	13, // 15: millrace_go_client.v1.Cluster.CordonNode:input_type -> millrace_go_client.v1.NodeRequest
+	13, // 16: millrace_go_client.v1.Cluster.UncordonNode:input_type -> millrace_go_client.v1.NodeRequest
+	13, // 17: millrace_go_client.v1.Cluster.ForgetNode:input_type -> millrace_go_client.v1.NodeRequest
+	14, // 18: millrace_go_client.v1.Cluster.TransferLeader:input_type -> millrace_go_client.v1.TransferLeaderRequest
+	15, // 19: millrace_go_client.v1.Cluster.MoveReplica:input_type -> millrace_go_client.v1.MoveReplicaRequest
+	16, // 20: millrace_go_client.v1.Cluster.SetReplication:input_type -> millrace_go_client.v1.SetReplicationRequest
+	1,  // 21: millrace_go_client.v1.Cluster.Metadata:output_type -> millrace_go_client.v1.MetadataResponse
+	7,  // 22: millrace_go_client.v1.Cluster.ApplyTopology:output_type -> millrace_go_client.v1.ApplyTopologyResponse
+	17, // 23: millrace_go_client.v1.Cluster.Nodes:output_type -> millrace_go_client.v1.NodesResponse
+	18, // 24: millrace_go_client.v1.Cluster.Shards:output_type -> millrace_go_client.v1.ShardsResponse
+	19, // 25: millrace_go_client.v1.Cluster.CanStop:output_type -> millrace_go_client.v1.BlockersResponse
+	19, // 26: millrace_go_client.v1.Cluster.CaughtUp:output_type -> millrace_go_client.v1.BlockersResponse
+	20, // 27: millrace_go_client.v1.Cluster.DrainNode:output_type -> millrace_go_client.v1.OrderedResponse
+	20, // 28: millrace_go_client.v1.Cluster.UndrainNode:output_type -> millrace_go_client.v1.OrderedResponse
+	20, // 29: millrace_go_client.v1.Cluster.CordonNode:output_type -> millrace_go_client.v1.OrderedResponse
+	20, // 30: millrace_go_client.v1.Cluster.UncordonNode:output_type -> millrace_go_client.v1.OrderedResponse
+	20, // 31: millrace_go_client.v1.Cluster.ForgetNode:output_type -> millrace_go_client.v1.OrderedResponse
+	20, // 32: millrace_go_client.v1.Cluster.TransferLeader:output_type -> millrace_go_client.v1.OrderedResponse
+	20, // 33: millrace_go_client.v1.Cluster.MoveReplica:output_type -> millrace_go_client.v1.OrderedResponse
+	20, // 34: millrace_go_client.v1.Cluster.SetReplication:output_type -> millrace_go_client.v1.OrderedResponse
 	21, // [21:35] is the sub-list for method output_type
 	7,  // [7:21] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name
@@ -740,29 +741,29 @@ var file_millrace_v1_cluster_proto_depIdxs = []int32{
 	0,  // [0:7] is the sub-list for field type_name
 }
 
-func init() { file_millrace_v1_cluster_proto_init() }
-func file_millrace_v1_cluster_proto_init() {
-	if File_millrace_v1_cluster_proto != nil {
+func init() { file_millrace_go_client_v1_cluster_proto_init() }
+func file_millrace_go_client_v1_cluster_proto_init() {
+	if File_millrace_go_client_v1_cluster_proto != nil {
 		return
 	}
-	file_millrace_v1_error_proto_init()
-	file_millrace_v1_nodes_proto_init()
-	file_millrace_v1_topology_proto_init()
+	file_millrace_go_client_v1_error_proto_init()
+	file_millrace_go_client_v1_nodes_proto_init()
+	file_millrace_go_client_v1_topology_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_cluster_proto_rawDesc), len(file_millrace_v1_cluster_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_cluster_proto_rawDesc), len(file_millrace_go_client_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_millrace_v1_cluster_proto_goTypes,
-		DependencyIndexes: file_millrace_v1_cluster_proto_depIdxs,
-		MessageInfos:      file_millrace_v1_cluster_proto_msgTypes,
+		GoTypes:           file_millrace_go_client_v1_cluster_proto_goTypes,
+		DependencyIndexes: file_millrace_go_client_v1_cluster_proto_depIdxs,
+		MessageInfos:      file_millrace_go_client_v1_cluster_proto_msgTypes,
 	}.Build()
-	File_millrace_v1_cluster_proto = out.File
-	file_millrace_v1_cluster_proto_goTypes = nil
-	file_millrace_v1_cluster_proto_depIdxs = nil
+	File_millrace_go_client_v1_cluster_proto = out.File
+	file_millrace_go_client_v1_cluster_proto_goTypes = nil
+	file_millrace_go_client_v1_cluster_proto_depIdxs = nil
 }

@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.6
 // 	protoc        (unknown)
-// source: millrace/v1/consumer.proto
+// source: millrace_go_client/v1/consumer.proto
 
 package pb
 
@@ -68,11 +68,11 @@ func (x FailurePolicy) String() string {
 }
 
 func (FailurePolicy) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_consumer_proto_enumTypes[0].Descriptor()
+	return file_millrace_go_client_v1_consumer_proto_enumTypes[0].Descriptor()
 }
 
 func (FailurePolicy) Type() protoreflect.EnumType {
-	return &file_millrace_v1_consumer_proto_enumTypes[0]
+	return &file_millrace_go_client_v1_consumer_proto_enumTypes[0]
 }
 
 func (x FailurePolicy) Number() protoreflect.EnumNumber {
@@ -81,7 +81,7 @@ func (x FailurePolicy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FailurePolicy.Descriptor instead.
 func (FailurePolicy) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{0}
 }
 
 type Settlement_Outcome int32
@@ -132,11 +132,11 @@ func (x Settlement_Outcome) String() string {
 }
 
 func (Settlement_Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_consumer_proto_enumTypes[1].Descriptor()
+	return file_millrace_go_client_v1_consumer_proto_enumTypes[1].Descriptor()
 }
 
 func (Settlement_Outcome) Type() protoreflect.EnumType {
-	return &file_millrace_v1_consumer_proto_enumTypes[1]
+	return &file_millrace_go_client_v1_consumer_proto_enumTypes[1]
 }
 
 func (x Settlement_Outcome) Number() protoreflect.EnumNumber {
@@ -145,7 +145,7 @@ func (x Settlement_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Settlement_Outcome.Descriptor instead.
 func (Settlement_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{4, 0}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{4, 0}
 }
 
 type PeekedMessage_State int32
@@ -198,11 +198,11 @@ func (x PeekedMessage_State) String() string {
 }
 
 func (PeekedMessage_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_consumer_proto_enumTypes[2].Descriptor()
+	return file_millrace_go_client_v1_consumer_proto_enumTypes[2].Descriptor()
 }
 
 func (PeekedMessage_State) Type() protoreflect.EnumType {
-	return &file_millrace_v1_consumer_proto_enumTypes[2]
+	return &file_millrace_go_client_v1_consumer_proto_enumTypes[2]
 }
 
 func (x PeekedMessage_State) Number() protoreflect.EnumNumber {
@@ -211,7 +211,7 @@ func (x PeekedMessage_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PeekedMessage_State.Descriptor instead.
 func (PeekedMessage_State) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{21, 0}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{21, 0}
 }
 
 type Delivery struct {
@@ -240,7 +240,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -252,7 +252,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -265,7 +265,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Delivery) GetMessage() *Message {
@@ -355,7 +355,7 @@ type ConsumeFrame struct {
 
 func (x *ConsumeFrame) Reset() {
 	*x = ConsumeFrame{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -367,7 +367,7 @@ func (x *ConsumeFrame) String() string {
 func (*ConsumeFrame) ProtoMessage() {}
 
 func (x *ConsumeFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -380,7 +380,7 @@ func (x *ConsumeFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeFrame.ProtoReflect.Descriptor instead.
 func (*ConsumeFrame) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *ConsumeFrame) GetFrame() isConsumeFrame_Frame {
@@ -513,14 +513,14 @@ type ConsumeOpen struct {
 	LeaseUntilSessionEnds bool `protobuf:"varint,9,opt,name=lease_until_session_ends,json=leaseUntilSessionEnds,proto3" json:"lease_until_session_ends,omitempty"`
 	// What it means that leases end without a settlement. Any but `SUSPECT` needs feature level 4. Has
 	// to be set again when the session is resumed.
-	FailurePolicy FailurePolicy `protobuf:"varint,30,opt,name=failure_policy,json=failurePolicy,proto3,enum=millrace.v1.FailurePolicy" json:"failure_policy,omitempty"`
+	FailurePolicy FailurePolicy `protobuf:"varint,30,opt,name=failure_policy,json=failurePolicy,proto3,enum=millrace_go_client.v1.FailurePolicy" json:"failure_policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConsumeOpen) Reset() {
 	*x = ConsumeOpen{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -532,7 +532,7 @@ func (x *ConsumeOpen) String() string {
 func (*ConsumeOpen) ProtoMessage() {}
 
 func (x *ConsumeOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -545,7 +545,7 @@ func (x *ConsumeOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeOpen.ProtoReflect.Descriptor instead.
 func (*ConsumeOpen) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ConsumeOpen) GetAddress() string {
@@ -633,7 +633,7 @@ type ConsumeCredit struct {
 
 func (x *ConsumeCredit) Reset() {
 	*x = ConsumeCredit{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -645,7 +645,7 @@ func (x *ConsumeCredit) String() string {
 func (*ConsumeCredit) ProtoMessage() {}
 
 func (x *ConsumeCredit) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -658,7 +658,7 @@ func (x *ConsumeCredit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeCredit.ProtoReflect.Descriptor instead.
 func (*ConsumeCredit) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ConsumeCredit) GetMessages() uint32 {
@@ -680,7 +680,7 @@ type Settlement struct {
 	// Tags of the deliveries that get this outcome. A call or frame with more than 10000 tags is
 	// refused, and nothing is settled.
 	Tags    [][]byte           `protobuf:"bytes,1,rep,name=tags,proto3" json:"tags,omitempty"`
-	Outcome Settlement_Outcome `protobuf:"varint,2,opt,name=outcome,proto3,enum=millrace.v1.Settlement_Outcome" json:"outcome,omitempty"`
+	Outcome Settlement_Outcome `protobuf:"varint,2,opt,name=outcome,proto3,enum=millrace_go_client.v1.Settlement_Outcome" json:"outcome,omitempty"`
 	// RELEASE and RETRY: minimum time until the next delivery, at most 10 years, and 12 h below
 	// feature level 4. If it is unset, RETRY uses the queue's backoff.
 	Delay *durationpb.Duration `protobuf:"bytes,3,opt,name=delay,proto3" json:"delay,omitempty"`
@@ -695,7 +695,7 @@ type Settlement struct {
 
 func (x *Settlement) Reset() {
 	*x = Settlement{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -707,7 +707,7 @@ func (x *Settlement) String() string {
 func (*Settlement) ProtoMessage() {}
 
 func (x *Settlement) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -720,7 +720,7 @@ func (x *Settlement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settlement.ProtoReflect.Descriptor instead.
 func (*Settlement) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Settlement) GetTags() [][]byte {
@@ -770,7 +770,7 @@ type SettleBatch struct {
 
 func (x *SettleBatch) Reset() {
 	*x = SettleBatch{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -782,7 +782,7 @@ func (x *SettleBatch) String() string {
 func (*SettleBatch) ProtoMessage() {}
 
 func (x *SettleBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -795,7 +795,7 @@ func (x *SettleBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleBatch.ProtoReflect.Descriptor instead.
 func (*SettleBatch) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SettleBatch) GetSequence() uint64 {
@@ -825,7 +825,7 @@ type SettleResults struct {
 
 func (x *SettleResults) Reset() {
 	*x = SettleResults{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -837,7 +837,7 @@ func (x *SettleResults) String() string {
 func (*SettleResults) ProtoMessage() {}
 
 func (x *SettleResults) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -850,7 +850,7 @@ func (x *SettleResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleResults.ProtoReflect.Descriptor instead.
 func (*SettleResults) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SettleResults) GetSequence() uint64 {
@@ -884,7 +884,7 @@ type SettleRefusal struct {
 
 func (x *SettleRefusal) Reset() {
 	*x = SettleRefusal{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -896,7 +896,7 @@ func (x *SettleRefusal) String() string {
 func (*SettleRefusal) ProtoMessage() {}
 
 func (x *SettleRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -909,7 +909,7 @@ func (x *SettleRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRefusal.ProtoReflect.Descriptor instead.
 func (*SettleRefusal) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SettleRefusal) GetTag() []byte {
@@ -934,7 +934,7 @@ type Pong struct {
 
 func (x *Pong) Reset() {
 	*x = Pong{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -946,7 +946,7 @@ func (x *Pong) String() string {
 func (*Pong) ProtoMessage() {}
 
 func (x *Pong) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -959,7 +959,7 @@ func (x *Pong) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pong.ProtoReflect.Descriptor instead.
 func (*Pong) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{8}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{8}
 }
 
 type ConsumeClose struct {
@@ -970,7 +970,7 @@ type ConsumeClose struct {
 
 func (x *ConsumeClose) Reset() {
 	*x = ConsumeClose{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -982,7 +982,7 @@ func (x *ConsumeClose) String() string {
 func (*ConsumeClose) ProtoMessage() {}
 
 func (x *ConsumeClose) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -995,7 +995,7 @@ func (x *ConsumeClose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeClose.ProtoReflect.Descriptor instead.
 func (*ConsumeClose) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{9}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{9}
 }
 
 type ConsumeReply struct {
@@ -1015,7 +1015,7 @@ type ConsumeReply struct {
 
 func (x *ConsumeReply) Reset() {
 	*x = ConsumeReply{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1027,7 +1027,7 @@ func (x *ConsumeReply) String() string {
 func (*ConsumeReply) ProtoMessage() {}
 
 func (x *ConsumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1040,7 +1040,7 @@ func (x *ConsumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeReply.ProtoReflect.Descriptor instead.
 func (*ConsumeReply) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{10}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ConsumeReply) GetReply() isConsumeReply_Reply {
@@ -1161,7 +1161,7 @@ type ConsumeOpened struct {
 
 func (x *ConsumeOpened) Reset() {
 	*x = ConsumeOpened{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1173,7 +1173,7 @@ func (x *ConsumeOpened) String() string {
 func (*ConsumeOpened) ProtoMessage() {}
 
 func (x *ConsumeOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1186,7 +1186,7 @@ func (x *ConsumeOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeOpened.ProtoReflect.Descriptor instead.
 func (*ConsumeOpened) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{11}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ConsumeOpened) GetSession() []byte {
@@ -1226,7 +1226,7 @@ type Deliveries struct {
 
 func (x *Deliveries) Reset() {
 	*x = Deliveries{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1238,7 +1238,7 @@ func (x *Deliveries) String() string {
 func (*Deliveries) ProtoMessage() {}
 
 func (x *Deliveries) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1251,7 +1251,7 @@ func (x *Deliveries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deliveries.ProtoReflect.Descriptor instead.
 func (*Deliveries) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{12}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Deliveries) GetDeliveries() []*Delivery {
@@ -1269,7 +1269,7 @@ type Ping struct {
 
 func (x *Ping) Reset() {
 	*x = Ping{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1281,7 +1281,7 @@ func (x *Ping) String() string {
 func (*Ping) ProtoMessage() {}
 
 func (x *Ping) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1294,7 +1294,7 @@ func (x *Ping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ping.ProtoReflect.Descriptor instead.
 func (*Ping) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{13}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{13}
 }
 
 type LeasesLost struct {
@@ -1306,7 +1306,7 @@ type LeasesLost struct {
 
 func (x *LeasesLost) Reset() {
 	*x = LeasesLost{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1318,7 +1318,7 @@ func (x *LeasesLost) String() string {
 func (*LeasesLost) ProtoMessage() {}
 
 func (x *LeasesLost) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1331,7 +1331,7 @@ func (x *LeasesLost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasesLost.ProtoReflect.Descriptor instead.
 func (*LeasesLost) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{14}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LeasesLost) GetTags() [][]byte {
@@ -1354,14 +1354,14 @@ type ReceiveRequest struct {
 	// Length of the leases, 1 s to 12 h; if unset, the queue's `delivery.ackDeadline`.
 	Lease *durationpb.Duration `protobuf:"bytes,5,opt,name=lease,proto3" json:"lease,omitempty"`
 	// What it means that the leases end without a settlement. Brokers before version 0.3.0 ignore it.
-	FailurePolicy FailurePolicy `protobuf:"varint,6,opt,name=failure_policy,json=failurePolicy,proto3,enum=millrace.v1.FailurePolicy" json:"failure_policy,omitempty"`
+	FailurePolicy FailurePolicy `protobuf:"varint,6,opt,name=failure_policy,json=failurePolicy,proto3,enum=millrace_go_client.v1.FailurePolicy" json:"failure_policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReceiveRequest) Reset() {
 	*x = ReceiveRequest{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1373,7 +1373,7 @@ func (x *ReceiveRequest) String() string {
 func (*ReceiveRequest) ProtoMessage() {}
 
 func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1386,7 +1386,7 @@ func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{15}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReceiveRequest) GetAddress() string {
@@ -1440,7 +1440,7 @@ type ReceiveResponse struct {
 
 func (x *ReceiveResponse) Reset() {
 	*x = ReceiveResponse{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[16]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1452,7 +1452,7 @@ func (x *ReceiveResponse) String() string {
 func (*ReceiveResponse) ProtoMessage() {}
 
 func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[16]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1465,7 +1465,7 @@ func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveResponse.ProtoReflect.Descriptor instead.
 func (*ReceiveResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{16}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReceiveResponse) GetDeliveries() []*Delivery {
@@ -1486,7 +1486,7 @@ type SettleRequest struct {
 
 func (x *SettleRequest) Reset() {
 	*x = SettleRequest{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[17]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1498,7 +1498,7 @@ func (x *SettleRequest) String() string {
 func (*SettleRequest) ProtoMessage() {}
 
 func (x *SettleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[17]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1511,7 +1511,7 @@ func (x *SettleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest.ProtoReflect.Descriptor instead.
 func (*SettleRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{17}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SettleRequest) GetAddress() string {
@@ -1538,7 +1538,7 @@ type SettleResponse struct {
 
 func (x *SettleResponse) Reset() {
 	*x = SettleResponse{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[18]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1550,7 +1550,7 @@ func (x *SettleResponse) String() string {
 func (*SettleResponse) ProtoMessage() {}
 
 func (x *SettleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[18]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1563,7 +1563,7 @@ func (x *SettleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleResponse.ProtoReflect.Descriptor instead.
 func (*SettleResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{18}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SettleResponse) GetRefused() []*SettleRefusal {
@@ -1593,7 +1593,7 @@ type PeekRequest struct {
 
 func (x *PeekRequest) Reset() {
 	*x = PeekRequest{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[19]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1605,7 +1605,7 @@ func (x *PeekRequest) String() string {
 func (*PeekRequest) ProtoMessage() {}
 
 func (x *PeekRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[19]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1618,7 +1618,7 @@ func (x *PeekRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekRequest.ProtoReflect.Descriptor instead.
 func (*PeekRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{19}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PeekRequest) GetAddress() string {
@@ -1653,7 +1653,7 @@ type PeekResponse struct {
 
 func (x *PeekResponse) Reset() {
 	*x = PeekResponse{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[20]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1665,7 +1665,7 @@ func (x *PeekResponse) String() string {
 func (*PeekResponse) ProtoMessage() {}
 
 func (x *PeekResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[20]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1678,7 +1678,7 @@ func (x *PeekResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekResponse.ProtoReflect.Descriptor instead.
 func (*PeekResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{20}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PeekResponse) GetMessages() []*PeekedMessage {
@@ -1699,7 +1699,7 @@ type PeekedMessage struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Message    *Message               `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
 	Offset     uint64                 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
-	State      PeekedMessage_State    `protobuf:"varint,3,opt,name=state,proto3,enum=millrace.v1.PeekedMessage_State" json:"state,omitempty"`
+	State      PeekedMessage_State    `protobuf:"varint,3,opt,name=state,proto3,enum=millrace_go_client.v1.PeekedMessage_State" json:"state,omitempty"`
 	Attempts   uint32                 `protobuf:"varint,4,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	Acquired   uint32                 `protobuf:"varint,5,opt,name=acquired,proto3" json:"acquired,omitempty"`
 	EnqueuedAt *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=enqueued_at,json=enqueuedAt,proto3" json:"enqueued_at,omitempty"`
@@ -1711,7 +1711,7 @@ type PeekedMessage struct {
 
 func (x *PeekedMessage) Reset() {
 	*x = PeekedMessage{}
-	mi := &file_millrace_v1_consumer_proto_msgTypes[21]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1723,7 +1723,7 @@ func (x *PeekedMessage) String() string {
 func (*PeekedMessage) ProtoMessage() {}
 
 func (x *PeekedMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_consumer_proto_msgTypes[21]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1736,7 +1736,7 @@ func (x *PeekedMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekedMessage.ProtoReflect.Descriptor instead.
 func (*PeekedMessage) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_consumer_proto_rawDescGZIP(), []int{21}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PeekedMessage) GetMessage() *Message {
@@ -1788,13 +1788,13 @@ func (x *PeekedMessage) GetNote() string {
 	return ""
 }
 
-var File_millrace_v1_consumer_proto protoreflect.FileDescriptor
+var File_millrace_go_client_v1_consumer_proto protoreflect.FileDescriptor
 
-const file_millrace_v1_consumer_proto_rawDesc = "" +
+const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"\n" +
-	"\x1amillrace/v1/consumer.proto\x12\vmillrace.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17millrace/v1/error.proto\x1a\x19millrace/v1/message.proto\x1a\x1bmillrace/v1/publisher.proto\"\x8c\x03\n" +
-	"\bDelivery\x12.\n" +
-	"\amessage\x18\x01 \x01(\v2\x14.millrace.v1.MessageR\amessage\x12\x10\n" +
+	"$millrace_go_client/v1/consumer.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a%millrace_go_client/v1/publisher.proto\"\x96\x03\n" +
+	"\bDelivery\x128\n" +
+	"\amessage\x18\x01 \x01(\v2\x1e.millrace_go_client.v1.MessageR\amessage\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x1a\n" +
 	"\battempts\x18\x04 \x01(\rR\battempts\x12\x1a\n" +
@@ -1803,35 +1803,35 @@ const file_millrace_v1_consumer_proto_rawDesc = "" +
 	"enqueuedAt\x12/\n" +
 	"\x05lease\x18\a \x01(\v2\x19.google.protobuf.DurationR\x05lease\x126\n" +
 	"\ttime_left\x18( \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\x12H\n" +
-	"\x12first_delivered_at\x18\x1e \x01(\v2\x1a.google.protobuf.TimestampR\x10firstDeliveredAt\"\xc4\x02\n" +
-	"\fConsumeFrame\x12.\n" +
-	"\x04open\x18\x01 \x01(\v2\x18.millrace.v1.ConsumeOpenH\x00R\x04open\x124\n" +
-	"\x06credit\x18\x02 \x01(\v2\x1a.millrace.v1.ConsumeCreditH\x00R\x06credit\x122\n" +
-	"\x06settle\x18\x03 \x01(\v2\x18.millrace.v1.SettleBatchH\x00R\x06settle\x12'\n" +
-	"\x04pong\x18\x04 \x01(\v2\x11.millrace.v1.PongH\x00R\x04pong\x121\n" +
-	"\x05close\x18\x05 \x01(\v2\x19.millrace.v1.ConsumeCloseH\x00R\x05close\x12\x14\n" +
+	"\x12first_delivered_at\x18\x1e \x01(\v2\x1a.google.protobuf.TimestampR\x10firstDeliveredAt\"\xf6\x02\n" +
+	"\fConsumeFrame\x128\n" +
+	"\x04open\x18\x01 \x01(\v2\".millrace_go_client.v1.ConsumeOpenH\x00R\x04open\x12>\n" +
+	"\x06credit\x18\x02 \x01(\v2$.millrace_go_client.v1.ConsumeCreditH\x00R\x06credit\x12<\n" +
+	"\x06settle\x18\x03 \x01(\v2\".millrace_go_client.v1.SettleBatchH\x00R\x06settle\x121\n" +
+	"\x04pong\x18\x04 \x01(\v2\x1b.millrace_go_client.v1.PongH\x00R\x04pong\x12;\n" +
+	"\x05close\x18\x05 \x01(\v2#.millrace_go_client.v1.ConsumeCloseH\x00R\x05close\x12\x14\n" +
 	"\x05begun\x18\x06 \x03(\fR\x05begun\x12\x1f\n" +
 	"\vclient_gone\x18\a \x01(\bR\n" +
 	"clientGoneB\a\n" +
-	"\x05frame\"\xa5\x03\n" +
+	"\x05frame\"\xb9\x03\n" +
 	"\vConsumeOpen\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1a\n" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12\x18\n" +
 	"\asession\x18\x03 \x01(\fR\asession\x12\x12\n" +
-	"\x04held\x18\x04 \x03(\fR\x04held\x122\n" +
-	"\x06credit\x18\x05 \x01(\v2\x1a.millrace.v1.ConsumeCreditR\x06credit\x12\"\n" +
+	"\x04held\x18\x04 \x03(\fR\x04held\x12<\n" +
+	"\x06credit\x18\x05 \x01(\v2$.millrace_go_client.v1.ConsumeCreditR\x06credit\x12\"\n" +
 	"\rin_flight_max\x18\x06 \x01(\rR\vinFlightMax\x12-\n" +
 	"\x13in_flight_bytes_max\x18\a \x01(\x04R\x10inFlightBytesMax\x12/\n" +
 	"\x05lease\x18\b \x01(\v2\x19.google.protobuf.DurationR\x05lease\x127\n" +
-	"\x18lease_until_session_ends\x18\t \x01(\bR\x15leaseUntilSessionEnds\x12A\n" +
-	"\x0efailure_policy\x18\x1e \x01(\x0e2\x1a.millrace.v1.FailurePolicyR\rfailurePolicy\"A\n" +
+	"\x18lease_until_session_ends\x18\t \x01(\bR\x15leaseUntilSessionEnds\x12K\n" +
+	"\x0efailure_policy\x18\x1e \x01(\x0e2$.millrace_go_client.v1.FailurePolicyR\rfailurePolicy\"A\n" +
 	"\rConsumeCredit\x12\x1a\n" +
 	"\bmessages\x18\x01 \x01(\rR\bmessages\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\xbe\x02\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\xc8\x02\n" +
 	"\n" +
 	"Settlement\x12\x12\n" +
-	"\x04tags\x18\x01 \x03(\fR\x04tags\x129\n" +
-	"\aoutcome\x18\x02 \x01(\x0e2\x1f.millrace.v1.Settlement.OutcomeR\aoutcome\x12/\n" +
+	"\x04tags\x18\x01 \x03(\fR\x04tags\x12C\n" +
+	"\aoutcome\x18\x02 \x01(\x0e2).millrace_go_client.v1.Settlement.OutcomeR\aoutcome\x12/\n" +
 	"\x05delay\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x12\n" +
 	"\x04note\x18\x04 \x01(\tR\x04note\x12/\n" +
 	"\x05lease\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x05lease\"k\n" +
@@ -1844,73 +1844,73 @@ const file_millrace_v1_consumer_proto_rawDesc = "" +
 	"\n" +
 	"\x06REJECT\x10\x04\x12\n" +
 	"\n" +
-	"\x06EXTEND\x10\x05\"\x04\b\x06\x10\x06*\x05DEFER\"d\n" +
+	"\x06EXTEND\x10\x05\"\x04\b\x06\x10\x06*\x05DEFER\"n\n" +
 	"\vSettleBatch\x12\x1a\n" +
-	"\bsequence\x18\x01 \x01(\x04R\bsequence\x129\n" +
-	"\vsettlements\x18\x02 \x03(\v2\x17.millrace.v1.SettlementR\vsettlements\"{\n" +
+	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12C\n" +
+	"\vsettlements\x18\x02 \x03(\v2!.millrace_go_client.v1.SettlementR\vsettlements\"\x85\x01\n" +
 	"\rSettleResults\x12\x1a\n" +
-	"\bsequence\x18\x01 \x01(\x04R\bsequence\x124\n" +
-	"\arefused\x18\x02 \x03(\v2\x1a.millrace.v1.SettleRefusalR\arefused\x12\x18\n" +
-	"\asettled\x18\x03 \x01(\rR\asettled\"K\n" +
+	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12>\n" +
+	"\arefused\x18\x02 \x03(\v2$.millrace_go_client.v1.SettleRefusalR\arefused\x12\x18\n" +
+	"\asettled\x18\x03 \x01(\rR\asettled\"U\n" +
 	"\rSettleRefusal\x12\x10\n" +
-	"\x03tag\x18\x01 \x01(\fR\x03tag\x12(\n" +
-	"\x05error\x18\x02 \x01(\v2\x12.millrace.v1.ErrorR\x05error\"\x06\n" +
+	"\x03tag\x18\x01 \x01(\fR\x03tag\x122\n" +
+	"\x05error\x18\x02 \x01(\v2\x1c.millrace_go_client.v1.ErrorR\x05error\"\x06\n" +
 	"\x04Pong\"\x0e\n" +
-	"\fConsumeClose\"\xc4\x02\n" +
-	"\fConsumeReply\x124\n" +
-	"\x06opened\x18\x01 \x01(\v2\x1a.millrace.v1.ConsumeOpenedH\x00R\x06opened\x129\n" +
+	"\fConsumeClose\"\x80\x03\n" +
+	"\fConsumeReply\x12>\n" +
+	"\x06opened\x18\x01 \x01(\v2$.millrace_go_client.v1.ConsumeOpenedH\x00R\x06opened\x12C\n" +
 	"\n" +
-	"deliveries\x18\x02 \x01(\v2\x17.millrace.v1.DeliveriesH\x00R\n" +
-	"deliveries\x126\n" +
-	"\aresults\x18\x03 \x01(\v2\x1a.millrace.v1.SettleResultsH\x00R\aresults\x12'\n" +
-	"\x04ping\x18\x04 \x01(\v2\x11.millrace.v1.PingH\x00R\x04ping\x12-\n" +
-	"\x04lost\x18\x05 \x01(\v2\x17.millrace.v1.LeasesLostH\x00R\x04lost\x12*\n" +
-	"\x05drain\x18\x06 \x01(\v2\x12.millrace.v1.DrainH\x00R\x05drainB\a\n" +
+	"deliveries\x18\x02 \x01(\v2!.millrace_go_client.v1.DeliveriesH\x00R\n" +
+	"deliveries\x12@\n" +
+	"\aresults\x18\x03 \x01(\v2$.millrace_go_client.v1.SettleResultsH\x00R\aresults\x121\n" +
+	"\x04ping\x18\x04 \x01(\v2\x1b.millrace_go_client.v1.PingH\x00R\x04ping\x127\n" +
+	"\x04lost\x18\x05 \x01(\v2!.millrace_go_client.v1.LeasesLostH\x00R\x04lost\x124\n" +
+	"\x05drain\x18\x06 \x01(\v2\x1c.millrace_go_client.v1.DrainH\x00R\x05drainB\a\n" +
 	"\x05reply\"\xb8\x01\n" +
 	"\rConsumeOpened\x12\x18\n" +
 	"\asession\x18\x01 \x01(\fR\asession\x12:\n" +
 	"\vsession_ttl\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"sessionTtl\x12\"\n" +
 	"\rin_flight_max\x18\x03 \x01(\rR\vinFlightMax\x12-\n" +
-	"\x13in_flight_bytes_max\x18\x04 \x01(\x04R\x10inFlightBytesMax\"C\n" +
+	"\x13in_flight_bytes_max\x18\x04 \x01(\x04R\x10inFlightBytesMax\"M\n" +
 	"\n" +
-	"Deliveries\x125\n" +
+	"Deliveries\x12?\n" +
 	"\n" +
-	"deliveries\x18\x01 \x03(\v2\x15.millrace.v1.DeliveryR\n" +
+	"deliveries\x18\x01 \x03(\v2\x1f.millrace_go_client.v1.DeliveryR\n" +
 	"deliveries\"\x06\n" +
 	"\x04Ping\" \n" +
 	"\n" +
 	"LeasesLost\x12\x12\n" +
-	"\x04tags\x18\x01 \x03(\fR\x04tags\"\x8d\x02\n" +
+	"\x04tags\x18\x01 \x03(\fR\x04tags\"\x97\x02\n" +
 	"\x0eReceiveRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12!\n" +
 	"\fmessages_max\x18\x02 \x01(\rR\vmessagesMax\x12\x1b\n" +
 	"\tbytes_max\x18\x03 \x01(\x04R\bbytesMax\x12-\n" +
 	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12/\n" +
-	"\x05lease\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12A\n" +
-	"\x0efailure_policy\x18\x06 \x01(\x0e2\x1a.millrace.v1.FailurePolicyR\rfailurePolicy\"H\n" +
-	"\x0fReceiveResponse\x125\n" +
+	"\x05lease\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12K\n" +
+	"\x0efailure_policy\x18\x06 \x01(\x0e2$.millrace_go_client.v1.FailurePolicyR\rfailurePolicy\"R\n" +
+	"\x0fReceiveResponse\x12?\n" +
 	"\n" +
-	"deliveries\x18\x01 \x03(\v2\x15.millrace.v1.DeliveryR\n" +
-	"deliveries\"d\n" +
+	"deliveries\x18\x01 \x03(\v2\x1f.millrace_go_client.v1.DeliveryR\n" +
+	"deliveries\"n\n" +
 	"\rSettleRequest\x12\x18\n" +
-	"\aaddress\x18\x01 \x01(\tR\aaddress\x129\n" +
-	"\vsettlements\x18\x02 \x03(\v2\x17.millrace.v1.SettlementR\vsettlements\"`\n" +
-	"\x0eSettleResponse\x124\n" +
-	"\arefused\x18\x01 \x03(\v2\x1a.millrace.v1.SettleRefusalR\arefused\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12C\n" +
+	"\vsettlements\x18\x02 \x03(\v2!.millrace_go_client.v1.SettlementR\vsettlements\"j\n" +
+	"\x0eSettleResponse\x12>\n" +
+	"\arefused\x18\x01 \x03(\v2$.millrace_go_client.v1.SettleRefusalR\arefused\x12\x18\n" +
 	"\asettled\x18\x02 \x01(\rR\asettled\"^\n" +
 	"\vPeekRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12!\n" +
-	"\fmessages_max\x18\x03 \x01(\rR\vmessagesMax\"h\n" +
-	"\fPeekResponse\x126\n" +
-	"\bmessages\x18\x01 \x03(\v2\x1a.millrace.v1.PeekedMessageR\bmessages\x12\x17\n" +
+	"\fmessages_max\x18\x03 \x01(\rR\vmessagesMax\"r\n" +
+	"\fPeekResponse\x12@\n" +
+	"\bmessages\x18\x01 \x03(\v2$.millrace_go_client.v1.PeekedMessageR\bmessages\x12\x17\n" +
 	"\x04next\x18\x02 \x01(\x04H\x00R\x04next\x88\x01\x01B\a\n" +
-	"\x05_next\"\x83\x03\n" +
-	"\rPeekedMessage\x12.\n" +
-	"\amessage\x18\x01 \x01(\v2\x14.millrace.v1.MessageR\amessage\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x04R\x06offset\x126\n" +
-	"\x05state\x18\x03 \x01(\x0e2 .millrace.v1.PeekedMessage.StateR\x05state\x12\x1a\n" +
+	"\x05_next\"\x97\x03\n" +
+	"\rPeekedMessage\x128\n" +
+	"\amessage\x18\x01 \x01(\v2\x1e.millrace_go_client.v1.MessageR\amessage\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12@\n" +
+	"\x05state\x18\x03 \x01(\x0e2*.millrace_go_client.v1.PeekedMessage.StateR\x05state\x12\x1a\n" +
 	"\battempts\x18\x04 \x01(\rR\battempts\x12\x1a\n" +
 	"\bacquired\x18\x05 \x01(\rR\bacquired\x12;\n" +
 	"\venqueued_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
@@ -1929,105 +1929,105 @@ const file_millrace_v1_consumer_proto_rawDesc = "" +
 	"\x1aFAILURE_POLICY_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16FAILURE_POLICY_SUSPECT\x10\x01\x12\x18\n" +
 	"\x14FAILURE_POLICY_COUNT\x10\x02\x12\x1a\n" +
-	"\x16FAILURE_POLICY_REQUEUE\x10\x1e2\x95\x02\n" +
-	"\bConsumer\x12C\n" +
-	"\aConsume\x12\x19.millrace.v1.ConsumeFrame\x1a\x19.millrace.v1.ConsumeReply(\x010\x01\x12D\n" +
-	"\aReceive\x12\x1b.millrace.v1.ReceiveRequest\x1a\x1c.millrace.v1.ReceiveResponse\x12A\n" +
-	"\x06Settle\x12\x1a.millrace.v1.SettleRequest\x1a\x1b.millrace.v1.SettleResponse\x12;\n" +
-	"\x04Peek\x12\x18.millrace.v1.PeekRequest\x1a\x19.millrace.v1.PeekResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"\x16FAILURE_POLICY_REQUEUE\x10\x1e2\xe5\x02\n" +
+	"\bConsumer\x12W\n" +
+	"\aConsume\x12#.millrace_go_client.v1.ConsumeFrame\x1a#.millrace_go_client.v1.ConsumeReply(\x010\x01\x12X\n" +
+	"\aReceive\x12%.millrace_go_client.v1.ReceiveRequest\x1a&.millrace_go_client.v1.ReceiveResponse\x12U\n" +
+	"\x06Settle\x12$.millrace_go_client.v1.SettleRequest\x1a%.millrace_go_client.v1.SettleResponse\x12O\n" +
+	"\x04Peek\x12\".millrace_go_client.v1.PeekRequest\x1a#.millrace_go_client.v1.PeekResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
-	file_millrace_v1_consumer_proto_rawDescOnce sync.Once
-	file_millrace_v1_consumer_proto_rawDescData []byte
+	file_millrace_go_client_v1_consumer_proto_rawDescOnce sync.Once
+	file_millrace_go_client_v1_consumer_proto_rawDescData []byte
 )
 
-func file_millrace_v1_consumer_proto_rawDescGZIP() []byte {
-	file_millrace_v1_consumer_proto_rawDescOnce.Do(func() {
-		file_millrace_v1_consumer_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_v1_consumer_proto_rawDesc), len(file_millrace_v1_consumer_proto_rawDesc)))
+func file_millrace_go_client_v1_consumer_proto_rawDescGZIP() []byte {
+	file_millrace_go_client_v1_consumer_proto_rawDescOnce.Do(func() {
+		file_millrace_go_client_v1_consumer_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_consumer_proto_rawDesc), len(file_millrace_go_client_v1_consumer_proto_rawDesc)))
 	})
-	return file_millrace_v1_consumer_proto_rawDescData
+	return file_millrace_go_client_v1_consumer_proto_rawDescData
 }
 
-var file_millrace_v1_consumer_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_millrace_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
-var file_millrace_v1_consumer_proto_goTypes = []any{
-	(FailurePolicy)(0),            // 0: millrace.v1.FailurePolicy
-	(Settlement_Outcome)(0),       // 1: millrace.v1.Settlement.Outcome
-	(PeekedMessage_State)(0),      // 2: millrace.v1.PeekedMessage.State
-	(*Delivery)(nil),              // 3: millrace.v1.Delivery
-	(*ConsumeFrame)(nil),          // 4: millrace.v1.ConsumeFrame
-	(*ConsumeOpen)(nil),           // 5: millrace.v1.ConsumeOpen
-	(*ConsumeCredit)(nil),         // 6: millrace.v1.ConsumeCredit
-	(*Settlement)(nil),            // 7: millrace.v1.Settlement
-	(*SettleBatch)(nil),           // 8: millrace.v1.SettleBatch
-	(*SettleResults)(nil),         // 9: millrace.v1.SettleResults
-	(*SettleRefusal)(nil),         // 10: millrace.v1.SettleRefusal
-	(*Pong)(nil),                  // 11: millrace.v1.Pong
-	(*ConsumeClose)(nil),          // 12: millrace.v1.ConsumeClose
-	(*ConsumeReply)(nil),          // 13: millrace.v1.ConsumeReply
-	(*ConsumeOpened)(nil),         // 14: millrace.v1.ConsumeOpened
-	(*Deliveries)(nil),            // 15: millrace.v1.Deliveries
-	(*Ping)(nil),                  // 16: millrace.v1.Ping
-	(*LeasesLost)(nil),            // 17: millrace.v1.LeasesLost
-	(*ReceiveRequest)(nil),        // 18: millrace.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),       // 19: millrace.v1.ReceiveResponse
-	(*SettleRequest)(nil),         // 20: millrace.v1.SettleRequest
-	(*SettleResponse)(nil),        // 21: millrace.v1.SettleResponse
-	(*PeekRequest)(nil),           // 22: millrace.v1.PeekRequest
-	(*PeekResponse)(nil),          // 23: millrace.v1.PeekResponse
-	(*PeekedMessage)(nil),         // 24: millrace.v1.PeekedMessage
-	(*Message)(nil),               // 25: millrace.v1.Message
+var file_millrace_go_client_v1_consumer_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_millrace_go_client_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_millrace_go_client_v1_consumer_proto_goTypes = []any{
+	(FailurePolicy)(0),            // 0: millrace_go_client.v1.FailurePolicy
+	(Settlement_Outcome)(0),       // 1: millrace_go_client.v1.Settlement.Outcome
+	(PeekedMessage_State)(0),      // 2: millrace_go_client.v1.PeekedMessage.State
+	(*Delivery)(nil),              // 3: millrace_go_client.v1.Delivery
+	(*ConsumeFrame)(nil),          // 4: millrace_go_client.v1.ConsumeFrame
+	(*ConsumeOpen)(nil),           // 5: millrace_go_client.v1.ConsumeOpen
+	(*ConsumeCredit)(nil),         // 6: millrace_go_client.v1.ConsumeCredit
+	(*Settlement)(nil),            // 7: millrace_go_client.v1.Settlement
+	(*SettleBatch)(nil),           // 8: millrace_go_client.v1.SettleBatch
+	(*SettleResults)(nil),         // 9: millrace_go_client.v1.SettleResults
+	(*SettleRefusal)(nil),         // 10: millrace_go_client.v1.SettleRefusal
+	(*Pong)(nil),                  // 11: millrace_go_client.v1.Pong
+	(*ConsumeClose)(nil),          // 12: millrace_go_client.v1.ConsumeClose
+	(*ConsumeReply)(nil),          // 13: millrace_go_client.v1.ConsumeReply
+	(*ConsumeOpened)(nil),         // 14: millrace_go_client.v1.ConsumeOpened
+	(*Deliveries)(nil),            // 15: millrace_go_client.v1.Deliveries
+	(*Ping)(nil),                  // 16: millrace_go_client.v1.Ping
+	(*LeasesLost)(nil),            // 17: millrace_go_client.v1.LeasesLost
+	(*ReceiveRequest)(nil),        // 18: millrace_go_client.v1.ReceiveRequest
+	(*ReceiveResponse)(nil),       // 19: millrace_go_client.v1.ReceiveResponse
+	(*SettleRequest)(nil),         // 20: millrace_go_client.v1.SettleRequest
+	(*SettleResponse)(nil),        // 21: millrace_go_client.v1.SettleResponse
+	(*PeekRequest)(nil),           // 22: millrace_go_client.v1.PeekRequest
+	(*PeekResponse)(nil),          // 23: millrace_go_client.v1.PeekResponse
+	(*PeekedMessage)(nil),         // 24: millrace_go_client.v1.PeekedMessage
+	(*Message)(nil),               // 25: millrace_go_client.v1.Message
 	(*timestamppb.Timestamp)(nil), // 26: google.protobuf.Timestamp
 	(*durationpb.Duration)(nil),   // 27: google.protobuf.Duration
-	(*Error)(nil),                 // 28: millrace.v1.Error
-	(*Drain)(nil),                 // 29: millrace.v1.Drain
+	(*Error)(nil),                 // 28: millrace_go_client.v1.Error
+	(*Drain)(nil),                 // 29: millrace_go_client.v1.Drain
 }
-var file_millrace_v1_consumer_proto_depIdxs = []int32{
-	25, // 0: millrace.v1.Delivery.message:type_name -> millrace.v1.Message
-	26, // 1: millrace.v1.Delivery.enqueued_at:type_name -> google.protobuf.Timestamp
-	27, // 2: millrace.v1.Delivery.lease:type_name -> google.protobuf.Duration
-	27, // 3: millrace.v1.Delivery.time_left:type_name -> google.protobuf.Duration
-	26, // 4: millrace.v1.Delivery.first_delivered_at:type_name -> google.protobuf.Timestamp
-	5,  // 5: millrace.v1.ConsumeFrame.open:type_name -> millrace.v1.ConsumeOpen
-	6,  // 6: millrace.v1.ConsumeFrame.credit:type_name -> millrace.v1.ConsumeCredit
-	8,  // 7: millrace.v1.ConsumeFrame.settle:type_name -> millrace.v1.SettleBatch
-	11, // 8: millrace.v1.ConsumeFrame.pong:type_name -> millrace.v1.Pong
-	12, // 9: millrace.v1.ConsumeFrame.close:type_name -> millrace.v1.ConsumeClose
-	6,  // 10: millrace.v1.ConsumeOpen.credit:type_name -> millrace.v1.ConsumeCredit
-	27, // 11: millrace.v1.ConsumeOpen.lease:type_name -> google.protobuf.Duration
-	0,  // 12: millrace.v1.ConsumeOpen.failure_policy:type_name -> millrace.v1.FailurePolicy
-	1,  // 13: millrace.v1.Settlement.outcome:type_name -> millrace.v1.Settlement.Outcome
-	27, // 14: millrace.v1.Settlement.delay:type_name -> google.protobuf.Duration
-	27, // 15: millrace.v1.Settlement.lease:type_name -> google.protobuf.Duration
-	7,  // 16: millrace.v1.SettleBatch.settlements:type_name -> millrace.v1.Settlement
-	10, // 17: millrace.v1.SettleResults.refused:type_name -> millrace.v1.SettleRefusal
-	28, // 18: millrace.v1.SettleRefusal.error:type_name -> millrace.v1.Error
-	14, // 19: millrace.v1.ConsumeReply.opened:type_name -> millrace.v1.ConsumeOpened
-	15, // 20: millrace.v1.ConsumeReply.deliveries:type_name -> millrace.v1.Deliveries
-	9,  // 21: millrace.v1.ConsumeReply.results:type_name -> millrace.v1.SettleResults
-	16, // 22: millrace.v1.ConsumeReply.ping:type_name -> millrace.v1.Ping
-	17, // 23: millrace.v1.ConsumeReply.lost:type_name -> millrace.v1.LeasesLost
-	29, // 24: millrace.v1.ConsumeReply.drain:type_name -> millrace.v1.Drain
-	27, // 25: millrace.v1.ConsumeOpened.session_ttl:type_name -> google.protobuf.Duration
-	3,  // 26: millrace.v1.Deliveries.deliveries:type_name -> millrace.v1.Delivery
-	27, // 27: millrace.v1.ReceiveRequest.wait:type_name -> google.protobuf.Duration
-	27, // 28: millrace.v1.ReceiveRequest.lease:type_name -> google.protobuf.Duration
-	0,  // 29: millrace.v1.ReceiveRequest.failure_policy:type_name -> millrace.v1.FailurePolicy
-	3,  // 30: millrace.v1.ReceiveResponse.deliveries:type_name -> millrace.v1.Delivery
-	7,  // 31: millrace.v1.SettleRequest.settlements:type_name -> millrace.v1.Settlement
-	10, // 32: millrace.v1.SettleResponse.refused:type_name -> millrace.v1.SettleRefusal
-	24, // 33: millrace.v1.PeekResponse.messages:type_name -> millrace.v1.PeekedMessage
-	25, // 34: millrace.v1.PeekedMessage.message:type_name -> millrace.v1.Message
-	2,  // 35: millrace.v1.PeekedMessage.state:type_name -> millrace.v1.PeekedMessage.State
-	26, // 36: millrace.v1.PeekedMessage.enqueued_at:type_name -> google.protobuf.Timestamp
-	4,  // 37: millrace.v1.Consumer.Consume:input_type -> millrace.v1.ConsumeFrame
-	18, // 38: millrace.v1.Consumer.Receive:input_type -> millrace.v1.ReceiveRequest
-	20, // 39: millrace.v1.Consumer.Settle:input_type -> millrace.v1.SettleRequest
-	22, // 40: millrace.v1.Consumer.Peek:input_type -> millrace.v1.PeekRequest
-	13, // 41: millrace.v1.Consumer.Consume:output_type -> millrace.v1.ConsumeReply
-	19, // 42: millrace.v1.Consumer.Receive:output_type -> millrace.v1.ReceiveResponse
-	21, // 43: millrace.v1.Consumer.Settle:output_type -> millrace.v1.SettleResponse
-	23, // 44: millrace.v1.Consumer.Peek:output_type -> millrace.v1.PeekResponse
+var file_millrace_go_client_v1_consumer_proto_depIdxs = []int32{
+	25, // 0: millrace_go_client.v1.Delivery.message:type_name -> millrace_go_client.v1.Message
+	26, // 1: millrace_go_client.v1.Delivery.enqueued_at:type_name -> google.protobuf.Timestamp
+	27, // 2: millrace_go_client.v1.Delivery.lease:type_name -> google.protobuf.Duration
+	27, // 3: millrace_go_client.v1.Delivery.time_left:type_name -> google.protobuf.Duration
+	26, // 4: millrace_go_client.v1.Delivery.first_delivered_at:type_name -> google.protobuf.Timestamp
+	5,  // 5: millrace_go_client.v1.ConsumeFrame.open:type_name -> millrace_go_client.v1.ConsumeOpen
+	6,  // 6: millrace_go_client.v1.ConsumeFrame.credit:type_name -> millrace_go_client.v1.ConsumeCredit
+	8,  // 7: millrace_go_client.v1.ConsumeFrame.settle:type_name -> millrace_go_client.v1.SettleBatch
+	11, // 8: millrace_go_client.v1.ConsumeFrame.pong:type_name -> millrace_go_client.v1.Pong
+	12, // 9: millrace_go_client.v1.ConsumeFrame.close:type_name -> millrace_go_client.v1.ConsumeClose
+	6,  // 10: millrace_go_client.v1.ConsumeOpen.credit:type_name -> millrace_go_client.v1.ConsumeCredit
+	27, // 11: millrace_go_client.v1.ConsumeOpen.lease:type_name -> google.protobuf.Duration
+	0,  // 12: millrace_go_client.v1.ConsumeOpen.failure_policy:type_name -> millrace_go_client.v1.FailurePolicy
+	1,  // 13: millrace_go_client.v1.Settlement.outcome:type_name -> millrace_go_client.v1.Settlement.Outcome
+	27, // 14: millrace_go_client.v1.Settlement.delay:type_name -> google.protobuf.Duration
+	27, // 15: millrace_go_client.v1.Settlement.lease:type_name -> google.protobuf.Duration
+	7,  // 16: millrace_go_client.v1.SettleBatch.settlements:type_name -> millrace_go_client.v1.Settlement
+	10, // 17: millrace_go_client.v1.SettleResults.refused:type_name -> millrace_go_client.v1.SettleRefusal
+	28, // 18: millrace_go_client.v1.SettleRefusal.error:type_name -> millrace_go_client.v1.Error
+	14, // 19: millrace_go_client.v1.ConsumeReply.opened:type_name -> millrace_go_client.v1.ConsumeOpened
+	15, // 20: millrace_go_client.v1.ConsumeReply.deliveries:type_name -> millrace_go_client.v1.Deliveries
+	9,  // 21: millrace_go_client.v1.ConsumeReply.results:type_name -> millrace_go_client.v1.SettleResults
+	16, // 22: millrace_go_client.v1.ConsumeReply.ping:type_name -> millrace_go_client.v1.Ping
+	17, // 23: millrace_go_client.v1.ConsumeReply.lost:type_name -> millrace_go_client.v1.LeasesLost
+	29, // 24: millrace_go_client.v1.ConsumeReply.drain:type_name -> millrace_go_client.v1.Drain
+	27, // 25: millrace_go_client.v1.ConsumeOpened.session_ttl:type_name -> google.protobuf.Duration
+	3,  // 26: millrace_go_client.v1.Deliveries.deliveries:type_name -> millrace_go_client.v1.Delivery
+	27, // 27: millrace_go_client.v1.ReceiveRequest.wait:type_name -> google.protobuf.Duration
+	27, // 28: millrace_go_client.v1.ReceiveRequest.lease:type_name -> google.protobuf.Duration
+	0,  // 29: millrace_go_client.v1.ReceiveRequest.failure_policy:type_name -> millrace_go_client.v1.FailurePolicy
+	3,  // 30: millrace_go_client.v1.ReceiveResponse.deliveries:type_name -> millrace_go_client.v1.Delivery
+	7,  // 31: millrace_go_client.v1.SettleRequest.settlements:type_name -> millrace_go_client.v1.Settlement
+	10, // 32: millrace_go_client.v1.SettleResponse.refused:type_name -> millrace_go_client.v1.SettleRefusal
+	24, // 33: millrace_go_client.v1.PeekResponse.messages:type_name -> millrace_go_client.v1.PeekedMessage
+	25, // 34: millrace_go_client.v1.PeekedMessage.message:type_name -> millrace_go_client.v1.Message
+	2,  // 35: millrace_go_client.v1.PeekedMessage.state:type_name -> millrace_go_client.v1.PeekedMessage.State
+	26, // 36: millrace_go_client.v1.PeekedMessage.enqueued_at:type_name -> google.protobuf.Timestamp
+	4,  // 37: millrace_go_client.v1.Consumer.Consume:input_type -> millrace_go_client.v1.ConsumeFrame
+	18, // 38: millrace_go_client.v1.Consumer.Receive:input_type -> millrace_go_client.v1.ReceiveRequest
+	20, // 39: millrace_go_client.v1.Consumer.Settle:input_type -> millrace_go_client.v1.SettleRequest
+	22, // 40: millrace_go_client.v1.Consumer.Peek:input_type -> millrace_go_client.v1.PeekRequest
+	13, // 41: millrace_go_client.v1.Consumer.Consume:output_type -> millrace_go_client.v1.ConsumeReply
+	19, // 42: millrace_go_client.v1.Consumer.Receive:output_type -> millrace_go_client.v1.ReceiveResponse
+	21, // 43: millrace_go_client.v1.Consumer.Settle:output_type -> millrace_go_client.v1.SettleResponse
+	23, // 44: millrace_go_client.v1.Consumer.Peek:output_type -> millrace_go_client.v1.PeekResponse
 	41, // [41:45] is the sub-list for method output_type
 	37, // [37:41] is the sub-list for method input_type
 	37, // [37:37] is the sub-list for extension type_name
@@ -2035,22 +2035,22 @@ var file_millrace_v1_consumer_proto_depIdxs = []int32{
 	0,  // [0:37] is the sub-list for field type_name
 }
 
-func init() { file_millrace_v1_consumer_proto_init() }
-func file_millrace_v1_consumer_proto_init() {
-	if File_millrace_v1_consumer_proto != nil {
+func init() { file_millrace_go_client_v1_consumer_proto_init() }
+func file_millrace_go_client_v1_consumer_proto_init() {
+	if File_millrace_go_client_v1_consumer_proto != nil {
 		return
 	}
-	file_millrace_v1_error_proto_init()
-	file_millrace_v1_message_proto_init()
-	file_millrace_v1_publisher_proto_init()
-	file_millrace_v1_consumer_proto_msgTypes[1].OneofWrappers = []any{
+	file_millrace_go_client_v1_error_proto_init()
+	file_millrace_go_client_v1_message_proto_init()
+	file_millrace_go_client_v1_publisher_proto_init()
+	file_millrace_go_client_v1_consumer_proto_msgTypes[1].OneofWrappers = []any{
 		(*ConsumeFrame_Open)(nil),
 		(*ConsumeFrame_Credit)(nil),
 		(*ConsumeFrame_Settle)(nil),
 		(*ConsumeFrame_Pong)(nil),
 		(*ConsumeFrame_Close)(nil),
 	}
-	file_millrace_v1_consumer_proto_msgTypes[10].OneofWrappers = []any{
+	file_millrace_go_client_v1_consumer_proto_msgTypes[10].OneofWrappers = []any{
 		(*ConsumeReply_Opened)(nil),
 		(*ConsumeReply_Deliveries)(nil),
 		(*ConsumeReply_Results)(nil),
@@ -2058,23 +2058,23 @@ func file_millrace_v1_consumer_proto_init() {
 		(*ConsumeReply_Lost)(nil),
 		(*ConsumeReply_Drain)(nil),
 	}
-	file_millrace_v1_consumer_proto_msgTypes[20].OneofWrappers = []any{}
+	file_millrace_go_client_v1_consumer_proto_msgTypes[20].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_consumer_proto_rawDesc), len(file_millrace_v1_consumer_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_consumer_proto_rawDesc), len(file_millrace_go_client_v1_consumer_proto_rawDesc)),
 			NumEnums:      3,
 			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_millrace_v1_consumer_proto_goTypes,
-		DependencyIndexes: file_millrace_v1_consumer_proto_depIdxs,
-		EnumInfos:         file_millrace_v1_consumer_proto_enumTypes,
-		MessageInfos:      file_millrace_v1_consumer_proto_msgTypes,
+		GoTypes:           file_millrace_go_client_v1_consumer_proto_goTypes,
+		DependencyIndexes: file_millrace_go_client_v1_consumer_proto_depIdxs,
+		EnumInfos:         file_millrace_go_client_v1_consumer_proto_enumTypes,
+		MessageInfos:      file_millrace_go_client_v1_consumer_proto_msgTypes,
 	}.Build()
-	File_millrace_v1_consumer_proto = out.File
-	file_millrace_v1_consumer_proto_goTypes = nil
-	file_millrace_v1_consumer_proto_depIdxs = nil
+	File_millrace_go_client_v1_consumer_proto = out.File
+	file_millrace_go_client_v1_consumer_proto_goTypes = nil
+	file_millrace_go_client_v1_consumer_proto_depIdxs = nil
 }

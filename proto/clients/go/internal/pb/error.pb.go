@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.6
 // 	protoc        (unknown)
-// source: millrace/v1/error.proto
+// source: millrace_go_client/v1/error.proto
 
 package pb
 
@@ -60,11 +60,11 @@ func (x Applied) String() string {
 }
 
 func (Applied) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_error_proto_enumTypes[0].Descriptor()
+	return file_millrace_go_client_v1_error_proto_enumTypes[0].Descriptor()
 }
 
 func (Applied) Type() protoreflect.EnumType {
-	return &file_millrace_v1_error_proto_enumTypes[0]
+	return &file_millrace_go_client_v1_error_proto_enumTypes[0]
 }
 
 func (x Applied) Number() protoreflect.EnumNumber {
@@ -73,7 +73,7 @@ func (x Applied) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Applied.Descriptor instead.
 func (Applied) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_error_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_error_proto_rawDescGZIP(), []int{0}
 }
 
 // What an acknowledgement guarantees.
@@ -122,11 +122,11 @@ func (x Durability) String() string {
 }
 
 func (Durability) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_error_proto_enumTypes[1].Descriptor()
+	return file_millrace_go_client_v1_error_proto_enumTypes[1].Descriptor()
 }
 
 func (Durability) Type() protoreflect.EnumType {
-	return &file_millrace_v1_error_proto_enumTypes[1]
+	return &file_millrace_go_client_v1_error_proto_enumTypes[1]
 }
 
 func (x Durability) Number() protoreflect.EnumNumber {
@@ -135,7 +135,7 @@ func (x Durability) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Durability.Descriptor instead.
 func (Durability) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_error_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_error_proto_rawDescGZIP(), []int{1}
 }
 
 // Why an operation failed. If a whole call fails, this is the only detail of the gRPC status
@@ -147,7 +147,7 @@ type Error struct {
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Text for people. It names the object and the limit.
 	Message string  `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
-	Applied Applied `protobuf:"varint,3,opt,name=applied,proto3,enum=millrace.v1.Applied" json:"applied,omitempty"`
+	Applied Applied `protobuf:"varint,3,opt,name=applied,proto3,enum=millrace_go_client.v1.Applied" json:"applied,omitempty"`
 	// If set, the call may succeed when it is repeated after this time.
 	RetryAfter *durationpb.Duration `protobuf:"bytes,4,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
 	// Details for programs: `address`, `limit`, `actual`, `field`.
@@ -158,7 +158,7 @@ type Error struct {
 
 func (x *Error) Reset() {
 	*x = Error{}
-	mi := &file_millrace_v1_error_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_error_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -170,7 +170,7 @@ func (x *Error) String() string {
 func (*Error) ProtoMessage() {}
 
 func (x *Error) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_error_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_error_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -183,7 +183,7 @@ func (x *Error) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Error.ProtoReflect.Descriptor instead.
 func (*Error) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_error_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_error_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Error) GetReason() string {
@@ -221,18 +221,18 @@ func (x *Error) GetMetadata() map[string]string {
 	return nil
 }
 
-var File_millrace_v1_error_proto protoreflect.FileDescriptor
+var File_millrace_go_client_v1_error_proto protoreflect.FileDescriptor
 
-const file_millrace_v1_error_proto_rawDesc = "" +
+const file_millrace_go_client_v1_error_proto_rawDesc = "" +
 	"\n" +
-	"\x17millrace/v1/error.proto\x12\vmillrace.v1\x1a\x1egoogle/protobuf/duration.proto\"\xa0\x02\n" +
+	"!millrace_go_client/v1/error.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\"\xb4\x02\n" +
 	"\x05Error\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\x12.\n" +
-	"\aapplied\x18\x03 \x01(\x0e2\x14.millrace.v1.AppliedR\aapplied\x12:\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\x128\n" +
+	"\aapplied\x18\x03 \x01(\x0e2\x1e.millrace_go_client.v1.AppliedR\aapplied\x12:\n" +
 	"\vretry_after\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"retryAfter\x12<\n" +
-	"\bmetadata\x18\x05 \x03(\v2 .millrace.v1.Error.MetadataEntryR\bmetadata\x1a;\n" +
+	"retryAfter\x12F\n" +
+	"\bmetadata\x18\x05 \x03(\v2*.millrace_go_client.v1.Error.MetadataEntryR\bmetadata\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*M\n" +
@@ -250,30 +250,30 @@ const file_millrace_v1_error_proto_rawDesc = "" +
 	"REPLICATED\x10\x03B\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
-	file_millrace_v1_error_proto_rawDescOnce sync.Once
-	file_millrace_v1_error_proto_rawDescData []byte
+	file_millrace_go_client_v1_error_proto_rawDescOnce sync.Once
+	file_millrace_go_client_v1_error_proto_rawDescData []byte
 )
 
-func file_millrace_v1_error_proto_rawDescGZIP() []byte {
-	file_millrace_v1_error_proto_rawDescOnce.Do(func() {
-		file_millrace_v1_error_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_v1_error_proto_rawDesc), len(file_millrace_v1_error_proto_rawDesc)))
+func file_millrace_go_client_v1_error_proto_rawDescGZIP() []byte {
+	file_millrace_go_client_v1_error_proto_rawDescOnce.Do(func() {
+		file_millrace_go_client_v1_error_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_error_proto_rawDesc), len(file_millrace_go_client_v1_error_proto_rawDesc)))
 	})
-	return file_millrace_v1_error_proto_rawDescData
+	return file_millrace_go_client_v1_error_proto_rawDescData
 }
 
-var file_millrace_v1_error_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_millrace_v1_error_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
-var file_millrace_v1_error_proto_goTypes = []any{
-	(Applied)(0),                // 0: millrace.v1.Applied
-	(Durability)(0),             // 1: millrace.v1.Durability
-	(*Error)(nil),               // 2: millrace.v1.Error
-	nil,                         // 3: millrace.v1.Error.MetadataEntry
+var file_millrace_go_client_v1_error_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_millrace_go_client_v1_error_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_millrace_go_client_v1_error_proto_goTypes = []any{
+	(Applied)(0),                // 0: millrace_go_client.v1.Applied
+	(Durability)(0),             // 1: millrace_go_client.v1.Durability
+	(*Error)(nil),               // 2: millrace_go_client.v1.Error
+	nil,                         // 3: millrace_go_client.v1.Error.MetadataEntry
 	(*durationpb.Duration)(nil), // 4: google.protobuf.Duration
 }
-var file_millrace_v1_error_proto_depIdxs = []int32{
-	0, // 0: millrace.v1.Error.applied:type_name -> millrace.v1.Applied
-	4, // 1: millrace.v1.Error.retry_after:type_name -> google.protobuf.Duration
-	3, // 2: millrace.v1.Error.metadata:type_name -> millrace.v1.Error.MetadataEntry
+var file_millrace_go_client_v1_error_proto_depIdxs = []int32{
+	0, // 0: millrace_go_client.v1.Error.applied:type_name -> millrace_go_client.v1.Applied
+	4, // 1: millrace_go_client.v1.Error.retry_after:type_name -> google.protobuf.Duration
+	3, // 2: millrace_go_client.v1.Error.metadata:type_name -> millrace_go_client.v1.Error.MetadataEntry
 	3, // [3:3] is the sub-list for method output_type
 	3, // [3:3] is the sub-list for method input_type
 	3, // [3:3] is the sub-list for extension type_name
@@ -281,27 +281,27 @@ var file_millrace_v1_error_proto_depIdxs = []int32{
 	0, // [0:3] is the sub-list for field type_name
 }
 
-func init() { file_millrace_v1_error_proto_init() }
-func file_millrace_v1_error_proto_init() {
-	if File_millrace_v1_error_proto != nil {
+func init() { file_millrace_go_client_v1_error_proto_init() }
+func file_millrace_go_client_v1_error_proto_init() {
+	if File_millrace_go_client_v1_error_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_error_proto_rawDesc), len(file_millrace_v1_error_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_error_proto_rawDesc), len(file_millrace_go_client_v1_error_proto_rawDesc)),
 			NumEnums:      2,
 			NumMessages:   2,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_millrace_v1_error_proto_goTypes,
-		DependencyIndexes: file_millrace_v1_error_proto_depIdxs,
-		EnumInfos:         file_millrace_v1_error_proto_enumTypes,
-		MessageInfos:      file_millrace_v1_error_proto_msgTypes,
+		GoTypes:           file_millrace_go_client_v1_error_proto_goTypes,
+		DependencyIndexes: file_millrace_go_client_v1_error_proto_depIdxs,
+		EnumInfos:         file_millrace_go_client_v1_error_proto_enumTypes,
+		MessageInfos:      file_millrace_go_client_v1_error_proto_msgTypes,
 	}.Build()
-	File_millrace_v1_error_proto = out.File
-	file_millrace_v1_error_proto_goTypes = nil
-	file_millrace_v1_error_proto_depIdxs = nil
+	File_millrace_go_client_v1_error_proto = out.File
+	file_millrace_go_client_v1_error_proto_goTypes = nil
+	file_millrace_go_client_v1_error_proto_depIdxs = nil
 }

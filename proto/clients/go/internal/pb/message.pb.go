@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.6
 // 	protoc        (unknown)
-// source: millrace/v1/message.proto
+// source: millrace_go_client/v1/message.proto
 
 package pb
 
@@ -66,11 +66,11 @@ func (x Death_Reason) String() string {
 }
 
 func (Death_Reason) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_message_proto_enumTypes[0].Descriptor()
+	return file_millrace_go_client_v1_message_proto_enumTypes[0].Descriptor()
 }
 
 func (Death_Reason) Type() protoreflect.EnumType {
-	return &file_millrace_v1_message_proto_enumTypes[0]
+	return &file_millrace_go_client_v1_message_proto_enumTypes[0]
 }
 
 func (x Death_Reason) Number() protoreflect.EnumNumber {
@@ -79,7 +79,7 @@ func (x Death_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Death_Reason.Descriptor instead.
 func (Death_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_message_proto_rawDescGZIP(), []int{4, 0}
+	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{4, 0}
 }
 
 type RecordBatch_Codec int32
@@ -110,11 +110,11 @@ func (x RecordBatch_Codec) String() string {
 }
 
 func (RecordBatch_Codec) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_message_proto_enumTypes[1].Descriptor()
+	return file_millrace_go_client_v1_message_proto_enumTypes[1].Descriptor()
 }
 
 func (RecordBatch_Codec) Type() protoreflect.EnumType {
-	return &file_millrace_v1_message_proto_enumTypes[1]
+	return &file_millrace_go_client_v1_message_proto_enumTypes[1]
 }
 
 func (x RecordBatch_Codec) Number() protoreflect.EnumNumber {
@@ -123,7 +123,7 @@ func (x RecordBatch_Codec) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RecordBatch_Codec.Descriptor instead.
 func (RecordBatch_Codec) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_message_proto_rawDescGZIP(), []int{5, 0}
+	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{5, 0}
 }
 
 // What clients publish. The broker stores the encoded message as it came and never looks into the
@@ -191,7 +191,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_millrace_v1_message_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -203,7 +203,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_message_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -216,7 +216,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_message_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Message) GetPayload() []byte {
@@ -403,7 +403,7 @@ type Header struct {
 
 func (x *Header) Reset() {
 	*x = Header{}
-	mi := &file_millrace_v1_message_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -415,7 +415,7 @@ func (x *Header) String() string {
 func (*Header) ProtoMessage() {}
 
 func (x *Header) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_message_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -428,7 +428,7 @@ func (x *Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Header.ProtoReflect.Descriptor instead.
 func (*Header) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_message_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Header) GetName() string {
@@ -582,7 +582,7 @@ type HeaderList struct {
 
 func (x *HeaderList) Reset() {
 	*x = HeaderList{}
-	mi := &file_millrace_v1_message_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -594,7 +594,7 @@ func (x *HeaderList) String() string {
 func (*HeaderList) ProtoMessage() {}
 
 func (x *HeaderList) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_message_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -607,7 +607,7 @@ func (x *HeaderList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeaderList.ProtoReflect.Descriptor instead.
 func (*HeaderList) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_message_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *HeaderList) GetEntries() []*Header {
@@ -631,7 +631,7 @@ type Origin struct {
 
 func (x *Origin) Reset() {
 	*x = Origin{}
-	mi := &file_millrace_v1_message_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -643,7 +643,7 @@ func (x *Origin) String() string {
 func (*Origin) ProtoMessage() {}
 
 func (x *Origin) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_message_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -656,7 +656,7 @@ func (x *Origin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Origin.ProtoReflect.Descriptor instead.
 func (*Origin) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_message_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Origin) GetProtocol() string {
@@ -680,7 +680,7 @@ type Death struct {
 	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
 	// Its offset there.
 	Offset uint64       `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
-	Reason Death_Reason `protobuf:"varint,3,opt,name=reason,proto3,enum=millrace.v1.Death_Reason" json:"reason,omitempty"`
+	Reason Death_Reason `protobuf:"varint,3,opt,name=reason,proto3,enum=millrace_go_client.v1.Death_Reason" json:"reason,omitempty"`
 	// What the consumer said when it rejected or last retried the message; at most 1 KiB.
 	Note string `protobuf:"bytes,4,opt,name=note,proto3" json:"note,omitempty"`
 	// Failed deliveries before this death.
@@ -700,7 +700,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_millrace_v1_message_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -712,7 +712,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_message_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -725,7 +725,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_message_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Death) GetQueue() string {
@@ -808,7 +808,7 @@ type RecordBatch struct {
 	Crc32C uint32 `protobuf:"fixed32,2,opt,name=crc32c,proto3" json:"crc32c,omitempty"`
 	// `count` encoded `Message`s, each preceded by its length as a varint.
 	Records []byte            `protobuf:"bytes,3,opt,name=records,proto3" json:"records,omitempty"`
-	Codec   RecordBatch_Codec `protobuf:"varint,4,opt,name=codec,proto3,enum=millrace.v1.RecordBatch_Codec" json:"codec,omitempty"`
+	Codec   RecordBatch_Codec `protobuf:"varint,4,opt,name=codec,proto3,enum=millrace_go_client.v1.RecordBatch_Codec" json:"codec,omitempty"`
 	// Makes a retry of the batch known: sent again with the same id and number, it is stored once.
 	// Unset: each attempt is stored. Not together with a message that has a dedup id; such a message
 	// is alone in its batch.
@@ -822,7 +822,7 @@ type RecordBatch struct {
 
 func (x *RecordBatch) Reset() {
 	*x = RecordBatch{}
-	mi := &file_millrace_v1_message_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -834,7 +834,7 @@ func (x *RecordBatch) String() string {
 func (*RecordBatch) ProtoMessage() {}
 
 func (x *RecordBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_message_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -847,7 +847,7 @@ func (x *RecordBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBatch.ProtoReflect.Descriptor instead.
 func (*RecordBatch) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_message_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RecordBatch) GetCount() uint32 {
@@ -908,7 +908,7 @@ type Producer struct {
 
 func (x *Producer) Reset() {
 	*x = Producer{}
-	mi := &file_millrace_v1_message_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -920,7 +920,7 @@ func (x *Producer) String() string {
 func (*Producer) ProtoMessage() {}
 
 func (x *Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_message_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -933,7 +933,7 @@ func (x *Producer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Producer.ProtoReflect.Descriptor instead.
 func (*Producer) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_message_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Producer) GetId() []byte {
@@ -968,7 +968,7 @@ type OffsetRange struct {
 
 func (x *OffsetRange) Reset() {
 	*x = OffsetRange{}
-	mi := &file_millrace_v1_message_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -980,7 +980,7 @@ func (x *OffsetRange) String() string {
 func (*OffsetRange) ProtoMessage() {}
 
 func (x *OffsetRange) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_message_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -993,7 +993,7 @@ func (x *OffsetRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetRange.ProtoReflect.Descriptor instead.
 func (*OffsetRange) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_message_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *OffsetRange) GetFirst() uint64 {
@@ -1010,16 +1010,16 @@ func (x *OffsetRange) GetEnd() uint64 {
 	return 0
 }
 
-var File_millrace_v1_message_proto protoreflect.FileDescriptor
+var File_millrace_go_client_v1_message_proto protoreflect.FileDescriptor
 
-const file_millrace_v1_message_proto_rawDesc = "" +
+const file_millrace_go_client_v1_message_proto_rawDesc = "" +
 	"\n" +
-	"\x19millrace/v1/message.proto\x12\vmillrace.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd6\x06\n" +
+	"#millrace_go_client/v1/message.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfe\x06\n" +
 	"\aMessage\x12\x18\n" +
 	"\apayload\x18\x01 \x01(\fR\apayload\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x18\n" +
-	"\asubject\x18\x03 \x01(\tR\asubject\x12-\n" +
-	"\aheaders\x18\x04 \x03(\v2\x13.millrace.v1.HeaderR\aheaders\x12\x0e\n" +
+	"\asubject\x18\x03 \x01(\tR\asubject\x127\n" +
+	"\aheaders\x18\x04 \x03(\v2\x1d.millrace_go_client.v1.HeaderR\aheaders\x12\x0e\n" +
 	"\x02id\x18\x05 \x01(\tR\x02id\x12!\n" +
 	"\fcontent_type\x18\x06 \x01(\tR\vcontentType\x12%\n" +
 	"\x0ecorrelation_id\x18\a \x01(\tR\rcorrelationId\x12\x19\n" +
@@ -1036,16 +1036,16 @@ const file_millrace_v1_message_proto_rawDesc = "" +
 	"producedAt\x12\x12\n" +
 	"\x04type\x18\x10 \x01(\tR\x04type\x12\x15\n" +
 	"\x06app_id\x18\x11 \x01(\tR\x05appId\x12\x17\n" +
-	"\auser_id\x18\x12 \x01(\tR\x06userId\x12+\n" +
-	"\x06origin\x18\x13 \x01(\v2\x13.millrace.v1.OriginR\x06origin\x12(\n" +
-	"\x05death\x18\x14 \x01(\v2\x12.millrace.v1.DeathR\x05death\x12\"\n" +
+	"\auser_id\x18\x12 \x01(\tR\x06userId\x125\n" +
+	"\x06origin\x18\x13 \x01(\v2\x1d.millrace_go_client.v1.OriginR\x06origin\x122\n" +
+	"\x05death\x18\x14 \x01(\v2\x1c.millrace_go_client.v1.DeathR\x05death\x12\"\n" +
 	"\n" +
 	"binary_key\x18\x15 \x01(\fH\x01R\tbinaryKey\x88\x01\x01\x12\x1d\n" +
 	"\n" +
-	"no_payload\x18\x16 \x01(\bR\tnoPayload\x129\n" +
-	"\x0eearlier_deaths\x18\x17 \x03(\v2\x12.millrace.v1.DeathR\rearlierDeathsB\v\n" +
+	"no_payload\x18\x16 \x01(\bR\tnoPayload\x12C\n" +
+	"\x0eearlier_deaths\x18\x17 \x03(\v2\x1c.millrace_go_client.v1.DeathR\rearlierDeathsB\v\n" +
 	"\t_priorityB\r\n" +
-	"\v_binary_key\"\xbb\x02\n" +
+	"\v_binary_key\"\xcf\x02\n" +
 	"\x06Header\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x04text\x18\x02 \x01(\tH\x00R\x04text\x12\x18\n" +
@@ -1053,20 +1053,20 @@ const file_millrace_v1_message_proto_rawDesc = "" +
 	"\ainteger\x18\x04 \x01(\x12H\x00R\ainteger\x12\x1a\n" +
 	"\adecimal\x18\x05 \x01(\x01H\x00R\adecimal\x12\x1a\n" +
 	"\aboolean\x18\x06 \x01(\bH\x00R\aboolean\x120\n" +
-	"\x04time\x18\a \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x04time\x12-\n" +
-	"\x04list\x18\b \x01(\v2\x17.millrace.v1.HeaderListH\x00R\x04list\x12/\n" +
-	"\x05table\x18\t \x01(\v2\x17.millrace.v1.HeaderListH\x00R\x05tableB\a\n" +
-	"\x05value\";\n" +
+	"\x04time\x18\a \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x04time\x127\n" +
+	"\x04list\x18\b \x01(\v2!.millrace_go_client.v1.HeaderListH\x00R\x04list\x129\n" +
+	"\x05table\x18\t \x01(\v2!.millrace_go_client.v1.HeaderListH\x00R\x05tableB\a\n" +
+	"\x05value\"E\n" +
 	"\n" +
-	"HeaderList\x12-\n" +
-	"\aentries\x18\x01 \x03(\v2\x13.millrace.v1.HeaderR\aentries\"<\n" +
+	"HeaderList\x127\n" +
+	"\aentries\x18\x01 \x03(\v2\x1d.millrace_go_client.v1.HeaderR\aentries\"<\n" +
 	"\x06Origin\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\tR\bprotocol\x12\x16\n" +
-	"\x06header\x18\x02 \x01(\fR\x06header\"\xf1\x03\n" +
+	"\x06header\x18\x02 \x01(\fR\x06header\"\xfb\x03\n" +
 	"\x05Death\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x04R\x06offset\x121\n" +
-	"\x06reason\x18\x03 \x01(\x0e2\x19.millrace.v1.Death.ReasonR\x06reason\x12\x12\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12;\n" +
+	"\x06reason\x18\x03 \x01(\x0e2#.millrace_go_client.v1.Death.ReasonR\x06reason\x12\x12\n" +
 	"\x04note\x18\x04 \x01(\tR\x04note\x12\x1a\n" +
 	"\battempts\x18\x05 \x01(\rR\battempts\x123\n" +
 	"\adied_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x06diedAt\x12\x14\n" +
@@ -1081,13 +1081,13 @@ const file_millrace_v1_message_proto_rawDesc = "" +
 	"\x0eMAX_DELIVERIES\x10\x01\x12\f\n" +
 	"\bREJECTED\x10\x02\x12\v\n" +
 	"\aEXPIRED\x10\x03\x12\r\n" +
-	"\tDISPLACED\x10\x04\"\xe8\x01\n" +
+	"\tDISPLACED\x10\x04\"\xfc\x01\n" +
 	"\vRecordBatch\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x16\n" +
 	"\x06crc32c\x18\x02 \x01(\aR\x06crc32c\x12\x18\n" +
-	"\arecords\x18\x03 \x01(\fR\arecords\x124\n" +
-	"\x05codec\x18\x04 \x01(\x0e2\x1e.millrace.v1.RecordBatch.CodecR\x05codec\x121\n" +
-	"\bproducer\x18\x05 \x01(\v2\x15.millrace.v1.ProducerR\bproducer\x12\x15\n" +
+	"\arecords\x18\x03 \x01(\fR\arecords\x12>\n" +
+	"\x05codec\x18\x04 \x01(\x0e2(.millrace_go_client.v1.RecordBatch.CodecR\x05codec\x12;\n" +
+	"\bproducer\x18\x05 \x01(\v2\x1f.millrace_go_client.v1.ProducerR\bproducer\x12\x15\n" +
 	"\x06age_ms\x18\x06 \x01(\x04R\x05ageMs\"\x11\n" +
 	"\x05Codec\x12\b\n" +
 	"\x04NONE\x10\x00\"L\n" +
@@ -1100,51 +1100,51 @@ const file_millrace_v1_message_proto_rawDesc = "" +
 	"\x03end\x18\x02 \x01(\x04R\x03endB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
-	file_millrace_v1_message_proto_rawDescOnce sync.Once
-	file_millrace_v1_message_proto_rawDescData []byte
+	file_millrace_go_client_v1_message_proto_rawDescOnce sync.Once
+	file_millrace_go_client_v1_message_proto_rawDescData []byte
 )
 
-func file_millrace_v1_message_proto_rawDescGZIP() []byte {
-	file_millrace_v1_message_proto_rawDescOnce.Do(func() {
-		file_millrace_v1_message_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_v1_message_proto_rawDesc), len(file_millrace_v1_message_proto_rawDesc)))
+func file_millrace_go_client_v1_message_proto_rawDescGZIP() []byte {
+	file_millrace_go_client_v1_message_proto_rawDescOnce.Do(func() {
+		file_millrace_go_client_v1_message_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_message_proto_rawDesc), len(file_millrace_go_client_v1_message_proto_rawDesc)))
 	})
-	return file_millrace_v1_message_proto_rawDescData
+	return file_millrace_go_client_v1_message_proto_rawDescData
 }
 
-var file_millrace_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_millrace_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
-var file_millrace_v1_message_proto_goTypes = []any{
-	(Death_Reason)(0),             // 0: millrace.v1.Death.Reason
-	(RecordBatch_Codec)(0),        // 1: millrace.v1.RecordBatch.Codec
-	(*Message)(nil),               // 2: millrace.v1.Message
-	(*Header)(nil),                // 3: millrace.v1.Header
-	(*HeaderList)(nil),            // 4: millrace.v1.HeaderList
-	(*Origin)(nil),                // 5: millrace.v1.Origin
-	(*Death)(nil),                 // 6: millrace.v1.Death
-	(*RecordBatch)(nil),           // 7: millrace.v1.RecordBatch
-	(*Producer)(nil),              // 8: millrace.v1.Producer
-	(*OffsetRange)(nil),           // 9: millrace.v1.OffsetRange
+var file_millrace_go_client_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_millrace_go_client_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_millrace_go_client_v1_message_proto_goTypes = []any{
+	(Death_Reason)(0),             // 0: millrace_go_client.v1.Death.Reason
+	(RecordBatch_Codec)(0),        // 1: millrace_go_client.v1.RecordBatch.Codec
+	(*Message)(nil),               // 2: millrace_go_client.v1.Message
+	(*Header)(nil),                // 3: millrace_go_client.v1.Header
+	(*HeaderList)(nil),            // 4: millrace_go_client.v1.HeaderList
+	(*Origin)(nil),                // 5: millrace_go_client.v1.Origin
+	(*Death)(nil),                 // 6: millrace_go_client.v1.Death
+	(*RecordBatch)(nil),           // 7: millrace_go_client.v1.RecordBatch
+	(*Producer)(nil),              // 8: millrace_go_client.v1.Producer
+	(*OffsetRange)(nil),           // 9: millrace_go_client.v1.OffsetRange
 	(*durationpb.Duration)(nil),   // 10: google.protobuf.Duration
 	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
 }
-var file_millrace_v1_message_proto_depIdxs = []int32{
-	3,  // 0: millrace.v1.Message.headers:type_name -> millrace.v1.Header
-	10, // 1: millrace.v1.Message.ttl:type_name -> google.protobuf.Duration
-	11, // 2: millrace.v1.Message.deliver_at:type_name -> google.protobuf.Timestamp
-	11, // 3: millrace.v1.Message.produced_at:type_name -> google.protobuf.Timestamp
-	5,  // 4: millrace.v1.Message.origin:type_name -> millrace.v1.Origin
-	6,  // 5: millrace.v1.Message.death:type_name -> millrace.v1.Death
-	6,  // 6: millrace.v1.Message.earlier_deaths:type_name -> millrace.v1.Death
-	11, // 7: millrace.v1.Header.time:type_name -> google.protobuf.Timestamp
-	4,  // 8: millrace.v1.Header.list:type_name -> millrace.v1.HeaderList
-	4,  // 9: millrace.v1.Header.table:type_name -> millrace.v1.HeaderList
-	3,  // 10: millrace.v1.HeaderList.entries:type_name -> millrace.v1.Header
-	0,  // 11: millrace.v1.Death.reason:type_name -> millrace.v1.Death.Reason
-	11, // 12: millrace.v1.Death.died_at:type_name -> google.protobuf.Timestamp
-	11, // 13: millrace.v1.Death.first_stored_at:type_name -> google.protobuf.Timestamp
-	11, // 14: millrace.v1.Death.first_delivered_at:type_name -> google.protobuf.Timestamp
-	1,  // 15: millrace.v1.RecordBatch.codec:type_name -> millrace.v1.RecordBatch.Codec
-	8,  // 16: millrace.v1.RecordBatch.producer:type_name -> millrace.v1.Producer
+var file_millrace_go_client_v1_message_proto_depIdxs = []int32{
+	3,  // 0: millrace_go_client.v1.Message.headers:type_name -> millrace_go_client.v1.Header
+	10, // 1: millrace_go_client.v1.Message.ttl:type_name -> google.protobuf.Duration
+	11, // 2: millrace_go_client.v1.Message.deliver_at:type_name -> google.protobuf.Timestamp
+	11, // 3: millrace_go_client.v1.Message.produced_at:type_name -> google.protobuf.Timestamp
+	5,  // 4: millrace_go_client.v1.Message.origin:type_name -> millrace_go_client.v1.Origin
+	6,  // 5: millrace_go_client.v1.Message.death:type_name -> millrace_go_client.v1.Death
+	6,  // 6: millrace_go_client.v1.Message.earlier_deaths:type_name -> millrace_go_client.v1.Death
+	11, // 7: millrace_go_client.v1.Header.time:type_name -> google.protobuf.Timestamp
+	4,  // 8: millrace_go_client.v1.Header.list:type_name -> millrace_go_client.v1.HeaderList
+	4,  // 9: millrace_go_client.v1.Header.table:type_name -> millrace_go_client.v1.HeaderList
+	3,  // 10: millrace_go_client.v1.HeaderList.entries:type_name -> millrace_go_client.v1.Header
+	0,  // 11: millrace_go_client.v1.Death.reason:type_name -> millrace_go_client.v1.Death.Reason
+	11, // 12: millrace_go_client.v1.Death.died_at:type_name -> google.protobuf.Timestamp
+	11, // 13: millrace_go_client.v1.Death.first_stored_at:type_name -> google.protobuf.Timestamp
+	11, // 14: millrace_go_client.v1.Death.first_delivered_at:type_name -> google.protobuf.Timestamp
+	1,  // 15: millrace_go_client.v1.RecordBatch.codec:type_name -> millrace_go_client.v1.RecordBatch.Codec
+	8,  // 16: millrace_go_client.v1.RecordBatch.producer:type_name -> millrace_go_client.v1.Producer
 	17, // [17:17] is the sub-list for method output_type
 	17, // [17:17] is the sub-list for method input_type
 	17, // [17:17] is the sub-list for extension type_name
@@ -1152,13 +1152,13 @@ var file_millrace_v1_message_proto_depIdxs = []int32{
 	0,  // [0:17] is the sub-list for field type_name
 }
 
-func init() { file_millrace_v1_message_proto_init() }
-func file_millrace_v1_message_proto_init() {
-	if File_millrace_v1_message_proto != nil {
+func init() { file_millrace_go_client_v1_message_proto_init() }
+func file_millrace_go_client_v1_message_proto_init() {
+	if File_millrace_go_client_v1_message_proto != nil {
 		return
 	}
-	file_millrace_v1_message_proto_msgTypes[0].OneofWrappers = []any{}
-	file_millrace_v1_message_proto_msgTypes[1].OneofWrappers = []any{
+	file_millrace_go_client_v1_message_proto_msgTypes[0].OneofWrappers = []any{}
+	file_millrace_go_client_v1_message_proto_msgTypes[1].OneofWrappers = []any{
 		(*Header_Text)(nil),
 		(*Header_Binary)(nil),
 		(*Header_Integer)(nil),
@@ -1172,18 +1172,18 @@ func file_millrace_v1_message_proto_init() {
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_message_proto_rawDesc), len(file_millrace_v1_message_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_message_proto_rawDesc), len(file_millrace_go_client_v1_message_proto_rawDesc)),
 			NumEnums:      2,
 			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_millrace_v1_message_proto_goTypes,
-		DependencyIndexes: file_millrace_v1_message_proto_depIdxs,
-		EnumInfos:         file_millrace_v1_message_proto_enumTypes,
-		MessageInfos:      file_millrace_v1_message_proto_msgTypes,
+		GoTypes:           file_millrace_go_client_v1_message_proto_goTypes,
+		DependencyIndexes: file_millrace_go_client_v1_message_proto_depIdxs,
+		EnumInfos:         file_millrace_go_client_v1_message_proto_enumTypes,
+		MessageInfos:      file_millrace_go_client_v1_message_proto_msgTypes,
 	}.Build()
-	File_millrace_v1_message_proto = out.File
-	file_millrace_v1_message_proto_goTypes = nil
-	file_millrace_v1_message_proto_depIdxs = nil
+	File_millrace_go_client_v1_message_proto = out.File
+	file_millrace_go_client_v1_message_proto_goTypes = nil
+	file_millrace_go_client_v1_message_proto_depIdxs = nil
 }

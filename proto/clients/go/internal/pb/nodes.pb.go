@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.6
 // 	protoc        (unknown)
-// source: millrace/v1/nodes.proto
+// source: millrace_go_client/v1/nodes.proto
 
 package pb
 
@@ -60,11 +60,11 @@ func (x NodeHosting) String() string {
 }
 
 func (NodeHosting) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_nodes_proto_enumTypes[0].Descriptor()
+	return file_millrace_go_client_v1_nodes_proto_enumTypes[0].Descriptor()
 }
 
 func (NodeHosting) Type() protoreflect.EnumType {
-	return &file_millrace_v1_nodes_proto_enumTypes[0]
+	return &file_millrace_go_client_v1_nodes_proto_enumTypes[0]
 }
 
 func (x NodeHosting) Number() protoreflect.EnumNumber {
@@ -73,7 +73,7 @@ func (x NodeHosting) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeHosting.Descriptor instead.
 func (NodeHosting) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_nodes_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{0}
 }
 
 type NodesRequest struct {
@@ -84,7 +84,7 @@ type NodesRequest struct {
 
 func (x *NodesRequest) Reset() {
 	*x = NodesRequest{}
-	mi := &file_millrace_v1_nodes_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -96,7 +96,7 @@ func (x *NodesRequest) String() string {
 func (*NodesRequest) ProtoMessage() {}
 
 func (x *NodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_nodes_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -109,7 +109,7 @@ func (x *NodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodesRequest.ProtoReflect.Descriptor instead.
 func (*NodesRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_nodes_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{0}
 }
 
 type NodesResponse struct {
@@ -124,7 +124,7 @@ type NodesResponse struct {
 
 func (x *NodesResponse) Reset() {
 	*x = NodesResponse{}
-	mi := &file_millrace_v1_nodes_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -136,7 +136,7 @@ func (x *NodesResponse) String() string {
 func (*NodesResponse) ProtoMessage() {}
 
 func (x *NodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_nodes_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -149,7 +149,7 @@ func (x *NodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodesResponse.ProtoReflect.Descriptor instead.
 func (*NodesResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_nodes_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *NodesResponse) GetNodes() []*Node {
@@ -176,7 +176,7 @@ type Node struct {
 	// What fails together with it; empty when nobody said.
 	Zone    string      `protobuf:"bytes,4,opt,name=zone,proto3" json:"zone,omitempty"`
 	Version string      `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`
-	Hosting NodeHosting `protobuf:"varint,6,opt,name=hosting,proto3,enum=millrace.v1.NodeHosting" json:"hosting,omitempty"`
+	Hosting NodeHosting `protobuf:"varint,6,opt,name=hosting,proto3,enum=millrace_go_client.v1.NodeHosting" json:"hosting,omitempty"`
 	// It leads nothing, and is handed nothing.
 	Drained bool `protobuf:"varint,7,opt,name=drained,proto3" json:"drained,omitempty"`
 	// It has answered just now.
@@ -199,7 +199,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_millrace_v1_nodes_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -211,7 +211,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_nodes_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -224,7 +224,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_nodes_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Node) GetNodeId() string {
@@ -340,7 +340,7 @@ type NodeAddress struct {
 
 func (x *NodeAddress) Reset() {
 	*x = NodeAddress{}
-	mi := &file_millrace_v1_nodes_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -352,7 +352,7 @@ func (x *NodeAddress) String() string {
 func (*NodeAddress) ProtoMessage() {}
 
 func (x *NodeAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_nodes_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -365,7 +365,7 @@ func (x *NodeAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAddress.ProtoReflect.Descriptor instead.
 func (*NodeAddress) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_nodes_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *NodeAddress) GetProtocol() string {
@@ -397,7 +397,7 @@ type ShardsRequest struct {
 
 func (x *ShardsRequest) Reset() {
 	*x = ShardsRequest{}
-	mi := &file_millrace_v1_nodes_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -409,7 +409,7 @@ func (x *ShardsRequest) String() string {
 func (*ShardsRequest) ProtoMessage() {}
 
 func (x *ShardsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_nodes_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -422,7 +422,7 @@ func (x *ShardsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsRequest.ProtoReflect.Descriptor instead.
 func (*ShardsRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_nodes_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{4}
 }
 
 type ShardsResponse struct {
@@ -435,7 +435,7 @@ type ShardsResponse struct {
 
 func (x *ShardsResponse) Reset() {
 	*x = ShardsResponse{}
-	mi := &file_millrace_v1_nodes_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -447,7 +447,7 @@ func (x *ShardsResponse) String() string {
 func (*ShardsResponse) ProtoMessage() {}
 
 func (x *ShardsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_nodes_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -460,7 +460,7 @@ func (x *ShardsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsResponse.ProtoReflect.Descriptor instead.
 func (*ShardsResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_nodes_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ShardsResponse) GetShards() []*Shard {
@@ -490,7 +490,7 @@ type Shard struct {
 
 func (x *Shard) Reset() {
 	*x = Shard{}
-	mi := &file_millrace_v1_nodes_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -502,7 +502,7 @@ func (x *Shard) String() string {
 func (*Shard) ProtoMessage() {}
 
 func (x *Shard) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_nodes_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -515,7 +515,7 @@ func (x *Shard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Shard.ProtoReflect.Descriptor instead.
 func (*Shard) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_nodes_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Shard) GetShard() uint32 {
@@ -583,7 +583,7 @@ type ShardMember struct {
 
 func (x *ShardMember) Reset() {
 	*x = ShardMember{}
-	mi := &file_millrace_v1_nodes_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -595,7 +595,7 @@ func (x *ShardMember) String() string {
 func (*ShardMember) ProtoMessage() {}
 
 func (x *ShardMember) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_nodes_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -608,7 +608,7 @@ func (x *ShardMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMember.ProtoReflect.Descriptor instead.
 func (*ShardMember) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_nodes_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ShardMember) GetReplica() uint64 {
@@ -655,7 +655,7 @@ type NodeRequest struct {
 
 func (x *NodeRequest) Reset() {
 	*x = NodeRequest{}
-	mi := &file_millrace_v1_nodes_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -667,7 +667,7 @@ func (x *NodeRequest) String() string {
 func (*NodeRequest) ProtoMessage() {}
 
 func (x *NodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_nodes_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -680,7 +680,7 @@ func (x *NodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRequest.ProtoReflect.Descriptor instead.
 func (*NodeRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_nodes_proto_rawDescGZIP(), []int{8}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *NodeRequest) GetNodeId() string {
@@ -700,7 +700,7 @@ type BlockersResponse struct {
 
 func (x *BlockersResponse) Reset() {
 	*x = BlockersResponse{}
-	mi := &file_millrace_v1_nodes_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -712,7 +712,7 @@ func (x *BlockersResponse) String() string {
 func (*BlockersResponse) ProtoMessage() {}
 
 func (x *BlockersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_nodes_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -725,7 +725,7 @@ func (x *BlockersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockersResponse.ProtoReflect.Descriptor instead.
 func (*BlockersResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_nodes_proto_rawDescGZIP(), []int{9}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *BlockersResponse) GetBlockers() []*Blocker {
@@ -748,7 +748,7 @@ type Blocker struct {
 
 func (x *Blocker) Reset() {
 	*x = Blocker{}
-	mi := &file_millrace_v1_nodes_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -760,7 +760,7 @@ func (x *Blocker) String() string {
 func (*Blocker) ProtoMessage() {}
 
 func (x *Blocker) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_nodes_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -773,7 +773,7 @@ func (x *Blocker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Blocker.ProtoReflect.Descriptor instead.
 func (*Blocker) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_nodes_proto_rawDescGZIP(), []int{10}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Blocker) GetShard() uint32 {
@@ -806,7 +806,7 @@ type OrderedResponse struct {
 
 func (x *OrderedResponse) Reset() {
 	*x = OrderedResponse{}
-	mi := &file_millrace_v1_nodes_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -818,7 +818,7 @@ func (x *OrderedResponse) String() string {
 func (*OrderedResponse) ProtoMessage() {}
 
 func (x *OrderedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_nodes_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -831,7 +831,7 @@ func (x *OrderedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OrderedResponse.ProtoReflect.Descriptor instead.
 func (*OrderedResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_nodes_proto_rawDescGZIP(), []int{11}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{11}
 }
 
 type TransferLeaderRequest struct {
@@ -845,7 +845,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_millrace_v1_nodes_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -857,7 +857,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_nodes_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -870,7 +870,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_nodes_proto_rawDescGZIP(), []int{12}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TransferLeaderRequest) GetShard() uint32 {
@@ -898,7 +898,7 @@ type MoveReplicaRequest struct {
 
 func (x *MoveReplicaRequest) Reset() {
 	*x = MoveReplicaRequest{}
-	mi := &file_millrace_v1_nodes_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -910,7 +910,7 @@ func (x *MoveReplicaRequest) String() string {
 func (*MoveReplicaRequest) ProtoMessage() {}
 
 func (x *MoveReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_nodes_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -923,7 +923,7 @@ func (x *MoveReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveReplicaRequest.ProtoReflect.Descriptor instead.
 func (*MoveReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_nodes_proto_rawDescGZIP(), []int{13}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *MoveReplicaRequest) GetShard() uint32 {
@@ -957,7 +957,7 @@ type SetReplicationRequest struct {
 
 func (x *SetReplicationRequest) Reset() {
 	*x = SetReplicationRequest{}
-	mi := &file_millrace_v1_nodes_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -969,7 +969,7 @@ func (x *SetReplicationRequest) String() string {
 func (*SetReplicationRequest) ProtoMessage() {}
 
 func (x *SetReplicationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_nodes_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -982,7 +982,7 @@ func (x *SetReplicationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicationRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicationRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_nodes_proto_rawDescGZIP(), []int{14}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SetReplicationRequest) GetReplication() uint32 {
@@ -992,22 +992,22 @@ func (x *SetReplicationRequest) GetReplication() uint32 {
 	return 0
 }
 
-var File_millrace_v1_nodes_proto protoreflect.FileDescriptor
+var File_millrace_go_client_v1_nodes_proto protoreflect.FileDescriptor
 
-const file_millrace_v1_nodes_proto_rawDesc = "" +
+const file_millrace_go_client_v1_nodes_proto_rawDesc = "" +
 	"\n" +
-	"\x17millrace/v1/nodes.proto\x12\vmillrace.v1\"\x0e\n" +
-	"\fNodesRequest\"]\n" +
-	"\rNodesResponse\x12'\n" +
-	"\x05nodes\x18\x01 \x03(\v2\x11.millrace.v1.NodeR\x05nodes\x12#\n" +
-	"\rfeature_level\x18\x02 \x01(\rR\ffeatureLevel\"\xba\x03\n" +
+	"!millrace_go_client/v1/nodes.proto\x12\x15millrace_go_client.v1\"\x0e\n" +
+	"\fNodesRequest\"g\n" +
+	"\rNodesResponse\x121\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x1b.millrace_go_client.v1.NodeR\x05nodes\x12#\n" +
+	"\rfeature_level\x18\x02 \x01(\rR\ffeatureLevel\"\xce\x03\n" +
 	"\x04Node\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fpeer_address\x18\x02 \x01(\tR\vpeerAddress\x12%\n" +
 	"\x0eclient_address\x18\x03 \x01(\tR\rclientAddress\x12\x12\n" +
 	"\x04zone\x18\x04 \x01(\tR\x04zone\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\tR\aversion\x122\n" +
-	"\ahosting\x18\x06 \x01(\x0e2\x18.millrace.v1.NodeHostingR\ahosting\x12\x18\n" +
+	"\aversion\x18\x05 \x01(\tR\aversion\x12<\n" +
+	"\ahosting\x18\x06 \x01(\x0e2\".millrace_go_client.v1.NodeHostingR\ahosting\x12\x18\n" +
 	"\adrained\x18\a \x01(\bR\adrained\x12\x18\n" +
 	"\aanswers\x18\b \x01(\bR\aanswers\x12\x14\n" +
 	"\x05leads\x18\t \x01(\rR\x05leads\x12\x1a\n" +
@@ -1015,23 +1015,23 @@ const file_millrace_v1_nodes_proto_rawDesc = "" +
 	" \x01(\rR\breplicas\x12\x12\n" +
 	"\x04lost\x18\v \x01(\rR\x04lost\x12#\n" +
 	"\rfeature_level\x18\f \x01(\rR\ffeatureLevel\x12\x16\n" +
-	"\x06number\x18\r \x01(\rR\x06number\x126\n" +
-	"\taddresses\x18\x0e \x03(\v2\x18.millrace.v1.NodeAddressR\taddresses\"]\n" +
+	"\x06number\x18\r \x01(\rR\x06number\x12@\n" +
+	"\taddresses\x18\x0e \x03(\v2\".millrace_go_client.v1.NodeAddressR\taddresses\"]\n" +
 	"\vNodeAddress\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\tR\bprotocol\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\"\x0f\n" +
-	"\rShardsRequest\"<\n" +
-	"\x0eShardsResponse\x12*\n" +
-	"\x06shards\x18\x01 \x03(\v2\x12.millrace.v1.ShardR\x06shards\"\xc7\x01\n" +
+	"\rShardsRequest\"F\n" +
+	"\x0eShardsResponse\x124\n" +
+	"\x06shards\x18\x01 \x03(\v2\x1c.millrace_go_client.v1.ShardR\x06shards\"\xd1\x01\n" +
 	"\x05Shard\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
 	"\x04term\x18\x03 \x01(\x04R\x04term\x12\x12\n" +
 	"\x04last\x18\x04 \x01(\x04R\x04last\x12\x18\n" +
 	"\aapplied\x18\x05 \x01(\x04R\aapplied\x12\x1a\n" +
-	"\bchanging\x18\x06 \x01(\bR\bchanging\x122\n" +
-	"\amembers\x18\a \x03(\v2\x18.millrace.v1.ShardMemberR\amembers\"\x80\x01\n" +
+	"\bchanging\x18\x06 \x01(\bR\bchanging\x12<\n" +
+	"\amembers\x18\a \x03(\v2\".millrace_go_client.v1.ShardMemberR\amembers\"\x80\x01\n" +
 	"\vShardMember\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\x04R\areplica\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x14\n" +
@@ -1039,9 +1039,9 @@ const file_millrace_v1_nodes_proto_rawDesc = "" +
 	"\x03lag\x18\x04 \x01(\x04R\x03lag\x12\x16\n" +
 	"\x06active\x18\x05 \x01(\bR\x06active\"&\n" +
 	"\vNodeRequest\x12\x17\n" +
-	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"D\n" +
-	"\x10BlockersResponse\x120\n" +
-	"\bblockers\x18\x01 \x03(\v2\x14.millrace.v1.BlockerR\bblockers\"Q\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"N\n" +
+	"\x10BlockersResponse\x12:\n" +
+	"\bblockers\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.BlockerR\bblockers\"Q\n" +
 	"\aBlocker\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
@@ -1065,44 +1065,44 @@ const file_millrace_v1_nodes_proto_rawDesc = "" +
 	"\x15NODE_HOSTING_REPLACED\x10\x03B\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
-	file_millrace_v1_nodes_proto_rawDescOnce sync.Once
-	file_millrace_v1_nodes_proto_rawDescData []byte
+	file_millrace_go_client_v1_nodes_proto_rawDescOnce sync.Once
+	file_millrace_go_client_v1_nodes_proto_rawDescData []byte
 )
 
-func file_millrace_v1_nodes_proto_rawDescGZIP() []byte {
-	file_millrace_v1_nodes_proto_rawDescOnce.Do(func() {
-		file_millrace_v1_nodes_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_v1_nodes_proto_rawDesc), len(file_millrace_v1_nodes_proto_rawDesc)))
+func file_millrace_go_client_v1_nodes_proto_rawDescGZIP() []byte {
+	file_millrace_go_client_v1_nodes_proto_rawDescOnce.Do(func() {
+		file_millrace_go_client_v1_nodes_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_nodes_proto_rawDesc), len(file_millrace_go_client_v1_nodes_proto_rawDesc)))
 	})
-	return file_millrace_v1_nodes_proto_rawDescData
+	return file_millrace_go_client_v1_nodes_proto_rawDescData
 }
 
-var file_millrace_v1_nodes_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_millrace_v1_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
-var file_millrace_v1_nodes_proto_goTypes = []any{
-	(NodeHosting)(0),              // 0: millrace.v1.NodeHosting
-	(*NodesRequest)(nil),          // 1: millrace.v1.NodesRequest
-	(*NodesResponse)(nil),         // 2: millrace.v1.NodesResponse
-	(*Node)(nil),                  // 3: millrace.v1.Node
-	(*NodeAddress)(nil),           // 4: millrace.v1.NodeAddress
-	(*ShardsRequest)(nil),         // 5: millrace.v1.ShardsRequest
-	(*ShardsResponse)(nil),        // 6: millrace.v1.ShardsResponse
-	(*Shard)(nil),                 // 7: millrace.v1.Shard
-	(*ShardMember)(nil),           // 8: millrace.v1.ShardMember
-	(*NodeRequest)(nil),           // 9: millrace.v1.NodeRequest
-	(*BlockersResponse)(nil),      // 10: millrace.v1.BlockersResponse
-	(*Blocker)(nil),               // 11: millrace.v1.Blocker
-	(*OrderedResponse)(nil),       // 12: millrace.v1.OrderedResponse
-	(*TransferLeaderRequest)(nil), // 13: millrace.v1.TransferLeaderRequest
-	(*MoveReplicaRequest)(nil),    // 14: millrace.v1.MoveReplicaRequest
-	(*SetReplicationRequest)(nil), // 15: millrace.v1.SetReplicationRequest
+var file_millrace_go_client_v1_nodes_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_millrace_go_client_v1_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_millrace_go_client_v1_nodes_proto_goTypes = []any{
+	(NodeHosting)(0),              // 0: millrace_go_client.v1.NodeHosting
+	(*NodesRequest)(nil),          // 1: millrace_go_client.v1.NodesRequest
+	(*NodesResponse)(nil),         // 2: millrace_go_client.v1.NodesResponse
+	(*Node)(nil),                  // 3: millrace_go_client.v1.Node
+	(*NodeAddress)(nil),           // 4: millrace_go_client.v1.NodeAddress
+	(*ShardsRequest)(nil),         // 5: millrace_go_client.v1.ShardsRequest
+	(*ShardsResponse)(nil),        // 6: millrace_go_client.v1.ShardsResponse
+	(*Shard)(nil),                 // 7: millrace_go_client.v1.Shard
+	(*ShardMember)(nil),           // 8: millrace_go_client.v1.ShardMember
+	(*NodeRequest)(nil),           // 9: millrace_go_client.v1.NodeRequest
+	(*BlockersResponse)(nil),      // 10: millrace_go_client.v1.BlockersResponse
+	(*Blocker)(nil),               // 11: millrace_go_client.v1.Blocker
+	(*OrderedResponse)(nil),       // 12: millrace_go_client.v1.OrderedResponse
+	(*TransferLeaderRequest)(nil), // 13: millrace_go_client.v1.TransferLeaderRequest
+	(*MoveReplicaRequest)(nil),    // 14: millrace_go_client.v1.MoveReplicaRequest
+	(*SetReplicationRequest)(nil), // 15: millrace_go_client.v1.SetReplicationRequest
 }
-var file_millrace_v1_nodes_proto_depIdxs = []int32{
-	3,  // 0: millrace.v1.NodesResponse.nodes:type_name -> millrace.v1.Node
-	0,  // 1: millrace.v1.Node.hosting:type_name -> millrace.v1.NodeHosting
-	4,  // 2: millrace.v1.Node.addresses:type_name -> millrace.v1.NodeAddress
-	7,  // 3: millrace.v1.ShardsResponse.shards:type_name -> millrace.v1.Shard
-	8,  // 4: millrace.v1.Shard.members:type_name -> millrace.v1.ShardMember
-	11, // 5: millrace.v1.BlockersResponse.blockers:type_name -> millrace.v1.Blocker
+var file_millrace_go_client_v1_nodes_proto_depIdxs = []int32{
+	3,  // 0: millrace_go_client.v1.NodesResponse.nodes:type_name -> millrace_go_client.v1.Node
+	0,  // 1: millrace_go_client.v1.Node.hosting:type_name -> millrace_go_client.v1.NodeHosting
+	4,  // 2: millrace_go_client.v1.Node.addresses:type_name -> millrace_go_client.v1.NodeAddress
+	7,  // 3: millrace_go_client.v1.ShardsResponse.shards:type_name -> millrace_go_client.v1.Shard
+	8,  // 4: millrace_go_client.v1.Shard.members:type_name -> millrace_go_client.v1.ShardMember
+	11, // 5: millrace_go_client.v1.BlockersResponse.blockers:type_name -> millrace_go_client.v1.Blocker
 	6,  // [6:6] is the sub-list for method output_type
 	6,  // [6:6] is the sub-list for method input_type
 	6,  // [6:6] is the sub-list for extension type_name
@@ -1110,27 +1110,27 @@ var file_millrace_v1_nodes_proto_depIdxs = []int32{
 	0,  // [0:6] is the sub-list for field type_name
 }
 
-func init() { file_millrace_v1_nodes_proto_init() }
-func file_millrace_v1_nodes_proto_init() {
-	if File_millrace_v1_nodes_proto != nil {
+func init() { file_millrace_go_client_v1_nodes_proto_init() }
+func file_millrace_go_client_v1_nodes_proto_init() {
+	if File_millrace_go_client_v1_nodes_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_nodes_proto_rawDesc), len(file_millrace_v1_nodes_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_nodes_proto_rawDesc), len(file_millrace_go_client_v1_nodes_proto_rawDesc)),
 			NumEnums:      1,
 			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_millrace_v1_nodes_proto_goTypes,
-		DependencyIndexes: file_millrace_v1_nodes_proto_depIdxs,
-		EnumInfos:         file_millrace_v1_nodes_proto_enumTypes,
-		MessageInfos:      file_millrace_v1_nodes_proto_msgTypes,
+		GoTypes:           file_millrace_go_client_v1_nodes_proto_goTypes,
+		DependencyIndexes: file_millrace_go_client_v1_nodes_proto_depIdxs,
+		EnumInfos:         file_millrace_go_client_v1_nodes_proto_enumTypes,
+		MessageInfos:      file_millrace_go_client_v1_nodes_proto_msgTypes,
 	}.Build()
-	File_millrace_v1_nodes_proto = out.File
-	file_millrace_v1_nodes_proto_goTypes = nil
-	file_millrace_v1_nodes_proto_depIdxs = nil
+	File_millrace_go_client_v1_nodes_proto = out.File
+	file_millrace_go_client_v1_nodes_proto_goTypes = nil
+	file_millrace_go_client_v1_nodes_proto_depIdxs = nil
 }

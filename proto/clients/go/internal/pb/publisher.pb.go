@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.6
 // 	protoc        (unknown)
-// source: millrace/v1/publisher.proto
+// source: millrace_go_client/v1/publisher.proto
 
 package pb
 
@@ -62,11 +62,11 @@ func (x Acknowledge) String() string {
 }
 
 func (Acknowledge) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_publisher_proto_enumTypes[0].Descriptor()
+	return file_millrace_go_client_v1_publisher_proto_enumTypes[0].Descriptor()
 }
 
 func (Acknowledge) Type() protoreflect.EnumType {
-	return &file_millrace_v1_publisher_proto_enumTypes[0]
+	return &file_millrace_go_client_v1_publisher_proto_enumTypes[0]
 }
 
 func (x Acknowledge) Number() protoreflect.EnumNumber {
@@ -75,7 +75,7 @@ func (x Acknowledge) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Acknowledge.Descriptor instead.
 func (Acknowledge) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_publisher_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_publisher_proto_rawDescGZIP(), []int{0}
 }
 
 type PublishRequest struct {
@@ -86,7 +86,7 @@ type PublishRequest struct {
 	Messages []*Message `protobuf:"bytes,2,rep,name=messages,proto3" json:"messages,omitempty"`
 	// Batches that the client has encoded.
 	Batches     []*RecordBatch `protobuf:"bytes,3,rep,name=batches,proto3" json:"batches,omitempty"`
-	Acknowledge Acknowledge    `protobuf:"varint,4,opt,name=acknowledge,proto3,enum=millrace.v1.Acknowledge" json:"acknowledge,omitempty"`
+	Acknowledge Acknowledge    `protobuf:"varint,4,opt,name=acknowledge,proto3,enum=millrace_go_client.v1.Acknowledge" json:"acknowledge,omitempty"`
 	// For topics: partition for messages without a key. If it is unset, the broker chooses one. The
 	// key of a message determines its partition, unless `ignore_keys` is set.
 	Partition *uint32 `protobuf:"varint,10,opt,name=partition,proto3,oneof" json:"partition,omitempty"`
@@ -99,7 +99,7 @@ type PublishRequest struct {
 
 func (x *PublishRequest) Reset() {
 	*x = PublishRequest{}
-	mi := &file_millrace_v1_publisher_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -111,7 +111,7 @@ func (x *PublishRequest) String() string {
 func (*PublishRequest) ProtoMessage() {}
 
 func (x *PublishRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_publisher_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -124,7 +124,7 @@ func (x *PublishRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishRequest.ProtoReflect.Descriptor instead.
 func (*PublishRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_publisher_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_publisher_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *PublishRequest) GetAddress() string {
@@ -179,7 +179,7 @@ type PublishResponse struct {
 
 func (x *PublishResponse) Reset() {
 	*x = PublishResponse{}
-	mi := &file_millrace_v1_publisher_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -191,7 +191,7 @@ func (x *PublishResponse) String() string {
 func (*PublishResponse) ProtoMessage() {}
 
 func (x *PublishResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_publisher_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -204,7 +204,7 @@ func (x *PublishResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishResponse.ProtoReflect.Descriptor instead.
 func (*PublishResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_publisher_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_publisher_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *PublishResponse) GetResults() []*PublishResult {
@@ -227,7 +227,7 @@ type PublishResult struct {
 
 func (x *PublishResult) Reset() {
 	*x = PublishResult{}
-	mi := &file_millrace_v1_publisher_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -239,7 +239,7 @@ func (x *PublishResult) String() string {
 func (*PublishResult) ProtoMessage() {}
 
 func (x *PublishResult) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_publisher_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -252,7 +252,7 @@ func (x *PublishResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishResult.ProtoReflect.Descriptor instead.
 func (*PublishResult) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_publisher_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_publisher_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *PublishResult) GetOutcome() isPublishResult_Outcome {
@@ -304,7 +304,7 @@ type Acknowledgement struct {
 	// (`RECEIVED`, `REPLICATED`).
 	Offsets *OffsetRange `protobuf:"bytes,2,opt,name=offsets,proto3" json:"offsets,omitempty"`
 	// How durable the messages are at the time of the acknowledgement.
-	Durability Durability `protobuf:"varint,3,opt,name=durability,proto3,enum=millrace.v1.Durability" json:"durability,omitempty"`
+	Durability Durability `protobuf:"varint,3,opt,name=durability,proto3,enum=millrace_go_client.v1.Durability" json:"durability,omitempty"`
 	// An earlier attempt had already stored the messages, at `offsets`.
 	Duplicate bool `protobuf:"varint,4,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
 	// Number of the shard's voting replicas at that time. `MAJORITY_SYNCED` means at least 2 disks if
@@ -316,7 +316,7 @@ type Acknowledgement struct {
 
 func (x *Acknowledgement) Reset() {
 	*x = Acknowledgement{}
-	mi := &file_millrace_v1_publisher_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -328,7 +328,7 @@ func (x *Acknowledgement) String() string {
 func (*Acknowledgement) ProtoMessage() {}
 
 func (x *Acknowledgement) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_publisher_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -341,7 +341,7 @@ func (x *Acknowledgement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledgement.ProtoReflect.Descriptor instead.
 func (*Acknowledgement) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_publisher_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_publisher_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Acknowledgement) GetPartition() uint32 {
@@ -387,7 +387,7 @@ type PublishFrame struct {
 	// As in `PublishRequest`, each message or batch is acknowledged or refused separately.
 	Messages    []*Message     `protobuf:"bytes,3,rep,name=messages,proto3" json:"messages,omitempty"`
 	Batches     []*RecordBatch `protobuf:"bytes,4,rep,name=batches,proto3" json:"batches,omitempty"`
-	Acknowledge Acknowledge    `protobuf:"varint,5,opt,name=acknowledge,proto3,enum=millrace.v1.Acknowledge" json:"acknowledge,omitempty"`
+	Acknowledge Acknowledge    `protobuf:"varint,5,opt,name=acknowledge,proto3,enum=millrace_go_client.v1.Acknowledge" json:"acknowledge,omitempty"`
 	// As in `PublishRequest`.
 	Partition *uint32 `protobuf:"varint,10,opt,name=partition,proto3,oneof" json:"partition,omitempty"`
 	// As in `PublishRequest`.
@@ -398,7 +398,7 @@ type PublishFrame struct {
 
 func (x *PublishFrame) Reset() {
 	*x = PublishFrame{}
-	mi := &file_millrace_v1_publisher_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -410,7 +410,7 @@ func (x *PublishFrame) String() string {
 func (*PublishFrame) ProtoMessage() {}
 
 func (x *PublishFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_publisher_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -423,7 +423,7 @@ func (x *PublishFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishFrame.ProtoReflect.Descriptor instead.
 func (*PublishFrame) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_publisher_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_publisher_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PublishFrame) GetSequence() uint64 {
@@ -489,7 +489,7 @@ type PublishReply struct {
 
 func (x *PublishReply) Reset() {
 	*x = PublishReply{}
-	mi := &file_millrace_v1_publisher_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -501,7 +501,7 @@ func (x *PublishReply) String() string {
 func (*PublishReply) ProtoMessage() {}
 
 func (x *PublishReply) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_publisher_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -514,7 +514,7 @@ func (x *PublishReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishReply.ProtoReflect.Descriptor instead.
 func (*PublishReply) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_publisher_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_publisher_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PublishReply) GetReply() isPublishReply_Reply {
@@ -587,7 +587,7 @@ type PublishCredit struct {
 
 func (x *PublishCredit) Reset() {
 	*x = PublishCredit{}
-	mi := &file_millrace_v1_publisher_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -599,7 +599,7 @@ func (x *PublishCredit) String() string {
 func (*PublishCredit) ProtoMessage() {}
 
 func (x *PublishCredit) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_publisher_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -612,7 +612,7 @@ func (x *PublishCredit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishCredit.ProtoReflect.Descriptor instead.
 func (*PublishCredit) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_publisher_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_publisher_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PublishCredit) GetMessages() uint32 {
@@ -639,7 +639,7 @@ type PublishDecision struct {
 
 func (x *PublishDecision) Reset() {
 	*x = PublishDecision{}
-	mi := &file_millrace_v1_publisher_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -651,7 +651,7 @@ func (x *PublishDecision) String() string {
 func (*PublishDecision) ProtoMessage() {}
 
 func (x *PublishDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_publisher_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -664,7 +664,7 @@ func (x *PublishDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishDecision.ProtoReflect.Descriptor instead.
 func (*PublishDecision) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_publisher_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_publisher_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PublishDecision) GetSequence() uint64 {
@@ -690,7 +690,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_millrace_v1_publisher_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -702,7 +702,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_publisher_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_publisher_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -715,7 +715,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_publisher_proto_rawDescGZIP(), []int{8}
+	return file_millrace_go_client_v1_publisher_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Drain) GetReason() string {
@@ -725,123 +725,123 @@ func (x *Drain) GetReason() string {
 	return ""
 }
 
-var File_millrace_v1_publisher_proto protoreflect.FileDescriptor
+var File_millrace_go_client_v1_publisher_proto protoreflect.FileDescriptor
 
-const file_millrace_v1_publisher_proto_rawDesc = "" +
+const file_millrace_go_client_v1_publisher_proto_rawDesc = "" +
 	"\n" +
-	"\x1bmillrace/v1/publisher.proto\x12\vmillrace.v1\x1a\x17millrace/v1/error.proto\x1a\x19millrace/v1/message.proto\"\xa4\x02\n" +
+	"%millrace_go_client/v1/publisher.proto\x12\x15millrace_go_client.v1\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\"\xc2\x02\n" +
 	"\x0ePublishRequest\x12\x18\n" +
-	"\aaddress\x18\x01 \x01(\tR\aaddress\x120\n" +
-	"\bmessages\x18\x02 \x03(\v2\x14.millrace.v1.MessageR\bmessages\x122\n" +
-	"\abatches\x18\x03 \x03(\v2\x18.millrace.v1.RecordBatchR\abatches\x12:\n" +
-	"\vacknowledge\x18\x04 \x01(\x0e2\x18.millrace.v1.AcknowledgeR\vacknowledge\x12!\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12:\n" +
+	"\bmessages\x18\x02 \x03(\v2\x1e.millrace_go_client.v1.MessageR\bmessages\x12<\n" +
+	"\abatches\x18\x03 \x03(\v2\".millrace_go_client.v1.RecordBatchR\abatches\x12D\n" +
+	"\vacknowledge\x18\x04 \x01(\x0e2\".millrace_go_client.v1.AcknowledgeR\vacknowledge\x12!\n" +
 	"\tpartition\x18\n" +
 	" \x01(\rH\x00R\tpartition\x88\x01\x01\x12\x1f\n" +
 	"\vignore_keys\x18\v \x01(\bR\n" +
 	"ignoreKeysB\f\n" +
 	"\n" +
 	"_partitionJ\x04\b\x05\x10\n" +
-	"\"G\n" +
-	"\x0fPublishResponse\x124\n" +
-	"\aresults\x18\x01 \x03(\v2\x1a.millrace.v1.PublishResultR\aresults\"\x8e\x01\n" +
-	"\rPublishResult\x12B\n" +
-	"\facknowledged\x18\x01 \x01(\v2\x1c.millrace.v1.AcknowledgementH\x00R\facknowledged\x12.\n" +
-	"\arefused\x18\x02 \x01(\v2\x12.millrace.v1.ErrorH\x00R\arefusedB\t\n" +
-	"\aoutcome\"\xd6\x01\n" +
+	"\"Q\n" +
+	"\x0fPublishResponse\x12>\n" +
+	"\aresults\x18\x01 \x03(\v2$.millrace_go_client.v1.PublishResultR\aresults\"\xa2\x01\n" +
+	"\rPublishResult\x12L\n" +
+	"\facknowledged\x18\x01 \x01(\v2&.millrace_go_client.v1.AcknowledgementH\x00R\facknowledged\x128\n" +
+	"\arefused\x18\x02 \x01(\v2\x1c.millrace_go_client.v1.ErrorH\x00R\arefusedB\t\n" +
+	"\aoutcome\"\xea\x01\n" +
 	"\x0fAcknowledgement\x12\x1c\n" +
-	"\tpartition\x18\x01 \x01(\rR\tpartition\x122\n" +
-	"\aoffsets\x18\x02 \x01(\v2\x18.millrace.v1.OffsetRangeR\aoffsets\x127\n" +
+	"\tpartition\x18\x01 \x01(\rR\tpartition\x12<\n" +
+	"\aoffsets\x18\x02 \x01(\v2\".millrace_go_client.v1.OffsetRangeR\aoffsets\x12A\n" +
 	"\n" +
-	"durability\x18\x03 \x01(\x0e2\x17.millrace.v1.DurabilityR\n" +
+	"durability\x18\x03 \x01(\x0e2!.millrace_go_client.v1.DurabilityR\n" +
 	"durability\x12\x1c\n" +
 	"\tduplicate\x18\x04 \x01(\bR\tduplicate\x12\x1a\n" +
-	"\breplicas\x18\x05 \x01(\rR\breplicas\"\xbe\x02\n" +
+	"\breplicas\x18\x05 \x01(\rR\breplicas\"\xdc\x02\n" +
 	"\fPublishFrame\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\tR\aaddress\x120\n" +
-	"\bmessages\x18\x03 \x03(\v2\x14.millrace.v1.MessageR\bmessages\x122\n" +
-	"\abatches\x18\x04 \x03(\v2\x18.millrace.v1.RecordBatchR\abatches\x12:\n" +
-	"\vacknowledge\x18\x05 \x01(\x0e2\x18.millrace.v1.AcknowledgeR\vacknowledge\x12!\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12:\n" +
+	"\bmessages\x18\x03 \x03(\v2\x1e.millrace_go_client.v1.MessageR\bmessages\x12<\n" +
+	"\abatches\x18\x04 \x03(\v2\".millrace_go_client.v1.RecordBatchR\abatches\x12D\n" +
+	"\vacknowledge\x18\x05 \x01(\x0e2\".millrace_go_client.v1.AcknowledgeR\vacknowledge\x12!\n" +
 	"\tpartition\x18\n" +
 	" \x01(\rH\x00R\tpartition\x88\x01\x01\x12\x1f\n" +
 	"\vignore_keys\x18\v \x01(\bR\n" +
 	"ignoreKeysB\f\n" +
 	"\n" +
 	"_partitionJ\x04\b\x06\x10\n" +
-	"\"\xb5\x01\n" +
-	"\fPublishReply\x124\n" +
-	"\x06credit\x18\x01 \x01(\v2\x1a.millrace.v1.PublishCreditH\x00R\x06credit\x12:\n" +
-	"\bdecision\x18\x02 \x01(\v2\x1c.millrace.v1.PublishDecisionH\x00R\bdecision\x12*\n" +
-	"\x05drain\x18\x03 \x01(\v2\x12.millrace.v1.DrainH\x00R\x05drainB\a\n" +
+	"\"\xd3\x01\n" +
+	"\fPublishReply\x12>\n" +
+	"\x06credit\x18\x01 \x01(\v2$.millrace_go_client.v1.PublishCreditH\x00R\x06credit\x12D\n" +
+	"\bdecision\x18\x02 \x01(\v2&.millrace_go_client.v1.PublishDecisionH\x00R\bdecision\x124\n" +
+	"\x05drain\x18\x03 \x01(\v2\x1c.millrace_go_client.v1.DrainH\x00R\x05drainB\a\n" +
 	"\x05reply\"A\n" +
 	"\rPublishCredit\x12\x1a\n" +
 	"\bmessages\x18\x01 \x01(\rR\bmessages\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"c\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"m\n" +
 	"\x0fPublishDecision\x12\x1a\n" +
-	"\bsequence\x18\x01 \x01(\x04R\bsequence\x124\n" +
-	"\aresults\x18\x02 \x03(\v2\x1a.millrace.v1.PublishResultR\aresults\"\x1f\n" +
+	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12>\n" +
+	"\aresults\x18\x02 \x03(\v2$.millrace_go_client.v1.PublishResultR\aresults\"\x1f\n" +
 	"\x05Drain\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason*G\n" +
 	"\vAcknowledge\x12\x1b\n" +
 	"\x17ACKNOWLEDGE_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
 	"ON_RECEIPT\x10\x01\x12\v\n" +
-	"\aON_SYNC\x10\x022\x9c\x01\n" +
-	"\tPublisher\x12D\n" +
-	"\aPublish\x12\x1b.millrace.v1.PublishRequest\x1a\x1c.millrace.v1.PublishResponse\x12I\n" +
-	"\rPublishStream\x12\x19.millrace.v1.PublishFrame\x1a\x19.millrace.v1.PublishReply(\x010\x01B\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"\aON_SYNC\x10\x022\xc4\x01\n" +
+	"\tPublisher\x12X\n" +
+	"\aPublish\x12%.millrace_go_client.v1.PublishRequest\x1a&.millrace_go_client.v1.PublishResponse\x12]\n" +
+	"\rPublishStream\x12#.millrace_go_client.v1.PublishFrame\x1a#.millrace_go_client.v1.PublishReply(\x010\x01B\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
-	file_millrace_v1_publisher_proto_rawDescOnce sync.Once
-	file_millrace_v1_publisher_proto_rawDescData []byte
+	file_millrace_go_client_v1_publisher_proto_rawDescOnce sync.Once
+	file_millrace_go_client_v1_publisher_proto_rawDescData []byte
 )
 
-func file_millrace_v1_publisher_proto_rawDescGZIP() []byte {
-	file_millrace_v1_publisher_proto_rawDescOnce.Do(func() {
-		file_millrace_v1_publisher_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_v1_publisher_proto_rawDesc), len(file_millrace_v1_publisher_proto_rawDesc)))
+func file_millrace_go_client_v1_publisher_proto_rawDescGZIP() []byte {
+	file_millrace_go_client_v1_publisher_proto_rawDescOnce.Do(func() {
+		file_millrace_go_client_v1_publisher_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_publisher_proto_rawDesc), len(file_millrace_go_client_v1_publisher_proto_rawDesc)))
 	})
-	return file_millrace_v1_publisher_proto_rawDescData
+	return file_millrace_go_client_v1_publisher_proto_rawDescData
 }
 
-var file_millrace_v1_publisher_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_millrace_v1_publisher_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
-var file_millrace_v1_publisher_proto_goTypes = []any{
-	(Acknowledge)(0),        // 0: millrace.v1.Acknowledge
-	(*PublishRequest)(nil),  // 1: millrace.v1.PublishRequest
-	(*PublishResponse)(nil), // 2: millrace.v1.PublishResponse
-	(*PublishResult)(nil),   // 3: millrace.v1.PublishResult
-	(*Acknowledgement)(nil), // 4: millrace.v1.Acknowledgement
-	(*PublishFrame)(nil),    // 5: millrace.v1.PublishFrame
-	(*PublishReply)(nil),    // 6: millrace.v1.PublishReply
-	(*PublishCredit)(nil),   // 7: millrace.v1.PublishCredit
-	(*PublishDecision)(nil), // 8: millrace.v1.PublishDecision
-	(*Drain)(nil),           // 9: millrace.v1.Drain
-	(*Message)(nil),         // 10: millrace.v1.Message
-	(*RecordBatch)(nil),     // 11: millrace.v1.RecordBatch
-	(*Error)(nil),           // 12: millrace.v1.Error
-	(*OffsetRange)(nil),     // 13: millrace.v1.OffsetRange
-	(Durability)(0),         // 14: millrace.v1.Durability
+var file_millrace_go_client_v1_publisher_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_millrace_go_client_v1_publisher_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_millrace_go_client_v1_publisher_proto_goTypes = []any{
+	(Acknowledge)(0),        // 0: millrace_go_client.v1.Acknowledge
+	(*PublishRequest)(nil),  // 1: millrace_go_client.v1.PublishRequest
+	(*PublishResponse)(nil), // 2: millrace_go_client.v1.PublishResponse
+	(*PublishResult)(nil),   // 3: millrace_go_client.v1.PublishResult
+	(*Acknowledgement)(nil), // 4: millrace_go_client.v1.Acknowledgement
+	(*PublishFrame)(nil),    // 5: millrace_go_client.v1.PublishFrame
+	(*PublishReply)(nil),    // 6: millrace_go_client.v1.PublishReply
+	(*PublishCredit)(nil),   // 7: millrace_go_client.v1.PublishCredit
+	(*PublishDecision)(nil), // 8: millrace_go_client.v1.PublishDecision
+	(*Drain)(nil),           // 9: millrace_go_client.v1.Drain
+	(*Message)(nil),         // 10: millrace_go_client.v1.Message
+	(*RecordBatch)(nil),     // 11: millrace_go_client.v1.RecordBatch
+	(*Error)(nil),           // 12: millrace_go_client.v1.Error
+	(*OffsetRange)(nil),     // 13: millrace_go_client.v1.OffsetRange
+	(Durability)(0),         // 14: millrace_go_client.v1.Durability
 }
-var file_millrace_v1_publisher_proto_depIdxs = []int32{
-	10, // 0: millrace.v1.PublishRequest.messages:type_name -> millrace.v1.Message
-	11, // 1: millrace.v1.PublishRequest.batches:type_name -> millrace.v1.RecordBatch
-	0,  // 2: millrace.v1.PublishRequest.acknowledge:type_name -> millrace.v1.Acknowledge
-	3,  // 3: millrace.v1.PublishResponse.results:type_name -> millrace.v1.PublishResult
-	4,  // 4: millrace.v1.PublishResult.acknowledged:type_name -> millrace.v1.Acknowledgement
-	12, // 5: millrace.v1.PublishResult.refused:type_name -> millrace.v1.Error
-	13, // 6: millrace.v1.Acknowledgement.offsets:type_name -> millrace.v1.OffsetRange
-	14, // 7: millrace.v1.Acknowledgement.durability:type_name -> millrace.v1.Durability
-	10, // 8: millrace.v1.PublishFrame.messages:type_name -> millrace.v1.Message
-	11, // 9: millrace.v1.PublishFrame.batches:type_name -> millrace.v1.RecordBatch
-	0,  // 10: millrace.v1.PublishFrame.acknowledge:type_name -> millrace.v1.Acknowledge
-	7,  // 11: millrace.v1.PublishReply.credit:type_name -> millrace.v1.PublishCredit
-	8,  // 12: millrace.v1.PublishReply.decision:type_name -> millrace.v1.PublishDecision
-	9,  // 13: millrace.v1.PublishReply.drain:type_name -> millrace.v1.Drain
-	3,  // 14: millrace.v1.PublishDecision.results:type_name -> millrace.v1.PublishResult
-	1,  // 15: millrace.v1.Publisher.Publish:input_type -> millrace.v1.PublishRequest
-	5,  // 16: millrace.v1.Publisher.PublishStream:input_type -> millrace.v1.PublishFrame
-	2,  // 17: millrace.v1.Publisher.Publish:output_type -> millrace.v1.PublishResponse
-	6,  // 18: millrace.v1.Publisher.PublishStream:output_type -> millrace.v1.PublishReply
+var file_millrace_go_client_v1_publisher_proto_depIdxs = []int32{
+	10, // 0: millrace_go_client.v1.PublishRequest.messages:type_name -> millrace_go_client.v1.Message
+	11, // 1: millrace_go_client.v1.PublishRequest.batches:type_name -> millrace_go_client.v1.RecordBatch
+	0,  // 2: millrace_go_client.v1.PublishRequest.acknowledge:type_name -> millrace_go_client.v1.Acknowledge
+	3,  // 3: millrace_go_client.v1.PublishResponse.results:type_name -> millrace_go_client.v1.PublishResult
+	4,  // 4: millrace_go_client.v1.PublishResult.acknowledged:type_name -> millrace_go_client.v1.Acknowledgement
+	12, // 5: millrace_go_client.v1.PublishResult.refused:type_name -> millrace_go_client.v1.Error
+	13, // 6: millrace_go_client.v1.Acknowledgement.offsets:type_name -> millrace_go_client.v1.OffsetRange
+	14, // 7: millrace_go_client.v1.Acknowledgement.durability:type_name -> millrace_go_client.v1.Durability
+	10, // 8: millrace_go_client.v1.PublishFrame.messages:type_name -> millrace_go_client.v1.Message
+	11, // 9: millrace_go_client.v1.PublishFrame.batches:type_name -> millrace_go_client.v1.RecordBatch
+	0,  // 10: millrace_go_client.v1.PublishFrame.acknowledge:type_name -> millrace_go_client.v1.Acknowledge
+	7,  // 11: millrace_go_client.v1.PublishReply.credit:type_name -> millrace_go_client.v1.PublishCredit
+	8,  // 12: millrace_go_client.v1.PublishReply.decision:type_name -> millrace_go_client.v1.PublishDecision
+	9,  // 13: millrace_go_client.v1.PublishReply.drain:type_name -> millrace_go_client.v1.Drain
+	3,  // 14: millrace_go_client.v1.PublishDecision.results:type_name -> millrace_go_client.v1.PublishResult
+	1,  // 15: millrace_go_client.v1.Publisher.Publish:input_type -> millrace_go_client.v1.PublishRequest
+	5,  // 16: millrace_go_client.v1.Publisher.PublishStream:input_type -> millrace_go_client.v1.PublishFrame
+	2,  // 17: millrace_go_client.v1.Publisher.Publish:output_type -> millrace_go_client.v1.PublishResponse
+	6,  // 18: millrace_go_client.v1.Publisher.PublishStream:output_type -> millrace_go_client.v1.PublishReply
 	17, // [17:19] is the sub-list for method output_type
 	15, // [15:17] is the sub-list for method input_type
 	15, // [15:15] is the sub-list for extension type_name
@@ -849,20 +849,20 @@ var file_millrace_v1_publisher_proto_depIdxs = []int32{
 	0,  // [0:15] is the sub-list for field type_name
 }
 
-func init() { file_millrace_v1_publisher_proto_init() }
-func file_millrace_v1_publisher_proto_init() {
-	if File_millrace_v1_publisher_proto != nil {
+func init() { file_millrace_go_client_v1_publisher_proto_init() }
+func file_millrace_go_client_v1_publisher_proto_init() {
+	if File_millrace_go_client_v1_publisher_proto != nil {
 		return
 	}
-	file_millrace_v1_error_proto_init()
-	file_millrace_v1_message_proto_init()
-	file_millrace_v1_publisher_proto_msgTypes[0].OneofWrappers = []any{}
-	file_millrace_v1_publisher_proto_msgTypes[2].OneofWrappers = []any{
+	file_millrace_go_client_v1_error_proto_init()
+	file_millrace_go_client_v1_message_proto_init()
+	file_millrace_go_client_v1_publisher_proto_msgTypes[0].OneofWrappers = []any{}
+	file_millrace_go_client_v1_publisher_proto_msgTypes[2].OneofWrappers = []any{
 		(*PublishResult_Acknowledged)(nil),
 		(*PublishResult_Refused)(nil),
 	}
-	file_millrace_v1_publisher_proto_msgTypes[4].OneofWrappers = []any{}
-	file_millrace_v1_publisher_proto_msgTypes[5].OneofWrappers = []any{
+	file_millrace_go_client_v1_publisher_proto_msgTypes[4].OneofWrappers = []any{}
+	file_millrace_go_client_v1_publisher_proto_msgTypes[5].OneofWrappers = []any{
 		(*PublishReply_Credit)(nil),
 		(*PublishReply_Decision)(nil),
 		(*PublishReply_Drain)(nil),
@@ -871,18 +871,18 @@ func file_millrace_v1_publisher_proto_init() {
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_publisher_proto_rawDesc), len(file_millrace_v1_publisher_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_publisher_proto_rawDesc), len(file_millrace_go_client_v1_publisher_proto_rawDesc)),
 			NumEnums:      1,
 			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_millrace_v1_publisher_proto_goTypes,
-		DependencyIndexes: file_millrace_v1_publisher_proto_depIdxs,
-		EnumInfos:         file_millrace_v1_publisher_proto_enumTypes,
-		MessageInfos:      file_millrace_v1_publisher_proto_msgTypes,
+		GoTypes:           file_millrace_go_client_v1_publisher_proto_goTypes,
+		DependencyIndexes: file_millrace_go_client_v1_publisher_proto_depIdxs,
+		EnumInfos:         file_millrace_go_client_v1_publisher_proto_enumTypes,
+		MessageInfos:      file_millrace_go_client_v1_publisher_proto_msgTypes,
 	}.Build()
-	File_millrace_v1_publisher_proto = out.File
-	file_millrace_v1_publisher_proto_goTypes = nil
-	file_millrace_v1_publisher_proto_depIdxs = nil
+	File_millrace_go_client_v1_publisher_proto = out.File
+	file_millrace_go_client_v1_publisher_proto_goTypes = nil
+	file_millrace_go_client_v1_publisher_proto_depIdxs = nil
 }

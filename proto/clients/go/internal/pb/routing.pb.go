@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.6
 // 	protoc        (unknown)
-// source: millrace/v1/routing.proto
+// source: millrace_go_client/v1/routing.proto
 
 package pb
 
@@ -29,7 +29,7 @@ type RoutingRequest struct {
 
 func (x *RoutingRequest) Reset() {
 	*x = RoutingRequest{}
-	mi := &file_millrace_v1_routing_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_routing_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -41,7 +41,7 @@ func (x *RoutingRequest) String() string {
 func (*RoutingRequest) ProtoMessage() {}
 
 func (x *RoutingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_routing_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_routing_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -54,7 +54,7 @@ func (x *RoutingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingRequest.ProtoReflect.Descriptor instead.
 func (*RoutingRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_routing_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_routing_proto_rawDescGZIP(), []int{0}
 }
 
 type RoutingState struct {
@@ -76,7 +76,7 @@ type RoutingState struct {
 
 func (x *RoutingState) Reset() {
 	*x = RoutingState{}
-	mi := &file_millrace_v1_routing_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_routing_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -88,7 +88,7 @@ func (x *RoutingState) String() string {
 func (*RoutingState) ProtoMessage() {}
 
 func (x *RoutingState) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_routing_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_routing_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -101,7 +101,7 @@ func (x *RoutingState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingState.ProtoReflect.Descriptor instead.
 func (*RoutingState) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_routing_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_routing_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *RoutingState) GetClusterId() string {
@@ -154,7 +154,7 @@ type RoutingNode struct {
 
 func (x *RoutingNode) Reset() {
 	*x = RoutingNode{}
-	mi := &file_millrace_v1_routing_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_routing_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -166,7 +166,7 @@ func (x *RoutingNode) String() string {
 func (*RoutingNode) ProtoMessage() {}
 
 func (x *RoutingNode) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_routing_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_routing_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -179,7 +179,7 @@ func (x *RoutingNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingNode.ProtoReflect.Descriptor instead.
 func (*RoutingNode) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_routing_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_routing_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *RoutingNode) GetNodeId() string {
@@ -223,7 +223,7 @@ type ShardLeader struct {
 
 func (x *ShardLeader) Reset() {
 	*x = ShardLeader{}
-	mi := &file_millrace_v1_routing_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_routing_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -235,7 +235,7 @@ func (x *ShardLeader) String() string {
 func (*ShardLeader) ProtoMessage() {}
 
 func (x *ShardLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_routing_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_routing_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -248,7 +248,7 @@ func (x *ShardLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardLeader.ProtoReflect.Descriptor instead.
 func (*ShardLeader) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_routing_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_routing_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ShardLeader) GetShard() uint32 {
@@ -282,7 +282,7 @@ type LocateRequest struct {
 
 func (x *LocateRequest) Reset() {
 	*x = LocateRequest{}
-	mi := &file_millrace_v1_routing_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_routing_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -294,7 +294,7 @@ func (x *LocateRequest) String() string {
 func (*LocateRequest) ProtoMessage() {}
 
 func (x *LocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_routing_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_routing_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -307,7 +307,7 @@ func (x *LocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateRequest.ProtoReflect.Descriptor instead.
 func (*LocateRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_routing_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_routing_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *LocateRequest) GetAddresses() []string {
@@ -327,7 +327,7 @@ type LocateResponse struct {
 
 func (x *LocateResponse) Reset() {
 	*x = LocateResponse{}
-	mi := &file_millrace_v1_routing_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_routing_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -339,7 +339,7 @@ func (x *LocateResponse) String() string {
 func (*LocateResponse) ProtoMessage() {}
 
 func (x *LocateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_routing_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_routing_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -352,7 +352,7 @@ func (x *LocateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateResponse.ProtoReflect.Descriptor instead.
 func (*LocateResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_routing_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_routing_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LocateResponse) GetLocated() []*Located {
@@ -374,7 +374,7 @@ type Located struct {
 
 func (x *Located) Reset() {
 	*x = Located{}
-	mi := &file_millrace_v1_routing_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_routing_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -386,7 +386,7 @@ func (x *Located) String() string {
 func (*Located) ProtoMessage() {}
 
 func (x *Located) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_routing_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_routing_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -399,7 +399,7 @@ func (x *Located) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Located.ProtoReflect.Descriptor instead.
 func (*Located) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_routing_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_routing_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Located) GetShards() []uint32 {
@@ -416,78 +416,78 @@ func (x *Located) GetRefused() *Error {
 	return nil
 }
 
-var File_millrace_v1_routing_proto protoreflect.FileDescriptor
+var File_millrace_go_client_v1_routing_proto protoreflect.FileDescriptor
 
-const file_millrace_v1_routing_proto_rawDesc = "" +
+const file_millrace_go_client_v1_routing_proto_rawDesc = "" +
 	"\n" +
-	"\x19millrace/v1/routing.proto\x12\vmillrace.v1\x1a\x17millrace/v1/error.proto\x1a\x17millrace/v1/nodes.proto\"\x10\n" +
-	"\x0eRoutingRequest\"\xe6\x01\n" +
+	"#millrace_go_client/v1/routing.proto\x12\x15millrace_go_client.v1\x1a!millrace_go_client/v1/error.proto\x1a!millrace_go_client/v1/nodes.proto\"\x10\n" +
+	"\x0eRoutingRequest\"\xfa\x01\n" +
 	"\fRoutingState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
-	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12.\n" +
-	"\x05nodes\x18\x03 \x03(\v2\x18.millrace.v1.RoutingNodeR\x05nodes\x122\n" +
-	"\aleaders\x18\x04 \x03(\v2\x18.millrace.v1.ShardLeaderR\aleaders\x12(\n" +
+	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x128\n" +
+	"\x05nodes\x18\x03 \x03(\v2\".millrace_go_client.v1.RoutingNodeR\x05nodes\x12<\n" +
+	"\aleaders\x18\x04 \x03(\v2\".millrace_go_client.v1.ShardLeaderR\aleaders\x12(\n" +
 	"\rfeature_level\x18\n" +
 	" \x01(\rH\x00R\ffeatureLevel\x88\x01\x01B\x10\n" +
-	"\x0e_feature_level\"\x9d\x01\n" +
+	"\x0e_feature_level\"\xa7\x01\n" +
 	"\vRoutingNode\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\rR\x06number\x126\n" +
-	"\taddresses\x18\x04 \x03(\v2\x18.millrace.v1.NodeAddressR\taddresses\"P\n" +
+	"\x06number\x18\x03 \x01(\rR\x06number\x12@\n" +
+	"\taddresses\x18\x04 \x03(\v2\".millrace_go_client.v1.NodeAddressR\taddresses\"P\n" +
 	"\vShardLeader\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04term\x18\x03 \x01(\x04R\x04term\"-\n" +
 	"\rLocateRequest\x12\x1c\n" +
-	"\taddresses\x18\x01 \x03(\tR\taddresses\"@\n" +
-	"\x0eLocateResponse\x12.\n" +
-	"\alocated\x18\x01 \x03(\v2\x14.millrace.v1.LocatedR\alocated\"O\n" +
+	"\taddresses\x18\x01 \x03(\tR\taddresses\"J\n" +
+	"\x0eLocateResponse\x128\n" +
+	"\alocated\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.LocatedR\alocated\"Y\n" +
 	"\aLocated\x12\x16\n" +
-	"\x06shards\x18\x01 \x03(\rR\x06shards\x12,\n" +
-	"\arefused\x18\x02 \x01(\v2\x12.millrace.v1.ErrorR\arefused2\xdb\x01\n" +
-	"\aRouting\x12B\n" +
-	"\bMetadata\x12\x1b.millrace.v1.RoutingRequest\x1a\x19.millrace.v1.RoutingState\x12I\n" +
-	"\rWatchMetadata\x12\x1b.millrace.v1.RoutingRequest\x1a\x19.millrace.v1.RoutingState0\x01\x12A\n" +
-	"\x06Locate\x12\x1a.millrace.v1.LocateRequest\x1a\x1b.millrace.v1.LocateResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"\x06shards\x18\x01 \x03(\rR\x06shards\x126\n" +
+	"\arefused\x18\x02 \x01(\v2\x1c.millrace_go_client.v1.ErrorR\arefused2\x97\x02\n" +
+	"\aRouting\x12V\n" +
+	"\bMetadata\x12%.millrace_go_client.v1.RoutingRequest\x1a#.millrace_go_client.v1.RoutingState\x12]\n" +
+	"\rWatchMetadata\x12%.millrace_go_client.v1.RoutingRequest\x1a#.millrace_go_client.v1.RoutingState0\x01\x12U\n" +
+	"\x06Locate\x12$.millrace_go_client.v1.LocateRequest\x1a%.millrace_go_client.v1.LocateResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
-	file_millrace_v1_routing_proto_rawDescOnce sync.Once
-	file_millrace_v1_routing_proto_rawDescData []byte
+	file_millrace_go_client_v1_routing_proto_rawDescOnce sync.Once
+	file_millrace_go_client_v1_routing_proto_rawDescData []byte
 )
 
-func file_millrace_v1_routing_proto_rawDescGZIP() []byte {
-	file_millrace_v1_routing_proto_rawDescOnce.Do(func() {
-		file_millrace_v1_routing_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_v1_routing_proto_rawDesc), len(file_millrace_v1_routing_proto_rawDesc)))
+func file_millrace_go_client_v1_routing_proto_rawDescGZIP() []byte {
+	file_millrace_go_client_v1_routing_proto_rawDescOnce.Do(func() {
+		file_millrace_go_client_v1_routing_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_routing_proto_rawDesc), len(file_millrace_go_client_v1_routing_proto_rawDesc)))
 	})
-	return file_millrace_v1_routing_proto_rawDescData
+	return file_millrace_go_client_v1_routing_proto_rawDescData
 }
 
-var file_millrace_v1_routing_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
-var file_millrace_v1_routing_proto_goTypes = []any{
-	(*RoutingRequest)(nil), // 0: millrace.v1.RoutingRequest
-	(*RoutingState)(nil),   // 1: millrace.v1.RoutingState
-	(*RoutingNode)(nil),    // 2: millrace.v1.RoutingNode
-	(*ShardLeader)(nil),    // 3: millrace.v1.ShardLeader
-	(*LocateRequest)(nil),  // 4: millrace.v1.LocateRequest
-	(*LocateResponse)(nil), // 5: millrace.v1.LocateResponse
-	(*Located)(nil),        // 6: millrace.v1.Located
-	(*NodeAddress)(nil),    // 7: millrace.v1.NodeAddress
-	(*Error)(nil),          // 8: millrace.v1.Error
+var file_millrace_go_client_v1_routing_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_millrace_go_client_v1_routing_proto_goTypes = []any{
+	(*RoutingRequest)(nil), // 0: millrace_go_client.v1.RoutingRequest
+	(*RoutingState)(nil),   // 1: millrace_go_client.v1.RoutingState
+	(*RoutingNode)(nil),    // 2: millrace_go_client.v1.RoutingNode
+	(*ShardLeader)(nil),    // 3: millrace_go_client.v1.ShardLeader
+	(*LocateRequest)(nil),  // 4: millrace_go_client.v1.LocateRequest
+	(*LocateResponse)(nil), // 5: millrace_go_client.v1.LocateResponse
+	(*Located)(nil),        // 6: millrace_go_client.v1.Located
+	(*NodeAddress)(nil),    // 7: millrace_go_client.v1.NodeAddress
+	(*Error)(nil),          // 8: millrace_go_client.v1.Error
 }
-var file_millrace_v1_routing_proto_depIdxs = []int32{
-	2, // 0: millrace.v1.RoutingState.nodes:type_name -> millrace.v1.RoutingNode
-	3, // 1: millrace.v1.RoutingState.leaders:type_name -> millrace.v1.ShardLeader
-	7, // 2: millrace.v1.RoutingNode.addresses:type_name -> millrace.v1.NodeAddress
-	6, // 3: millrace.v1.LocateResponse.located:type_name -> millrace.v1.Located
-	8, // 4: millrace.v1.Located.refused:type_name -> millrace.v1.Error
-	0, // 5: millrace.v1.Routing.Metadata:input_type -> millrace.v1.RoutingRequest
-	0, // 6: millrace.v1.Routing.WatchMetadata:input_type -> millrace.v1.RoutingRequest
-	4, // 7: millrace.v1.Routing.Locate:input_type -> millrace.v1.LocateRequest
-	1, // 8: millrace.v1.Routing.Metadata:output_type -> millrace.v1.RoutingState
-	1, // 9: millrace.v1.Routing.WatchMetadata:output_type -> millrace.v1.RoutingState
-	5, // 10: millrace.v1.Routing.Locate:output_type -> millrace.v1.LocateResponse
+var file_millrace_go_client_v1_routing_proto_depIdxs = []int32{
+	2, // 0: millrace_go_client.v1.RoutingState.nodes:type_name -> millrace_go_client.v1.RoutingNode
+	3, // 1: millrace_go_client.v1.RoutingState.leaders:type_name -> millrace_go_client.v1.ShardLeader
+	7, // 2: millrace_go_client.v1.RoutingNode.addresses:type_name -> millrace_go_client.v1.NodeAddress
+	6, // 3: millrace_go_client.v1.LocateResponse.located:type_name -> millrace_go_client.v1.Located
+	8, // 4: millrace_go_client.v1.Located.refused:type_name -> millrace_go_client.v1.Error
+	0, // 5: millrace_go_client.v1.Routing.Metadata:input_type -> millrace_go_client.v1.RoutingRequest
+	0, // 6: millrace_go_client.v1.Routing.WatchMetadata:input_type -> millrace_go_client.v1.RoutingRequest
+	4, // 7: millrace_go_client.v1.Routing.Locate:input_type -> millrace_go_client.v1.LocateRequest
+	1, // 8: millrace_go_client.v1.Routing.Metadata:output_type -> millrace_go_client.v1.RoutingState
+	1, // 9: millrace_go_client.v1.Routing.WatchMetadata:output_type -> millrace_go_client.v1.RoutingState
+	5, // 10: millrace_go_client.v1.Routing.Locate:output_type -> millrace_go_client.v1.LocateResponse
 	8, // [8:11] is the sub-list for method output_type
 	5, // [5:8] is the sub-list for method input_type
 	5, // [5:5] is the sub-list for extension type_name
@@ -495,29 +495,29 @@ var file_millrace_v1_routing_proto_depIdxs = []int32{
 	0, // [0:5] is the sub-list for field type_name
 }
 
-func init() { file_millrace_v1_routing_proto_init() }
-func file_millrace_v1_routing_proto_init() {
-	if File_millrace_v1_routing_proto != nil {
+func init() { file_millrace_go_client_v1_routing_proto_init() }
+func file_millrace_go_client_v1_routing_proto_init() {
+	if File_millrace_go_client_v1_routing_proto != nil {
 		return
 	}
-	file_millrace_v1_error_proto_init()
-	file_millrace_v1_nodes_proto_init()
-	file_millrace_v1_routing_proto_msgTypes[1].OneofWrappers = []any{}
+	file_millrace_go_client_v1_error_proto_init()
+	file_millrace_go_client_v1_nodes_proto_init()
+	file_millrace_go_client_v1_routing_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_routing_proto_rawDesc), len(file_millrace_v1_routing_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_routing_proto_rawDesc), len(file_millrace_go_client_v1_routing_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_millrace_v1_routing_proto_goTypes,
-		DependencyIndexes: file_millrace_v1_routing_proto_depIdxs,
-		MessageInfos:      file_millrace_v1_routing_proto_msgTypes,
+		GoTypes:           file_millrace_go_client_v1_routing_proto_goTypes,
+		DependencyIndexes: file_millrace_go_client_v1_routing_proto_depIdxs,
+		MessageInfos:      file_millrace_go_client_v1_routing_proto_msgTypes,
 	}.Build()
-	File_millrace_v1_routing_proto = out.File
-	file_millrace_v1_routing_proto_goTypes = nil
-	file_millrace_v1_routing_proto_depIdxs = nil
+	File_millrace_go_client_v1_routing_proto = out.File
+	file_millrace_go_client_v1_routing_proto_goTypes = nil
+	file_millrace_go_client_v1_routing_proto_depIdxs = nil
 }

@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.6
 // 	protoc        (unknown)
-// source: millrace/v1/stream.proto
+// source: millrace_go_client/v1/stream.proto
 
 package pb
 
@@ -37,7 +37,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_millrace_v1_stream_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -49,7 +49,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_stream_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -62,7 +62,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_stream_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Position) GetAt() isPosition_At {
@@ -155,7 +155,7 @@ type ReadRequest struct {
 
 func (x *ReadRequest) Reset() {
 	*x = ReadRequest{}
-	mi := &file_millrace_v1_stream_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -167,7 +167,7 @@ func (x *ReadRequest) String() string {
 func (*ReadRequest) ProtoMessage() {}
 
 func (x *ReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_stream_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -180,7 +180,7 @@ func (x *ReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest.ProtoReflect.Descriptor instead.
 func (*ReadRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_stream_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *ReadRequest) GetAddress() string {
@@ -233,7 +233,7 @@ type ReadResponse struct {
 
 func (x *ReadResponse) Reset() {
 	*x = ReadResponse{}
-	mi := &file_millrace_v1_stream_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -245,7 +245,7 @@ func (x *ReadResponse) String() string {
 func (*ReadResponse) ProtoMessage() {}
 
 func (x *ReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_stream_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -258,7 +258,7 @@ func (x *ReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse.ProtoReflect.Descriptor instead.
 func (*ReadResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_stream_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ReadResponse) GetMessages() []*StreamMessage {
@@ -294,7 +294,7 @@ type StreamMessage struct {
 
 func (x *StreamMessage) Reset() {
 	*x = StreamMessage{}
-	mi := &file_millrace_v1_stream_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -306,7 +306,7 @@ func (x *StreamMessage) String() string {
 func (*StreamMessage) ProtoMessage() {}
 
 func (x *StreamMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_stream_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -319,7 +319,7 @@ func (x *StreamMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamMessage.ProtoReflect.Descriptor instead.
 func (*StreamMessage) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_stream_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *StreamMessage) GetMessage() *Message {
@@ -364,7 +364,7 @@ type SubscribeFrame struct {
 
 func (x *SubscribeFrame) Reset() {
 	*x = SubscribeFrame{}
-	mi := &file_millrace_v1_stream_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -376,7 +376,7 @@ func (x *SubscribeFrame) String() string {
 func (*SubscribeFrame) ProtoMessage() {}
 
 func (x *SubscribeFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_stream_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -389,7 +389,7 @@ func (x *SubscribeFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeFrame.ProtoReflect.Descriptor instead.
 func (*SubscribeFrame) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_stream_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SubscribeFrame) GetFrame() isSubscribeFrame_Frame {
@@ -463,7 +463,7 @@ type SubscribeOpen struct {
 
 func (x *SubscribeOpen) Reset() {
 	*x = SubscribeOpen{}
-	mi := &file_millrace_v1_stream_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -475,7 +475,7 @@ func (x *SubscribeOpen) String() string {
 func (*SubscribeOpen) ProtoMessage() {}
 
 func (x *SubscribeOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_stream_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -488,7 +488,7 @@ func (x *SubscribeOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeOpen.ProtoReflect.Descriptor instead.
 func (*SubscribeOpen) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_stream_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SubscribeOpen) GetAddress() string {
@@ -529,7 +529,7 @@ type PartitionStart struct {
 
 func (x *PartitionStart) Reset() {
 	*x = PartitionStart{}
-	mi := &file_millrace_v1_stream_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -541,7 +541,7 @@ func (x *PartitionStart) String() string {
 func (*PartitionStart) ProtoMessage() {}
 
 func (x *PartitionStart) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_stream_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -554,7 +554,7 @@ func (x *PartitionStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionStart.ProtoReflect.Descriptor instead.
 func (*PartitionStart) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_stream_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PartitionStart) GetPartition() uint32 {
@@ -587,7 +587,7 @@ type SubscribeReply struct {
 
 func (x *SubscribeReply) Reset() {
 	*x = SubscribeReply{}
-	mi := &file_millrace_v1_stream_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -599,7 +599,7 @@ func (x *SubscribeReply) String() string {
 func (*SubscribeReply) ProtoMessage() {}
 
 func (x *SubscribeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_stream_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -612,7 +612,7 @@ func (x *SubscribeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeReply.ProtoReflect.Descriptor instead.
 func (*SubscribeReply) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_stream_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SubscribeReply) GetReply() isSubscribeReply_Reply {
@@ -713,7 +713,7 @@ type SubscribeOpened struct {
 
 func (x *SubscribeOpened) Reset() {
 	*x = SubscribeOpened{}
-	mi := &file_millrace_v1_stream_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -725,7 +725,7 @@ func (x *SubscribeOpened) String() string {
 func (*SubscribeOpened) ProtoMessage() {}
 
 func (x *SubscribeOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_stream_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -738,7 +738,7 @@ func (x *SubscribeOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeOpened.ProtoReflect.Descriptor instead.
 func (*SubscribeOpened) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_stream_proto_rawDescGZIP(), []int{8}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SubscribeOpened) GetPartitions() []*PartitionOpened {
@@ -760,7 +760,7 @@ type PartitionOpened struct {
 
 func (x *PartitionOpened) Reset() {
 	*x = PartitionOpened{}
-	mi := &file_millrace_v1_stream_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -772,7 +772,7 @@ func (x *PartitionOpened) String() string {
 func (*PartitionOpened) ProtoMessage() {}
 
 func (x *PartitionOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_stream_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -785,7 +785,7 @@ func (x *PartitionOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionOpened.ProtoReflect.Descriptor instead.
 func (*PartitionOpened) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_stream_proto_rawDescGZIP(), []int{9}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PartitionOpened) GetPartition() uint32 {
@@ -811,7 +811,7 @@ type StreamMessages struct {
 
 func (x *StreamMessages) Reset() {
 	*x = StreamMessages{}
-	mi := &file_millrace_v1_stream_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -823,7 +823,7 @@ func (x *StreamMessages) String() string {
 func (*StreamMessages) ProtoMessage() {}
 
 func (x *StreamMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_stream_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -836,7 +836,7 @@ func (x *StreamMessages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamMessages.ProtoReflect.Descriptor instead.
 func (*StreamMessages) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_stream_proto_rawDescGZIP(), []int{10}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StreamMessages) GetMessages() []*StreamMessage {
@@ -856,7 +856,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_millrace_v1_stream_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -868,7 +868,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_stream_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -881,7 +881,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_stream_proto_rawDescGZIP(), []int{11}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Gap) GetPartition() uint32 {
@@ -906,7 +906,7 @@ type Position_Earliest struct {
 
 func (x *Position_Earliest) Reset() {
 	*x = Position_Earliest{}
-	mi := &file_millrace_v1_stream_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -918,7 +918,7 @@ func (x *Position_Earliest) String() string {
 func (*Position_Earliest) ProtoMessage() {}
 
 func (x *Position_Earliest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_stream_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -931,7 +931,7 @@ func (x *Position_Earliest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position_Earliest.ProtoReflect.Descriptor instead.
 func (*Position_Earliest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_stream_proto_rawDescGZIP(), []int{0, 0}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{0, 0}
 }
 
 type Position_Latest struct {
@@ -942,7 +942,7 @@ type Position_Latest struct {
 
 func (x *Position_Latest) Reset() {
 	*x = Position_Latest{}
-	mi := &file_millrace_v1_stream_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -954,7 +954,7 @@ func (x *Position_Latest) String() string {
 func (*Position_Latest) ProtoMessage() {}
 
 func (x *Position_Latest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_stream_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -967,141 +967,141 @@ func (x *Position_Latest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position_Latest.ProtoReflect.Descriptor instead.
 func (*Position_Latest) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_stream_proto_rawDescGZIP(), []int{0, 1}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{0, 1}
 }
 
-var File_millrace_v1_stream_proto protoreflect.FileDescriptor
+var File_millrace_go_client_v1_stream_proto protoreflect.FileDescriptor
 
-const file_millrace_v1_stream_proto_rawDesc = "" +
+const file_millrace_go_client_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\x18millrace/v1/stream.proto\x12\vmillrace.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1amillrace/v1/consumer.proto\x1a\x17millrace/v1/error.proto\x1a\x19millrace/v1/message.proto\x1a\x1bmillrace/v1/publisher.proto\"\xe8\x01\n" +
-	"\bPosition\x12<\n" +
-	"\bearliest\x18\x01 \x01(\v2\x1e.millrace.v1.Position.EarliestH\x00R\bearliest\x126\n" +
-	"\x06latest\x18\x02 \x01(\v2\x1c.millrace.v1.Position.LatestH\x00R\x06latest\x12\x18\n" +
+	"\"millrace_go_client/v1/stream.proto\x12\x15millrace_go_client.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/consumer.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a%millrace_go_client/v1/publisher.proto\"\xfc\x01\n" +
+	"\bPosition\x12F\n" +
+	"\bearliest\x18\x01 \x01(\v2(.millrace_go_client.v1.Position.EarliestH\x00R\bearliest\x12@\n" +
+	"\x06latest\x18\x02 \x01(\v2&.millrace_go_client.v1.Position.LatestH\x00R\x06latest\x12\x18\n" +
 	"\x06offset\x18\x03 \x01(\x04H\x00R\x06offset\x120\n" +
 	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x04time\x1a\n" +
 	"\n" +
 	"\bEarliest\x1a\b\n" +
 	"\x06LatestB\x04\n" +
-	"\x02at\"\xb0\x01\n" +
+	"\x02at\"\xba\x01\n" +
 	"\vReadRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1c\n" +
-	"\tpartition\x18\x02 \x01(\rR\tpartition\x12)\n" +
-	"\x04from\x18\x03 \x01(\v2\x15.millrace.v1.PositionR\x04from\x12!\n" +
+	"\tpartition\x18\x02 \x01(\rR\tpartition\x123\n" +
+	"\x04from\x18\x03 \x01(\v2\x1f.millrace_go_client.v1.PositionR\x04from\x12!\n" +
 	"\fmessages_max\x18\x04 \x01(\rR\vmessagesMax\x12\x1b\n" +
-	"\tbytes_max\x18\x05 \x01(\x04R\bbytesMax\"\x92\x01\n" +
-	"\fReadResponse\x126\n" +
-	"\bmessages\x18\x01 \x03(\v2\x1a.millrace.v1.StreamMessageR\bmessages\x12\x12\n" +
-	"\x04next\x18\x02 \x01(\x04R\x04next\x126\n" +
-	"\tavailable\x18\x03 \x01(\v2\x18.millrace.v1.OffsetRangeR\tavailable\"\xae\x01\n" +
-	"\rStreamMessage\x12.\n" +
-	"\amessage\x18\x01 \x01(\v2\x14.millrace.v1.MessageR\amessage\x12\x1c\n" +
+	"\tbytes_max\x18\x05 \x01(\x04R\bbytesMax\"\xa6\x01\n" +
+	"\fReadResponse\x12@\n" +
+	"\bmessages\x18\x01 \x03(\v2$.millrace_go_client.v1.StreamMessageR\bmessages\x12\x12\n" +
+	"\x04next\x18\x02 \x01(\x04R\x04next\x12@\n" +
+	"\tavailable\x18\x03 \x01(\v2\".millrace_go_client.v1.OffsetRangeR\tavailable\"\xb8\x01\n" +
+	"\rStreamMessage\x128\n" +
+	"\amessage\x18\x01 \x01(\v2\x1e.millrace_go_client.v1.MessageR\amessage\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x127\n" +
-	"\tstored_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bstoredAt\"\xaa\x01\n" +
-	"\x0eSubscribeFrame\x120\n" +
-	"\x04open\x18\x01 \x01(\v2\x1a.millrace.v1.SubscribeOpenH\x00R\x04open\x124\n" +
-	"\x06credit\x18\x02 \x01(\v2\x1a.millrace.v1.ConsumeCreditH\x00R\x06credit\x12'\n" +
-	"\x04pong\x18\x03 \x01(\v2\x11.millrace.v1.PongH\x00R\x04pongB\a\n" +
-	"\x05frame\"\xcb\x01\n" +
+	"\tstored_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bstoredAt\"\xc8\x01\n" +
+	"\x0eSubscribeFrame\x12:\n" +
+	"\x04open\x18\x01 \x01(\v2$.millrace_go_client.v1.SubscribeOpenH\x00R\x04open\x12>\n" +
+	"\x06credit\x18\x02 \x01(\v2$.millrace_go_client.v1.ConsumeCreditH\x00R\x06credit\x121\n" +
+	"\x04pong\x18\x03 \x01(\v2\x1b.millrace_go_client.v1.PongH\x00R\x04pongB\a\n" +
+	"\x05frame\"\xe9\x01\n" +
 	"\rSubscribeOpen\x12\x18\n" +
-	"\aaddress\x18\x01 \x01(\tR\aaddress\x12;\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12E\n" +
 	"\n" +
-	"partitions\x18\x02 \x03(\v2\x1b.millrace.v1.PartitionStartR\n" +
-	"partitions\x12)\n" +
-	"\x04from\x18\x03 \x01(\v2\x15.millrace.v1.PositionR\x04from\x122\n" +
-	"\x06credit\x18\x04 \x01(\v2\x1a.millrace.v1.ConsumeCreditR\x06creditJ\x04\b\x05\x10\n" +
-	"\"Y\n" +
+	"partitions\x18\x02 \x03(\v2%.millrace_go_client.v1.PartitionStartR\n" +
+	"partitions\x123\n" +
+	"\x04from\x18\x03 \x01(\v2\x1f.millrace_go_client.v1.PositionR\x04from\x12<\n" +
+	"\x06credit\x18\x04 \x01(\v2$.millrace_go_client.v1.ConsumeCreditR\x06creditJ\x04\b\x05\x10\n" +
+	"\"c\n" +
 	"\x0ePartitionStart\x12\x1c\n" +
-	"\tpartition\x18\x01 \x01(\rR\tpartition\x12)\n" +
-	"\x04from\x18\x02 \x01(\v2\x15.millrace.v1.PositionR\x04from\"\x87\x02\n" +
-	"\x0eSubscribeReply\x126\n" +
-	"\x06opened\x18\x01 \x01(\v2\x1c.millrace.v1.SubscribeOpenedH\x00R\x06opened\x129\n" +
-	"\bmessages\x18\x02 \x01(\v2\x1b.millrace.v1.StreamMessagesH\x00R\bmessages\x12'\n" +
-	"\x04ping\x18\x03 \x01(\v2\x11.millrace.v1.PingH\x00R\x04ping\x12$\n" +
-	"\x03gap\x18\x04 \x01(\v2\x10.millrace.v1.GapH\x00R\x03gap\x12*\n" +
-	"\x05drain\x18\x05 \x01(\v2\x12.millrace.v1.DrainH\x00R\x05drainB\a\n" +
-	"\x05reply\"O\n" +
-	"\x0fSubscribeOpened\x12<\n" +
+	"\tpartition\x18\x01 \x01(\rR\tpartition\x123\n" +
+	"\x04from\x18\x02 \x01(\v2\x1f.millrace_go_client.v1.PositionR\x04from\"\xb9\x02\n" +
+	"\x0eSubscribeReply\x12@\n" +
+	"\x06opened\x18\x01 \x01(\v2&.millrace_go_client.v1.SubscribeOpenedH\x00R\x06opened\x12C\n" +
+	"\bmessages\x18\x02 \x01(\v2%.millrace_go_client.v1.StreamMessagesH\x00R\bmessages\x121\n" +
+	"\x04ping\x18\x03 \x01(\v2\x1b.millrace_go_client.v1.PingH\x00R\x04ping\x12.\n" +
+	"\x03gap\x18\x04 \x01(\v2\x1a.millrace_go_client.v1.GapH\x00R\x03gap\x124\n" +
+	"\x05drain\x18\x05 \x01(\v2\x1c.millrace_go_client.v1.DrainH\x00R\x05drainB\a\n" +
+	"\x05reply\"Y\n" +
+	"\x0fSubscribeOpened\x12F\n" +
 	"\n" +
-	"partitions\x18\x01 \x03(\v2\x1c.millrace.v1.PartitionOpenedR\n" +
+	"partitions\x18\x01 \x03(\v2&.millrace_go_client.v1.PartitionOpenedR\n" +
 	"partitions\"E\n" +
 	"\x0fPartitionOpened\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x14\n" +
-	"\x05start\x18\x02 \x01(\x04R\x05start\"H\n" +
-	"\x0eStreamMessages\x126\n" +
-	"\bmessages\x18\x01 \x03(\v2\x1a.millrace.v1.StreamMessageR\bmessages\"W\n" +
+	"\x05start\x18\x02 \x01(\x04R\x05start\"R\n" +
+	"\x0eStreamMessages\x12@\n" +
+	"\bmessages\x18\x01 \x03(\v2$.millrace_go_client.v1.StreamMessageR\bmessages\"a\n" +
 	"\x03Gap\x12\x1c\n" +
-	"\tpartition\x18\x01 \x01(\rR\tpartition\x122\n" +
-	"\amissing\x18\x02 \x01(\v2\x18.millrace.v1.OffsetRangeR\amissing2\x96\x01\n" +
-	"\fStreamReader\x12;\n" +
-	"\x04Read\x12\x18.millrace.v1.ReadRequest\x1a\x19.millrace.v1.ReadResponse\x12I\n" +
-	"\tSubscribe\x12\x1b.millrace.v1.SubscribeFrame\x1a\x1b.millrace.v1.SubscribeReply(\x010\x01B\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"\tpartition\x18\x01 \x01(\rR\tpartition\x12<\n" +
+	"\amissing\x18\x02 \x01(\v2\".millrace_go_client.v1.OffsetRangeR\amissing2\xbe\x01\n" +
+	"\fStreamReader\x12O\n" +
+	"\x04Read\x12\".millrace_go_client.v1.ReadRequest\x1a#.millrace_go_client.v1.ReadResponse\x12]\n" +
+	"\tSubscribe\x12%.millrace_go_client.v1.SubscribeFrame\x1a%.millrace_go_client.v1.SubscribeReply(\x010\x01B\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
-	file_millrace_v1_stream_proto_rawDescOnce sync.Once
-	file_millrace_v1_stream_proto_rawDescData []byte
+	file_millrace_go_client_v1_stream_proto_rawDescOnce sync.Once
+	file_millrace_go_client_v1_stream_proto_rawDescData []byte
 )
 
-func file_millrace_v1_stream_proto_rawDescGZIP() []byte {
-	file_millrace_v1_stream_proto_rawDescOnce.Do(func() {
-		file_millrace_v1_stream_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_v1_stream_proto_rawDesc), len(file_millrace_v1_stream_proto_rawDesc)))
+func file_millrace_go_client_v1_stream_proto_rawDescGZIP() []byte {
+	file_millrace_go_client_v1_stream_proto_rawDescOnce.Do(func() {
+		file_millrace_go_client_v1_stream_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_stream_proto_rawDesc), len(file_millrace_go_client_v1_stream_proto_rawDesc)))
 	})
-	return file_millrace_v1_stream_proto_rawDescData
+	return file_millrace_go_client_v1_stream_proto_rawDescData
 }
 
-var file_millrace_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
-var file_millrace_v1_stream_proto_goTypes = []any{
-	(*Position)(nil),              // 0: millrace.v1.Position
-	(*ReadRequest)(nil),           // 1: millrace.v1.ReadRequest
-	(*ReadResponse)(nil),          // 2: millrace.v1.ReadResponse
-	(*StreamMessage)(nil),         // 3: millrace.v1.StreamMessage
-	(*SubscribeFrame)(nil),        // 4: millrace.v1.SubscribeFrame
-	(*SubscribeOpen)(nil),         // 5: millrace.v1.SubscribeOpen
-	(*PartitionStart)(nil),        // 6: millrace.v1.PartitionStart
-	(*SubscribeReply)(nil),        // 7: millrace.v1.SubscribeReply
-	(*SubscribeOpened)(nil),       // 8: millrace.v1.SubscribeOpened
-	(*PartitionOpened)(nil),       // 9: millrace.v1.PartitionOpened
-	(*StreamMessages)(nil),        // 10: millrace.v1.StreamMessages
-	(*Gap)(nil),                   // 11: millrace.v1.Gap
-	(*Position_Earliest)(nil),     // 12: millrace.v1.Position.Earliest
-	(*Position_Latest)(nil),       // 13: millrace.v1.Position.Latest
+var file_millrace_go_client_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_millrace_go_client_v1_stream_proto_goTypes = []any{
+	(*Position)(nil),              // 0: millrace_go_client.v1.Position
+	(*ReadRequest)(nil),           // 1: millrace_go_client.v1.ReadRequest
+	(*ReadResponse)(nil),          // 2: millrace_go_client.v1.ReadResponse
+	(*StreamMessage)(nil),         // 3: millrace_go_client.v1.StreamMessage
+	(*SubscribeFrame)(nil),        // 4: millrace_go_client.v1.SubscribeFrame
+	(*SubscribeOpen)(nil),         // 5: millrace_go_client.v1.SubscribeOpen
+	(*PartitionStart)(nil),        // 6: millrace_go_client.v1.PartitionStart
+	(*SubscribeReply)(nil),        // 7: millrace_go_client.v1.SubscribeReply
+	(*SubscribeOpened)(nil),       // 8: millrace_go_client.v1.SubscribeOpened
+	(*PartitionOpened)(nil),       // 9: millrace_go_client.v1.PartitionOpened
+	(*StreamMessages)(nil),        // 10: millrace_go_client.v1.StreamMessages
+	(*Gap)(nil),                   // 11: millrace_go_client.v1.Gap
+	(*Position_Earliest)(nil),     // 12: millrace_go_client.v1.Position.Earliest
+	(*Position_Latest)(nil),       // 13: millrace_go_client.v1.Position.Latest
 	(*timestamppb.Timestamp)(nil), // 14: google.protobuf.Timestamp
-	(*OffsetRange)(nil),           // 15: millrace.v1.OffsetRange
-	(*Message)(nil),               // 16: millrace.v1.Message
-	(*ConsumeCredit)(nil),         // 17: millrace.v1.ConsumeCredit
-	(*Pong)(nil),                  // 18: millrace.v1.Pong
-	(*Ping)(nil),                  // 19: millrace.v1.Ping
-	(*Drain)(nil),                 // 20: millrace.v1.Drain
+	(*OffsetRange)(nil),           // 15: millrace_go_client.v1.OffsetRange
+	(*Message)(nil),               // 16: millrace_go_client.v1.Message
+	(*ConsumeCredit)(nil),         // 17: millrace_go_client.v1.ConsumeCredit
+	(*Pong)(nil),                  // 18: millrace_go_client.v1.Pong
+	(*Ping)(nil),                  // 19: millrace_go_client.v1.Ping
+	(*Drain)(nil),                 // 20: millrace_go_client.v1.Drain
 }
-var file_millrace_v1_stream_proto_depIdxs = []int32{
-	12, // 0: millrace.v1.Position.earliest:type_name -> millrace.v1.Position.Earliest
-	13, // 1: millrace.v1.Position.latest:type_name -> millrace.v1.Position.Latest
-	14, // 2: millrace.v1.Position.time:type_name -> google.protobuf.Timestamp
-	0,  // 3: millrace.v1.ReadRequest.from:type_name -> millrace.v1.Position
-	3,  // 4: millrace.v1.ReadResponse.messages:type_name -> millrace.v1.StreamMessage
-	15, // 5: millrace.v1.ReadResponse.available:type_name -> millrace.v1.OffsetRange
-	16, // 6: millrace.v1.StreamMessage.message:type_name -> millrace.v1.Message
-	14, // 7: millrace.v1.StreamMessage.stored_at:type_name -> google.protobuf.Timestamp
-	5,  // 8: millrace.v1.SubscribeFrame.open:type_name -> millrace.v1.SubscribeOpen
-	17, // 9: millrace.v1.SubscribeFrame.credit:type_name -> millrace.v1.ConsumeCredit
-	18, // 10: millrace.v1.SubscribeFrame.pong:type_name -> millrace.v1.Pong
-	6,  // 11: millrace.v1.SubscribeOpen.partitions:type_name -> millrace.v1.PartitionStart
-	0,  // 12: millrace.v1.SubscribeOpen.from:type_name -> millrace.v1.Position
-	17, // 13: millrace.v1.SubscribeOpen.credit:type_name -> millrace.v1.ConsumeCredit
-	0,  // 14: millrace.v1.PartitionStart.from:type_name -> millrace.v1.Position
-	8,  // 15: millrace.v1.SubscribeReply.opened:type_name -> millrace.v1.SubscribeOpened
-	10, // 16: millrace.v1.SubscribeReply.messages:type_name -> millrace.v1.StreamMessages
-	19, // 17: millrace.v1.SubscribeReply.ping:type_name -> millrace.v1.Ping
-	11, // 18: millrace.v1.SubscribeReply.gap:type_name -> millrace.v1.Gap
-	20, // 19: millrace.v1.SubscribeReply.drain:type_name -> millrace.v1.Drain
-	9,  // 20: millrace.v1.SubscribeOpened.partitions:type_name -> millrace.v1.PartitionOpened
-	3,  // 21: millrace.v1.StreamMessages.messages:type_name -> millrace.v1.StreamMessage
-	15, // 22: millrace.v1.Gap.missing:type_name -> millrace.v1.OffsetRange
-	1,  // 23: millrace.v1.StreamReader.Read:input_type -> millrace.v1.ReadRequest
-	4,  // 24: millrace.v1.StreamReader.Subscribe:input_type -> millrace.v1.SubscribeFrame
-	2,  // 25: millrace.v1.StreamReader.Read:output_type -> millrace.v1.ReadResponse
-	7,  // 26: millrace.v1.StreamReader.Subscribe:output_type -> millrace.v1.SubscribeReply
+var file_millrace_go_client_v1_stream_proto_depIdxs = []int32{
+	12, // 0: millrace_go_client.v1.Position.earliest:type_name -> millrace_go_client.v1.Position.Earliest
+	13, // 1: millrace_go_client.v1.Position.latest:type_name -> millrace_go_client.v1.Position.Latest
+	14, // 2: millrace_go_client.v1.Position.time:type_name -> google.protobuf.Timestamp
+	0,  // 3: millrace_go_client.v1.ReadRequest.from:type_name -> millrace_go_client.v1.Position
+	3,  // 4: millrace_go_client.v1.ReadResponse.messages:type_name -> millrace_go_client.v1.StreamMessage
+	15, // 5: millrace_go_client.v1.ReadResponse.available:type_name -> millrace_go_client.v1.OffsetRange
+	16, // 6: millrace_go_client.v1.StreamMessage.message:type_name -> millrace_go_client.v1.Message
+	14, // 7: millrace_go_client.v1.StreamMessage.stored_at:type_name -> google.protobuf.Timestamp
+	5,  // 8: millrace_go_client.v1.SubscribeFrame.open:type_name -> millrace_go_client.v1.SubscribeOpen
+	17, // 9: millrace_go_client.v1.SubscribeFrame.credit:type_name -> millrace_go_client.v1.ConsumeCredit
+	18, // 10: millrace_go_client.v1.SubscribeFrame.pong:type_name -> millrace_go_client.v1.Pong
+	6,  // 11: millrace_go_client.v1.SubscribeOpen.partitions:type_name -> millrace_go_client.v1.PartitionStart
+	0,  // 12: millrace_go_client.v1.SubscribeOpen.from:type_name -> millrace_go_client.v1.Position
+	17, // 13: millrace_go_client.v1.SubscribeOpen.credit:type_name -> millrace_go_client.v1.ConsumeCredit
+	0,  // 14: millrace_go_client.v1.PartitionStart.from:type_name -> millrace_go_client.v1.Position
+	8,  // 15: millrace_go_client.v1.SubscribeReply.opened:type_name -> millrace_go_client.v1.SubscribeOpened
+	10, // 16: millrace_go_client.v1.SubscribeReply.messages:type_name -> millrace_go_client.v1.StreamMessages
+	19, // 17: millrace_go_client.v1.SubscribeReply.ping:type_name -> millrace_go_client.v1.Ping
+	11, // 18: millrace_go_client.v1.SubscribeReply.gap:type_name -> millrace_go_client.v1.Gap
+	20, // 19: millrace_go_client.v1.SubscribeReply.drain:type_name -> millrace_go_client.v1.Drain
+	9,  // 20: millrace_go_client.v1.SubscribeOpened.partitions:type_name -> millrace_go_client.v1.PartitionOpened
+	3,  // 21: millrace_go_client.v1.StreamMessages.messages:type_name -> millrace_go_client.v1.StreamMessage
+	15, // 22: millrace_go_client.v1.Gap.missing:type_name -> millrace_go_client.v1.OffsetRange
+	1,  // 23: millrace_go_client.v1.StreamReader.Read:input_type -> millrace_go_client.v1.ReadRequest
+	4,  // 24: millrace_go_client.v1.StreamReader.Subscribe:input_type -> millrace_go_client.v1.SubscribeFrame
+	2,  // 25: millrace_go_client.v1.StreamReader.Read:output_type -> millrace_go_client.v1.ReadResponse
+	7,  // 26: millrace_go_client.v1.StreamReader.Subscribe:output_type -> millrace_go_client.v1.SubscribeReply
 	25, // [25:27] is the sub-list for method output_type
 	23, // [23:25] is the sub-list for method input_type
 	23, // [23:23] is the sub-list for extension type_name
@@ -1109,27 +1109,27 @@ var file_millrace_v1_stream_proto_depIdxs = []int32{
 	0,  // [0:23] is the sub-list for field type_name
 }
 
-func init() { file_millrace_v1_stream_proto_init() }
-func file_millrace_v1_stream_proto_init() {
-	if File_millrace_v1_stream_proto != nil {
+func init() { file_millrace_go_client_v1_stream_proto_init() }
+func file_millrace_go_client_v1_stream_proto_init() {
+	if File_millrace_go_client_v1_stream_proto != nil {
 		return
 	}
-	file_millrace_v1_consumer_proto_init()
-	file_millrace_v1_error_proto_init()
-	file_millrace_v1_message_proto_init()
-	file_millrace_v1_publisher_proto_init()
-	file_millrace_v1_stream_proto_msgTypes[0].OneofWrappers = []any{
+	file_millrace_go_client_v1_consumer_proto_init()
+	file_millrace_go_client_v1_error_proto_init()
+	file_millrace_go_client_v1_message_proto_init()
+	file_millrace_go_client_v1_publisher_proto_init()
+	file_millrace_go_client_v1_stream_proto_msgTypes[0].OneofWrappers = []any{
 		(*Position_Earliest_)(nil),
 		(*Position_Latest_)(nil),
 		(*Position_Offset)(nil),
 		(*Position_Time)(nil),
 	}
-	file_millrace_v1_stream_proto_msgTypes[4].OneofWrappers = []any{
+	file_millrace_go_client_v1_stream_proto_msgTypes[4].OneofWrappers = []any{
 		(*SubscribeFrame_Open)(nil),
 		(*SubscribeFrame_Credit)(nil),
 		(*SubscribeFrame_Pong)(nil),
 	}
-	file_millrace_v1_stream_proto_msgTypes[7].OneofWrappers = []any{
+	file_millrace_go_client_v1_stream_proto_msgTypes[7].OneofWrappers = []any{
 		(*SubscribeReply_Opened)(nil),
 		(*SubscribeReply_Messages)(nil),
 		(*SubscribeReply_Ping)(nil),
@@ -1140,17 +1140,17 @@ func file_millrace_v1_stream_proto_init() {
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_stream_proto_rawDesc), len(file_millrace_v1_stream_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_stream_proto_rawDesc), len(file_millrace_go_client_v1_stream_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_millrace_v1_stream_proto_goTypes,
-		DependencyIndexes: file_millrace_v1_stream_proto_depIdxs,
-		MessageInfos:      file_millrace_v1_stream_proto_msgTypes,
+		GoTypes:           file_millrace_go_client_v1_stream_proto_goTypes,
+		DependencyIndexes: file_millrace_go_client_v1_stream_proto_depIdxs,
+		MessageInfos:      file_millrace_go_client_v1_stream_proto_msgTypes,
 	}.Build()
-	File_millrace_v1_stream_proto = out.File
-	file_millrace_v1_stream_proto_goTypes = nil
-	file_millrace_v1_stream_proto_depIdxs = nil
+	File_millrace_go_client_v1_stream_proto = out.File
+	file_millrace_go_client_v1_stream_proto_goTypes = nil
+	file_millrace_go_client_v1_stream_proto_depIdxs = nil
 }

@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.6
 // 	protoc        (unknown)
-// source: millrace/v1/topology.proto
+// source: millrace_go_client/v1/topology.proto
 
 package pb
 
@@ -62,11 +62,11 @@ func (x Paused) String() string {
 }
 
 func (Paused) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_topology_proto_enumTypes[0].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[0].Descriptor()
 }
 
 func (Paused) Type() protoreflect.EnumType {
-	return &file_millrace_v1_topology_proto_enumTypes[0]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[0]
 }
 
 func (x Paused) Number() protoreflect.EnumNumber {
@@ -75,7 +75,7 @@ func (x Paused) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Paused.Descriptor instead.
 func (Paused) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{0}
 }
 
 // What becomes of the messages when the resource is removed.
@@ -113,11 +113,11 @@ func (x DeletionPolicy) String() string {
 }
 
 func (DeletionPolicy) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_topology_proto_enumTypes[1].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[1].Descriptor()
 }
 
 func (DeletionPolicy) Type() protoreflect.EnumType {
-	return &file_millrace_v1_topology_proto_enumTypes[1]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[1]
 }
 
 func (x DeletionPolicy) Number() protoreflect.EnumNumber {
@@ -126,7 +126,7 @@ func (x DeletionPolicy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeletionPolicy.Descriptor instead.
 func (DeletionPolicy) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{1}
 }
 
 // Who declared a queue or topic.
@@ -169,11 +169,11 @@ func (x DeclaredBy) String() string {
 }
 
 func (DeclaredBy) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_topology_proto_enumTypes[2].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[2].Descriptor()
 }
 
 func (DeclaredBy) Type() protoreflect.EnumType {
-	return &file_millrace_v1_topology_proto_enumTypes[2]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[2]
 }
 
 func (x DeclaredBy) Number() protoreflect.EnumNumber {
@@ -182,7 +182,7 @@ func (x DeclaredBy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeclaredBy.Descriptor instead.
 func (DeclaredBy) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{2}
 }
 
 // What happens to a publish when the queue is full.
@@ -222,11 +222,11 @@ func (x QueueRules_Overflow) String() string {
 }
 
 func (QueueRules_Overflow) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_topology_proto_enumTypes[3].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[3].Descriptor()
 }
 
 func (QueueRules_Overflow) Type() protoreflect.EnumType {
-	return &file_millrace_v1_topology_proto_enumTypes[3]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[3]
 }
 
 func (x QueueRules_Overflow) Number() protoreflect.EnumNumber {
@@ -235,7 +235,7 @@ func (x QueueRules_Overflow) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use QueueRules_Overflow.Descriptor instead.
 func (QueueRules_Overflow) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{2, 0}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{2, 0}
 }
 
 // Which messages have to wait for each other.
@@ -270,11 +270,11 @@ func (x QueueRules_Ordering) String() string {
 }
 
 func (QueueRules_Ordering) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_topology_proto_enumTypes[4].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[4].Descriptor()
 }
 
 func (QueueRules_Ordering) Type() protoreflect.EnumType {
-	return &file_millrace_v1_topology_proto_enumTypes[4]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[4]
 }
 
 func (x QueueRules_Ordering) Number() protoreflect.EnumNumber {
@@ -283,7 +283,7 @@ func (x QueueRules_Ordering) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use QueueRules_Ordering.Descriptor instead.
 func (QueueRules_Ordering) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{2, 1}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{2, 1}
 }
 
 type Binding_Start int32
@@ -321,11 +321,11 @@ func (x Binding_Start) String() string {
 }
 
 func (Binding_Start) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_topology_proto_enumTypes[5].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[5].Descriptor()
 }
 
 func (Binding_Start) Type() protoreflect.EnumType {
-	return &file_millrace_v1_topology_proto_enumTypes[5]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[5]
 }
 
 func (x Binding_Start) Number() protoreflect.EnumNumber {
@@ -334,7 +334,7 @@ func (x Binding_Start) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Binding_Start.Descriptor instead.
 func (Binding_Start) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{4, 0}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{4, 0}
 }
 
 type Binding_Match int32
@@ -370,11 +370,11 @@ func (x Binding_Match) String() string {
 }
 
 func (Binding_Match) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_v1_topology_proto_enumTypes[6].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[6].Descriptor()
 }
 
 func (Binding_Match) Type() protoreflect.EnumType {
-	return &file_millrace_v1_topology_proto_enumTypes[6]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[6]
 }
 
 func (x Binding_Match) Number() protoreflect.EnumNumber {
@@ -383,7 +383,7 @@ func (x Binding_Match) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Binding_Match.Descriptor instead.
 func (Binding_Match) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{4, 1}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{4, 1}
 }
 
 type QueueSpec struct {
@@ -392,7 +392,7 @@ type QueueSpec struct {
 	Delivery       *QueueSpec_Delivery    `protobuf:"bytes,2,opt,name=delivery,proto3" json:"delivery,omitempty"`
 	Limits         *QueueLimits           `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
 	DeadLetter     *QueueSpec_DeadLetter  `protobuf:"bytes,4,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
-	DeletionPolicy DeletionPolicy         `protobuf:"varint,5,opt,name=deletion_policy,json=deletionPolicy,proto3,enum=millrace.v1.DeletionPolicy" json:"deletion_policy,omitempty"`
+	DeletionPolicy DeletionPolicy         `protobuf:"varint,5,opt,name=deletion_policy,json=deletionPolicy,proto3,enum=millrace_go_client.v1.DeletionPolicy" json:"deletion_policy,omitempty"`
 	// How long dedup ids are known; unset: 2 minutes. At most 500000 are, in a queue or
 	// partition: 4166 a second for 2 minutes, 0.8 a second for 168 hours; then messages with new ids
 	// are refused.
@@ -402,7 +402,7 @@ type QueueSpec struct {
 	Replication *uint32 `protobuf:"varint,7,opt,name=replication,proto3,oneof" json:"replication,omitempty"`
 	// What an acknowledgement guarantees unless a request asks for something else: `MAJORITY_SYNCED`,
 	// also when unset, or `REPLICATED`.
-	Durability Durability `protobuf:"varint,8,opt,name=durability,proto3,enum=millrace.v1.Durability" json:"durability,omitempty"`
+	Durability Durability `protobuf:"varint,8,opt,name=durability,proto3,enum=millrace_go_client.v1.Durability" json:"durability,omitempty"`
 	// With ORPHAN: how long the messages are kept without the resource; unset: until it returns.
 	OrphanTtl *durationpb.Duration `protobuf:"bytes,9,opt,name=orphan_ttl,json=orphanTtl,proto3" json:"orphan_ttl,omitempty"`
 	// What makes the queue more than a plain one; unset: nothing does. Needs feature level 3: brokers of
@@ -419,7 +419,7 @@ type QueueSpec struct {
 
 func (x *QueueSpec) Reset() {
 	*x = QueueSpec{}
-	mi := &file_millrace_v1_topology_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -431,7 +431,7 @@ func (x *QueueSpec) String() string {
 func (*QueueSpec) ProtoMessage() {}
 
 func (x *QueueSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_topology_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -444,7 +444,7 @@ func (x *QueueSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSpec.ProtoReflect.Descriptor instead.
 func (*QueueSpec) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *QueueSpec) GetBindings() []*Binding {
@@ -542,7 +542,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_millrace_v1_topology_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -554,7 +554,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_topology_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -567,7 +567,7 @@ func (x *Label) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Label.ProtoReflect.Descriptor instead.
 func (*Label) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Label) GetName() string {
@@ -587,19 +587,19 @@ func (x *Label) GetValue() string {
 type QueueRules struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// What is stopped until the declaration changes.
-	Paused Paused `protobuf:"varint,1,opt,name=paused,proto3,enum=millrace.v1.Paused" json:"paused,omitempty"`
+	Paused Paused `protobuf:"varint,1,opt,name=paused,proto3,enum=millrace_go_client.v1.Paused" json:"paused,omitempty"`
 	// Each message waits this long before its first delivery.
 	Delay *durationpb.Duration `protobuf:"bytes,2,opt,name=delay,proto3" json:"delay,omitempty"`
 	// A message that has not been accepted ends after this time; unset: never by itself.
 	Ttl *durationpb.Duration `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// Messages whose time is over become dead letters; otherwise they are dropped.
 	BuryExpired bool                `protobuf:"varint,4,opt,name=bury_expired,json=buryExpired,proto3" json:"bury_expired,omitempty"`
-	Overflow    QueueRules_Overflow `protobuf:"varint,5,opt,name=overflow,proto3,enum=millrace.v1.QueueRules_Overflow" json:"overflow,omitempty"`
+	Overflow    QueueRules_Overflow `protobuf:"varint,5,opt,name=overflow,proto3,enum=millrace_go_client.v1.QueueRules_Overflow" json:"overflow,omitempty"`
 	// Percentage of deliveries for which the oldest message is chosen, whatever its priority. 0 to 50.
 	OldestPercent uint32 `protobuf:"varint,6,opt,name=oldest_percent,json=oldestPercent,proto3" json:"oldest_percent,omitempty"`
 	// Only one consumer at a time gets messages.
 	SingleConsumer bool                `protobuf:"varint,7,opt,name=single_consumer,json=singleConsumer,proto3" json:"single_consumer,omitempty"`
-	Ordering       QueueRules_Ordering `protobuf:"varint,8,opt,name=ordering,proto3,enum=millrace.v1.QueueRules_Ordering" json:"ordering,omitempty"`
+	Ordering       QueueRules_Ordering `protobuf:"varint,8,opt,name=ordering,proto3,enum=millrace_go_client.v1.QueueRules_Ordering" json:"ordering,omitempty"`
 	// Only with `KEY`: a message that has failed as often as the queue allows, or that was rejected,
 	// stays in the queue and holds back its key until it is retried or cancelled. Otherwise it becomes
 	// a dead letter, and its key goes on.
@@ -610,7 +610,7 @@ type QueueRules struct {
 
 func (x *QueueRules) Reset() {
 	*x = QueueRules{}
-	mi := &file_millrace_v1_topology_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -622,7 +622,7 @@ func (x *QueueRules) String() string {
 func (*QueueRules) ProtoMessage() {}
 
 func (x *QueueRules) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_topology_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -635,7 +635,7 @@ func (x *QueueRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRules.ProtoReflect.Descriptor instead.
 func (*QueueRules) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *QueueRules) GetPaused() Paused {
@@ -713,7 +713,7 @@ type QueueLimits struct {
 
 func (x *QueueLimits) Reset() {
 	*x = QueueLimits{}
-	mi := &file_millrace_v1_topology_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -725,7 +725,7 @@ func (x *QueueLimits) String() string {
 func (*QueueLimits) ProtoMessage() {}
 
 func (x *QueueLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_topology_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -738,7 +738,7 @@ func (x *QueueLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueLimits.ProtoReflect.Descriptor instead.
 func (*QueueLimits) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *QueueLimits) GetMaxMessages() uint64 {
@@ -769,10 +769,10 @@ type Binding struct {
 	// Subject pattern: `*` one word, `#` any number of words, also none.
 	Pattern string         `protobuf:"bytes,2,opt,name=pattern,proto3" json:"pattern,omitempty"`
 	Headers []*HeaderMatch `protobuf:"bytes,3,rep,name=headers,proto3" json:"headers,omitempty"`
-	Match   Binding_Match  `protobuf:"varint,4,opt,name=match,proto3,enum=millrace.v1.Binding_Match" json:"match,omitempty"`
+	Match   Binding_Match  `protobuf:"varint,4,opt,name=match,proto3,enum=millrace_go_client.v1.Binding_Match" json:"match,omitempty"`
 	// Where a new binding starts. A binding that is declared again goes on where it is. Needs feature
 	// level 3: brokers of version 0.1.0 ignore it.
-	Start Binding_Start `protobuf:"varint,5,opt,name=start,proto3,enum=millrace.v1.Binding_Start" json:"start,omitempty"`
+	Start Binding_Start `protobuf:"varint,5,opt,name=start,proto3,enum=millrace_go_client.v1.Binding_Start" json:"start,omitempty"`
 	// With `START_AT`: the binding starts with the first message that was stored at this time or later.
 	StartAt       *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=start_at,json=startAt,proto3" json:"start_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -781,7 +781,7 @@ type Binding struct {
 
 func (x *Binding) Reset() {
 	*x = Binding{}
-	mi := &file_millrace_v1_topology_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -793,7 +793,7 @@ func (x *Binding) String() string {
 func (*Binding) ProtoMessage() {}
 
 func (x *Binding) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_topology_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -806,7 +806,7 @@ func (x *Binding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Binding.ProtoReflect.Descriptor instead.
 func (*Binding) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Binding) GetTopic() string {
@@ -862,7 +862,7 @@ type HeaderMatch struct {
 
 func (x *HeaderMatch) Reset() {
 	*x = HeaderMatch{}
-	mi := &file_millrace_v1_topology_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -874,7 +874,7 @@ func (x *HeaderMatch) String() string {
 func (*HeaderMatch) ProtoMessage() {}
 
 func (x *HeaderMatch) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_topology_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -887,7 +887,7 @@ func (x *HeaderMatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeaderMatch.ProtoReflect.Descriptor instead.
 func (*HeaderMatch) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *HeaderMatch) GetName() string {
@@ -909,7 +909,7 @@ type TopicSpec struct {
 	Partitions      uint32                 `protobuf:"varint,1,opt,name=partitions,proto3" json:"partitions,omitempty"`
 	Retention       *TopicSpec_Retention   `protobuf:"bytes,2,opt,name=retention,proto3" json:"retention,omitempty"`
 	MaxMessageBytes uint64                 `protobuf:"varint,3,opt,name=max_message_bytes,json=maxMessageBytes,proto3" json:"max_message_bytes,omitempty"`
-	DeletionPolicy  DeletionPolicy         `protobuf:"varint,4,opt,name=deletion_policy,json=deletionPolicy,proto3,enum=millrace.v1.DeletionPolicy" json:"deletion_policy,omitempty"`
+	DeletionPolicy  DeletionPolicy         `protobuf:"varint,4,opt,name=deletion_policy,json=deletionPolicy,proto3,enum=millrace_go_client.v1.DeletionPolicy" json:"deletion_policy,omitempty"`
 	// How long dedup ids are known; unset: 2 minutes. At most 500000 are, in a queue or
 	// partition: 4166 a second for 2 minutes, 0.8 a second for 168 hours; then messages with new ids
 	// are refused.
@@ -918,7 +918,7 @@ type TopicSpec struct {
 	// What counts is what it was when the topic was first declared.
 	Replication *uint32 `protobuf:"varint,6,opt,name=replication,proto3,oneof" json:"replication,omitempty"`
 	// As of a queue, and under the same number: who only wants to know this reads nothing else.
-	Durability Durability `protobuf:"varint,8,opt,name=durability,proto3,enum=millrace.v1.Durability" json:"durability,omitempty"`
+	Durability Durability `protobuf:"varint,8,opt,name=durability,proto3,enum=millrace_go_client.v1.Durability" json:"durability,omitempty"`
 	// As of a queue.
 	OrphanTtl     *durationpb.Duration `protobuf:"bytes,9,opt,name=orphan_ttl,json=orphanTtl,proto3" json:"orphan_ttl,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -927,7 +927,7 @@ type TopicSpec struct {
 
 func (x *TopicSpec) Reset() {
 	*x = TopicSpec{}
-	mi := &file_millrace_v1_topology_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -939,7 +939,7 @@ func (x *TopicSpec) String() string {
 func (*TopicSpec) ProtoMessage() {}
 
 func (x *TopicSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_topology_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -952,7 +952,7 @@ func (x *TopicSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicSpec.ProtoReflect.Descriptor instead.
 func (*TopicSpec) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *TopicSpec) GetPartitions() uint32 {
@@ -1030,7 +1030,7 @@ type TopologyObject struct {
 
 func (x *TopologyObject) Reset() {
 	*x = TopologyObject{}
-	mi := &file_millrace_v1_topology_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1042,7 @@ func (x *TopologyObject) String() string {
 func (*TopologyObject) ProtoMessage() {}
 
 func (x *TopologyObject) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_topology_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1055,7 @@ func (x *TopologyObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopologyObject.ProtoReflect.Descriptor instead.
 func (*TopologyObject) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TopologyObject) GetAddress() string {
@@ -1133,7 +1133,7 @@ type QueueSpec_Delivery struct {
 
 func (x *QueueSpec_Delivery) Reset() {
 	*x = QueueSpec_Delivery{}
-	mi := &file_millrace_v1_topology_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1145,7 +1145,7 @@ func (x *QueueSpec_Delivery) String() string {
 func (*QueueSpec_Delivery) ProtoMessage() {}
 
 func (x *QueueSpec_Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_topology_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1158,7 +1158,7 @@ func (x *QueueSpec_Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSpec_Delivery.ProtoReflect.Descriptor instead.
 func (*QueueSpec_Delivery) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{0, 0}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{0, 0}
 }
 
 func (x *QueueSpec_Delivery) GetAckDeadline() *durationpb.Duration {
@@ -1201,7 +1201,7 @@ type QueueSpec_Backoff struct {
 
 func (x *QueueSpec_Backoff) Reset() {
 	*x = QueueSpec_Backoff{}
-	mi := &file_millrace_v1_topology_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1213,7 +1213,7 @@ func (x *QueueSpec_Backoff) String() string {
 func (*QueueSpec_Backoff) ProtoMessage() {}
 
 func (x *QueueSpec_Backoff) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_topology_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1226,7 +1226,7 @@ func (x *QueueSpec_Backoff) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSpec_Backoff.ProtoReflect.Descriptor instead.
 func (*QueueSpec_Backoff) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{0, 1}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{0, 1}
 }
 
 func (x *QueueSpec_Backoff) GetInitial() *durationpb.Duration {
@@ -1262,7 +1262,7 @@ type QueueSpec_DeadLetter struct {
 
 func (x *QueueSpec_DeadLetter) Reset() {
 	*x = QueueSpec_DeadLetter{}
-	mi := &file_millrace_v1_topology_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1274,7 +1274,7 @@ func (x *QueueSpec_DeadLetter) String() string {
 func (*QueueSpec_DeadLetter) ProtoMessage() {}
 
 func (x *QueueSpec_DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_topology_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1287,7 +1287,7 @@ func (x *QueueSpec_DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSpec_DeadLetter.ProtoReflect.Descriptor instead.
 func (*QueueSpec_DeadLetter) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{0, 2}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{0, 2}
 }
 
 func (x *QueueSpec_DeadLetter) GetQueue() string {
@@ -1316,7 +1316,7 @@ type TopicSpec_Retention struct {
 
 func (x *TopicSpec_Retention) Reset() {
 	*x = TopicSpec_Retention{}
-	mi := &file_millrace_v1_topology_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1328,7 +1328,7 @@ func (x *TopicSpec_Retention) String() string {
 func (*TopicSpec_Retention) ProtoMessage() {}
 
 func (x *TopicSpec_Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_v1_topology_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1341,7 +1341,7 @@ func (x *TopicSpec_Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicSpec_Retention.ProtoReflect.Descriptor instead.
 func (*TopicSpec_Retention) Descriptor() ([]byte, []int) {
-	return file_millrace_v1_topology_proto_rawDescGZIP(), []int{6, 0}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{6, 0}
 }
 
 func (x *TopicSpec_Retention) GetAge() *durationpb.Duration {
@@ -1365,55 +1365,55 @@ func (x *TopicSpec_Retention) GetMessages() uint64 {
 	return 0
 }
 
-var File_millrace_v1_topology_proto protoreflect.FileDescriptor
+var File_millrace_go_client_v1_topology_proto protoreflect.FileDescriptor
 
-const file_millrace_v1_topology_proto_rawDesc = "" +
+const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\n" +
-	"\x1amillrace/v1/topology.proto\x12\vmillrace.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17millrace/v1/error.proto\"\xee\b\n" +
-	"\tQueueSpec\x120\n" +
-	"\bbindings\x18\x01 \x03(\v2\x14.millrace.v1.BindingR\bbindings\x12;\n" +
-	"\bdelivery\x18\x02 \x01(\v2\x1f.millrace.v1.QueueSpec.DeliveryR\bdelivery\x120\n" +
-	"\x06limits\x18\x03 \x01(\v2\x18.millrace.v1.QueueLimitsR\x06limits\x12B\n" +
-	"\vdead_letter\x18\x04 \x01(\v2!.millrace.v1.QueueSpec.DeadLetterR\n" +
-	"deadLetter\x12D\n" +
-	"\x0fdeletion_policy\x18\x05 \x01(\x0e2\x1b.millrace.v1.DeletionPolicyR\x0edeletionPolicy\x12<\n" +
+	"$millrace_go_client/v1/topology.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!millrace_go_client/v1/error.proto\"\xd2\t\n" +
+	"\tQueueSpec\x12:\n" +
+	"\bbindings\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.BindingR\bbindings\x12E\n" +
+	"\bdelivery\x18\x02 \x01(\v2).millrace_go_client.v1.QueueSpec.DeliveryR\bdelivery\x12:\n" +
+	"\x06limits\x18\x03 \x01(\v2\".millrace_go_client.v1.QueueLimitsR\x06limits\x12L\n" +
+	"\vdead_letter\x18\x04 \x01(\v2+.millrace_go_client.v1.QueueSpec.DeadLetterR\n" +
+	"deadLetter\x12N\n" +
+	"\x0fdeletion_policy\x18\x05 \x01(\x0e2%.millrace_go_client.v1.DeletionPolicyR\x0edeletionPolicy\x12<\n" +
 	"\fdedup_window\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\vdedupWindow\x12%\n" +
-	"\vreplication\x18\a \x01(\rH\x00R\vreplication\x88\x01\x01\x127\n" +
+	"\vreplication\x18\a \x01(\rH\x00R\vreplication\x88\x01\x01\x12A\n" +
 	"\n" +
-	"durability\x18\b \x01(\x0e2\x17.millrace.v1.DurabilityR\n" +
+	"durability\x18\b \x01(\x0e2!.millrace_go_client.v1.DurabilityR\n" +
 	"durability\x128\n" +
 	"\n" +
-	"orphan_ttl\x18\t \x01(\v2\x19.google.protobuf.DurationR\torphanTtl\x12-\n" +
-	"\x05rules\x18\f \x01(\v2\x17.millrace.v1.QueueRulesR\x05rules\x12<\n" +
-	"\freceive_wait\x18\r \x01(\v2\x19.google.protobuf.DurationR\vreceiveWait\x12*\n" +
-	"\x06labels\x18\x0e \x03(\v2\x12.millrace.v1.LabelR\x06labels\x1a\xcd\x01\n" +
+	"orphan_ttl\x18\t \x01(\v2\x19.google.protobuf.DurationR\torphanTtl\x127\n" +
+	"\x05rules\x18\f \x01(\v2!.millrace_go_client.v1.QueueRulesR\x05rules\x12<\n" +
+	"\freceive_wait\x18\r \x01(\v2\x19.google.protobuf.DurationR\vreceiveWait\x124\n" +
+	"\x06labels\x18\x0e \x03(\v2\x1c.millrace_go_client.v1.LabelR\x06labels\x1a\xd7\x01\n" +
 	"\bDelivery\x12<\n" +
 	"\fack_deadline\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\vackDeadline\x12\"\n" +
 	"\rmax_in_flight\x18\x02 \x01(\rR\vmaxInFlight\x12%\n" +
-	"\x0emax_deliveries\x18\x03 \x01(\rR\rmaxDeliveries\x128\n" +
-	"\abackoff\x18\x04 \x01(\v2\x1e.millrace.v1.QueueSpec.BackoffR\abackoff\x1a\x8e\x01\n" +
+	"\x0emax_deliveries\x18\x03 \x01(\rR\rmaxDeliveries\x12B\n" +
+	"\abackoff\x18\x04 \x01(\v2(.millrace_go_client.v1.QueueSpec.BackoffR\abackoff\x1a\x8e\x01\n" +
 	"\aBackoff\x123\n" +
 	"\ainitial\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\ainitial\x12+\n" +
 	"\x03max\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03max\x12!\n" +
-	"\ffactor_milli\x18\x03 \x01(\rR\vfactorMilli\x1aT\n" +
+	"\ffactor_milli\x18\x03 \x01(\rR\vfactorMilli\x1a^\n" +
 	"\n" +
 	"DeadLetter\x12\x14\n" +
-	"\x05queue\x18\x01 \x01(\tR\x05queue\x120\n" +
-	"\x06limits\x18\x02 \x01(\v2\x18.millrace.v1.QueueLimitsR\x06limitsB\x0e\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x12:\n" +
+	"\x06limits\x18\x02 \x01(\v2\".millrace_go_client.v1.QueueLimitsR\x06limitsB\x0e\n" +
 	"\f_replication\"1\n" +
 	"\x05Label\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value\"\x80\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\x9e\x04\n" +
 	"\n" +
-	"QueueRules\x12+\n" +
-	"\x06paused\x18\x01 \x01(\x0e2\x13.millrace.v1.PausedR\x06paused\x12/\n" +
+	"QueueRules\x125\n" +
+	"\x06paused\x18\x01 \x01(\x0e2\x1d.millrace_go_client.v1.PausedR\x06paused\x12/\n" +
 	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12+\n" +
 	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12!\n" +
-	"\fbury_expired\x18\x04 \x01(\bR\vburyExpired\x12<\n" +
-	"\boverflow\x18\x05 \x01(\x0e2 .millrace.v1.QueueRules.OverflowR\boverflow\x12%\n" +
+	"\fbury_expired\x18\x04 \x01(\bR\vburyExpired\x12F\n" +
+	"\boverflow\x18\x05 \x01(\x0e2*.millrace_go_client.v1.QueueRules.OverflowR\boverflow\x12%\n" +
 	"\x0eoldest_percent\x18\x06 \x01(\rR\roldestPercent\x12'\n" +
-	"\x0fsingle_consumer\x18\a \x01(\bR\x0esingleConsumer\x12<\n" +
-	"\bordering\x18\b \x01(\x0e2 .millrace.v1.QueueRules.OrderingR\bordering\x12\x1f\n" +
+	"\x0fsingle_consumer\x18\a \x01(\bR\x0esingleConsumer\x12F\n" +
+	"\bordering\x18\b \x01(\x0e2*.millrace_go_client.v1.QueueRules.OrderingR\bordering\x12\x1f\n" +
 	"\vpark_failed\x18\t \x01(\bR\n" +
 	"parkFailed\"8\n" +
 	"\bOverflow\x12\n" +
@@ -1427,13 +1427,13 @@ const file_millrace_v1_topology_proto_rawDesc = "" +
 	"\vQueueLimits\x12!\n" +
 	"\fmax_messages\x18\x01 \x01(\x04R\vmaxMessages\x12\x1b\n" +
 	"\tmax_bytes\x18\x02 \x01(\x04R\bmaxBytes\x12*\n" +
-	"\x11max_message_bytes\x18\x03 \x01(\x04R\x0fmaxMessageBytes\"\xf4\x02\n" +
+	"\x11max_message_bytes\x18\x03 \x01(\x04R\x0fmaxMessageBytes\"\x92\x03\n" +
 	"\aBinding\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
-	"\apattern\x18\x02 \x01(\tR\apattern\x122\n" +
-	"\aheaders\x18\x03 \x03(\v2\x18.millrace.v1.HeaderMatchR\aheaders\x120\n" +
-	"\x05match\x18\x04 \x01(\x0e2\x1a.millrace.v1.Binding.MatchR\x05match\x120\n" +
-	"\x05start\x18\x05 \x01(\x0e2\x1a.millrace.v1.Binding.StartR\x05start\x125\n" +
+	"\apattern\x18\x02 \x01(\tR\apattern\x12<\n" +
+	"\aheaders\x18\x03 \x03(\v2\".millrace_go_client.v1.HeaderMatchR\aheaders\x12:\n" +
+	"\x05match\x18\x04 \x01(\x0e2$.millrace_go_client.v1.Binding.MatchR\x05match\x12:\n" +
+	"\x05start\x18\x05 \x01(\x0e2$.millrace_go_client.v1.Binding.StartR\x05start\x125\n" +
 	"\bstart_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\astartAt\"8\n" +
 	"\x05Start\x12\x12\n" +
 	"\x0eSTART_EARLIEST\x10\x00\x12\r\n" +
@@ -1446,18 +1446,18 @@ const file_millrace_v1_topology_proto_rawDesc = "" +
 	"\vHeaderMatch\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\tH\x00R\x05value\x88\x01\x01B\b\n" +
-	"\x06_value\"\xb1\x04\n" +
+	"\x06_value\"\xcf\x04\n" +
 	"\tTopicSpec\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x01 \x01(\rR\n" +
-	"partitions\x12>\n" +
-	"\tretention\x18\x02 \x01(\v2 .millrace.v1.TopicSpec.RetentionR\tretention\x12*\n" +
-	"\x11max_message_bytes\x18\x03 \x01(\x04R\x0fmaxMessageBytes\x12D\n" +
-	"\x0fdeletion_policy\x18\x04 \x01(\x0e2\x1b.millrace.v1.DeletionPolicyR\x0edeletionPolicy\x12<\n" +
+	"partitions\x12H\n" +
+	"\tretention\x18\x02 \x01(\v2*.millrace_go_client.v1.TopicSpec.RetentionR\tretention\x12*\n" +
+	"\x11max_message_bytes\x18\x03 \x01(\x04R\x0fmaxMessageBytes\x12N\n" +
+	"\x0fdeletion_policy\x18\x04 \x01(\x0e2%.millrace_go_client.v1.DeletionPolicyR\x0edeletionPolicy\x12<\n" +
 	"\fdedup_window\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vdedupWindow\x12%\n" +
-	"\vreplication\x18\x06 \x01(\rH\x00R\vreplication\x88\x01\x01\x127\n" +
+	"\vreplication\x18\x06 \x01(\rH\x00R\vreplication\x88\x01\x01\x12A\n" +
 	"\n" +
-	"durability\x18\b \x01(\x0e2\x17.millrace.v1.DurabilityR\n" +
+	"durability\x18\b \x01(\x0e2!.millrace_go_client.v1.DurabilityR\n" +
 	"durability\x128\n" +
 	"\n" +
 	"orphan_ttl\x18\t \x01(\v2\x19.google.protobuf.DurationR\torphanTtl\x1aj\n" +
@@ -1465,15 +1465,15 @@ const file_millrace_v1_topology_proto_rawDesc = "" +
 	"\x03age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x1a\n" +
 	"\bmessages\x18\x03 \x01(\x04R\bmessagesB\x0e\n" +
-	"\f_replication\"\xc4\x01\n" +
+	"\f_replication\"\xd8\x01\n" +
 	"\x0eTopologyObject\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\tR\x03uid\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x03 \x01(\x03R\n" +
-	"generation\x12.\n" +
-	"\x05queue\x18\x04 \x01(\v2\x16.millrace.v1.QueueSpecH\x00R\x05queue\x12.\n" +
-	"\x05topic\x18\x05 \x01(\v2\x16.millrace.v1.TopicSpecH\x00R\x05topicB\x06\n" +
+	"generation\x128\n" +
+	"\x05queue\x18\x04 \x01(\v2 .millrace_go_client.v1.QueueSpecH\x00R\x05queue\x128\n" +
+	"\x05topic\x18\x05 \x01(\v2 .millrace_go_client.v1.TopicSpecH\x00R\x05topicB\x06\n" +
 	"\x04spec*_\n" +
 	"\x06Paused\x12\x12\n" +
 	"\x0eNOTHING_PAUSED\x10\x00\x12\x15\n" +
@@ -1494,77 +1494,77 @@ const file_millrace_v1_topology_proto_rawDesc = "" +
 	"\x12DECLARED_BY_CLIENT\x10\x03B\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
-	file_millrace_v1_topology_proto_rawDescOnce sync.Once
-	file_millrace_v1_topology_proto_rawDescData []byte
+	file_millrace_go_client_v1_topology_proto_rawDescOnce sync.Once
+	file_millrace_go_client_v1_topology_proto_rawDescData []byte
 )
 
-func file_millrace_v1_topology_proto_rawDescGZIP() []byte {
-	file_millrace_v1_topology_proto_rawDescOnce.Do(func() {
-		file_millrace_v1_topology_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_v1_topology_proto_rawDesc), len(file_millrace_v1_topology_proto_rawDesc)))
+func file_millrace_go_client_v1_topology_proto_rawDescGZIP() []byte {
+	file_millrace_go_client_v1_topology_proto_rawDescOnce.Do(func() {
+		file_millrace_go_client_v1_topology_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_topology_proto_rawDesc), len(file_millrace_go_client_v1_topology_proto_rawDesc)))
 	})
-	return file_millrace_v1_topology_proto_rawDescData
+	return file_millrace_go_client_v1_topology_proto_rawDescData
 }
 
-var file_millrace_v1_topology_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_millrace_v1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
-var file_millrace_v1_topology_proto_goTypes = []any{
-	(Paused)(0),                   // 0: millrace.v1.Paused
-	(DeletionPolicy)(0),           // 1: millrace.v1.DeletionPolicy
-	(DeclaredBy)(0),               // 2: millrace.v1.DeclaredBy
-	(QueueRules_Overflow)(0),      // 3: millrace.v1.QueueRules.Overflow
-	(QueueRules_Ordering)(0),      // 4: millrace.v1.QueueRules.Ordering
-	(Binding_Start)(0),            // 5: millrace.v1.Binding.Start
-	(Binding_Match)(0),            // 6: millrace.v1.Binding.Match
-	(*QueueSpec)(nil),             // 7: millrace.v1.QueueSpec
-	(*Label)(nil),                 // 8: millrace.v1.Label
-	(*QueueRules)(nil),            // 9: millrace.v1.QueueRules
-	(*QueueLimits)(nil),           // 10: millrace.v1.QueueLimits
-	(*Binding)(nil),               // 11: millrace.v1.Binding
-	(*HeaderMatch)(nil),           // 12: millrace.v1.HeaderMatch
-	(*TopicSpec)(nil),             // 13: millrace.v1.TopicSpec
-	(*TopologyObject)(nil),        // 14: millrace.v1.TopologyObject
-	(*QueueSpec_Delivery)(nil),    // 15: millrace.v1.QueueSpec.Delivery
-	(*QueueSpec_Backoff)(nil),     // 16: millrace.v1.QueueSpec.Backoff
-	(*QueueSpec_DeadLetter)(nil),  // 17: millrace.v1.QueueSpec.DeadLetter
-	(*TopicSpec_Retention)(nil),   // 18: millrace.v1.TopicSpec.Retention
+var file_millrace_go_client_v1_topology_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
+var file_millrace_go_client_v1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_millrace_go_client_v1_topology_proto_goTypes = []any{
+	(Paused)(0),                   // 0: millrace_go_client.v1.Paused
+	(DeletionPolicy)(0),           // 1: millrace_go_client.v1.DeletionPolicy
+	(DeclaredBy)(0),               // 2: millrace_go_client.v1.DeclaredBy
+	(QueueRules_Overflow)(0),      // 3: millrace_go_client.v1.QueueRules.Overflow
+	(QueueRules_Ordering)(0),      // 4: millrace_go_client.v1.QueueRules.Ordering
+	(Binding_Start)(0),            // 5: millrace_go_client.v1.Binding.Start
+	(Binding_Match)(0),            // 6: millrace_go_client.v1.Binding.Match
+	(*QueueSpec)(nil),             // 7: millrace_go_client.v1.QueueSpec
+	(*Label)(nil),                 // 8: millrace_go_client.v1.Label
+	(*QueueRules)(nil),            // 9: millrace_go_client.v1.QueueRules
+	(*QueueLimits)(nil),           // 10: millrace_go_client.v1.QueueLimits
+	(*Binding)(nil),               // 11: millrace_go_client.v1.Binding
+	(*HeaderMatch)(nil),           // 12: millrace_go_client.v1.HeaderMatch
+	(*TopicSpec)(nil),             // 13: millrace_go_client.v1.TopicSpec
+	(*TopologyObject)(nil),        // 14: millrace_go_client.v1.TopologyObject
+	(*QueueSpec_Delivery)(nil),    // 15: millrace_go_client.v1.QueueSpec.Delivery
+	(*QueueSpec_Backoff)(nil),     // 16: millrace_go_client.v1.QueueSpec.Backoff
+	(*QueueSpec_DeadLetter)(nil),  // 17: millrace_go_client.v1.QueueSpec.DeadLetter
+	(*TopicSpec_Retention)(nil),   // 18: millrace_go_client.v1.TopicSpec.Retention
 	(*durationpb.Duration)(nil),   // 19: google.protobuf.Duration
-	(Durability)(0),               // 20: millrace.v1.Durability
+	(Durability)(0),               // 20: millrace_go_client.v1.Durability
 	(*timestamppb.Timestamp)(nil), // 21: google.protobuf.Timestamp
 }
-var file_millrace_v1_topology_proto_depIdxs = []int32{
-	11, // 0: millrace.v1.QueueSpec.bindings:type_name -> millrace.v1.Binding
-	15, // 1: millrace.v1.QueueSpec.delivery:type_name -> millrace.v1.QueueSpec.Delivery
-	10, // 2: millrace.v1.QueueSpec.limits:type_name -> millrace.v1.QueueLimits
-	17, // 3: millrace.v1.QueueSpec.dead_letter:type_name -> millrace.v1.QueueSpec.DeadLetter
-	1,  // 4: millrace.v1.QueueSpec.deletion_policy:type_name -> millrace.v1.DeletionPolicy
-	19, // 5: millrace.v1.QueueSpec.dedup_window:type_name -> google.protobuf.Duration
-	20, // 6: millrace.v1.QueueSpec.durability:type_name -> millrace.v1.Durability
-	19, // 7: millrace.v1.QueueSpec.orphan_ttl:type_name -> google.protobuf.Duration
-	9,  // 8: millrace.v1.QueueSpec.rules:type_name -> millrace.v1.QueueRules
-	19, // 9: millrace.v1.QueueSpec.receive_wait:type_name -> google.protobuf.Duration
-	8,  // 10: millrace.v1.QueueSpec.labels:type_name -> millrace.v1.Label
-	0,  // 11: millrace.v1.QueueRules.paused:type_name -> millrace.v1.Paused
-	19, // 12: millrace.v1.QueueRules.delay:type_name -> google.protobuf.Duration
-	19, // 13: millrace.v1.QueueRules.ttl:type_name -> google.protobuf.Duration
-	3,  // 14: millrace.v1.QueueRules.overflow:type_name -> millrace.v1.QueueRules.Overflow
-	4,  // 15: millrace.v1.QueueRules.ordering:type_name -> millrace.v1.QueueRules.Ordering
-	12, // 16: millrace.v1.Binding.headers:type_name -> millrace.v1.HeaderMatch
-	6,  // 17: millrace.v1.Binding.match:type_name -> millrace.v1.Binding.Match
-	5,  // 18: millrace.v1.Binding.start:type_name -> millrace.v1.Binding.Start
-	21, // 19: millrace.v1.Binding.start_at:type_name -> google.protobuf.Timestamp
-	18, // 20: millrace.v1.TopicSpec.retention:type_name -> millrace.v1.TopicSpec.Retention
-	1,  // 21: millrace.v1.TopicSpec.deletion_policy:type_name -> millrace.v1.DeletionPolicy
-	19, // 22: millrace.v1.TopicSpec.dedup_window:type_name -> google.protobuf.Duration
-	20, // 23: millrace.v1.TopicSpec.durability:type_name -> millrace.v1.Durability
-	19, // 24: millrace.v1.TopicSpec.orphan_ttl:type_name -> google.protobuf.Duration
-	7,  // 25: millrace.v1.TopologyObject.queue:type_name -> millrace.v1.QueueSpec
-	13, // 26: millrace.v1.TopologyObject.topic:type_name -> millrace.v1.TopicSpec
-	19, // 27: millrace.v1.QueueSpec.Delivery.ack_deadline:type_name -> google.protobuf.Duration
-	16, // 28: millrace.v1.QueueSpec.Delivery.backoff:type_name -> millrace.v1.QueueSpec.Backoff
-	19, // 29: millrace.v1.QueueSpec.Backoff.initial:type_name -> google.protobuf.Duration
-	19, // 30: millrace.v1.QueueSpec.Backoff.max:type_name -> google.protobuf.Duration
-	10, // 31: millrace.v1.QueueSpec.DeadLetter.limits:type_name -> millrace.v1.QueueLimits
-	19, // 32: millrace.v1.TopicSpec.Retention.age:type_name -> google.protobuf.Duration
+var file_millrace_go_client_v1_topology_proto_depIdxs = []int32{
+	11, // 0: millrace_go_client.v1.QueueSpec.bindings:type_name -> millrace_go_client.v1.Binding
+	15, // 1: millrace_go_client.v1.QueueSpec.delivery:type_name -> millrace_go_client.v1.QueueSpec.Delivery
+	10, // 2: millrace_go_client.v1.QueueSpec.limits:type_name -> millrace_go_client.v1.QueueLimits
+	17, // 3: millrace_go_client.v1.QueueSpec.dead_letter:type_name -> millrace_go_client.v1.QueueSpec.DeadLetter
+	1,  // 4: millrace_go_client.v1.QueueSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
+	19, // 5: millrace_go_client.v1.QueueSpec.dedup_window:type_name -> google.protobuf.Duration
+	20, // 6: millrace_go_client.v1.QueueSpec.durability:type_name -> millrace_go_client.v1.Durability
+	19, // 7: millrace_go_client.v1.QueueSpec.orphan_ttl:type_name -> google.protobuf.Duration
+	9,  // 8: millrace_go_client.v1.QueueSpec.rules:type_name -> millrace_go_client.v1.QueueRules
+	19, // 9: millrace_go_client.v1.QueueSpec.receive_wait:type_name -> google.protobuf.Duration
+	8,  // 10: millrace_go_client.v1.QueueSpec.labels:type_name -> millrace_go_client.v1.Label
+	0,  // 11: millrace_go_client.v1.QueueRules.paused:type_name -> millrace_go_client.v1.Paused
+	19, // 12: millrace_go_client.v1.QueueRules.delay:type_name -> google.protobuf.Duration
+	19, // 13: millrace_go_client.v1.QueueRules.ttl:type_name -> google.protobuf.Duration
+	3,  // 14: millrace_go_client.v1.QueueRules.overflow:type_name -> millrace_go_client.v1.QueueRules.Overflow
+	4,  // 15: millrace_go_client.v1.QueueRules.ordering:type_name -> millrace_go_client.v1.QueueRules.Ordering
+	12, // 16: millrace_go_client.v1.Binding.headers:type_name -> millrace_go_client.v1.HeaderMatch
+	6,  // 17: millrace_go_client.v1.Binding.match:type_name -> millrace_go_client.v1.Binding.Match
+	5,  // 18: millrace_go_client.v1.Binding.start:type_name -> millrace_go_client.v1.Binding.Start
+	21, // 19: millrace_go_client.v1.Binding.start_at:type_name -> google.protobuf.Timestamp
+	18, // 20: millrace_go_client.v1.TopicSpec.retention:type_name -> millrace_go_client.v1.TopicSpec.Retention
+	1,  // 21: millrace_go_client.v1.TopicSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
+	19, // 22: millrace_go_client.v1.TopicSpec.dedup_window:type_name -> google.protobuf.Duration
+	20, // 23: millrace_go_client.v1.TopicSpec.durability:type_name -> millrace_go_client.v1.Durability
+	19, // 24: millrace_go_client.v1.TopicSpec.orphan_ttl:type_name -> google.protobuf.Duration
+	7,  // 25: millrace_go_client.v1.TopologyObject.queue:type_name -> millrace_go_client.v1.QueueSpec
+	13, // 26: millrace_go_client.v1.TopologyObject.topic:type_name -> millrace_go_client.v1.TopicSpec
+	19, // 27: millrace_go_client.v1.QueueSpec.Delivery.ack_deadline:type_name -> google.protobuf.Duration
+	16, // 28: millrace_go_client.v1.QueueSpec.Delivery.backoff:type_name -> millrace_go_client.v1.QueueSpec.Backoff
+	19, // 29: millrace_go_client.v1.QueueSpec.Backoff.initial:type_name -> google.protobuf.Duration
+	19, // 30: millrace_go_client.v1.QueueSpec.Backoff.max:type_name -> google.protobuf.Duration
+	10, // 31: millrace_go_client.v1.QueueSpec.DeadLetter.limits:type_name -> millrace_go_client.v1.QueueLimits
+	19, // 32: millrace_go_client.v1.TopicSpec.Retention.age:type_name -> google.protobuf.Duration
 	33, // [33:33] is the sub-list for method output_type
 	33, // [33:33] is the sub-list for method input_type
 	33, // [33:33] is the sub-list for extension type_name
@@ -1572,16 +1572,16 @@ var file_millrace_v1_topology_proto_depIdxs = []int32{
 	0,  // [0:33] is the sub-list for field type_name
 }
 
-func init() { file_millrace_v1_topology_proto_init() }
-func file_millrace_v1_topology_proto_init() {
-	if File_millrace_v1_topology_proto != nil {
+func init() { file_millrace_go_client_v1_topology_proto_init() }
+func file_millrace_go_client_v1_topology_proto_init() {
+	if File_millrace_go_client_v1_topology_proto != nil {
 		return
 	}
-	file_millrace_v1_error_proto_init()
-	file_millrace_v1_topology_proto_msgTypes[0].OneofWrappers = []any{}
-	file_millrace_v1_topology_proto_msgTypes[5].OneofWrappers = []any{}
-	file_millrace_v1_topology_proto_msgTypes[6].OneofWrappers = []any{}
-	file_millrace_v1_topology_proto_msgTypes[7].OneofWrappers = []any{
+	file_millrace_go_client_v1_error_proto_init()
+	file_millrace_go_client_v1_topology_proto_msgTypes[0].OneofWrappers = []any{}
+	file_millrace_go_client_v1_topology_proto_msgTypes[5].OneofWrappers = []any{}
+	file_millrace_go_client_v1_topology_proto_msgTypes[6].OneofWrappers = []any{}
+	file_millrace_go_client_v1_topology_proto_msgTypes[7].OneofWrappers = []any{
 		(*TopologyObject_Queue)(nil),
 		(*TopologyObject_Topic)(nil),
 	}
@@ -1589,18 +1589,18 @@ func file_millrace_v1_topology_proto_init() {
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_v1_topology_proto_rawDesc), len(file_millrace_v1_topology_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_topology_proto_rawDesc), len(file_millrace_go_client_v1_topology_proto_rawDesc)),
 			NumEnums:      7,
 			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_millrace_v1_topology_proto_goTypes,
-		DependencyIndexes: file_millrace_v1_topology_proto_depIdxs,
-		EnumInfos:         file_millrace_v1_topology_proto_enumTypes,
-		MessageInfos:      file_millrace_v1_topology_proto_msgTypes,
+		GoTypes:           file_millrace_go_client_v1_topology_proto_goTypes,
+		DependencyIndexes: file_millrace_go_client_v1_topology_proto_depIdxs,
+		EnumInfos:         file_millrace_go_client_v1_topology_proto_enumTypes,
+		MessageInfos:      file_millrace_go_client_v1_topology_proto_msgTypes,
 	}.Build()
-	File_millrace_v1_topology_proto = out.File
-	file_millrace_v1_topology_proto_goTypes = nil
-	file_millrace_v1_topology_proto_depIdxs = nil
+	File_millrace_go_client_v1_topology_proto = out.File
+	file_millrace_go_client_v1_topology_proto_goTypes = nil
+	file_millrace_go_client_v1_topology_proto_depIdxs = nil
 }

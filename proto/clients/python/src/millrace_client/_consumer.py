@@ -16,7 +16,7 @@ from collections import deque
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
-from . import _requests, _wire, errors
+from . import _arguments, _requests, _wire, errors
 from ._backoff import Backoff, wait_until
 from ._core import Core, Outcome
 from ._mailbox import Mailbox
@@ -150,8 +150,11 @@ class Delivery(Content):
     def _settle(self, outcome: int, delay: float | None, note: str) -> Outcome[None]:
         if self._is_settled:
             raise RuntimeError("the message is settled already")
+        delay = _arguments.seconds("delay", delay)
         self._is_settled = True
-        return self._session.settle(self, outcome, delay, note)
+        # The reason may be an exception, or name a file whose name is not valid Unicode.
+        text = str(note or "").encode(errors="replace").decode()
+        return self._session.settle(self, outcome, delay, text)
 
 
 class _Settlement:
@@ -554,6 +557,9 @@ class Session:
             if error is not None and settlement.attempted and error.reason == "STALE_DELIVERY":
                 # The first attempt has probably settled the message, and its answer was lost.
                 error = error.with_applied("unknown")
+            elif error is not None and settlement.answer is not None:
+                offset = settlement.delivery.offset
+                log.warning("message %d of %s was not settled: %s", offset, self.address, error)
             self._answer(settlement, error)
 
     @staticmethod

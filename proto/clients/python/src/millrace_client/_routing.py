@@ -22,6 +22,7 @@ import grpc.aio
 from . import _wire, errors
 from ._backoff import Backoff
 from ._stream import Route, Stream, ask, connect
+from ._tls import Tls
 from ._token import TokenFile, seconds_to_renewal
 from ._view import Node, View
 from .errors import MillraceError
@@ -59,7 +60,7 @@ class Options:
     """Settings of the connections."""
 
     servers: tuple[str, ...]
-    tls_authorities: bytes | None
+    tls: Tls
     call_seconds: float
     direct: bool = True
     """Whether the client connects to the leaders. If not, the configured server forwards all."""
@@ -211,9 +212,12 @@ class Routing:
             await channel.close()
 
     def _channel(self, url: str) -> grpc.aio.Channel:
+        if self._options.tls.refresh():
+            # Open streams keep their connections until they end.
+            self._channels.clear()
         channel = self._channels.get(url)
         if channel is None:
-            channel = self._channels[url] = connect(url, self._options.tls_authorities)
+            channel = self._channels[url] = connect(url, self._options.tls)
         return channel
 
     def _disconnect(self, route: Route) -> None:

@@ -9,16 +9,16 @@ import logging
 import os
 import socket
 import weakref
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from . import _address, _routing
+from . import _address, _arguments, _routing
 from ._consumer import Delivery, Session
 from ._core import Core
 from ._health import Health, observe
 from ._publisher import Publisher as Publishing
 from ._reader import Position, Reading
 from ._requests import Requests
+from ._tls import File, Tls
 from .errors import MillraceError, PublishError
 from .message import Answer, Fields, Payload, encode
 
@@ -46,6 +46,7 @@ class Base:
         *,
         namespace: str | None = None,
         tls_authorities: str | os.PathLike[str] | bytes | None = None,
+        tls_identity: tuple[File, File] | None = None,
         timeout: float = 60.0,
         direct: bool = True,
         tracer: Tracer | None = None,
@@ -56,8 +57,10 @@ class Base:
         separated by commas. The default is `MILLRACE_SERVER`, or `http://127.0.0.1:7070`.
         `namespace` is used for addresses without one; the default is `MILLRACE_NAMESPACE`, or
         `default`. `tls_authorities` is a PEM file, or its content, with trusted certificate
-        authorities; the default are those of this machine. `timeout` is the time in seconds for
-        which a publish or call is retried while no server accepts it.
+        authorities; the default are those of this machine. `tls_identity` names two PEM files, a
+        certificate and its key, by which the client proves who it is. Files are read again when
+        they change. `timeout` is the time in seconds for which a publish or call is retried while
+        no server accepts it.
 
         The client connects to the broker that leads a queue or partition. If that cannot be
         reached, or without `direct`, the given server forwards the calls.
@@ -67,16 +70,17 @@ class Base:
         """
         url = server or os.environ.get("MILLRACE_SERVER") or "http://127.0.0.1:7070"
         self._namespace = namespace or os.environ.get("MILLRACE_NAMESPACE") or "default"
-        if tls_authorities is not None and not isinstance(tls_authorities, bytes):
-            tls_authorities = Path(tls_authorities).read_bytes()
-        self._timeout = timeout
+        self._timeout = timeout = _arguments.seconds("timeout", timeout) or 0.0
         servers = _routing.servers(url)
+        if tls_identity is not None and not all(one.startswith("https:") for one in servers):
+            raise ValueError("tls_identity needs a server with https://")
+        tls = Tls(tls_authorities, tls_identity)
         tracing = None
         if tracer is not None:
             from ._tracing import Tracing  # noqa: PLC0415 (OpenTelemetry is optional)
 
             tracing = Tracing(tracer)
-        self._core = Core(_routing.Options(servers, tls_authorities, timeout, direct), tracing)
+        self._core = Core(_routing.Options(servers, tls, timeout, direct), tracing)
         self._publishing: dict[str, Publishing] = {}
         self._sessions: set[Session] = set()
         self._requests = Requests(self._core)
@@ -102,6 +106,7 @@ class Base:
         return known
 
     def _new_publisher(self, address: str, partition: int | None) -> Publishing:
+        _arguments.count("partition", partition, least=0)
         kinds = ("queue", "topic") if partition is None else ("topic",)
         whole = _address.complete(address, self._namespace, kinds=kinds)
         publishing = Publishing(self._core, whole, self._timeout, partition)
@@ -112,8 +117,10 @@ class Base:
         self, address: str, name: str | None, limit: int | None, prefetch: int | None
     ) -> Session:
         whole = _address.complete(address, self._namespace, kinds=("queue",))
-        if prefetch is not None and prefetch < 1:
-            raise ValueError(f"prefetch {prefetch}: at least 1")
+        _arguments.count("prefetch", prefetch)
+        _arguments.count("limit", limit, least=0)
+        if not isinstance(name, (str, type(None))):
+            raise _arguments.wrong("name", name, "text")
         session = Session(
             self._core,
             whole,
@@ -132,6 +139,7 @@ class Base:
         self, address: str, start: Position, partition: int | None, follow: bool
     ) -> Reading:
         whole = _address.complete(address, self._namespace, kinds=("topic",))
+        _arguments.count("partition", partition, least=0)
         reading = Reading(self._core, whole, start, partition, follow)
         reading.start()
         return reading
@@ -159,10 +167,11 @@ class Base:
         return [*closing, *(session.close() for session in self._sessions.copy())]
 
 
-def check_work(concurrency: int, order_by: str | None) -> None:
-    """Raises `ValueError` for settings with which no worker can run."""
-    if concurrency < 1:
-        raise ValueError(f"concurrency {concurrency}: at least 1")
+def check_work(handler: object, concurrency: int, order_by: str | None) -> None:
+    """Raises `TypeError` or `ValueError` for settings with which no worker can run."""
+    if not callable(handler):
+        raise _arguments.wrong("handler", handler, "a function")
+    _arguments.count("concurrency", concurrency)
     if order_by not in (None, "key"):
         raise ValueError(f'order_by {order_by!r}: "key" or None')
 

@@ -14,6 +14,7 @@ import grpc
 import grpc.aio
 
 from . import errors
+from ._tls import Tls
 from .errors import MillraceError
 
 _REPLY_BYTES_MAX = 20 << 20
@@ -48,7 +49,7 @@ class Route:
         return tuple((name, value) for name, value in headers if value is not None)
 
 
-def connect(url: str, authorities: bytes | None) -> grpc.aio.Channel:
+def connect(url: str, tls: Tls) -> grpc.aio.Channel:
     """Creates the connection to a server. The first call opens it."""
     parts = urlsplit(url)
     port = parts.port or (443 if parts.scheme == "https" else 80)
@@ -68,8 +69,7 @@ def connect(url: str, authorities: bytes | None) -> grpc.aio.Channel:
         ("grpc.use_local_subchannel_pool", 1),
     ]
     if parts.scheme == "https":
-        credentials = grpc.ssl_channel_credentials(root_certificates=authorities)
-        return grpc.aio.secure_channel(f"{host}:{port}", credentials, options=options)
+        return grpc.aio.secure_channel(f"{host}:{port}", tls.credentials(), options=options)
     return grpc.aio.insecure_channel(f"{host}:{port}", options=options)
 
 

@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
+from . import _arguments
 from . import message as _message
 from ._consumer import Delivery, Session
 from ._core import Outcome
@@ -137,7 +138,9 @@ class Client(Base):
         takes no more messages, running handlers have `grace` seconds to finish, and all other
         messages return to the queue.
         """
-        check_work(concurrency, order_by)
+        check_work(handler, concurrency, order_by)
+        timeout = _arguments.seconds("timeout", timeout)
+        grace = _arguments.seconds("grace", grace) or 0.0
         session = self._session(address, name, None, None)
         worker = _Worker(session, handler, concurrency, order_by == "key", timeout)
         with _stopping(until) as stop:
@@ -299,18 +302,30 @@ async def _ready(publishing: Publishing, message: Any) -> None:
         await asyncio.wrap_future(waiting)
 
 
+_stops: dict[signal.Signals, set[asyncio.Event]] = {}
+"""The workers that wait for each signal. An event loop has only one handler for a signal."""
+
+
+def _stop_all(number: signal.Signals) -> None:
+    for stop in _stops.get(number, ()):
+        stop.set()
+
+
 @contextlib.contextmanager
 def _stopping(until: Any) -> Any:
     """Returns an event that is set by the given signals."""
     if until is None or isinstance(until, asyncio.Event):
         yield until or asyncio.Event()
         return
-    signals = [until] if isinstance(until, signal.Signals) else list(until)
+    signals = {until} if isinstance(until, signal.Signals) else set(until)
     loop, stop = asyncio.get_running_loop(), asyncio.Event()
     for number in signals:
-        loop.add_signal_handler(number, stop.set)
+        loop.add_signal_handler(number, _stop_all, number)
+        _stops.setdefault(number, set()).add(stop)
     try:
         yield stop
     finally:
         for number in signals:
-            loop.remove_signal_handler(number)
+            _stops[number].discard(stop)
+            if not _stops[number]:
+                loop.remove_signal_handler(number)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Literal
 
-from . import _wire
+from . import _arguments, _wire
 
 Applied = Literal["no", "yes", "unknown"]
 """Whether an operation that returned an error has taken effect."""
@@ -104,7 +104,7 @@ class Retry(Exception):  # noqa: N818 - an instruction, not an error
 
     def __init__(self, reason: str = "", delay: float | None = None) -> None:
         super().__init__(reason)
-        self.delay = delay
+        self.delay = _arguments.seconds("delay", delay)
 
 
 def from_wire(error: Any) -> MillraceError:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypedDict
 
-from . import _headers, _wire
+from . import _arguments, _headers, _wire
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -98,6 +98,7 @@ _TEXTS = frozenset(
     }
 )
 """Fields with the same value in the protocol."""
+_NAMES = frozenset(Fields.__annotations__)
 
 
 def encode(payload: Payload | None, **fields: Unpack[Fields]) -> Any:
@@ -119,10 +120,19 @@ def encode(payload: Payload | None, **fields: Unpack[Fields]) -> Any:
         # Most messages have few fields, and setting one costs more than everything else here.
         if value is None or value == "":
             continue
-        if name in _TEXTS:
-            setattr(message, name, value)
-        else:
-            _write(message, name, value)
+        if name not in _NAMES:
+            known = ", ".join(sorted(_NAMES))
+            raise TypeError(f"a message has no {name!r}, but it can have {known}")
+        try:
+            if name in _TEXTS:
+                setattr(message, name, value)
+            else:
+                _write(message, name, value)
+        except (TypeError, AttributeError) as error:
+            if name in ("headers", "ttl") and isinstance(error, TypeError):
+                raise
+            wanted = Fields.__annotations__[name].__forward_arg__
+            raise _arguments.wrong(name, value, wanted) from error
     return message
 
 
@@ -134,14 +144,11 @@ def _write(message: Any, name: str, value: Any) -> None:
         _headers.write(message.headers, value)
     elif name == "ttl":
         message.ttl.SetInParent()
-        _wire.set_seconds(message.ttl, value)
+        _wire.set_seconds(message.ttl, _arguments.seconds(name, value) or 0.0)
     elif name in ("deliver_at", "produced_at"):
         _wire.set_time(getattr(message, name), value)
-    elif name == "origin":
-        message.origin.protocol, message.origin.header = value.protocol, value.header
     else:
-        known = ", ".join(sorted(Fields.__annotations__))
-        raise TypeError(f"a message has no {name!r}, but it can have {known}")
+        message.origin.protocol, message.origin.header = value.protocol, value.header
 
 
 def key_of(message: Any) -> bytes | None:

@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
+from . import _arguments
 from . import message as _message
 from ._consumer import Delivery, Session
 from ._core import Outcome
@@ -120,7 +121,8 @@ class Client(Base):
         Works like `work` of the asyncio client. `until` can only have signals in the main thread.
         If a handler still runs after `grace` seconds, its message returns to the queue.
         """
-        check_work(concurrency, order_by)
+        check_work(handler, concurrency, order_by)
+        grace = _arguments.seconds("grace", grace) or 0.0
         session = self._session(address, name, None, None)
         with _stopping(until) as stop:
             _Worker(session, handler, concurrency, order_by == "key").run(stop, grace)

@@ -9,7 +9,7 @@ public final class ClientOptions {
 
   final String namespace;
   final Duration timeout;
-  final Path tlsAuthorities;
+  final TlsFiles tls;
 
   /** Null for the token of the pod. */
   final Path tokenFile;
@@ -22,13 +22,13 @@ public final class ClientOptions {
   private ClientOptions(
       String namespace,
       Duration timeout,
-      Path tlsAuthorities,
+      TlsFiles tls,
       Path tokenFile,
       boolean isDirect,
       Tracing tracing) {
     this.namespace = namespace;
     this.timeout = timeout;
-    this.tlsAuthorities = tlsAuthorities;
+    this.tls = tls;
     this.tokenFile = tokenFile;
     this.isDirect = isDirect;
     this.tracing = tracing;
@@ -39,7 +39,7 @@ public final class ClientOptions {
     String namespace = Client.environment("MILLRACE_NAMESPACE", "default");
     String token = Client.environment("MILLRACE_TOKEN_FILE", "");
     Path file = token.isEmpty() ? null : Path.of(token);
-    return new ClientOptions(namespace, TIMEOUT, null, file, true, null);
+    return new ClientOptions(namespace, TIMEOUT, TlsFiles.NONE, file, true, null);
   }
 
   /**
@@ -47,7 +47,7 @@ public final class ClientOptions {
    * queue/NAMESPACE/billing}. The default is {@code MILLRACE_NAMESPACE}, or {@code default}.
    */
   public ClientOptions withNamespace(String name) {
-    return new ClientOptions(name, timeout, tlsAuthorities, tokenFile, isDirect, tracing);
+    return new ClientOptions(name, timeout, tls, tokenFile, isDirect, tracing);
   }
 
   /**
@@ -55,7 +55,7 @@ public final class ClientOptions {
    * seconds.
    */
   public ClientOptions withTimeout(Duration time) {
-    return new ClientOptions(namespace, time, tlsAuthorities, tokenFile, isDirect, tracing);
+    return new ClientOptions(namespace, time, tls, tokenFile, isDirect, tracing);
   }
 
   /**
@@ -63,7 +63,18 @@ public final class ClientOptions {
    * each connection. The default are the authorities of Java.
    */
   public ClientOptions withTlsAuthorities(Path file) {
-    return new ClientOptions(namespace, timeout, file, tokenFile, isDirect, tracing);
+    TlsFiles files = new TlsFiles(file, tls.certificate(), tls.key());
+    return new ClientOptions(namespace, timeout, files, tokenFile, isDirect, tracing);
+  }
+
+  /**
+   * PEM files with a certificate and its key, by which the client proves who it is to {@code
+   * https://} servers. They are read for each connection. The key has to be in PKCS #8, which
+   * begins with {@code BEGIN PRIVATE KEY}.
+   */
+  public ClientOptions withTlsIdentity(Path certificate, Path key) {
+    TlsFiles files = new TlsFiles(tls.authorities(), certificate, key);
+    return new ClientOptions(namespace, timeout, files, tokenFile, isDirect, tracing);
   }
 
   /**
@@ -71,7 +82,7 @@ public final class ClientOptions {
    * default is {@code MILLRACE_TOKEN_FILE}, or the file that the pod mounts.
    */
   public ClientOptions withTokenFile(Path file) {
-    return new ClientOptions(namespace, timeout, tlsAuthorities, file, isDirect, tracing);
+    return new ClientOptions(namespace, timeout, tls, file, isDirect, tracing);
   }
 
   /**
@@ -79,7 +90,7 @@ public final class ClientOptions {
    * leader of each queue and topic, and uses the given server only if it cannot reach the leader.
    */
   public ClientOptions withoutDirect() {
-    return new ClientOptions(namespace, timeout, tlsAuthorities, tokenFile, false, tracing);
+    return new ClientOptions(namespace, timeout, tls, tokenFile, false, tracing);
   }
 
   /**
@@ -88,6 +99,6 @@ public final class ClientOptions {
    * publish.
    */
   public ClientOptions withTracing(Tracing spans) {
-    return new ClientOptions(namespace, timeout, tlsAuthorities, tokenFile, isDirect, spans);
+    return new ClientOptions(namespace, timeout, tls, tokenFile, isDirect, spans);
   }
 }

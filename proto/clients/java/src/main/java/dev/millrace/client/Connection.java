@@ -7,17 +7,13 @@ import io.grpc.InsecureChannelCredentials;
 import io.grpc.ManagedChannel;
 import io.grpc.Metadata;
 import io.grpc.MethodDescriptor;
-import io.grpc.TlsChannelCredentials;
 import io.grpc.okhttp.OkHttpChannelBuilder;
-import java.io.IOException;
 import java.lang.System.Logger;
 import java.net.URI;
-import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
-import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -54,7 +50,7 @@ final class Connection {
 
   private final Loop loop;
   private final List<URI> servers;
-  private final Path authorities;
+  private final TlsFiles tls;
   private final Token token;
   private final Routing routing;
   private final Set<Stream<?, ?>> streams = new HashSet<>();
@@ -68,7 +64,7 @@ final class Connection {
   Connection(Loop loop, List<URI> servers, ClientOptions options) {
     this.loop = loop;
     this.servers = servers;
-    authorities = options.tlsAuthorities;
+    tls = options.tls;
     token = new Token(options.tokenFile);
     routing = new Routing(this, options.isDirect);
   }
@@ -194,6 +190,11 @@ final class Connection {
    * @param error null if the server stops
    */
   void failed(Stream<?, ?> stream, MillraceException error) {
+    if (error != null && error.reason().equals("CREDENTIAL_EXPIRED") && tls.certificate() != null) {
+      // Only a new connection can show the renewed certificate.
+      disconnect();
+      routing.view.nodes().forEach(this::disconnect);
+    }
     if (error != null && SAME_EVERYWHERE.contains(error.reason())) {
       return;
     }
@@ -288,7 +289,7 @@ final class Connection {
   }
 
   private ChannelCredentials credentials() {
-    return isSecure() ? tls(authorities) : InsecureChannelCredentials.create();
+    return isSecure() ? tls.credentials() : InsecureChannelCredentials.create();
   }
 
   private ManagedChannel connect(OkHttpChannelBuilder builder) {
@@ -303,23 +304,6 @@ final class Connection {
         .disableRetry()
         .disableServiceConfigLookUp()
         .build();
-  }
-
-  /**
-   * Reads the file of certificate authorities. It is read for each connection, because it may be
-   * renewed.
-   */
-  static ChannelCredentials tls(Path authorities) {
-    TlsChannelCredentials.Builder credentials = TlsChannelCredentials.newBuilder();
-    if (authorities != null) {
-      try {
-        credentials.trustManager(authorities.toFile());
-      } catch (IOException failure) {
-        String text = "cannot read the authorities in " + authorities;
-        throw new MillraceException("TLS", text, Applied.NO, null, Map.of(), failure);
-      }
-    }
-    return credentials.build();
   }
 
   /** Receives the only reply of a call. */

@@ -90,7 +90,8 @@ final class Wire {
     text = cause == null ? text : (text.isEmpty() ? "" : text + ": ") + cause;
     String reason =
         switch (status.getCode()) {
-          case UNAVAILABLE -> MillraceException.CONNECTION_LOST;
+          // A proxy resets the stream when its server dies. The broker's own errors have details.
+          case UNAVAILABLE, INTERNAL -> MillraceException.CONNECTION_LOST;
           // Not from this client, which does not listen to calls that it has cancelled.
           case CANCELLED ->
               cause instanceof RuntimeException

@@ -4,6 +4,7 @@ import com.google.gson.JsonParser;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.List;
 
 /** Runs a broker process on a free port, for one test. */
 final class Broker {
@@ -23,23 +24,22 @@ final class Broker {
   private final Process process;
   private final String address;
 
-  Broker(Path folder) throws IOException, InterruptedException {
+  Broker(Path folder, String... options) throws IOException, InterruptedException {
     Files.writeString(folder.resolve("topology.yaml"), TOPOLOGY);
     Path ready = folder.resolve("ready.json");
     Path log = folder.resolve("log");
-    process =
+    ProcessBuilder serve =
         new ProcessBuilder(
-                System.getenv("MILLRACE_BIN"),
-                "serve",
-                "--data-dir=" + folder.resolve("data"),
-                "--topology=" + folder.resolve("topology.yaml"),
-                "--listen=127.0.0.1:0",
-                "--control-listen=127.0.0.1:0",
-                "--metrics-listen=127.0.0.1:0",
-                "--ready-file=" + ready)
-            .redirectErrorStream(true)
-            .redirectOutput(log.toFile())
-            .start();
+            System.getenv("MILLRACE_BIN"),
+            "serve",
+            "--data-dir=" + folder.resolve("data"),
+            "--topology=" + folder.resolve("topology.yaml"),
+            "--listen=127.0.0.1:0",
+            "--control-listen=127.0.0.1:0",
+            "--metrics-listen=127.0.0.1:0",
+            "--ready-file=" + ready);
+    serve.command().addAll(List.of(options));
+    process = serve.redirectErrorStream(true).redirectOutput(log.toFile()).start();
     while (!Files.exists(ready)) {
       if (!process.isAlive()) {
         throw new IOException("the broker has ended: " + Files.readString(log));
