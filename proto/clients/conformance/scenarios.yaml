@@ -184,6 +184,8 @@
   steps:
   - work: {address: queue/default/work, revive: true}
   - publish: {driver: two, address: queue/default/work, messages: 1, actions: [Kill]}
+  # Behind other messages, it would kill the process before their acceptances have left.
+  - total: {word: stored, count: 1, within: 10s}
   - publish: {driver: two, address: queue/default/work, messages: 20}
   # The broker notices a vanished client after 30 s. This happens up to four times, because the client may
   # vanish before it has reported which messages it has begun to handle.

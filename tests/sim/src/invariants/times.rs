@@ -27,18 +27,14 @@ fn judge(facts: &Facts, delivered: &Delivered) -> Result<(), String> {
         return Ok(());
     };
     let published = facts.messages.get(&found.number);
-    let log = facts.logs.get(&delivered.log);
     // The times of a message end with its death.
-    let (Some((message, batch)), Some(log), 0) = (published, log, found.deaths) else {
+    let (Some((message, batch)), 0) = (published, found.deaths) else {
         return Ok(());
     };
     let place = format!("offset {} of log {}", delivered.offset, delivered.log);
-    let mut queues = facts.queues(log.object, 0);
     let now_wall = facts.wall_max_ms + ROUNDING_MS;
-    // Queues that order messages by key ignore due times.
     if let Some(due) = message.asked.due_wall
         && due > now_wall
-        && !queues.any(|queue| queue.by_key())
     {
         return Err(format!(
             "{place} was handed out {} ms before it is due",
