@@ -10,7 +10,9 @@ mod wire;
 use futures::future::{BoxFuture, join_all};
 use millrace_crds::FoundingStatus;
 use millrace_crds::access::Issuer;
-use millrace_proto::v1::{AccountId, CheckAccountsRequest};
+use millrace_proto::v1::{
+    AccountId, CheckAccountsRequest, ReviewTokensRequest, ReviewTokensResponse,
+};
 
 use crate::access::{BrokerNeeds, Ruling};
 use crate::access_keys::SigningKeys;
@@ -89,6 +91,17 @@ pub(crate) trait Brokers: Send + Sync {
         _: Duration,
     ) -> Result<Vec<AccountId>, Unanswered> {
         Err(Unanswered("the broker checks no accounts".to_owned()))
+    }
+
+    /// Like `check_accounts`, for tokens that the broker has no key for.
+    async fn review_tokens(
+        &self,
+        _: IpAddr,
+        _: &Token,
+        _: ReviewTokensRequest,
+        _: Duration,
+    ) -> Result<ReviewTokensResponse, Unanswered> {
+        Err(Unanswered("the broker has no tokens reviewed".to_owned()))
     }
 
     /// Replaces all access keys of a broker.

@@ -154,6 +154,15 @@ pub const DEFINITIONS: &[Rule] = &[Rule {
     reason: "deleting a definition deletes its resources, but must not delete messages",
 }];
 
+/// Rights for tokens that brokers cannot verify. Only cluster-wide.
+pub const TOKENS: &[Rule] = &[Rule {
+    group: "authentication.k8s.io",
+    resources: &["tokenreviews"],
+    names: NONE,
+    verbs: &["create"],
+    reason: "tokens of clients whose key or issuer the API server does not publish",
+}];
+
 /// Rules for the namespace of the Lease.
 pub const LEASE: &[Rule] = &[Rule {
     group: "coordination.k8s.io",
@@ -187,6 +196,7 @@ pub const ALL: &[(&str, &[Rule])] = &[
     ("namespaces", NAMESPACES),
     ("namespace", NAMESPACE),
     ("definitions", DEFINITIONS),
+    ("tokens", TOKENS),
     ("lease", LEASE),
     ("selfTest", SELF_TEST),
 ];

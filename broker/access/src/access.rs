@@ -3,7 +3,9 @@
 mod account_checks;
 mod control_calls;
 mod passwords;
+mod records;
 mod signers;
+mod token_reviews;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -12,20 +14,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use millrace_crds::access::{AccessFile, Issuer, Mode, Verb};
-use millrace_types::{Address, ErrorCode, Refusal};
+use millrace_types::Address;
 use tokio::sync::futures::OwnedNotified;
 use tokio::sync::{Notify, watch};
 
 use crate::accounts::Accounts;
-use crate::audit::{Event, RefusedLogin, Source, Trail};
-use crate::certificate::{ClientCertificate, Credential};
+use crate::audit::Trail;
+use crate::certificate::ClientCertificate;
 use crate::decisions::{Change, DecisionMemory, Opinion, Question};
 use crate::failed_logins::FailedLogins;
-use crate::figures::{Count, Counter, DecisionCounter, Judged};
+use crate::figures::{Counter, DecisionCounter};
 use crate::fingerprint::{Fingerprint, Fingerprints};
 use crate::key_search::KeySearch;
 use crate::policy::{Complaint, Grounds, Policy};
 use crate::principal::{Principal, Proof};
+use crate::reviews::Reviews;
 use crate::tokens::KnownTokens;
 use crate::verifier::{TOLERANCE, Unproven};
 
@@ -138,6 +141,11 @@ struct Shared {
     account_used: Notify,
     /// Notified when the operator has checked ServiceAccounts.
     accounts_checked: Notify,
+    reviews: Mutex<Reviews>,
+    /// Notified when there is a token for the operator to review.
+    review_wanted: Notify,
+    /// Notified when a token was reviewed.
+    reviewed: Notify,
     failed: Mutex<FailedLogins>,
     /// Notified when there is a question for the operator.
     asked: Notify,
@@ -185,6 +193,9 @@ impl Access {
             accounts: Mutex::default(),
             account_used: Notify::new(),
             accounts_checked: Notify::new(),
+            reviews: Mutex::default(),
+            review_wanted: Notify::new(),
+            reviewed: Notify::new(),
             failed: Mutex::default(),
             asked: Notify::new(),
             changes: watch::Sender::new(0),
@@ -246,6 +257,10 @@ impl Access {
             return Ok(principal);
         }
         let policy = self.policy();
+        // A reviewed token is not remembered here, because a later review can end it.
+        if let Some(reviewed) = self.reviewed(&policy, fingerprint, token, now) {
+            return Ok(Arc::new(policy.limit(reviewed?, now.wall)?.principal));
+        }
         let principal = match policy.user(&fingerprint) {
             Some(user) => Arc::clone(user),
             None => Arc::new(self.verify(&policy, token, now)?),
@@ -300,14 +315,7 @@ impl Access {
 
     fn verify(&self, policy: &Policy, token: &[u8], now: Moment) -> Result<Principal, Unproven> {
         let verified = policy.verifier().verify(token, now.wall)?;
-        let since = verified.issued.unwrap_or(now.wall);
-        let lifetime = verified.principal.until.unwrap_or(0).saturating_sub(since);
-        if policy
-            .token_lifetime_max
-            .is_some_and(|max| lifetime > max.as_secs())
-        {
-            return Err(Unproven::Lifetime);
-        }
+        let verified = policy.limit(verified, now.wall)?;
         if let Some(issued) = verified.issued {
             // A new token shows that the API server works.
             let age = Duration::from_secs(now.wall.saturating_sub(issued));
@@ -499,94 +507,6 @@ impl Access {
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.0.changes.subscribe()
-    }
-}
-
-/// Metrics and the audit log.
-impl Access {
-    /// Notes a decision about a call or stream.
-    pub fn note(
-        &self,
-        (principal, verb, object): (&Principal, Verb, &Address),
-        result: &Result<Grounds, Refusal>,
-        source: Source<'_>,
-        now: Moment,
-    ) {
-        let (judged, reason) = match result {
-            Ok(grounds) => (Judged::Allowed(*grounds), grounds.name()),
-            Err(refusal) if refusal.code == ErrorCode::AuthorizationUnavailable => {
-                (Judged::Unknown, refusal.code.reason())
-            }
-            Err(refusal) => (Judged::Refused, refusal.code.reason()),
-        };
-        self.0.judged.add(verb, judged);
-        let decision = match (result, self.mode()) {
-            (Ok(_), _) => "allowed",
-            (Err(_), Mode::Enforce) => "refused",
-            (Err(_), Mode::Open | Mode::Audit) => {
-                self.0.would_refuse.add_tenant(object.namespace());
-                "would_refuse"
-            }
-        };
-        let event = Event {
-            principal,
-            verb,
-            object,
-            decision,
-            reason,
-        };
-        lock(&self.0.trail).decided(event, source, now.clock);
-    }
-
-    /// Sets the ids of the cluster and of this node, for the audit log.
-    pub fn belongs_to(&self, cluster: impl Into<String>, node: impl Into<String>) {
-        lock(&self.0.trail).belongs_to(cluster.into(), node.into());
-    }
-
-    /// Notes a credential that does not prove an identity. `object` is the queue or topic that the
-    /// call is about, if there is one.
-    pub fn note_unproven(
-        &self,
-        (credential, why): (Credential<'_>, Unproven),
-        object: Option<&Address>,
-        source: Source<'_>,
-        now: Moment,
-    ) {
-        self.0.logins.add(&[credential.name(), why.cause()]);
-        if self.mode() == Mode::Audit {
-            let tenant = object.map_or("", Address::namespace);
-            self.0.would_refuse.add_tenant(tenant);
-        }
-        let fingerprint = credential.bytes().map(|it| self.0.fingerprints.of(it));
-        let fingerprint = fingerprint.map(|it| it.to_string());
-        let decision = match self.mode() {
-            Mode::Audit => "would_refuse",
-            Mode::Open | Mode::Enforce => "refused",
-        };
-        let login = RefusedLogin {
-            credential: fingerprint.as_deref(),
-            why,
-            decision,
-        };
-        lock(&self.0.trail).unproven(login, source, now.clock);
-    }
-
-    /// Logins by method and result.
-    #[must_use]
-    pub fn logins(&self) -> Vec<Count> {
-        self.0.logins.counts()
-    }
-
-    /// Decisions by verb, result and source.
-    #[must_use]
-    pub fn decisions(&self) -> Vec<Count> {
-        self.0.judged.counts()
-    }
-
-    /// Calls that `Enforce` would have refused, by namespace of the queue or topic.
-    #[must_use]
-    pub fn would_refuse(&self) -> Vec<Count> {
-        self.0.would_refuse.counts()
     }
 }
 

@@ -22,6 +22,7 @@ mod key_search;
 mod policy;
 mod principal;
 mod refusals;
+mod reviews;
 mod rights;
 mod tokens;
 mod verifier;
@@ -37,7 +38,8 @@ pub use decisions::{Question, Resource};
 pub use figures::Count;
 pub use policy::{Complaint, Grounds, Policy};
 pub use principal::{Principal, Proof, Subject};
-pub use refusals::{expired, forbidden, hidden, unavailable, unproven};
+pub use refusals::{expired, forbidden, hidden, unavailable, unproven, unreviewed};
+pub use reviews::Review;
 pub use verifier::{TOLERANCE, Unproven};
 
 /// Modes, verbs and secrets, as the access file has them.

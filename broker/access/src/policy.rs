@@ -15,7 +15,7 @@ use crate::authorities::{Authorities, RESERVED};
 use crate::fingerprint::{Fingerprint, Fingerprints};
 use crate::principal::{Principal, Proof, Subject};
 use crate::rights::Grant;
-use crate::verifier::Verifier;
+use crate::verifier::{Unproven, Verified, Verifier};
 
 /// Beginning of an entry in `deny` that names a token by its id.
 const TOKEN_ID: &str = "jti:";
@@ -68,7 +68,7 @@ pub struct Policy {
     pub(crate) asks_operator: bool,
     pub(crate) fail_static_for: Duration,
     pub(crate) outage_grace: Duration,
-    pub(crate) token_lifetime_max: Option<Duration>,
+    token_lifetime_max: Option<Duration>,
     pub(crate) authorities: Authorities,
     /// The users that have an access key.
     pub(crate) signers: HashSet<Arc<Subject>>,
@@ -191,6 +191,16 @@ impl Policy {
         // The value is only replaced as a whole, so a panic cannot damage it.
         let verifier = self.verifier.read();
         Arc::clone(&verifier.unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Refuses a token that was issued for too long. `now` is in seconds since 1970.
+    pub(crate) fn limit(&self, token: Verified, now: u64) -> Result<Verified, Unproven> {
+        let until = token.principal.until.unwrap_or(0);
+        let lifetime = until.saturating_sub(token.issued.unwrap_or(now));
+        match self.token_lifetime_max {
+            Some(max) if lifetime > max.as_secs() => Err(Unproven::Lifetime),
+            _ => Ok(token),
+        }
     }
 
     /// Uses these issuers with their keys in place of those in the file. Those without a usable key

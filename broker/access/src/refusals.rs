@@ -94,3 +94,10 @@ pub fn unavailable(principal: &Principal, verb: Verb, address: &Address) -> Refu
         .with("principal", user)
         .retry_after_millis(RETRY_AFTER_MS)
 }
+
+/// The refusal of a token on which the API server has given no verdict yet.
+#[must_use]
+pub fn unreviewed() -> Refusal {
+    let text = "the broker waits for Kubernetes to review the token; try again";
+    Refusal::new(ErrorCode::AuthorizationUnavailable, text).retry_after_millis(RETRY_AFTER_MS)
+}

@@ -248,6 +248,13 @@ impl Verifier {
         Err(refused)
     }
 
+    /// Like `verify`, without signature and issuer. Proves nothing unless the API server has
+    /// accepted the token.
+    pub(crate) fn claimed(&self, token: &[u8], now: u64) -> Result<Verified, Unproven> {
+        let claims = insecure_decode_claims(token).map_err(|_| Unproven::Unknown)?;
+        self.principal(claims, now)
+    }
+
     fn principal(&self, claims: Claims, now: u64) -> Result<Verified, Unproven> {
         let has = |audience: &String| self.audiences.contains(audience);
         let is_for_us = match &claims.aud {

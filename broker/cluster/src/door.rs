@@ -15,8 +15,8 @@ use futures::StreamExt as _;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use millrace_access::{
-    Access, Credential, Grounds, Look, Mode, Moment, Names, Principal, TOLERANCE, Unproven, Verb,
-    forbidden, hidden, unavailable, unproven,
+    Access, Credential, Grounds, Look, Mode, Moment, Names, Principal, Review, TOLERANCE, Unproven,
+    Verb, forbidden, hidden, unavailable, unproven, unreviewed,
 };
 use millrace_node::List;
 use millrace_types::{Address, ErrorCode, Refusal};
@@ -244,6 +244,15 @@ impl Cluster {
         let is_enforced = access.mode() == Mode::Enforce;
         if is_enforced && proven == Err(Unproven::Key) && access.newest_keys().await {
             proven = self.prove(caller, Moment::now());
+        }
+        if matches!(proven, Err(Unproven::Key | Unproven::Issuer))
+            && let Credential::Token(token) = caller.credential()
+        {
+            match access.review(token, patience(caller)).await {
+                Review::Valid => proven = self.prove(caller, Moment::now()),
+                Review::Pending if is_enforced => return Err(unreviewed()),
+                Review::Pending | Review::Refused => {}
+            }
         }
         if is_enforced
             && let Ok(principal) = &proven

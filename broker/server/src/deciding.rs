@@ -1,7 +1,8 @@
 //! The `Access` service: the operator calls it on the control port, with the token. Each call
 //! fetches the broker's questions about rights, and brings the decisions of the API server. It also
 //! brings the newest keys for tokens, if the broker misses one. Another call brings the access keys
-//! of ServiceAccounts, and a third one says which ServiceAccounts were deleted.
+//! of ServiceAccounts, and two more say which ServiceAccounts were deleted and which tokens the API
+//! server accepts.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use millrace_access::{
     Access, AccountId, AccountKey, CheckedAccounts, DayKey, Issuer, Moment, Question, Resource,
-    Subject, Verb,
+    Sensitive, Subject, Verb,
 };
 use millrace_cluster::Stop;
 use millrace_cluster::argument::{invalid, millis};
@@ -95,6 +96,28 @@ impl v1::access_server::Access for DecidingService {
         let write = |AccountId { namespace, uid }| v1::AccountId { namespace, uid };
         let accounts = accounts.into_iter().map(write).collect();
         Ok(Response::new(v1::CheckAccountsResponse { accounts }))
+    }
+
+    async fn review_tokens(
+        &self,
+        request: Request<v1::ReviewTokensRequest>,
+    ) -> Result<Response<v1::ReviewTokensResponse>, Status> {
+        let v1::ReviewTokensRequest { verdicts, wait } = request.into_inner();
+        let wait = wait.as_ref().map(|wait| millis("wait", wait, WAIT_MAX));
+        let wait = Duration::from_millis(wait.transpose().map_err(status)?.unwrap_or(0));
+        for v1::TokenVerdict { token, user } in verdicts {
+            self.access
+                .note_review(&Sensitive::new(token), &user, Moment::now());
+        }
+        let tokens = tokio::select! {
+            biased;
+            () = self.stop.draining() => Vec::new(),
+            tokens = self.access.tokens_to_review(wait) => tokens,
+        };
+        Ok(Response::new(v1::ReviewTokensResponse {
+            tokens: tokens.iter().map(|it| it.reveal().to_owned()).collect(),
+            audiences: self.access.audiences(),
+        }))
     }
 
     async fn set_access_keys(

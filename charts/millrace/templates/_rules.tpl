@@ -67,6 +67,13 @@ the reason of each in operator/src/rules.rs.
   verbs: [get]
 {{- end }}
 
+{{/* Cluster-wide only: without it brokers refuse tokens whose key or issuer the API server does not publish. */}}
+{{- define "millrace.tokenRules" -}}
+- apiGroups: [authentication.k8s.io]
+  resources: [tokenreviews]
+  verbs: [create]
+{{- end }}
+
 {{/* Leader election, in the release's own namespace. */}}
 {{- define "millrace.leaseRules" -}}
 - apiGroups: [coordination.k8s.io]

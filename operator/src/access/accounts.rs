@@ -1,5 +1,5 @@
 //! Tells a broker which of the ServiceAccounts that its clients use were deleted, so that their
-//! tokens end.
+//! tokens end, and has the API server review the tokens for which it has no key.
 //!
 //! Promise: an account counts as deleted only by a list that the API server has answered.
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use kube::Client;
-use millrace_proto::v1::{AccountId, CheckAccountsRequest};
+use millrace_proto::v1::{AccountId, CheckAccountsRequest, ReviewTokensRequest, TokenVerdict};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::desk::{PAUSE, TOKEN_KEPT, WAIT, control_token};
@@ -34,6 +34,51 @@ pub(super) struct AccountChecks {
 impl AccountChecks {
     /// Never returns.
     pub(super) async fn run(self) {
+        tokio::join!(self.check_accounts(), self.review_tokens());
+    }
+
+    async fn review_tokens(&self) {
+        while self.office.reviews_tokens() {
+            if let Err(error) = self.serve_reviews().await {
+                let (cluster, at) = (&self.key, self.at);
+                tracing::debug!(%cluster, %at, %error, "broker was not asked for its tokens");
+                sleep(PAUSE).await;
+            }
+        }
+    }
+
+    /// Like `serve`, for tokens.
+    async fn serve_reviews(&self) -> Result<(), Unanswered> {
+        let token = control_token(&self.client, &self.key).await?;
+        let until = Instant::now() + TOKEN_KEPT;
+        let mut request = ReviewTokensRequest::default();
+        loop {
+            let began = Instant::now();
+            let asked = self.brokers.review_tokens(self.at, &token, request, WAIT);
+            let asked = asked.await?;
+            if asked.tokens.is_empty() && began >= until {
+                return Ok(());
+            }
+            let audiences = &asked.audiences;
+            let reviews = asked.tokens.into_iter().map(|token| async move {
+                let user = self
+                    .office
+                    .token_user(&self.client, &token, audiences)
+                    .await;
+                let user =
+                    user.inspect_err(|error| tracing::info!(error, "token was not reviewed"));
+                user.ok().map(|user| TokenVerdict { token, user })
+            });
+            let verdicts = join_all(reviews.collect::<Vec<_>>()).await;
+            request = ReviewTokensRequest {
+                verdicts: verdicts.into_iter().flatten().collect(),
+                wait: None,
+            };
+            sleep_until(began + CALL_EVERY).await;
+        }
+    }
+
+    async fn check_accounts(&self) {
         loop {
             if let Err(error) = self.serve().await {
                 let (cluster, at) = (&self.key, self.at);
@@ -121,5 +166,34 @@ mod tests {
         assert_eq!(checked.valid, valid);
         assert_eq!(checked.deleted, deleted);
         assert_eq!(api.asked(&Method::GET).len(), 2);
+    }
+
+    #[tokio::test]
+    async fn a_token_has_a_user_only_if_it_is_valid_for_an_audience_of_the_cluster() {
+        const REVIEWS: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
+        let (office, audiences) = (Office::new(Scope::All), ["ours".to_owned()]);
+        let user = json!({ "username": "ann" });
+        for (status, expected) in [
+            (
+                json!({ "authenticated": true, "audiences": ["ours"], "user": user }),
+                "ann",
+            ),
+            (
+                json!({ "authenticated": true, "audiences": ["api"], "user": user }),
+                "",
+            ),
+            (json!({ "authenticated": true, "user": user }), ""),
+            (json!({ "audiences": ["ours"], "user": user }), ""),
+        ] {
+            let api = Api::default();
+            let review = json!({ "metadata": {}, "spec": { "token": "t" }, "status": status });
+            api.answer(Method::POST, REVIEWS, 201, review);
+
+            let found = office.token_user(&api.client(), "t", &audiences).await;
+
+            assert_eq!(found.unwrap(), expected, "{status}");
+            let spec = json!({ "audiences": ["ours"], "token": "t" });
+            assert_eq!(api.asked(&Method::POST)[0].body["spec"], spec);
+        }
     }
 }

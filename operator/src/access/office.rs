@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use k8s_openapi::api::authentication::v1::TokenReview;
 use k8s_openapi::api::authorization::v1::{
     LocalSubjectAccessReview, ResourceAttributes, SubjectAccessReviewSpec,
 };
@@ -65,6 +66,46 @@ impl Office {
         let accounts = accounts.into_iter().map(|account| account.metadata);
         let staying = accounts.filter(|meta| meta.deletion_timestamp.is_none());
         Ok(Some(staying.filter_map(|meta| meta.uid).collect()))
+    }
+
+    /// True if the operator has cluster-wide rights, which a TokenReview needs.
+    pub(super) const fn reviews_tokens(&self) -> bool {
+        matches!(self.scope, Scope::All)
+    }
+
+    /// The user of a token that is valid for one of the audiences; empty for any other token.
+    ///
+    /// # Errors
+    /// If the API server does not answer within [`LIMIT`].
+    pub(super) async fn token_user(
+        &self,
+        client: &Client,
+        token: &str,
+        audiences: &[String],
+    ) -> Result<String, String> {
+        let asked = serde_json::json!({ "spec": { "token": token, "audiences": audiences } });
+        let asked: TokenReview = serde_json::from_value(asked).map_err(|it| it.to_string())?;
+        let api: Api<TokenReview> = Api::all(client.clone());
+        let review = async {
+            let _turn = self.turns.acquire().await;
+            api.create(&PostParams::default(), &asked).await
+        };
+        let status = match timeout(LIMIT, review).await {
+            Ok(Ok(review)) => review.status.unwrap_or_default(),
+            // Without the right, trying again would not help the client.
+            Ok(Err(kube::Error::Api(status))) if status.is_forbidden() => {
+                tracing::warn!("the operator may not create tokenreviews");
+                return Ok(String::new());
+            }
+            Ok(Err(error)) => return Err(crate::report(&error)),
+            Err(_) => return Err(format!("no answer within {LIMIT:?}")),
+        };
+        // An authenticator that knows no audiences accepts tokens for the API server.
+        let mut granted = status.audiences.iter().flatten();
+        let is_valid =
+            status.authenticated == Some(true) && granted.any(|it| audiences.contains(it));
+        let user = status.user.filter(|_| is_valid);
+        Ok(user.and_then(|user| user.username).unwrap_or_default())
     }
 
     /// Asks the API server to decide a question.

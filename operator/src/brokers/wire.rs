@@ -281,6 +281,20 @@ impl Brokers for Wire {
             .accounts)
     }
 
+    async fn review_tokens(
+        &self,
+        at: IpAddr,
+        token: &Token,
+        mut request: v1::ReviewTokensRequest,
+        wait: Duration,
+    ) -> Result<v1::ReviewTokensResponse, Unanswered> {
+        request.wait = prost_types::Duration::try_from(wait).ok();
+        let channel = self.channel_for(at, token, CALL_TIMEOUT + wait).await?;
+        let mut client = AccessClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let answer = client.review_tokens(authorized(request, token)?).await;
+        Ok(answer.map_err(|status| refused(&status))?.into_inner())
+    }
+
     async fn renew_keys(
         &self,
         at: IpAddr,

@@ -54,6 +54,7 @@ fn the_chart_grants_exactly_what_the_operator_declares() {
         ("namespaces", "namespacesRules"),
         ("namespace", "namespaceRules"),
         ("definitions", "definitionRules"),
+        ("tokens", "tokenRules"),
         ("lease", "leaseRules"),
     ] {
         let granted = rights(&template(template_name));

@@ -116,6 +116,31 @@ pub struct AccountId {
     #[prost(string, tag = "2")]
     pub uid: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReviewTokensRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub verdicts: ::prost::alloc::vec::Vec<TokenVerdict>,
+    /// At most 60 seconds; unset: do not wait.
+    #[prost(message, optional, tag = "2")]
+    pub wait: ::core::option::Option<::prost_types::Duration>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReviewTokensResponse {
+    /// At most 20.
+    #[prost(string, repeated, tag = "1")]
+    pub tokens: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A token has to be valid for one of these.
+    #[prost(string, repeated, tag = "2")]
+    pub audiences: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TokenVerdict {
+    #[prost(string, tag = "1")]
+    pub token: ::prost::alloc::string::String,
+    /// The user that the API server has recognised; empty if it refuses the token.
+    #[prost(string, tag = "2")]
+    pub user: ::prost::alloc::string::String,
+}
 /// Generated client implementations.
 pub mod access_client {
     #![allow(
@@ -271,6 +296,32 @@ pub mod access_client {
                 .insert(GrpcMethod::new("millrace.v1.Access", "CheckAccounts"));
             self.inner.unary(req, path, codec).await
         }
+        /// Gives the broker the API server's verdicts on tokens, and returns those for which it has no key.
+        /// Waits for up to `wait` while there are none.
+        pub async fn review_tokens(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReviewTokensRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReviewTokensResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Access/ReviewTokens",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Access", "ReviewTokens"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -308,6 +359,15 @@ pub mod access_server {
             request: tonic::Request<super::CheckAccountsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::CheckAccountsResponse>,
+            tonic::Status,
+        >;
+        /// Gives the broker the API server's verdicts on tokens, and returns those for which it has no key.
+        /// Waits for up to `wait` while there are none.
+        async fn review_tokens(
+            &self,
+            request: tonic::Request<super::ReviewTokensRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReviewTokensResponse>,
             tonic::Status,
         >;
     }
@@ -506,6 +566,51 @@ pub mod access_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CheckAccountsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Access/ReviewTokens" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReviewTokensSvc<T: Access>(pub Arc<T>);
+                    impl<
+                        T: Access,
+                    > tonic::server::UnaryService<super::ReviewTokensRequest>
+                    for ReviewTokensSvc<T> {
+                        type Response = super::ReviewTokensResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReviewTokensRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Access>::review_tokens(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReviewTokensSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -166,6 +166,9 @@ rules:
     resources: [customresourcedefinitions]
     resourceNames: [brokerclusters.millrace.dev, queues.millrace.dev, topics.millrace.dev]
     verbs: [get]
+  - apiGroups: [authentication.k8s.io]
+    resources: [tokenreviews]
+    verbs: [create]
 ---
 # Source: millrace/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1

@@ -133,3 +133,49 @@ async fn a_list_says_that_it_is_filtered_whatever_exists() {
         assert_eq!(found, (items, filtered), "{home} lists {namespace:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_without_a_known_key_counts_if_the_api_server_accepts_it() {
+    let (published, hidden) = (TestKey::elliptic("published"), TestKey::elliptic("hidden"));
+    let node = enforcing(&accepting(&published, "decisions: Operator\n")).await;
+    let now = Moment::now().wall;
+    let of_hidden_key = hidden.token("test", "worker", now);
+    let of_second_issuer = token_with(&published, "/iss", json!("rke"));
+    let for_others = token_with(&hidden, "/aud", json!("others"));
+    let of_another_user = hidden.token("test", "admin", now);
+    let forged = TestKey::elliptic("hidden").token("test", "worker", now);
+    assert_eq!(refusal_cause(&node, &of_hidden_key).await, "key");
+
+    let control = node.running().addresses().control.to_string();
+    let mut access = AccessClient::new(channel(control).await);
+    let mut request = v1::ReviewTokensRequest::default();
+    access.review_tokens(request.clone()).await.unwrap();
+    let refused = forged.clone();
+    tokio::spawn(async move {
+        while let Ok(answer) = access.review_tokens(request).await {
+            let verdict = |token| v1::TokenVerdict {
+                user: match token == refused {
+                    true => String::new(),
+                    false => "system:serviceaccount:test:worker".to_owned(),
+                },
+                token,
+            };
+            request = v1::ReviewTokensRequest {
+                verdicts: answer
+                    .into_inner()
+                    .tokens
+                    .into_iter()
+                    .map(verdict)
+                    .collect(),
+                wait: Some(seconds(10)),
+            };
+        }
+    });
+
+    for token in [of_hidden_key, of_second_issuer] {
+        assert_eq!(publish(&node, &token, QUEUE).await, Ok(()));
+    }
+    for token in [forged, for_others, of_another_user] {
+        assert_eq!(refusal_cause(&node, &token).await, "key");
+    }
+}

@@ -179,6 +179,7 @@ fn rights(world: &mut World) -> Result<Verdict> {
             &declared["operator"],
             &declared["namespaces"],
             &declared["definitions"],
+            &declared["tokens"],
         ],
         find(&whole, "ClusterRole", "system-millrace")?,
     )?;

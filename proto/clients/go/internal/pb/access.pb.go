@@ -710,6 +710,166 @@ func (x *AccountId) GetUid() string {
 	return ""
 }
 
+type ReviewTokensRequest struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Verdicts []*TokenVerdict        `protobuf:"bytes,1,rep,name=verdicts,proto3" json:"verdicts,omitempty"`
+	// At most 60 seconds; unset: do not wait.
+	Wait          *durationpb.Duration `protobuf:"bytes,2,opt,name=wait,proto3" json:"wait,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReviewTokensRequest) Reset() {
+	*x = ReviewTokensRequest{}
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReviewTokensRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReviewTokensRequest) ProtoMessage() {}
+
+func (x *ReviewTokensRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReviewTokensRequest.ProtoReflect.Descriptor instead.
+func (*ReviewTokensRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ReviewTokensRequest) GetVerdicts() []*TokenVerdict {
+	if x != nil {
+		return x.Verdicts
+	}
+	return nil
+}
+
+func (x *ReviewTokensRequest) GetWait() *durationpb.Duration {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
+}
+
+type ReviewTokensResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most 20.
+	Tokens []string `protobuf:"bytes,1,rep,name=tokens,proto3" json:"tokens,omitempty"`
+	// A token has to be valid for one of these.
+	Audiences     []string `protobuf:"bytes,2,rep,name=audiences,proto3" json:"audiences,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReviewTokensResponse) Reset() {
+	*x = ReviewTokensResponse{}
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReviewTokensResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReviewTokensResponse) ProtoMessage() {}
+
+func (x *ReviewTokensResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReviewTokensResponse.ProtoReflect.Descriptor instead.
+func (*ReviewTokensResponse) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ReviewTokensResponse) GetTokens() []string {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
+
+func (x *ReviewTokensResponse) GetAudiences() []string {
+	if x != nil {
+		return x.Audiences
+	}
+	return nil
+}
+
+type TokenVerdict struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Token string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	// The user that the API server has recognised; empty if it refuses the token.
+	User          string `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TokenVerdict) Reset() {
+	*x = TokenVerdict{}
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TokenVerdict) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TokenVerdict) ProtoMessage() {}
+
+func (x *TokenVerdict) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TokenVerdict.ProtoReflect.Descriptor instead.
+func (*TokenVerdict) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *TokenVerdict) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *TokenVerdict) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
 var File_millrace_go_client_v1_access_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_access_proto_rawDesc = "" +
@@ -756,11 +916,21 @@ const file_millrace_go_client_v1_access_proto_rawDesc = "" +
 	"\baccounts\x18\x01 \x03(\v2 .millrace_go_client.v1.AccountIdR\baccounts\";\n" +
 	"\tAccountId\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
-	"\x03uid\x18\x02 \x01(\tR\x03uid2\xb7\x02\n" +
+	"\x03uid\x18\x02 \x01(\tR\x03uid\"\x85\x01\n" +
+	"\x13ReviewTokensRequest\x12?\n" +
+	"\bverdicts\x18\x01 \x03(\v2#.millrace_go_client.v1.TokenVerdictR\bverdicts\x12-\n" +
+	"\x04wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"L\n" +
+	"\x14ReviewTokensResponse\x12\x16\n" +
+	"\x06tokens\x18\x01 \x03(\tR\x06tokens\x12\x1c\n" +
+	"\taudiences\x18\x02 \x03(\tR\taudiences\"8\n" +
+	"\fTokenVerdict\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\x12\x12\n" +
+	"\x04user\x18\x02 \x01(\tR\x04user2\xa0\x03\n" +
 	"\x06Access\x12U\n" +
 	"\x06Decide\x12$.millrace_go_client.v1.DecideRequest\x1a%.millrace_go_client.v1.DecideResponse\x12j\n" +
 	"\rSetAccessKeys\x12+.millrace_go_client.v1.SetAccessKeysRequest\x1a,.millrace_go_client.v1.SetAccessKeysResponse\x12j\n" +
-	"\rCheckAccounts\x12+.millrace_go_client.v1.CheckAccountsRequest\x1a,.millrace_go_client.v1.CheckAccountsResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"\rCheckAccounts\x12+.millrace_go_client.v1.CheckAccountsRequest\x1a,.millrace_go_client.v1.CheckAccountsResponse\x12g\n" +
+	"\fReviewTokens\x12*.millrace_go_client.v1.ReviewTokensRequest\x1a+.millrace_go_client.v1.ReviewTokensResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
 	file_millrace_go_client_v1_access_proto_rawDescOnce sync.Once
@@ -774,7 +944,7 @@ func file_millrace_go_client_v1_access_proto_rawDescGZIP() []byte {
 	return file_millrace_go_client_v1_access_proto_rawDescData
 }
 
-var file_millrace_go_client_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_millrace_go_client_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_millrace_go_client_v1_access_proto_goTypes = []any{
 	(*DecideRequest)(nil),         // 0: millrace_go_client.v1.DecideRequest
 	(*DecideResponse)(nil),        // 1: millrace_go_client.v1.DecideResponse
@@ -788,11 +958,14 @@ var file_millrace_go_client_v1_access_proto_goTypes = []any{
 	(*CheckAccountsRequest)(nil),  // 9: millrace_go_client.v1.CheckAccountsRequest
 	(*CheckAccountsResponse)(nil), // 10: millrace_go_client.v1.CheckAccountsResponse
 	(*AccountId)(nil),             // 11: millrace_go_client.v1.AccountId
-	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
+	(*ReviewTokensRequest)(nil),   // 12: millrace_go_client.v1.ReviewTokensRequest
+	(*ReviewTokensResponse)(nil),  // 13: millrace_go_client.v1.ReviewTokensResponse
+	(*TokenVerdict)(nil),          // 14: millrace_go_client.v1.TokenVerdict
+	(*durationpb.Duration)(nil),   // 15: google.protobuf.Duration
 }
 var file_millrace_go_client_v1_access_proto_depIdxs = []int32{
 	4,  // 0: millrace_go_client.v1.DecideRequest.decisions:type_name -> millrace_go_client.v1.AccessDecision
-	12, // 1: millrace_go_client.v1.DecideRequest.wait:type_name -> google.protobuf.Duration
+	15, // 1: millrace_go_client.v1.DecideRequest.wait:type_name -> google.protobuf.Duration
 	2,  // 2: millrace_go_client.v1.DecideRequest.issuers:type_name -> millrace_go_client.v1.TokenIssuer
 	3,  // 3: millrace_go_client.v1.DecideResponse.questions:type_name -> millrace_go_client.v1.AccessQuestion
 	3,  // 4: millrace_go_client.v1.AccessDecision.question:type_name -> millrace_go_client.v1.AccessQuestion
@@ -800,19 +973,23 @@ var file_millrace_go_client_v1_access_proto_depIdxs = []int32{
 	8,  // 6: millrace_go_client.v1.ServiceAccountKey.days:type_name -> millrace_go_client.v1.DaySigningKey
 	11, // 7: millrace_go_client.v1.CheckAccountsRequest.valid:type_name -> millrace_go_client.v1.AccountId
 	11, // 8: millrace_go_client.v1.CheckAccountsRequest.deleted:type_name -> millrace_go_client.v1.AccountId
-	12, // 9: millrace_go_client.v1.CheckAccountsRequest.wait:type_name -> google.protobuf.Duration
+	15, // 9: millrace_go_client.v1.CheckAccountsRequest.wait:type_name -> google.protobuf.Duration
 	11, // 10: millrace_go_client.v1.CheckAccountsResponse.accounts:type_name -> millrace_go_client.v1.AccountId
-	0,  // 11: millrace_go_client.v1.Access.Decide:input_type -> millrace_go_client.v1.DecideRequest
-	5,  // 12: millrace_go_client.v1.Access.SetAccessKeys:input_type -> millrace_go_client.v1.SetAccessKeysRequest
-	9,  // 13: millrace_go_client.v1.Access.CheckAccounts:input_type -> millrace_go_client.v1.CheckAccountsRequest
-	1,  // 14: millrace_go_client.v1.Access.Decide:output_type -> millrace_go_client.v1.DecideResponse
-	6,  // 15: millrace_go_client.v1.Access.SetAccessKeys:output_type -> millrace_go_client.v1.SetAccessKeysResponse
-	10, // 16: millrace_go_client.v1.Access.CheckAccounts:output_type -> millrace_go_client.v1.CheckAccountsResponse
-	14, // [14:17] is the sub-list for method output_type
-	11, // [11:14] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	14, // 11: millrace_go_client.v1.ReviewTokensRequest.verdicts:type_name -> millrace_go_client.v1.TokenVerdict
+	15, // 12: millrace_go_client.v1.ReviewTokensRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 13: millrace_go_client.v1.Access.Decide:input_type -> millrace_go_client.v1.DecideRequest
+	5,  // 14: millrace_go_client.v1.Access.SetAccessKeys:input_type -> millrace_go_client.v1.SetAccessKeysRequest
+	9,  // 15: millrace_go_client.v1.Access.CheckAccounts:input_type -> millrace_go_client.v1.CheckAccountsRequest
+	12, // 16: millrace_go_client.v1.Access.ReviewTokens:input_type -> millrace_go_client.v1.ReviewTokensRequest
+	1,  // 17: millrace_go_client.v1.Access.Decide:output_type -> millrace_go_client.v1.DecideResponse
+	6,  // 18: millrace_go_client.v1.Access.SetAccessKeys:output_type -> millrace_go_client.v1.SetAccessKeysResponse
+	10, // 19: millrace_go_client.v1.Access.CheckAccounts:output_type -> millrace_go_client.v1.CheckAccountsResponse
+	13, // 20: millrace_go_client.v1.Access.ReviewTokens:output_type -> millrace_go_client.v1.ReviewTokensResponse
+	17, // [17:21] is the sub-list for method output_type
+	13, // [13:17] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_access_proto_init() }
@@ -826,7 +1003,7 @@ func file_millrace_go_client_v1_access_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_access_proto_rawDesc), len(file_millrace_go_client_v1_access_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
