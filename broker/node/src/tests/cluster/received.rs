@@ -24,6 +24,11 @@ impl Cluster {
         let mut view = self.broker(leader).catalogue();
         let known = view.wait_for(|view| view.roster().feature_level() > 0);
         known.await.unwrap();
+        // Publishers wait for disks while the shard switches to the rules of that level. The
+        // switch is over when a later command has been applied.
+        let nothing = crate::Change::Pause(crate::Paused::default());
+        let queue = address(QUEUE);
+        self.broker(leader).manage(&queue, nothing).await.unwrap();
     }
 }
 
