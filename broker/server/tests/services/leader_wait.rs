@@ -43,7 +43,7 @@ async fn a_patient_call_outlasts_a_time_without_leaders_and_others_are_refused()
         let refusals = async {
             for caller in [Caller::anyone(), patient.within(Duration::from_secs(1))] {
                 let refusal = publish(&last, caller).await.unwrap_err();
-                assert_eq!(refusal.code, ErrorCode::NotLeader);
+                assert_eq!(refusal.code, ErrorCode::NotLeader, "{refusal}");
             }
         };
         tokio::select! {
