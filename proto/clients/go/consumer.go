@@ -25,7 +25,8 @@ type Delivery struct {
 	size    int
 	since   time.Time
 	slowAt  time.Time
-	begun   bool // the program has taken the message from the buffer
+	expires time.Time // zero if the message never expires
+	begun   bool      // the program has taken the message from the buffer
 	settled bool
 	lost    chan struct{}
 }

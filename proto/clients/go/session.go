@@ -96,7 +96,7 @@ func (session *session) take(ctx context.Context) (*Delivery, error) {
 	}
 	session.takers++
 	defer func() { session.takers-- }()
-	for len(session.buffer) == 0 {
+	for session.releaseExpired(); len(session.buffer) == 0; session.releaseExpired() {
 		if session.end != nil {
 			return nil, session.end
 		}
@@ -131,6 +131,19 @@ func (session *session) take(ctx context.Context) (*Delivery, error) {
 		session.changed.set()
 	}
 	return delivery, nil
+}
+
+// releaseExpired releases the messages at the front of the buffer that have expired there.
+func (session *session) releaseExpired() {
+	for len(session.buffer) > 0 {
+		if expires := session.buffer[0].expires; expires.IsZero() || time.Now().Before(expires) {
+			return
+		}
+		session.giveBack(session.buffer[:1])
+		session.buffer = session.buffer[1:]
+		session.left++
+		session.changed.set()
+	}
 }
 
 // stopTaking releases the buffered messages, and ends the session when the program has settled all others. It
@@ -496,6 +509,9 @@ func (session *session) delivered(wire *pb.Delivery) {
 		Message: fromWireMessage(wire.GetMessage()), Offset: wire.GetOffset(), Attempts: wire.GetAttempts(),
 		EnqueuedAt: wire.GetEnqueuedAt().AsTime(), Death: fromWireDeath(wire.GetMessage().GetDeath()),
 		session: session, tag: tag, size: size, since: now, slowAt: now.Add(slowAfter), lost: make(chan struct{}),
+	}
+	if left := wire.GetTimeLeft(); left != nil {
+		delivery.expires = now.Add(left.AsDuration())
 	}
 	session.held[tag] = delivery
 	if session.stopping {

@@ -45,6 +45,8 @@ struct Shared {
 #[derive(Debug)]
 struct BufferState {
     waiting: VecDeque<BufferedDelivery>,
+    /// Tags of messages that have expired in the buffer, until the driver releases them.
+    expired: Vec<Bytes>,
     /// Tags of what was taken since the server was told last.
     begun: Vec<Bytes>,
     prefetch: Prefetch,
@@ -70,6 +72,7 @@ struct BufferedDelivery {
     received: Received,
     /// After this, the message goes back to the queue for other consumers.
     until: Instant,
+    expires: Option<Instant>,
 }
 
 /// Creates an empty buffer for at most `max` messages and bytes. Over its whole life, the consumer
@@ -78,6 +81,7 @@ pub(super) fn buffer(max: ConsumeCredit, left: u64) -> (DriverEnd, ConsumerEnd) 
     let shared = Arc::new(Shared {
         state: Mutex::new(BufferState {
             waiting: VecDeque::new(),
+            expired: Vec::new(),
             begun: Vec::new(),
             prefetch: Prefetch::new(max.messages),
             left,
@@ -119,18 +123,33 @@ impl BufferState {
         self.returned += cost(received);
     }
 
+    /// Withdraws the messages at the front that have expired. Returns whether there were any.
+    fn withdraw_expired(&mut self) -> bool {
+        let before = self.expired.len();
+        let is_over = |it: &mut BufferedDelivery| it.expires.is_some_and(|at| at <= Instant::now());
+        while let Some(waiting) = self.waiting.pop_front_if(is_over) {
+            self.give_back(&waiting.received);
+            self.expired.push(waiting.received.tag);
+        }
+        self.expired.len() > before
+    }
+
     fn wake(&mut self) -> Option<Waker> {
         self.consumer.take()
     }
 }
 
 impl DriverEnd {
-    /// Adds messages, which the consumer has to take within half of their lease.
-    pub(super) fn extend(&self, received: impl IntoIterator<Item = Received>, now: Instant) {
-        let waiting = received.into_iter().map(|received| BufferedDelivery {
-            until: now + waits_max(&received),
-            received,
-        });
+    /// Adds messages, which the consumer has to take within half of their lease, and before
+    /// the time at which each expires.
+    pub(super) fn extend(&self, received: Vec<(Received, Option<Instant>)>, now: Instant) {
+        let waiting = received
+            .into_iter()
+            .map(|(received, expires)| BufferedDelivery {
+                until: now + waits_max(&received),
+                expires,
+                received,
+            });
         let consumer = {
             let mut state = self.0.state();
             state.waiting.extend(waiting);
@@ -168,10 +187,13 @@ impl DriverEnd {
     /// Time at which `withdraw_stale` has to be called, unless the consumer takes the message
     /// before.
     pub(super) fn stale_at(&self) -> Option<Instant> {
-        self.0.state().waiting.front().map(|waiting| waiting.until)
+        let state = self.0.state();
+        let at_once = (!state.expired.is_empty()).then(Instant::now);
+        at_once.or(state.waiting.front().map(|waiting| waiting.until))
     }
 
-    /// Withdraws messages that waited for too long, so that other consumers get them.
+    /// Withdraws messages that waited for too long, so that other consumers get them. Also returns
+    /// those that have expired.
     pub(super) fn withdraw_stale(&self, now: Instant) -> Vec<Bytes> {
         let state = &mut *self.0.state();
         let mut stale = Vec::new();
@@ -180,6 +202,7 @@ impl DriverEnd {
             stale.push(waiting.received.tag);
         }
         state.is_busy |= !stale.is_empty();
+        stale.append(&mut state.expired);
         stale
     }
 
@@ -251,7 +274,8 @@ impl ConsumerEnd {
         if state.left == 0 {
             return Poll::Ready(None);
         }
-        if std::mem::take(&mut state.is_busy) {
+        let has_withdrawn = state.withdraw_expired();
+        if std::mem::take(&mut state.is_busy) || has_withdrawn {
             self.0.taken.notify_one();
         }
         if let Some(BufferedDelivery { received, .. }) = state.waiting.pop_front() {

@@ -376,9 +376,14 @@ impl SessionDriver {
             }
             Some(Reply::Deliveries(deliveries)) => {
                 let now = Instant::now();
-                let received = deliveries.deliveries.into_iter().map(Received::from);
-                let (new, again): (Vec<Received>, Vec<Received>) =
-                    received.partition(|received| self.leases.add(received, now));
+                let received = deliveries.deliveries.into_iter().map(|wire| {
+                    let left = wire.time_left.and_then(|left| left.try_into().ok());
+                    let expires = left.and_then(|left| now.checked_add(left));
+                    (Received::from(wire), expires)
+                });
+                let (new, again): (Vec<_>, Vec<_>) =
+                    received.partition(|(received, _)| self.leases.add(received, now));
+                let again: Vec<Received> = again.into_iter().map(|(it, _)| it).collect();
                 let came = (new.len() + again.len()) as u64;
                 self.expected = self.expected.saturating_sub(came);
                 self.buffer.extend(new, now);

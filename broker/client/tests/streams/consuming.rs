@@ -127,6 +127,28 @@ async fn a_delivery_is_settled_when_the_server_says_so() {
 }
 
 #[tokio::test]
+async fn a_message_that_has_expired_in_the_buffer_is_released_and_not_begun() {
+    let mut server = Server::start().await;
+    let mut consumer = server.client().consumer(QUEUE, ConsumerOptions::default());
+    let mut stream = server.consume().await;
+    opened(&mut stream, b"s").await;
+    let left = [("expired", 0), ("fresh", 3600)];
+    let deliveries = left.map(|(tag, seconds)| v1::Delivery {
+        tag: Bytes::from_static(tag.as_bytes()),
+        time_left: Duration::from_secs(seconds).try_into().ok(),
+        ..v1::Delivery::default()
+    });
+    let deliveries = deliveries.into();
+    say(&stream, Reply::Deliveries(Deliveries { deliveries })).await;
+
+    let fresh = next(&mut consumer).await;
+    assert_eq!(fresh.tag, "fresh");
+    let released = &settlement(&mut stream).await.settlements[0];
+    assert_eq!(released.tags, ["expired"]);
+    assert_eq!(released.outcome(), v1::settlement::Outcome::Release);
+}
+
+#[tokio::test]
 async fn after_a_lost_stream_the_session_goes_on_with_what_is_held() {
     let mut server = Server::start().await;
     let mut consumer = server.client().consumer(QUEUE, ConsumerOptions::default());

@@ -21,6 +21,8 @@ export class Lease implements PromiseLike<void> {
   /** Size of the message, as it counts for the credit. */
   readonly size: number;
   readonly since = performance.now();
+  /** When the message expires, by `performance.now()`; undefined if it never does. */
+  expiresAt: number | undefined;
   /** Number of log entries about the duration of the work. */
   reports = 0;
   verdict: Verdict | undefined;

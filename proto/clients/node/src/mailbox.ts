@@ -9,17 +9,17 @@ export class Mailbox<T> {
   /** Number of messages taken so far. */
   taken = 0;
   readonly #wantsMore: () => void;
-  /** Called with each message that is taken. */
-  readonly #took: ((item: T) => void) | undefined;
+  /** Called with each message that leaves the buffer. False keeps it from the program. */
+  readonly #mayTake: ((item: T) => boolean) | undefined;
   readonly #items = new Deque<{ item: T; since: number }>();
   #takers: (() => void)[] = [];
   #end: { error: Error | undefined } | undefined;
   #idleMs = 0;
   #idleSince: number | undefined;
 
-  constructor(wantsMore: () => void, took?: (item: T) => void) {
+  constructor(wantsMore: () => void, mayTake?: (item: T) => boolean) {
     this.#wantsMore = wantsMore;
-    this.#took = took;
+    this.#mayTake = mayTake;
   }
 
   get length(): number {
@@ -65,10 +65,11 @@ export class Mailbox<T> {
 
   /** Takes the next message, if there is one. Throws the error with which the mailbox has ended. */
   take(): T | undefined {
-    const next = this.#items.shift();
-    if (next !== undefined) {
+    for (let next = this.#items.shift(); next !== undefined; next = this.#items.shift()) {
+      if (this.#mayTake?.(next.item) === false) {
+        continue;
+      }
       this.taken += 1;
-      this.#took?.(next.item);
       if (this.length === this.low) {
         this.#wantsMore();
       }

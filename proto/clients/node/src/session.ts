@@ -15,6 +15,7 @@ import { reply } from "./requester";
 import type { Method } from "./route";
 import { Settlements } from "./settlements";
 import type { Listener, Stream } from "./stream";
+import { milliseconds } from "./time";
 import type { Draft } from "./wire";
 
 const CONSUME: Method<protocol.ConsumeFrame, protocol.ConsumeReply> = {
@@ -43,8 +44,14 @@ export class Session {
     },
     (delivery) => {
       const lease = Delivery.lease(delivery);
+      if (lease.expiresAt !== undefined && performance.now() >= lease.expiresAt) {
+        lease.release();
+        this.#left += 1;
+        return false;
+      }
       lease.isBegun = true;
       this.#begun.push(lease);
+      return true;
     },
   );
   /** The longest delay in milliseconds with which leases were extended. */
@@ -357,6 +364,9 @@ export class Session {
       const lease = new Lease(wire.tag, bytes / deliveries.length, (settled) => {
         this.#settle(settled);
       });
+      if (wire.timeLeft !== undefined) {
+        lease.expiresAt = lease.since + milliseconds(wire.timeLeft);
+      }
       this.#held.set(wire.tag, lease);
       fresh.push(new Delivery(wire, lease, this.#reply));
     }

@@ -7,6 +7,7 @@ import { crc32c } from "../src/crc32c";
 import * as protocol from "../src/generated/protocol";
 import type { HeaderValue } from "../src/headers";
 import { newerField } from "../src/level";
+import { Mailbox } from "../src/mailbox";
 import { Message, toWire } from "../src/message";
 import { date, duration, timestamp } from "../src/time";
 import { decode, encode } from "../src/wire";
@@ -142,4 +143,13 @@ test("times keep their milliseconds", () => {
     assert.deepEqual(date(timestamp(moment)), moment);
   }
   assert.deepEqual(duration(1_500), { seconds: 1, nanos: 5e8 });
+});
+
+test("a message that may not be taken is passed over", () => {
+  const mailbox = new Mailbox<string>(
+    () => undefined,
+    (text) => text !== "expired",
+  );
+  mailbox.put(["expired", "fresh", "expired"]);
+  assert.deepEqual([mailbox.take(), mailbox.take()], ["fresh", undefined]);
 });

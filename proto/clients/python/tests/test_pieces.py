@@ -126,6 +126,13 @@ def test_a_taker_that_gives_up_leaves_the_message_to_others() -> None:
     assert mailbox.take() == "message"
 
 
+def test_a_message_that_may_not_be_taken_is_passed_over() -> None:
+    mailbox: Mailbox[str] = Mailbox(lambda: None, lambda text: text != "expired")
+    mailbox.put(["expired", "fresh", "expired"])
+    assert mailbox.take() == "fresh"
+    assert isinstance(mailbox.take(), concurrent.futures.Future)
+
+
 def test_a_payload_that_is_no_text_is_named() -> None:
     for wrong in ({"total": 5}, 5, ["5"]):
         payload: Any = wrong

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import logging
+import math
 import threading
 import time
 from collections import deque
@@ -49,7 +50,16 @@ class Delivery(Content):
     an exception, the message is delivered again.
     """
 
-    __slots__ = ("_begun_at", "_is_settled", "_session", "_slow_at", "_tag", "_wire", "is_lost")
+    __slots__ = (
+        "_begun_at",
+        "_expires_at",
+        "_is_settled",
+        "_session",
+        "_slow_at",
+        "_tag",
+        "_wire",
+        "is_lost",
+    )
 
     def __init__(self, session: Session, delivery: Any, tag: bytes, slow_at: float) -> None:
         super().__init__(delivery.message)
@@ -57,6 +67,9 @@ class Delivery(Content):
         self._wire = delivery
         self._tag = tag
         self._begun_at = 0.0
+        self._expires_at = math.inf
+        if delivery.HasField("time_left"):
+            self._expires_at = time.monotonic() + _wire.seconds(delivery.time_left)
         self._is_settled = False
         self._slow_at = slow_at
         self.is_lost = False
@@ -192,6 +205,7 @@ class Session:
         self._left = limit
         self._lock = threading.Lock()
         self._inbox: list[_Settlement] = []
+        self._expired: list[Delivery] = []
         self._is_woken = False
         self._changed: asyncio.Event | None = None
         self._task: asyncio.Task[None] | None = None
@@ -255,9 +269,18 @@ class Session:
         self._core.call_soon(self._close, future)
         return future
 
-    def _begin(self, delivery: Delivery) -> None:
-        delivery._begun_at = time.monotonic()
+    def _begin(self, delivery: Delivery) -> bool:
+        """Returns False for a message that has expired in the buffer, and releases it."""
+        now = time.monotonic()
+        if now >= delivery._expires_at:
+            delivery._is_settled = True
+            with self._lock:
+                self._expired.append(delivery)
+            self._wake()
+            return False
+        delivery._begun_at = now
         self._begun.append(delivery)
+        return True
 
     def _wake(self) -> None:
         if not self._is_woken:
@@ -297,11 +320,15 @@ class Session:
         self._is_woken = False
         with self._lock:
             inbox, self._inbox = self._inbox, []
+            expired, self._expired = self._expired, []
         if self._task is not None and self._task.done():
             for settlement in inbox:
                 self._answer(settlement, MillraceError(errors.CLOSED, "the consumer is closed"))
             return
         self._due.extend(inbox)
+        self._give_back(expired)
+        if self._left is not None:
+            self._left += len(expired)
         if self._changed is not None:
             self._changed.set()
 

@@ -16,11 +16,11 @@ class Mailbox(Generic[T]):
     """A buffer of messages. When it is nearly empty, it calls `wants_more`, on any thread."""
 
     def __init__(
-        self, wants_more: Callable[[], None], took: Callable[[T], None] | None = None
+        self, wants_more: Callable[[], None], may_take: Callable[[T], bool] | None = None
     ) -> None:
         self._wants_more = wants_more
-        self._took = took
-        """Called with each message that is taken."""
+        self._may_take = may_take
+        """Called with each message that leaves the buffer. False keeps it from the program."""
         self._lock = threading.Lock()
         self._items: deque[tuple[float, T]] = deque()
         self._takers: deque[concurrent.futures.Future[None]] = deque()
@@ -63,11 +63,9 @@ class Mailbox(Generic[T]):
     def take(self) -> T | concurrent.futures.Future[None]:
         """Returns the next message, or a future to wait for before the next attempt."""
         with self._lock:
-            if self._items:
-                item = self._items.popleft()[1]
+            item = self._next()
+            if item is not None:
                 self.taken += 1
-                if self._took is not None:
-                    self._took(item)
                 tell = len(self._items) <= self.low and not self._is_low_told
                 self._is_low_told = self._is_low_told or tell
                 if not tell:
@@ -79,7 +77,6 @@ class Mailbox(Generic[T]):
                 started = time.monotonic()
                 waiting.add_done_callback(lambda _: self._waited(started))
                 self._takers.append(waiting)
-                item = None
         self._wants_more()
         return waiting if item is None else item
 
@@ -96,6 +93,13 @@ class Mailbox(Generic[T]):
                 kept = (pair for pair in self._items if not is_unwanted(*pair))
                 self._items = deque(kept)
         return removed
+
+    def _next(self) -> T | None:
+        while self._items:
+            item = self._items.popleft()[1]
+            if self._may_take is None or self._may_take(item):
+                return item
+        return None
 
     def _wake(self, count: int) -> None:
         while count and self._takers:

@@ -1,5 +1,6 @@
 package dev.millrace.client;
 
+import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicReference;
 
@@ -20,14 +21,19 @@ final class Lease {
   boolean isAttempted;
 
   private final Session session;
+
+  /** Time from {@link #since} until the message expires; null if it never does. */
+  private final Duration timeLeft;
+
   private final AtomicReference<Verdict> verdict = new AtomicReference<>();
   private volatile boolean isBegun;
   private volatile boolean isLost;
   private volatile Runnable onLoss;
 
-  Lease(String tag, int size, Session session) {
+  Lease(String tag, int size, Duration timeLeft, Session session) {
     this.tag = tag;
     this.size = size;
+    this.timeLeft = timeLeft;
     this.session = session;
   }
 
@@ -52,6 +58,10 @@ final class Lease {
 
   boolean isSettled() {
     return verdict.get() != null;
+  }
+
+  boolean hasExpired() {
+    return timeLeft != null && System.nanoTime() - since >= Mailbox.nanos(timeLeft);
   }
 
   boolean isBegun() {

@@ -8,7 +8,6 @@ import java.util.List;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
-import java.util.function.Consumer;
 import java.util.function.Predicate;
 
 /** The buffer for messages until threads of the program take them. */
@@ -24,7 +23,7 @@ final class Mailbox<T> {
   private final Condition changed = lock.newCondition();
   private final ArrayDeque<Waiting<T>> items = new ArrayDeque<>();
   private final Runnable wantsMore;
-  private final Consumer<T> took;
+  private final Predicate<T> mayTake;
   private int low;
   private int takers;
   private long taken;
@@ -35,11 +34,11 @@ final class Mailbox<T> {
 
   /**
    * @param wantsMore called when few messages are left, or when the program waits for one
-   * @param took called with each message that is taken
+   * @param mayTake called with each message that leaves the buffer; false keeps it from the program
    */
-  Mailbox(Runnable wantsMore, Consumer<T> took) {
+  Mailbox(Runnable wantsMore, Predicate<T> mayTake) {
     this.wantsMore = wantsMore;
-    this.took = took;
+    this.mayTake = mayTake;
   }
 
   /**
@@ -50,10 +49,12 @@ final class Mailbox<T> {
   T take(long nanos) throws InterruptedException {
     lock.lockInterruptibly();
     try {
-      if (items.isEmpty() && !hasEnded && nanos > 0) {
-        await(nanos);
+      Waiting<T> next = poll();
+      long left = nanos;
+      while (next == null && !hasEnded && left > 0) {
+        left = await(left);
+        next = poll();
       }
-      Waiting<T> next = items.poll();
       if (next == null) {
         if (failure != null) {
           throw failure.here();
@@ -61,7 +62,6 @@ final class Mailbox<T> {
         return null;
       }
       taken++;
-      took.accept(next.item);
       if (items.size() == low) {
         wantsMore.run();
       }
@@ -71,8 +71,16 @@ final class Mailbox<T> {
     }
   }
 
-  /** Waits until there is a message, the mailbox has ended, or the time is over. */
-  private void await(long nanos) throws InterruptedException {
+  private Waiting<T> poll() {
+    Waiting<T> next = items.poll();
+    while (next != null && !mayTake.test(next.item)) {
+      next = items.poll();
+    }
+    return next;
+  }
+
+  /** Waits until there is a message or the mailbox has ended. Returns the time that is left. */
+  private long await(long nanos) throws InterruptedException {
     if (takers == 0) {
       idleSince = System.nanoTime();
       wantsMore.run();
@@ -83,6 +91,7 @@ final class Mailbox<T> {
       while (items.isEmpty() && !hasEnded && left > 0) {
         left = changed.awaitNanos(left);
       }
+      return left;
     } finally {
       takers--;
       if (takers == 0) {

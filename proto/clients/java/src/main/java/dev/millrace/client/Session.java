@@ -13,6 +13,7 @@ import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 
 /**
  * A consumer's session, which survives lost connections. It extends the leases of all its messages.
@@ -65,6 +66,9 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
   /** Messages taken since the last frame. Only these count as failed if the program dies. */
   private final ConcurrentLinkedQueue<Lease> begun = new ConcurrentLinkedQueue<>();
 
+  /** Number of messages that have expired in the buffer, until the loop asks for others. */
+  private final AtomicInteger expired = new AtomicInteger();
+
   private final Map<String, Lease> held = new HashMap<>();
   private final Settlements settlements = new Settlements();
   private final Prefetch prefetch = new Prefetch();
@@ -112,15 +116,21 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
     alarm = loop.alarm(this::work);
     reopening = loop.alarm(this::open);
     closing = loop.alarm(() -> finish(MillraceException.closed()));
-    mailbox =
-        new Mailbox<>(
-            changed,
-            delivery -> {
-              delivery.lease.begin();
-              begun.add(delivery.lease);
-            });
+    mailbox = new Mailbox<>(changed, delivery -> begin(delivery.lease));
     sessions.add(this);
     loop.execute(this::open);
+  }
+
+  /** Returns false for a message that has expired in the buffer, and releases it. */
+  private boolean begin(Lease lease) {
+    if (lease.hasExpired()) {
+      expired.incrementAndGet();
+      lease.release();
+      return false;
+    }
+    lease.begin();
+    begun.add(lease);
+    return true;
   }
 
   /** Settles a message. */
@@ -238,6 +248,7 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
 
   /** Sends all frames that are due, and sets the timer for the next extension of leases. */
   private void work() {
+    left += expired.getAndSet(0);
     for (Lease lease = verdicts.poll(); lease != null; lease = verdicts.poll()) {
       if (held.get(lease.tag) == lease) {
         settlements.add(lease, lease.verdict());
@@ -404,7 +415,7 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
         left++;
         continue;
       }
-      Lease lease = new Lease(wire.tag, bytes / deliveries.size(), this);
+      Lease lease = new Lease(wire.tag, bytes / deliveries.size(), wire.timeLeft, this);
       held.put(wire.tag, lease);
       fresh.add(new Delivery(wire, lease, connection));
     }

@@ -73,7 +73,7 @@ final class TopicReader implements Stream.Listener<Protocol.SubscribeReply> {
     next.putAll(starts);
     changed = connection.loop().gathered(this::giveCredit);
     reopening = connection.loop().alarm(this::open);
-    mailbox = new Mailbox<>(changed, event -> {});
+    mailbox = new Mailbox<>(changed, event -> true);
     mailbox.callWhenLeft(AHEAD_MESSAGES / 2);
     connection.loop().execute(this::open);
   }

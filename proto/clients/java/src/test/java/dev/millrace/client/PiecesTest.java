@@ -134,6 +134,14 @@ class PiecesTest {
   }
 
   @Test
+  void messageThatMayNotBeTakenIsPassedOver() throws InterruptedException {
+    Mailbox<String> mailbox = new Mailbox<>(() -> {}, text -> !text.equals("expired"));
+    mailbox.put(List.of("expired", "fresh", "expired"));
+    assertEquals("fresh", mailbox.take(0));
+    assertNull(mailbox.take(1));
+  }
+
+  @Test
   void prefetchFollowsTheConsumer() {
     Prefetch prefetch = new Prefetch();
     assertEquals(2, prefetch.adjust(new Mailbox.Pace(0, 0)));
