@@ -103,18 +103,17 @@ pub(crate) fn decode_state<T: DeserializeOwned + Numbered>(
 }
 
 /// Decodes an entry of the present version, or one of version 1 with `first`. `C` is its command.
+/// Also returns the bytes after the command.
 fn decode_entry<T, C>(
     bytes: &[u8],
     first: impl FnOnce(&[u8]) -> postcard::Result<(T, &[u8])>,
-) -> Result<T, DecodeError>
+) -> Result<(T, &[u8]), DecodeError>
 where
     T: DeserializeOwned,
     C: DeserializeOwned + Numbered,
 {
     let decoded = decode(ENTRY_VERSION, bytes, first);
-    let (entry, left) =
-        decoded.map_err(|error| with::unreadable_field::<C>(bytes).unwrap_or(error))?;
-    whole(Ok((entry, left)))
+    decoded.map_err(|error| with::unreadable_field::<C>(bytes).unwrap_or(error))
 }
 
 /// Refuses a value that is followed by other bytes.
@@ -151,10 +150,11 @@ impl Extend<u8> for Fnv {
 }
 
 impl Entry {
-    /// Encodes the entry as the header of a journal record.
+    /// Encodes the entry as the header of a journal record. Its own numbered fields follow the
+    /// command, as those of a state do.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        encode(ENTRY_VERSION, self).into()
+        encode_state(ENTRY_VERSION, self).into()
     }
 
     /// Decodes an entry from the header of a journal record.
@@ -162,7 +162,12 @@ impl Entry {
     /// # Errors
     /// If the bytes are not an entry of a known version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        decode_entry::<_, Command>(bytes, first::entry)
+        let (mut entry, fields) = decode_entry::<_, Command>(bytes, first::entry)?;
+        match entry.read(fields) {
+            Ok(()) => Ok(entry),
+            Err(unknown @ DecodeError::Field { .. }) => Err(unknown),
+            Err(_) => Err(DecodeError::Trailing(fields.len())),
+        }
     }
 }
 
@@ -178,6 +183,7 @@ impl CatalogueEntry {
     /// # Errors
     /// If the bytes are not a catalogue entry of a known version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        decode_entry::<_, CatalogueCommand>(bytes, first::catalogue_entry)
+        let read = decode_entry::<_, CatalogueCommand>(bytes, first::catalogue_entry)?;
+        whole(Ok(read))
     }
 }

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::{Needs, Parts, numbered};
 use crate::codec::with::with_fields;
+use crate::guard::ClockGuard;
 use crate::marks::{Details, Marks};
 use crate::policy::{FailurePolicy, Gone};
 use crate::semantics::Semantics;
@@ -29,6 +30,24 @@ pub struct Entry {
     pub stamp: Stamp,
     /// The change to apply.
     pub command: Command,
+    /// How the time of day, by which messages become due and expire, differs from the stamp.
+    #[serde(skip)]
+    pub guard: ClockGuard,
+}
+
+numbered! { struct Entry { 40: guard since RULES_LEVEL } }
+
+impl Entry {
+    /// An entry whose stamp has the time of day.
+    #[must_use]
+    pub fn new(stamp: Stamp, command: Command) -> Self {
+        let guard = ClockGuard::default();
+        Self {
+            stamp,
+            command,
+            guard,
+        }
+    }
 }
 
 /// A change of a data shard's state.

@@ -14,6 +14,7 @@ mod chunks;
 mod codec;
 pub mod command;
 mod dedup;
+mod guard;
 mod limits;
 mod log;
 pub mod marks;
@@ -37,6 +38,7 @@ pub use catalogue::{Catalogue, CatalogueApplied, CatalogueCommand, CatalogueEntr
 pub use codec::DecodeError;
 pub use codec::fields::Needs;
 pub use dedup::DedupReach;
+pub use guard::{ClockGuard, Skip};
 pub use limits::{
     ACQUIRE_MESSAGES_MAX, CONFIGURE_BYTES_MAX, DEDUP_IDS_MAX, DEDUP_IDS_OF_SHARD_MAX,
     DELIVERIES_MAX, DETACHED_MAX, KEY_BATCH_MAX, LEAVING_BYTES_MAX, LEAVING_MAX,

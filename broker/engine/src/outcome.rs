@@ -94,6 +94,9 @@ pub struct Delivery {
     /// When the message was delivered first; `None` if that was below feature level 4.
     #[serde(skip)]
     pub first_delivered: Option<millrace_types::Wall>,
+    /// Time of day at which the message expires; `None` if it never does.
+    #[serde(skip)]
+    pub expires: Option<millrace_types::Wall>,
 }
 
 /// A lease that is about to end.
@@ -290,6 +293,14 @@ pub struct QueueStats {
     /// them.
     #[serde(skip)]
     pub parked: u64,
+    /// Messages that have expired only by a clock that is not proven. Those that no consumer holds
+    /// count as delayed. Only known on the node that has the queue.
+    #[serde(skip)]
+    pub overdue: u64,
+    /// Like `oldest`, but a delayed message counts from its due time, and not before. Only known on
+    /// the node that has the queue.
+    #[serde(skip)]
+    pub waiting_since: Option<millrace_types::Wall>,
     /// Messages that have left the queue, by the way in which they left.
     #[serde(skip)]
     pub removed: crate::ExitCounts,

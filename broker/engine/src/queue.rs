@@ -21,6 +21,7 @@ mod first;
 mod ledger;
 mod legacy;
 mod outbox;
+mod overdue;
 mod parked;
 mod refused;
 mod runs;
@@ -45,6 +46,7 @@ use crate::codec::DecodeError;
 use crate::codec::fields::numbered;
 use crate::command::LeaseId;
 use crate::dedup::Seen;
+use crate::guard::Skip;
 use crate::outcome::{BodyChange, Effect};
 use crate::pool::Pool;
 use crate::removed::ExitCounts;
@@ -170,6 +172,8 @@ struct Notes {
     died: bool,
     /// True if messages may have become ready for delivery.
     woken: bool,
+    /// The unproven time of the entry that is being applied.
+    skip: Option<Skip>,
 }
 
 impl Queue {
@@ -354,7 +358,10 @@ impl Queue {
     /// that place, so that no other overtakes it.
     fn has_free_place(&self) -> bool {
         match (self.spec.in_flight_max, self.semantics) {
-            (1, Semantics::Current) => self.ledger.leased() + self.ledger.in_backoff() == 0,
+            (1, Semantics::Current) => {
+                // Overdue messages wait like those in backoff, but do not keep the place.
+                self.ledger.leased() == 0 && self.ledger.in_backoff() <= self.ledger.overdue()
+            }
             (max, _) => self.ledger.leased() < u64::from(max),
         }
     }

@@ -4,6 +4,7 @@
 //! Every decoded command has an outcome, and none panics. Equal entries in equal order give equal
 //! states, outcomes and effects.
 
+mod clock;
 mod lives;
 mod publishing;
 mod restored;
@@ -20,7 +21,8 @@ use millrace_types::{Elapsed, LogId, LogIndex, Offset, SessionId, ShardId, Stamp
 
 use crate::chunks::Chunks;
 use crate::command::{Command, Entry, SentLeases};
-use crate::limits::{APPOINTMENT_LOOK_MS, DETACHED_MAX, EXPIRIES_MAX};
+use crate::guard::ClockGuard;
+use crate::limits::{DETACHED_MAX, EXPIRIES_MAX};
 use crate::outcome::{Applied, BodyChange, Effect, Outcome};
 use crate::partition::Partition;
 use crate::pool::Pool;
@@ -29,6 +31,7 @@ use crate::refusal;
 use crate::semantics::Semantics;
 use crate::spec::QueueSpec;
 
+use clock::OverdueQueues;
 use schedule::Schedule;
 pub use snapshot::FrozenShard;
 
@@ -40,7 +43,9 @@ pub(super) type Logs<T> = Chunks<LogId, Arc<T>>;
 pub struct Shard {
     id: ShardId,
     applied: LogIndex,
+    /// The times of the last entry. Its wall time is the time of day, which may go back.
     stamp: Stamp,
+    guard: ClockGuard,
     configured: u64,
     semantics: Semantics,
     queues: Logs<Queue>,
@@ -60,6 +65,8 @@ pub struct Shard {
     /// The next time of day at which a message of each queue becomes ready or expires. Computed,
     /// not stored.
     appointments: Schedule<Wall>,
+    /// The queues with overdue messages. Computed, not stored.
+    overdue: OverdueQueues,
     /// When each queue or partition next drops expired dedup ids. Computed, not stored.
     forgetting: Schedule<Elapsed>,
     /// Number of dedup ids in the whole shard. Computed, not stored.
@@ -85,6 +92,10 @@ impl Shard {
                 wall: Wall::from_millis(0),
                 elapsed: Elapsed::from_millis(0),
             },
+            guard: ClockGuard {
+                ahead_ms: 0,
+                skip: None,
+            },
             configured: 0,
             semantics: Semantics::Legacy,
             queues: Chunks::new(),
@@ -95,6 +106,7 @@ impl Shard {
             sessions: BTreeMap::new(),
             deadlines: Schedule::new(),
             appointments: Schedule::new(),
+            overdue: OverdueQueues::new(),
             forgetting: Schedule::new(),
             dedup_ids: 0,
             specs: Pool::new(),
@@ -106,10 +118,7 @@ impl Shard {
     /// If the stamp is earlier than the previous one, the shard's time stands still.
     pub fn apply(&mut self, index: LogIndex, entry: &Entry) -> Applied {
         self.applied = index;
-        self.stamp = Stamp {
-            wall: self.stamp.wall.max(entry.stamp.wall),
-            elapsed: self.stamp.elapsed.max(entry.stamp.elapsed),
-        };
+        self.advance(entry);
         let mut changes = Changes::default();
         if let Command::NoteSent { sent } = &entry.command {
             self.note_sent(sent);
@@ -354,6 +363,7 @@ impl Shard {
         let Some(queue) = own(&mut self.queues, log) else {
             return Outcome::Refused(refusal::no_such_queue(log));
         };
+        queue.doubt(self.guard.skip);
         queue.follow(self.leaders, self.stamp.elapsed);
         let outcome = operation(queue, changes);
         let before = changes.effects.len();
@@ -366,6 +376,7 @@ impl Shard {
         let (deadline, appointment) = (queue.next_deadline(), queue.next_wall());
         self.deadlines.set(log, deadline);
         self.appointments.set(log, appointment);
+        self.overdue.set(log, queue.overdue_times());
         outcome
     }
 
@@ -395,7 +406,8 @@ impl Shard {
         let deadline = self.deadlines.first().filter(|(at, _)| *at <= elapsed);
         let appointment = self.appointments.first().filter(|(at, _)| *at <= wall);
         let log = deadline.map(|(_, log)| log);
-        log.or(appointment.map(|(_, log)| log))
+        let log = log.or(appointment.map(|(_, log)| log));
+        log.or_else(|| self.overdue.due(wall, self.guard.skip))
     }
 
     /// Continues to detach the sessions that have connections of a past leader.
@@ -462,14 +474,6 @@ impl Shard {
         let next = [self.deadlines.first(), self.forgetting.first()];
         let next = next.into_iter().flatten().map(|(deadline, _)| deadline);
         next.chain(self.next_appointment()).min()
-    }
-
-    /// When to look at the time of day again because of the next appointment. The two clocks of the
-    /// shard can drift apart, so this is at most a minute ahead.
-    fn next_appointment(&self) -> Option<Elapsed> {
-        let (at, _) = self.appointments.first()?;
-        let left = at.millis_since(self.stamp.wall).min(APPOINTMENT_LOOK_MS);
-        Some(self.stamp.elapsed.plus_millis(left))
     }
 }
 

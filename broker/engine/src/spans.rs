@@ -299,6 +299,11 @@ impl Spans {
         self.by_first.first().map(|(_, span)| span.wall_first)
     }
 
+    /// When a message was stored, or slightly earlier.
+    pub(crate) fn stored_at(&self, offset: Offset) -> Option<Wall> {
+        self.span_of(offset).map(|(_, span)| span.wall_first)
+    }
+
     /// All spans with their first offsets.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Offset, &Span)> {
         self.by_first.iter().map(|(first, span)| (*first, span))

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use millrace_engine::command::{Command, LeaseId, Window};
 use millrace_engine::outcome::Delivery;
 use millrace_storage::{ReadError, StoredRecord};
-use millrace_types::{Refusal, SessionId};
+use millrace_types::{Refusal, SessionId, Wall};
 
 use crate::broker::api::{Credit, Delivered, SettleTag};
 use crate::disk::bodies::Bodies;
@@ -302,7 +302,7 @@ impl ConsumerEvents {
             offset: delivery.offset,
             acquired: delivery.acquired,
         };
-        let mut delivered = delivered(self.tag(held), delivery, record);
+        let mut delivered = delivered(&self.node, self.tag(held), delivery, record);
         // The time of a first delivery tells a client nothing, and would be in most frames.
         delivered
             .first_delivered_at
@@ -339,14 +339,20 @@ impl ConsumerEvents {
 }
 
 /// Makes a delivery from a lease and its message.
-pub(super) fn delivered(tag: Tag, delivery: &Delivery, record: StoredRecord) -> Delivered {
+pub(super) fn delivered(
+    node: &Node,
+    tag: Tag,
+    delivery: &Delivery,
+    record: StoredRecord,
+) -> Delivered {
+    let left = |expires: Wall| expires.millis_since(node.time_of_day().wall());
     Delivered {
         tag: tag.encode(),
         offset: delivery.offset,
         attempts: delivery.attempts,
         acquired: delivery.acquired,
         lease: Duration::from_millis(delivery.lease_ms),
-        time_left: None,
+        time_left: delivery.expires.map(left).map(Duration::from_millis),
         stored_at: record.stored_at,
         first_delivered_at: delivery.first_delivered,
         message: record.message,

@@ -76,6 +76,8 @@ fn kind(stats: v1::summary::Stats) -> Result<SummaryKind, Refusal> {
             oldest: stats.oldest.map(|oldest| wall(Some(oldest))),
             consumers: stats.consumers,
             parked: stats.parked,
+            overdue: 0,
+            waiting_since: None,
             removed: removed(stats.removed.unwrap_or_default()),
         },
         dead_lettered: stats.dead_lettered,

@@ -35,7 +35,7 @@ pub(super) fn entry(bytes: &[u8]) -> postcard::Result<(Entry, &[u8])> {
         PUBLISH => convert::<PublishV1, _>(fields)?,
         _ => take(rest)?,
     };
-    Ok((Entry { stamp, command }, left))
+    Ok((Entry::new(stamp, command), left))
 }
 
 /// Reads an entry of the catalogue and returns the bytes after it.

@@ -52,6 +52,10 @@ pub(super) struct Aside {
     /// Messages in `delayed` that have their place in their key and wait only for the delay of an
     /// ordered queue, with the time at which they entered.
     pub(super) in_line: Calendar,
+    /// Expiry times of the messages that are overdue, which are not in `expiries`.
+    pub(super) overdue: Calendar,
+    /// Due times of the messages that were delayed and have become due.
+    pub(super) ripened: Calendar,
 }
 
 numbered! { struct Aside {
@@ -62,6 +66,8 @@ numbered! { struct Aside {
     5: blocked since PATTERNS_LEVEL,
     20: joined since RULES_LEVEL,
     21: in_line since RULES_LEVEL,
+    40: overdue since RULES_LEVEL,
+    41: ripened since RULES_LEVEL,
 } }
 
 /// `None` while no message is set aside, so that most queues take only a pointer for this.
@@ -79,7 +85,8 @@ impl Numbered for Option<Box<Aside>> {
 
 impl Aside {
     pub(super) fn is_empty(&self) -> bool {
-        self.skipped.len() + self.expiries.len() + self.len() == 0
+        let times = self.expiries.len() + self.overdue.len() + self.ripened.len();
+        self.skipped.len() + times + self.len() == 0
     }
 
     /// Number of messages that are set aside: ready with a priority, not due yet, or blocked by
@@ -116,6 +123,8 @@ impl Aside {
         self.expiries.restore(end)?;
         self.blocked.restore(end)?;
         self.in_line.restore(end)?;
+        self.overdue.restore(end)?;
+        self.ripened.restore(end)?;
         let last = self.waiting.firsts().map(|(rank, _)| rank).max();
         if last.is_some_and(|rank| rank > LAST) {
             return Err(DecodeError::Inconsistent("a priority is too high"));

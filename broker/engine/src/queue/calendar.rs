@@ -94,6 +94,12 @@ impl Calendar {
         self.put(offset, new);
     }
 
+    /// Adds neighbours that have no appointment yet.
+    pub(crate) fn add_run(&mut self, first: Offset, run: Appointment) {
+        self.len = self.len.saturating_add(run.count);
+        self.put(first, run);
+    }
+
     /// Removes the appointment of one message and returns it.
     pub(crate) fn take(&mut self, offset: Offset) -> Option<Appointment> {
         let (first, run) = self.run_of(offset)?;
@@ -152,6 +158,11 @@ impl Calendar {
     /// The earliest time in the calendar.
     pub(crate) fn next(&self) -> Option<Wall> {
         self.by_time.first_key().map(|(at, _)| at)
+    }
+
+    /// The latest time in the calendar, and a message that has it.
+    pub(crate) fn last(&self) -> Option<(Wall, Offset)> {
+        self.by_time.last_key()
     }
 
     /// The lowest offset.

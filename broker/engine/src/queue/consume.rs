@@ -213,6 +213,7 @@ impl Queue {
             offset: taker.offset,
             acquired: leased.acquired,
             attempts: leased.attempts,
+            expires: self.ledger.expiry(taker.offset),
             lease_ms,
             first_delivered: leased.first_delivered(),
         }
@@ -328,6 +329,7 @@ impl Queue {
                 attempts,
                 lease_ms: lease.lease_ms,
                 first_delivered: exception.first_delivered(),
+                expires: self.expiry_of(offset, &exception),
             });
         }
         if !again.is_empty() {

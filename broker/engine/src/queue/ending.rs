@@ -154,10 +154,15 @@ impl Queue {
 
     /// Ends messages that have expired, about `budget` of them.
     pub(super) fn expire_messages(&mut self, stamp: Stamp, budget: &mut u32) {
+        self.decide_overdue(stamp, budget);
         while *budget > 0
             && let Some(expired) = self.ledger.expired(stamp.wall)
         {
             *budget -= 1;
+            // If the first of these neighbours is not overdue, the younger ones are not either.
+            if self.hold_overdue(expired.start, stamp.wall) {
+                continue;
+            }
             if !self.buries(DeathCause::Expired) && expired.start == self.ledger.next() {
                 let plain = self.ledger.discard_plain(expired.end);
                 if !plain.is_empty() {
@@ -169,7 +174,7 @@ impl Queue {
         }
     }
 
-    fn expire_message(&mut self, offset: Offset, stamp: Stamp) {
+    pub(super) fn expire_message(&mut self, offset: Offset, stamp: Stamp) {
         let state = self.ledger.exception(offset).map(|e| e.state);
         match state {
             // A consumer that is at work on the message may finish.
@@ -179,8 +184,12 @@ impl Queue {
         }
     }
 
-    /// Ends a message that no consumer holds: it is dropped, or becomes a dead letter.
+    /// Ends a message that no consumer holds: it is dropped, or becomes a dead letter. An overdue
+    /// message is held back instead.
     pub(super) fn end_unheld(&mut self, offset: Offset, cause: DeathCause, stamp: Stamp) {
+        if cause == DeathCause::Expired && self.hold_overdue(offset, stamp.wall) {
+            return;
+        }
         let Some(exception) = self.ledger.pull(offset) else {
             // The message must not expire a second time.
             self.ledger.cancel_expiry(offset);

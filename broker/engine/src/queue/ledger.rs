@@ -13,9 +13,11 @@ mod exception;
 mod followers;
 mod index;
 mod keys;
+mod overdue;
 mod purge;
 mod returns;
 mod times;
+mod waiting;
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -221,6 +223,9 @@ impl Ledger {
         self.remove(offset);
         self.spans.settle(offset);
         self.cancel_expiry(offset);
+        if let Some(aside) = &mut self.aside {
+            aside.ripened.take(offset);
+        }
     }
 
     /// Removes the plain messages at the front, up to `end` or the next message that is not plain.

@@ -285,6 +285,7 @@ impl Queue {
             ..exception
         };
         self.ledger.put(offset, returned);
+        self.ledger.hold_again(offset);
         if exception.is_expired {
             self.ledger.expire_now(offset);
         }

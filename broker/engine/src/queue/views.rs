@@ -99,6 +99,8 @@ impl Queue {
             oldest: self.ledger.spans().oldest(),
             consumers: self.sessions.attached(),
             parked: self.ledger.parked(),
+            overdue: self.ledger.overdue(),
+            waiting_since: self.ledger.waiting_since(),
             removed: self.removed,
         }
     }
@@ -275,11 +277,18 @@ impl Queue {
                 offset: *offset,
                 acquired: exception.acquired,
                 attempts: exception.attempts,
+                expires: self.expiry_of(*offset, exception),
                 lease_ms: lease.deadline.millis_since(now),
                 first_delivered: exception.first_delivered(),
             })
         };
         offsets.into_iter().flatten().filter_map(lease).collect()
+    }
+
+    /// When a leased message expires; time 0 if it has expired under its lease.
+    pub(super) fn expiry_of(&self, offset: Offset, exception: &ledger::Exception) -> Option<Wall> {
+        let expired = exception.is_expired.then(Wall::default);
+        expired.or_else(|| self.ledger.expiry(offset))
     }
 
     pub(crate) fn sessions_len(&self) -> usize {

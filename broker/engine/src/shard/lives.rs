@@ -153,6 +153,7 @@ impl Shard {
             }
             self.deadlines.set(log, None);
             self.appointments.set(log, None);
+            self.overdue.set(log, None);
             let arrivals = queue.arrivals();
             if arrivals.len() > 0 {
                 self.departed.insert(log, arrivals);

@@ -25,8 +25,9 @@ impl Shard {
             dedup,
             of_shard: self.dedup_ids,
         };
+        let stored = self.partition_stamp();
         let outcome = match own(&mut self.partitions, log) {
-            Some(partition) => partition.publish(&publish, stamp, changes),
+            Some(partition) => partition.publish(&publish, stored, changes),
             None if self.queues.contains_key(&log) => self.on_queue(log, changes, |q, changes| {
                 q.publish(&publish, stamp, changes)
             }),

@@ -36,6 +36,10 @@ impl<T: Copy + Ord> Schedule<T> {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_log.is_empty()
+    }
+
     /// The earliest deadline and its log.
     pub(super) fn first(&self) -> Option<(T, LogId)> {
         self.deadlines.first().copied()

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{Logs, Shard};
 use crate::codec::fields::numbered;
 use crate::codec::{self, DecodeError};
+use crate::guard::ClockGuard;
 use crate::partition::Partition;
 use crate::queue::{Arrivals, Queue};
 use crate::semantics::Semantics;
@@ -35,9 +36,16 @@ pub struct FrozenShard {
     pub(super) departed: BTreeMap<LogId, Arrivals>,
     #[serde(skip)]
     pub(super) semantics: Semantics,
+    #[serde(skip)]
+    pub(super) guard: ClockGuard,
 }
 
-numbered! { struct FrozenShard { 1: queues, 2: partitions, 3: semantics since RULES_LEVEL } }
+numbered! { struct FrozenShard {
+    1: queues,
+    2: partitions,
+    3: semantics since RULES_LEVEL,
+    40: guard since RULES_LEVEL,
+} }
 
 impl FrozenShard {
     /// Index of the last applied entry.
@@ -66,7 +74,7 @@ impl FrozenShard {
     pub(super) fn thaw(self) -> Result<Shard, DecodeError> {
         let mut shard = Shard::new(self.id);
         shard.applied = self.applied;
-        shard.stamp = self.stamp;
+        (shard.stamp, shard.guard) = (self.stamp, self.guard);
         shard.configured = self.configured;
         (shard.leaders, shard.detaching) = (self.leaders, self.detaching);
         shard.semantics = self.semantics;
@@ -100,6 +108,7 @@ impl FrozenShard {
             }
             shard.deadlines.set(*log, queue.next_deadline());
             shard.appointments.set(*log, queue.next_wall());
+            shard.overdue.set(*log, queue.overdue_times());
         }
         shard.queues = queues;
         let partitions = shard.partitions.keys();

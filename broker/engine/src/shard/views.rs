@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use millrace_types::{Address, Elapsed, LogId, LogIndex, SessionId, ShardId, Wall};
+use millrace_types::{Address, Elapsed, LogId, LogIndex, SessionId, ShardId};
 
 use super::{FrozenShard, Shard};
 use crate::codec::DecodeError;
@@ -27,12 +27,6 @@ impl Shard {
     #[must_use]
     pub const fn elapsed(&self) -> Elapsed {
         self.stamp.elapsed
-    }
-
-    /// Wall time of the last applied entry.
-    #[must_use]
-    pub const fn wall(&self) -> Wall {
-        self.stamp.wall
     }
 
     /// The shard has applied all changes of the topology up to this revision.
@@ -145,6 +139,7 @@ impl Shard {
             id: self.id,
             applied: self.applied,
             stamp: self.stamp,
+            guard: self.guard,
             configured: self.configured,
             leaders: self.leaders,
             detaching: self.detaching,

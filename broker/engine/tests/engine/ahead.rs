@@ -68,7 +68,7 @@ impl Leader {
         self.ahead.add(&command);
         self.promised += usize::from(promised);
         self.pipeline
-            .push_back((Entry { stamp, command }, promised));
+            .push_back((Entry::new(stamp, command), promised));
         promised
     }
 

@@ -262,6 +262,7 @@ fn the_largest_queue_that_can_be_declared_fits_an_entry() {
         let shards = (1..=SHARDS).map(ShardId::new);
         let commands = shards.flat_map(|shard| large.0.commands_for(shard, 0));
         let entries = commands.map(|command| Entry {
+            guard: Default::default(),
             stamp: Stamp::default(),
             command,
         });

@@ -33,7 +33,7 @@ fn open(lease_ms: Option<u64>) -> Command {
 
 fn entry(command: Command) -> Vec<u8> {
     let stamp = Stamp::default();
-    Entry { stamp, command }.encode().to_vec()
+    Entry::new(stamp, command).encode().to_vec()
 }
 
 /// The state of a shard after a command.

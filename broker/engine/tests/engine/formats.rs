@@ -197,6 +197,7 @@ fn entries() -> Vec<Entry> {
     let commands = commands().into_iter().enumerate();
     commands
         .map(|(n, command)| Entry {
+            guard: Default::default(),
             stamp: Stamp {
                 wall: Wall::from_millis(1_700_000_000_000 + n as u64),
                 elapsed: Elapsed::from_millis(n as u64),
@@ -450,7 +451,7 @@ fn the_golden_files_have_every_command_and_no_other_is_known() {
         },
     ];
     let kinds = commands().into_iter().chain(newer).map(|command| {
-        let entry = Entry { stamp, command };
+        let entry = Entry::new(stamp, command);
         // The kind follows the version and the two times of the stamp, which are 0.
         entry.encode()[3]
     });

@@ -23,6 +23,7 @@ mod model_queue;
 mod model_rules;
 mod naive;
 mod orphans;
+mod overdue;
 mod parked;
 mod policies;
 mod restored;

@@ -174,7 +174,7 @@ impl Bench {
             wall: Wall::from_millis(EPOCH + self.now),
             elapsed: Elapsed::from_millis(self.now),
         };
-        let entry = Entry { stamp, command };
+        let entry = Entry::new(stamp, command);
         let entry = Entry::decode(&entry.encode()).unwrap();
         let applied = self.shard.apply(LogIndex::new(self.index), &entry);
         self.history.push(entry);

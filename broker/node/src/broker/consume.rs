@@ -129,6 +129,7 @@ impl Broker {
                         acquired: delivery.acquired,
                     };
                     out.push(delivered(
+                        &self.node,
                         Tag {
                             shard,
                             queue,

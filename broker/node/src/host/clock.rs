@@ -3,8 +3,9 @@
 //!
 //! The wall time of a shard is ahead of the time of day if an earlier leader's clock was ahead. It
 //! then runs at half speed until the time of day has caught up: messages keep the order of their
-//! times, and age slowly instead of not at all.
+//! times, and age slowly instead of not at all. Queues go by the time of day itself.
 
+mod skips;
 mod wall_clock;
 mod witnesses;
 
@@ -12,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use millrace_types::{Elapsed, Stamp, Wall};
 
+pub(crate) use skips::Skips;
 pub(crate) use wall_clock::{TimeOfDay, WallClock};
 
 /// Makes the stamps for the commands of one shard.

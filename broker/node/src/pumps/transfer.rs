@@ -286,7 +286,8 @@ impl Lane<'_> {
         } else if self.is_past_end(&messages) {
             return self.finish().await;
         } else {
-            match select(&self.filters, &messages, room, self.ordering) {
+            let now = self.node.time_of_day().wall();
+            match select(&self.filters, &messages, room, self.ordering, now) {
                 Ok(step) if step.to == self.cursor => {
                     return Stepped::Ended(PumpEnd::StillFull);
                 }
@@ -472,6 +473,7 @@ fn select(
     records: &[StoredRecord],
     room: Room,
     ordering: Ordering,
+    now: Wall,
 ) -> Result<TransferStep, String> {
     let first = records.first().map(|first| first.offset);
     let first = first.unwrap_or_default();
@@ -493,9 +495,11 @@ fn select(
                 break;
             }
             push_record(&mut step.records, message);
-            let mark = marks::of_message(message, *stored_at, ordering);
+            // The stored times of a topic stay ahead for a while after a wrong clock is corrected.
+            let stored_at = now.min(*stored_at);
+            let mark = marks::of_message(message, stored_at, ordering);
             step.asked.push(mark);
-            step.stored.push(mark.expires.and(Some(*stored_at)));
+            step.stored.push(mark.expires.and(Some(stored_at)));
             step.count += 1;
             if !fits {
                 step.to = offset.plus(1);

@@ -4,6 +4,7 @@
 
 mod connections;
 mod dedup_ids;
+mod guarding;
 mod leading;
 mod losses;
 mod marking;
@@ -31,6 +32,7 @@ use crate::catalogue::logs::{Extent, Known};
 use crate::consumer::connection::Connection;
 use crate::consumer::waiters::{Waiter, Waiters};
 use crate::host::Host;
+use crate::host::clock::Skips;
 use crate::node::figures::LeaseEnd;
 use crate::node::options::{RETRY_AFTER_MS, WAITING_RECEIVES_MAX};
 use crate::pumps::{Job, Pumps};
@@ -56,6 +58,9 @@ pub(crate) struct DataWork {
     tick: bool,
     /// Whether this leader has proposed `Command::Upgrade`.
     upgrading: bool,
+    skips: Skips,
+    /// Whether the log has said that messages are overdue, and not yet that none is.
+    has_logged_overdue: bool,
     /// Counts the streams that have published to ordered queues; wraps around.
     streams: u64,
     trims: usize,

@@ -35,8 +35,13 @@ impl DataState {
                 BodyChange::Store { log, offsets } => {
                     let count = Count::try_from(offsets.start.until(offsets.end))
                         .expect("a batch has at most BATCH_MESSAGES_MAX messages");
+                    // Only the stored times of a topic never go back.
+                    let stored_at = match entry.guard.ahead_ms {
+                        1.. if self.shard.queue(log).is_some() => self.shard.time_of_day(),
+                        _ => entry.stamp.wall,
+                    };
                     self.store
-                        .append(log, offsets.start, entry.stamp.wall, count, body.clone());
+                        .append(log, offsets.start, stored_at, count, body.clone());
                 }
                 BodyChange::Discard { log, offsets } => self.store.discard(log, offsets),
                 BodyChange::DiscardAll { log } => self.store.discard_all(log),

@@ -88,7 +88,7 @@ mod tests {
         let elapsed = Elapsed::from_millis(wall.as_millis());
         let stamp = Stamp { wall, elapsed };
         let index = shard.applied().next();
-        shard.apply(index, &Entry { stamp, command });
+        shard.apply(index, &Entry::new(stamp, command));
     }
 
     fn trimmed(count: u32, cursor: Option<u64>) -> Option<u64> {

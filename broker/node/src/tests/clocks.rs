@@ -1,4 +1,4 @@
-//! Retention while the system's clock is wrong.
+//! Retention and expiry while the system's clock is wrong.
 
 use std::time::Duration;
 
@@ -82,4 +82,34 @@ fn after_an_outage_messages_have_the_true_time_and_old_ones_go_when_it_is_certai
     assert_eq!((old.as_str(), new.as_str()), ("old", "new"));
     assert!((5 * 3600..5 * 3600 + 60).contains(stored), "{stored}");
     assert_eq!(later, at_first[1..]);
+}
+
+#[test]
+fn a_start_with_a_wrong_clock_removes_no_message_of_a_queue_before_the_clock_is_proven() {
+    const QUEUE: &str = "queue/test/q";
+    let kept = async |broker: &Broker| {
+        let stats = broker.stats(10).await.queues[&address(QUEUE)];
+        (stats.ready, stats.overdue)
+    };
+    let mut world = World::new(23);
+    world.live(|host: TestHost, broker| async move {
+        while broker.feature_level() < millrace_types::RULES_LEVEL {
+            host.sleep(Duration::from_millis(10)).await;
+        }
+        let queue = queue_with(QUEUE, |queue| queue.rules.ttl_ms = Some(3_600_000));
+        declare(&broker, vec![queue]).await;
+        let sent = vec![batch(&[message("m", "")])];
+        assert!(broker.publish(&address(QUEUE), sent).await[0].is_ok());
+    });
+    let mut start = |ahead: Duration, minutes: u64| {
+        world.wall_ahead = ahead;
+        world.live(|host: TestHost, broker| async move {
+            host.sleep(Duration::from_mins(minutes)).await;
+            kept(&broker).await
+        })
+    };
+    assert_eq!(start(HOUR * 24, 1), (0, 1));
+    assert_eq!(start(HOUR * 24, 1), (0, 1), "a second start proves nothing");
+    assert_eq!(start(Duration::ZERO, 1), (1, 0));
+    assert_eq!(start(HOUR * 24, 11), (0, 0));
 }

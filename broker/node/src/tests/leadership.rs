@@ -235,13 +235,8 @@ impl Pair {
 
     /// Proposes a command at the other member.
     fn order(&self, command: Command, body: Bytes) {
-        let entry = Entry {
-            stamp: Stamp {
-                wall: Wall::from_millis(1),
-                elapsed: Elapsed::from_millis(1),
-            },
-            command,
-        };
+        let (wall, elapsed) = (Wall::from_millis(1), Elapsed::from_millis(1));
+        let entry = Entry::new(Stamp { wall, elapsed }, command);
         let mut other = self.other.lock().unwrap();
         other.propose(entry.encode(), body).unwrap();
     }

@@ -83,7 +83,7 @@ fn begin_anew(shard: ShardId, at: Wall) -> Bytes {
         return CatalogueEntry { stamp, command }.encode();
     }
     let command = Command::BeginAnew { at };
-    Entry { stamp, command }.encode()
+    Entry::new(stamp, command).encode()
 }
 
 fn recover(

@@ -298,7 +298,7 @@ pub(super) const LANE: [Metric<LaneStatus>; 8] = [
 
 /// Metrics of each queue, labelled `namespace`, `name` and `part` (`queue`, or `dead` for its
 /// implicit dead-letter queue).
-pub(super) const QUEUE: [Metric<QueueStats>; 8] = [
+pub(super) const QUEUE: [Metric<QueueStats>; 10] = [
     gauge(
         "queue_ready_messages",
         "Messages of the queue that may be delivered now",
@@ -337,6 +337,20 @@ pub(super) const QUEUE: [Metric<QueueStats>; 8] = [
                 .and_then(|wall| count(wall.as_millis()))
                 .map(|millis| millis / 1e3)
         },
+    ),
+    gauge(
+        "queue_waiting_since_timestamp_seconds",
+        "Unix time since which the queue's longest waiting message has been due",
+        |q| {
+            q.waiting_since
+                .and_then(|wall| count(wall.as_millis()))
+                .map(|millis| millis / 1e3)
+        },
+    ),
+    gauge(
+        "queue_overdue_messages",
+        "Messages that have expired by a clock that is not proven yet, and are held back",
+        |q| count(q.overdue),
     ),
     gauge(
         "queue_consumers",

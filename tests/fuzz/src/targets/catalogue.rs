@@ -72,7 +72,7 @@ fn configure_shards(mut catalogue: Catalogue) {
     for shard in (1..=shards).map(ShardId::new) {
         let mut data_shard = Shard::new(shard);
         for command in catalogue.commands_for(shard, 0) {
-            let entry = Entry { stamp, command };
+            let entry = Entry::new(stamp, command);
             let again = Entry::decode(&entry.encode());
             assert_eq!(again.as_ref(), Ok(&entry));
             data_shard.apply(data_shard.applied().next(), &entry);

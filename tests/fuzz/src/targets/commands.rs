@@ -107,7 +107,7 @@ fn continue_work(mut shard: Shard) {
             };
             let command = command.clone();
             let index = LogIndex::new(shard.applied().get().saturating_add(1));
-            shard.apply(index, &Entry { stamp, command });
+            shard.apply(index, &Entry::new(stamp, command));
         }
         drop(shard.outstanding(None, usize::MAX));
         std::hint::black_box(shard.next_deadline());

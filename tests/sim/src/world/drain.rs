@@ -16,8 +16,9 @@ use crate::plan::{End, From, Intervention, Loss, QUEUES_BY_CLIENTS, QueueShape, 
 /// Time between two checks.
 const LOOK_EVERY_MS: u64 = 2_000;
 /// Number of checks after which everything must have happened. The time is far longer than the
-/// longest lease (a minute), two session timeouts (two minutes) and all backoffs.
-const LOOKS_MAX: u32 = 200;
+/// longest lease (a minute), two session timeouts (two minutes) and all backoffs, after the ten
+/// minutes for which a node that has started keeps overdue messages.
+const LOOKS_MAX: u32 = 500;
 /// Number of consecutive checks that must find nothing left.
 const LOOKS_CALM: u32 = 2;
 /// Messages in one read: enough for everything.

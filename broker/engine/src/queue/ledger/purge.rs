@@ -38,6 +38,14 @@ impl Ledger {
                 let kept = self.aside.get_or_insert_default();
                 kept.expiries.add(offset, expiry.at, 0);
             }
+            if let Some(expiry) = aside.overdue.get(offset) {
+                let kept = self.aside.get_or_insert_default();
+                kept.overdue.add(offset, expiry.at, 0);
+            }
+            if let Some(due) = aside.ripened.get(offset) {
+                let kept = self.aside.get_or_insert_default();
+                kept.ripened.add(offset, due.at, 0);
+            }
         }
         gaps
     }

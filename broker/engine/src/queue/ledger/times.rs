@@ -39,11 +39,14 @@ impl Ledger {
             any = true;
             if semantics == Semantics::Current && self.spans.has_keys() {
                 *budget -= 1;
-                self.ripen_in_order(first);
+                self.ripen_in_order(first, now);
                 continue;
             }
             let aside = self.aside.get_or_insert_default();
             aside.delayed.remove(first);
+            if semantics == Semantics::Current {
+                aside.ripened.add_run(first, run);
+            }
             if !self.spans.has_keys() {
                 *budget -= 1;
                 aside.waiting.add(rank(run.priority), first, run.count);
@@ -74,12 +77,14 @@ impl Ledger {
     }
 
     /// Makes one message of an ordered queue ready: `due`, or one that is in line before it.
-    fn ripen_in_order(&mut self, due: Offset) {
+    fn ripen_in_order(&mut self, due: Offset, now: Wall) {
         let aside = self.aside.get_or_insert_default();
         let in_line = aside.in_line.get(due).and(aside.in_line.first());
         let offset = in_line.unwrap_or(due);
         aside.in_line.take(offset);
-        let priority = aside.delayed.take(offset).map_or(0, |it| it.priority);
+        let delayed = aside.delayed.take(offset);
+        let (at, priority) = delayed.map_or((now, 0), |it| (it.at.min(now), it.priority));
+        aside.ripened.add(offset, at, 0);
         match self.spans.key(offset) {
             Some(key) if in_line.is_some() => self.block(key, offset, 1),
             Some(key) => self.join(key, offset),
@@ -117,15 +122,14 @@ impl Ledger {
 
     /// Whether a message has expired.
     pub(crate) fn is_expired(&self, offset: Offset, now: Wall) -> bool {
-        let aside = self.aside.as_ref();
-        let expiry = aside.and_then(|aside| aside.expiries.get(offset));
-        expiry.is_some_and(|expiry| expiry.at <= now)
+        self.expiry(offset).is_some_and(|expiry| expiry <= now)
     }
 
     /// Removes the expiry of a message.
     pub(crate) fn cancel_expiry(&mut self, offset: Offset) {
         if let Some(aside) = &mut self.aside {
             aside.expiries.take(offset);
+            aside.overdue.take(offset);
         }
     }
 

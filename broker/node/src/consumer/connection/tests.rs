@@ -30,6 +30,7 @@ fn connection(messages: u64, bytes: u64, now: Instant) -> Connection {
 
 fn delivery(offset: u64) -> Delivery {
     Delivery {
+        expires: None,
         offset: Offset::new(offset),
         acquired: 1,
         attempts: 0,

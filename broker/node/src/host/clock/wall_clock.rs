@@ -5,8 +5,8 @@
 //! minutes; until then, the node continues from the old time. A wrong time server or a mistaken
 //! change of the clock is usually corrected sooner, and messages that retention had removed because
 //! of it would be lost. At a start, the time since the last command is unknown, so the system's
-//! clock is trusted at once. But retention waits for ten minutes before it removes messages that
-//! aged while the node was down.
+//! clock is trusted at once. But retention and expiry wait for ten minutes before they remove
+//! messages that aged while the node was down.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
@@ -18,7 +18,7 @@ use super::witnesses::{Witnesses, is_near};
 
 /// Larger differences are jumps. Time servers correct a clock by less than this at once, and
 /// retention times are longer.
-const STEP_MS_MAX: u64 = 1_000;
+pub(super) const STEP_MS_MAX: u64 = 1_000;
 /// How long the system's clock has to keep a time after a jump or a start before it is trusted.
 const TRIAL: Duration = Duration::from_secs(600);
 /// Jumps that last no longer than this are not logged: a thread that is suspended between reading

@@ -11,6 +11,7 @@ use millrace_types::Refusal;
 use super::DataShard;
 use super::waking::Waking;
 use crate::consumer::connection::Notice;
+use crate::host::clock::Skips;
 use crate::worker::input::{Caller, Proposal};
 
 impl DataShard {
@@ -19,11 +20,13 @@ impl DataShard {
         let ahead_seconds = self.clock.ahead_ms(self.node.time_of_day()) / 1000;
         if ahead_seconds > 0 {
             tracing::warn!(shard = %self.id, ahead_seconds,
-                "the shard's time is ahead of the clock, as an earlier leader's was; it goes half \
-                 as fast until the clock has caught up");
+                "the shard's time is ahead of the clock, as an earlier leader's was; the stored \
+                 times of topics go half as fast until the clock has caught up");
         }
         self.work.tick = false;
         self.work.upgrading = false;
+        self.work.skips = Skips::after(self.shard().time_of_day(), self.shard().skip(), now);
+        self.work.has_logged_overdue = false;
         self.work.trims = 0;
         self.work.trimmed = None;
         self.work.sweep.begin(now);

@@ -30,8 +30,12 @@ impl DataShard {
         if proposal.caller.is_overtaking() {
             return proposal.caller.refuse(Pipeline::overtaking(self.id));
         }
-        let stamp = self.clock.stamp(now, self.node.time_of_day());
-        if let Err(refusal) = self.mark(&mut proposal, stamp, now) {
+        let (stamp, guard) = self.stamp(now);
+        let of_queues = Stamp {
+            wall: guard.time_of_day(stamp.wall),
+            ..stamp
+        };
+        if let Err(refusal) = self.mark(&mut proposal, of_queues, now) {
             return proposal.caller.refuse(refusal);
         }
         if !is_configuration(&proposal.command)
@@ -60,6 +64,7 @@ impl DataShard {
         let entry = Entry {
             stamp,
             command: proposal.command,
+            guard,
         };
         let header = entry.encode();
         let waiting = (entry, proposal.caller);

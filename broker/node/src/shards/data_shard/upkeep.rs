@@ -64,6 +64,7 @@ impl DataShard {
         }
         self.steering.needs_recheck()
             || self.is_upgrade_due()
+            || self.has_overdue()
             || !self.work.connections.is_empty()
             || !self.work.unrecorded.is_empty()
             || self.work.sweep.is_due(applied)
@@ -87,6 +88,7 @@ impl DataShard {
         }
         self.check_connections(now);
         self.check_dedup_ids();
+        self.watch_overdue(now);
         self.sweep(now);
         self.trim(now);
     }
