@@ -2,6 +2,7 @@
 //! log, signals and exit codes. The node itself is in `millrace_server`.
 
 mod descriptors;
+mod listeners;
 mod log;
 mod memory;
 mod peering;
@@ -14,9 +15,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use millrace_crds::listeners::ListenerKind;
 use millrace_server::config::{
     AccessSource, CONTROL_LISTEN_DEFAULT, ClientQuotas, DRAIN_TIMEOUT_DEFAULT, EmptyTopology,
-    LISTEN_DEFAULT, METRICS_LISTEN_DEFAULT, SHARDS_DEFAULT, SqsListen, TlsFiles,
+    LISTEN_DEFAULT, ListenerConfig, METRICS_LISTEN_DEFAULT, SHARDS_DEFAULT, TlsFiles, fronts,
 };
 use millrace_server::{Addresses, Config, Running, Server, exit, report};
 use settings::Settings;
@@ -70,18 +72,6 @@ pub(crate) struct Args {
         requires = "tls_certificate"
     )]
     tls_key: Option<PathBuf>,
-    /// Address and port for clients of Amazon SQS, which then only change their endpoint. Uses the
-    /// same certificate as --listen
-    #[arg(long, value_name = "ADDR", env = "MILLRACE_SQS_LISTEN")]
-    sqs_listen: Option<SocketAddr>,
-    /// Namespace of SQS clients, unless their access key id or queue URL names another one
-    #[arg(
-        long,
-        value_name = "NAMESPACE",
-        env = "MILLRACE_SQS_NAMESPACE",
-        default_value = "default"
-    )]
-    sqs_namespace: String,
     /// Address and port for administration, used by the operator and by commands such as `drain`.
     /// Any address but loopback needs --control-token-file
     #[arg(
@@ -192,6 +182,8 @@ pub(crate) struct Args {
     /// File to write when the node is ready: its addresses, as JSON
     #[arg(long, value_name = "FILE", env = "MILLRACE_READY_FILE")]
     ready_file: Option<PathBuf>,
+    #[command(flatten)]
+    listeners: listeners::ListenerOptions,
     // These options come last, because clap puts all options after them under the same heading.
     #[command(flatten)]
     peering: peering::Options,
@@ -333,7 +325,8 @@ const CLIENT_OBJECTS_ON_LOOPBACK: u32 = 10_000;
 
 /// The default for `--client-objects`: nobody needs YAML to try a broker on their own machine.
 fn client_quotas(args: &Args) -> ClientQuotas {
-    let mut ports = [Some(args.listen), args.sqs_listen].into_iter().flatten();
+    let others = args.listeners.others.iter().map(|it| it.listen);
+    let mut ports = others.chain([args.listen]);
     match ports.all(|port| port.ip().is_loopback()) && args.topology.is_none() {
         true => ClientQuotas::everywhere(CLIENT_OBJECTS_ON_LOOPBACK),
         false => ClientQuotas::default(),
@@ -347,12 +340,14 @@ fn config(args: Args) -> Config {
     Config {
         client_quotas,
         data_dir: args.data_dir,
-        listen: args.listen,
+        clients: ListenerConfig {
+            listen: args.listen,
+            advertise: None,
+            settings: args.listeners.grpc,
+        },
         tls: tls.map(|(certificate, key)| TlsFiles { certificate, key }),
-        sqs: args.sqs_listen.map(|listen| SqsListen {
-            listen,
-            namespace: args.sqs_namespace,
-        }),
+        listeners: args.listeners.others,
+        fronts: fronts(),
         control_listen: args.control_listen,
         metrics_listen: args.metrics_listen,
         control_token_file: args.control_token_file,
@@ -408,13 +403,18 @@ fn print_addresses(addresses: Addresses) {
         clients,
         control,
         metrics,
-        sqs,
+        listeners,
         peers: _,
     } = addresses;
-    let sqs = sqs.map(|sqs| format!("SQS on http://{sqs}, "));
-    let sqs = sqs.unwrap_or_default();
+    let others = listeners.iter().filter_map(|(name, address)| {
+        let ListenerKind {
+            clients, scheme, ..
+        } = ListenerKind::named(name)?;
+        Some(format!("{clients} on {scheme}://{address}, "))
+    });
+    let others: String = others.collect();
     tell::line(format_args!(
-        "ready: clients on http://{clients}, {sqs}control on http://{control}, metrics on \
+        "ready: clients on http://{clients}, {others}control on http://{control}, metrics on \
          http://{metrics}/metrics; Ctrl-C stops"
     ));
 }

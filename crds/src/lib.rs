@@ -11,6 +11,7 @@ mod cluster;
 mod common;
 mod documents;
 mod encoding;
+pub mod listeners;
 mod log_filter;
 mod path;
 mod quantity;

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use crate::answers::Mailboxes;
 use crate::caller::Recipient;
+use crate::connections::ConnectionTable;
 use crate::declare::ClientQuotas;
 use crate::door::PendingAudits;
 use crate::pool::Pool;
@@ -27,6 +28,7 @@ struct ClusterParts {
     /// Recipient of the calls that are meant for this node.
     recipient: Recipient,
     pool: Pool,
+    connections: ConnectionTable,
     tasks: Tasks,
     client_quotas: watch::Sender<ClientQuotas>,
     mailboxes: Mailboxes,
@@ -54,6 +56,7 @@ impl Cluster {
             broker,
             recipient,
             pool,
+            connections: ConnectionTable::default(),
             tasks,
             client_quotas: watch::Sender::default(),
             mailboxes: Mailboxes::default(),
@@ -104,6 +107,10 @@ impl Cluster {
 
     pub(crate) fn pending_audits(&self) -> &PendingAudits {
         &self.0.pending_audits
+    }
+
+    pub(crate) fn connection_table(&self) -> &ConnectionTable {
+        &self.0.connections
     }
 
     pub(crate) fn broker(&self) -> &Broker {

@@ -262,7 +262,7 @@ impl Cluster {
         }
         let why = match proven {
             Ok(principal) => {
-                self.identified(caller);
+                self.identified(caller, &principal);
                 return Ok(principal);
             }
             Err(why) => why,

@@ -38,7 +38,6 @@ use measuring::Rounds;
 use rate::WAIT_MAX;
 
 pub use book::NamespaceUse;
-pub use connections::OpenConnection;
 pub use limits::{NamespaceQuotas, QuotaLimits};
 
 /// Upper bound of the time that a call waits for a new measurement. It has room for a node that

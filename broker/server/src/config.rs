@@ -5,6 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use millrace_cluster::{ClientQuotas, QuotasError};
+use millrace_crds::listeners::{GRPC, ListenerKind};
+use millrace_front::Mount;
+pub use millrace_front::{CONNECTIONS_DEFAULT, ListenerSettings};
 pub use millrace_types::{REPLICATION_DEFAULT, SHARDS_DEFAULT};
 
 pub use crate::access_file::AccessSource;
@@ -24,12 +27,14 @@ pub const DRAIN_TIMEOUT_DEFAULT: Duration = Duration::from_secs(15);
 pub struct Config {
     /// Data directory; created if it is missing.
     pub data_dir: PathBuf,
-    /// Address of the client port. Port 0 stands for a free one.
-    pub listen: SocketAddr,
-    /// Certificate of the client port. Clients may use TLS, but do not have to.
+    /// The client port, which speaks gRPC. [`Peering`] has the addresses that it advertises.
+    pub clients: ListenerConfig,
+    /// Certificate of all ports for clients.
     pub tls: Option<TlsFiles>,
-    /// The port for clients of Amazon SQS; `None` if there is none.
-    pub sqs: Option<SqsListen>,
+    /// The ports for clients of other protocols.
+    pub listeners: Vec<ListenerConfig>,
+    /// The fronts for these protocols.
+    pub fronts: Vec<Mount>,
     /// Address of the control port for the operator. It must be loopback, unless
     /// `control_token_file` is set.
     pub control_listen: SocketAddr,
@@ -112,13 +117,34 @@ pub struct NodeTlsFiles {
     pub authorities: PathBuf,
 }
 
-/// The port for clients of Amazon SQS.
+/// A port for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SqsListen {
-    /// Address of the port. It has the certificate of the client port.
+pub struct ListenerConfig {
+    /// Address of the port. Port 0 stands for a free one.
     pub listen: SocketAddr,
-    /// Namespace of clients that do not name another one.
-    pub namespace: String,
+    /// Address at which clients reach the port, `HOST:PORT`; `None` stands for `listen`, or for its
+    /// port at the host of [`Peering::advertise`].
+    pub advertise: Option<String>,
+    /// The protocol, and how its clients are treated.
+    pub settings: ListenerSettings,
+}
+
+impl ListenerConfig {
+    /// The defaults of a listener, on a free loopback port.
+    #[must_use]
+    pub fn local(kind: &'static ListenerKind) -> Self {
+        Self {
+            listen: SocketAddr::from(([127, 0, 0, 1], 0)),
+            advertise: None,
+            settings: ListenerSettings::of(kind),
+        }
+    }
+}
+
+/// The fronts for all listeners of `millrace_crds::listeners`.
+#[must_use]
+pub fn fronts() -> Vec<Mount> {
+    crate::fronts::FRONTS.to_vec()
 }
 
 /// How a node finds the other nodes of its cluster. Checked when the node starts.
@@ -168,9 +194,10 @@ impl Config {
         let anywhere = SocketAddr::from(([127, 0, 0, 1], 0));
         Self {
             data_dir: data_dir.into(),
-            listen: anywhere,
+            clients: ListenerConfig::local(&GRPC),
             tls: None,
-            sqs: None,
+            listeners: Vec::new(),
+            fronts: fronts(),
             control_listen: anywhere,
             metrics_listen: anywhere,
             control_token_file: None,

@@ -19,11 +19,11 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 
-use crate::connections::{Connection, Connections};
 use crate::mesh::Mesh;
 use crate::metrics::Metrics;
 use crate::state::{State, StateCell};
 use millrace_cluster::Stop;
+use millrace_front::{Acceptor, Connection};
 
 /// Content type of OpenMetrics text.
 const OPEN_METRICS: HeaderValue =
@@ -45,11 +45,7 @@ pub(crate) struct Pages {
 }
 
 /// Serves metrics and health until the node has ended, so that health can be checked until then.
-pub(crate) async fn serve(
-    mut connections: Connections,
-    pages: Pages,
-    stop: Stop,
-) -> io::Result<()> {
+pub(crate) async fn serve(mut connections: Acceptor, pages: Pages, stop: Stop) -> io::Result<()> {
     let router = Router::new()
         .route("/livez", get(live))
         .route("/readyz", get(ready))
@@ -67,7 +63,9 @@ pub(crate) async fn serve(
             () = stop.ended() => break,
             Some(()) = open.next() => {}
             Some(connection) = connections.next() => {
-                let serving = server.serve_connection(TokioIo::new(connection?), service.clone());
+                // The server has its own time limit for each request.
+                connection.link().greeted();
+                let serving = server.serve_connection(TokioIo::new(connection), service.clone());
                 open.push(until_ended(serving, stop.clone()));
             }
         }

@@ -14,6 +14,7 @@ mod deciding;
 mod enforced_file;
 mod file_identity;
 mod founding;
+mod fronts;
 #[cfg(feature = "test-util")]
 #[doc(hidden)]
 pub mod fuzz;
@@ -27,7 +28,6 @@ mod peer_calls;
 mod private_file;
 mod report;
 mod restore;
-mod sqs;
 mod start_error;
 mod state;
 mod state_memory;

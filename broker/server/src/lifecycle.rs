@@ -13,16 +13,18 @@ mod enter;
 mod readiness;
 mod sockets;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt as _};
+use futures::Stream;
 use millrace_access::Access;
 use millrace_cluster::{Cluster, Kind, Stop, Tasks};
-use millrace_grpc::{Front, Ports, Traffic};
+use millrace_front::{Acceptor, Budget, Counters, Services, Shares};
+use millrace_grpc::{Front, Ports};
 use millrace_proto::v1;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
@@ -36,12 +38,13 @@ use crate::access_file::AccessWatch;
 use crate::access_keys::AccessKeyStore;
 use crate::certificates::{CertificatesService, OwnCertificate};
 use crate::config::Config;
-use crate::connections::{Connection, Connections};
+use crate::connections::{self, AmongNodes};
 use crate::founding::asking::Asking;
 use crate::founding::seat::Seat;
+use crate::founding::settings::listener_addresses;
+use crate::fronts;
 use crate::http::{self, Pages};
 use crate::listeners;
-use crate::memory::Shares;
 use crate::mesh::Mesh;
 use crate::metrics::Metrics;
 use crate::peer_calls::PeerCalls;
@@ -60,13 +63,13 @@ const END_WITHIN: Duration = Duration::from_secs(2);
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
 /// The addresses on which a node listens.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Addresses {
     /// Client port: gRPC.
     pub clients: SocketAddr,
-    /// Port for clients of Amazon SQS: HTTP/1.1.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sqs: Option<SocketAddr>,
+    /// Ports for clients of other protocols, by the name of their listener.
+    #[serde(flatten)]
+    pub listeners: BTreeMap<&'static str, SocketAddr>,
     /// Control port for the operator: gRPC with the control token.
     pub control: SocketAddr,
     /// Metrics and health for Prometheus and the kubelet: HTTP.
@@ -76,8 +79,8 @@ pub struct Addresses {
     pub peers: Option<SocketAddr>,
 }
 
-impl From<Addresses> for Ports {
-    fn from(addresses: Addresses) -> Self {
+impl From<&Addresses> for Ports {
+    fn from(addresses: &Addresses) -> Self {
         Self {
             clients: addresses.clients.port(),
             control: addresses.control.port(),
@@ -125,7 +128,7 @@ impl Server {
         let (access, watch) = access(&config)?;
         let topology = TopologyFile::of(&config)?;
         let listeners = Listeners::bind(&config, (guard.node_tls(), &access))?;
-        let addresses = listeners.addresses;
+        let (addresses, ports) = (listeners.addresses.clone(), (&listeners.addresses).into());
 
         let (mesh, state) = (Mesh::new(Arc::clone(&guard)), StateCell::new());
         let metrics = Metrics::new(state.clone(), mesh.clone(), access.clone());
@@ -141,6 +144,7 @@ impl Server {
             mesh: &mesh,
             peers: &peers,
             state: &state,
+            addresses: &addresses,
         };
         let opened = match open(&config, &sockets, listeners.peers, topology, outside).await {
             Ok(opened) => opened,
@@ -155,16 +159,16 @@ impl Server {
         follow(watch, &cluster, &pages);
         crate::state_memory::start(&broker, config.memory_limit, &pages);
         certificates.follow(&pages);
-        let front = front(&cluster, &metrics, &config);
-        calls.open(&front, addresses.into());
+        let services = services(&cluster, &metrics, &config);
+        let front = Front::new(&services);
+        calls.open(&front, ports);
         let place = (&broker, &guard, seat.as_ref());
         let credentials = credentials(certificates, (&broker, &mesh), &config, &cluster);
-        let for_sqs = listeners.sqs.into_iter();
-        for_sqs.for_each(|port| port.serve(&cluster));
+        fronts::serve(listeners.others, &config.fronts, &services);
         let readiness = Readiness {
             state,
-            health: serve_clients(&front, sockets, (place, credentials), addresses.into())?,
-            addresses,
+            health: serve_clients((&front, &services), sockets, (place, credentials), ports)?,
+            addresses: addresses.clone(),
             ready_file: config.ready_file.clone(),
         };
         if seat.is_none() {
@@ -194,8 +198,8 @@ impl Server {
 impl Running {
     /// Addresses on which the node listens, with the actual ports in place of 0.
     #[must_use]
-    pub const fn addresses(&self) -> Addresses {
-        self.addresses
+    pub fn addresses(&self) -> Addresses {
+        self.addresses.clone()
     }
 
     /// The cluster API, for fronts of other protocols. They have to run their tasks in its
@@ -353,13 +357,14 @@ fn cluster(broker: &Broker, guard: &Arc<Guard>, access: Access, config: &Config)
     cluster
 }
 
-fn front(cluster: &Cluster, metrics: &Metrics, config: &Config) -> Front {
-    metrics.watch_quotas(cluster);
-    Front {
+fn services(cluster: &Cluster, metrics: &Metrics, config: &Config) -> Services {
+    let services = Services {
         cluster: cluster.clone(),
-        traffic: Traffic::new(shares(config).traffic()),
-        refusals: metrics.refusals().clone(),
-    }
+        budget: Budget::new(Shares::of(memory_limit(config))),
+        counters: Counters::default(),
+    };
+    metrics.watch_clients(&services);
+    services
 }
 
 /// Everything that exists before the broker runs.
@@ -370,6 +375,7 @@ struct Outside<'a> {
     mesh: &'a Mesh,
     peers: &'a Tasks,
     state: &'a StateCell,
+    addresses: &'a Addresses,
 }
 
 /// A running broker with its membership.
@@ -393,7 +399,7 @@ async fn open(
     let seat = match config.peering.as_ref().zip(peers) {
         None => None,
         Some((peering, peers)) => {
-            let seat = enter::seat(config, peering, (sockets, &peers), outside.mesh).await?;
+            let seat = enter::seat(config, peering, &peers, outside).await?;
             serve_peers(outside, &seat, peers);
             enter::enter(&seat, sockets, outside).await?;
             Some(seat)
@@ -404,6 +410,9 @@ async fn open(
         // The number of shards was decided when the cluster was founded.
         let shards = seat.cluster().map(|cluster| cluster.shards);
         options.shards = shards.unwrap_or(options.shards);
+    } else {
+        let bound = &outside.addresses.listeners;
+        options.advertised.addresses = listener_addresses(config, bound, None)?;
     }
     outside.state.set(State::Starting);
     let broker = start(options, outside.mesh).await?;
@@ -448,13 +457,9 @@ async fn start(options: NodeOptions, mesh: &Mesh) -> Result<Broker, StartError> 
 /// A journal file has room for several batches, so that not every batch needs a new one.
 const JOURNAL_FILE_BYTES_MIN: u64 = 1 << 20;
 
-fn shares(config: &Config) -> Shares {
+fn memory_limit(config: &Config) -> u64 {
     let limit = config.memory_limit;
-    let shares = Shares::of(limit.unwrap_or_else(crate::memory::limit_default));
-    match config.sqs {
-        Some(_) => shares.with_sqs(),
-        None => shares,
-    }
+    limit.unwrap_or_else(crate::memory::limit_default)
 }
 
 fn node_options(config: &Config) -> NodeOptions {
@@ -462,7 +467,8 @@ fn node_options(config: &Config) -> NodeOptions {
     options.cluster_id.clone_from(&config.cluster_id);
     options.shards = config.shards;
     options.feature_level_max = config.feature_level_max;
-    options.memory_bytes_max = shares(config).bodies;
+    let limit = memory_limit(config);
+    options.memory_bytes_max = limit - Shares::of(limit).total();
     if let Some(workers) = config.workers {
         options.workers = workers;
     }
@@ -496,22 +502,17 @@ type Steered<'a> = (&'a Broker, &'a Arc<Guard>, Option<&'a Seat>);
 
 /// Serves the client and control ports. Returns the reporter for gRPC health.
 fn serve_clients(
-    front: &Front,
+    (front, services): (&Front, &Services),
     sockets: Sockets,
     ((broker, guard, seat), credentials): (Steered<'_>, listeners::Credentials),
     ports: Ports,
 ) -> Result<HealthReporter, StartError> {
     let (health, answers) = health_reporter();
     let tasks = front.cluster.tasks();
-    let Sockets {
-        clients,
-        control,
-        tls,
-    } = sockets;
-    let (for_clients, for_control) =
-        tls.connections((clients, control), tasks.stop(), Some(&front.cluster));
-    let router = listeners::clients(front, answers, ports)?;
-    serve(tasks, "client listener", router, for_clients);
+    let for_clients = listeners::clients(front, answers, ports)?;
+    sockets.clients.serve(&for_clients, services);
+    let acceptor = sockets.control_tls.acceptor(sockets.control, tasks.stop());
+    let for_control = connections::of_operator(acceptor);
     let router = listeners::control(front, (broker, guard), (seat, credentials), ports);
     serve(tasks, "control listener", router, for_control);
     Ok(health)
@@ -528,9 +529,7 @@ fn serve_pages(
         metrics: metrics.clone(),
         mesh: mesh.clone(),
     };
-    let connections = Connections::new(listener, tasks.stop())
-        .with_places(http::CONNECTIONS_MAX)
-        .without_greeting();
+    let connections = Acceptor::new(listener, tasks.stop()).with_places(http::CONNECTIONS_MAX);
     let serving = http::serve(connections, pages, tasks.stop().clone());
     tasks.spawn(Kind::Vital, "metrics listener", serving);
 }
@@ -539,10 +538,10 @@ fn serve_pages(
 /// needs the other nodes.
 fn serve_peers(outside: Outside<'_>, seat: &Seat, listener: TcpListener) {
     let stop = outside.peers.stop().clone();
-    let connections = Connections::new(listener, &stop)
+    let acceptor = Acceptor::new(listener, &stop)
         .with_places(millrace_peers::CONNECTIONS_MAX)
-        .with_node_tls(outside.guard.node_tls().clone())
-        .map(|connection| connection.map(Connection::of_node));
+        .with_tls(Arc::new(AmongNodes(outside.guard.node_tls().clone())));
+    let connections = connections::of_nodes(acceptor);
     let ended = async move { stop.ended().await };
     let router = listeners::peers(outside.mesh, seat, outside.guard, outside.calls);
     let serving = router.serve_with_incoming_shutdown(connections, ended);
@@ -567,12 +566,12 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
 }
 
 /// Writes the ready file by renaming, so that readers never see a part of it.
-fn write_ready(path: &Path, addresses: Addresses) -> Result<(), StartError> {
+fn write_ready(path: &Path, addresses: &Addresses) -> Result<(), StartError> {
     let fail = |source| StartError::ReadyFile {
         path: path.to_owned(),
         source,
     };
-    let text = serde_json::to_vec(&addresses).map_err(|error| fail(error.into()))?;
+    let text = serde_json::to_vec(addresses).map_err(|error| fail(error.into()))?;
     let draft = path.with_extension("tmp");
     std::fs::write(&draft, text).map_err(fail)?;
     std::fs::rename(&draft, path).map_err(fail)

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use axum::extract::{Request as HttpRequest, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
-use millrace_grpc::{Front, GRPC_MESSAGE_BYTES_MAX, Ports, client_routes, common, server, status};
+use millrace_front::Recognition;
+use millrace_grpc::{
+    ClientPort, Front, GRPC_MESSAGE_BYTES_MAX, Ports, client_routes, common, server, status,
+};
 use millrace_node::Broker;
 use millrace_proto::membership::v1::membership_server::MembershipServer;
 use millrace_proto::v1::access_server::AccessServer;
@@ -22,7 +25,7 @@ use tower::util::MapRequestLayer;
 
 use crate::access_keys::AccessKeyStore;
 use crate::certificates::CertificatesService;
-use crate::connections::{FromClient, FromNode, FromOperator, Recognition};
+use crate::connections::TokenOrigin;
 use crate::control;
 use crate::control_audit::{self, ControlAudit};
 use crate::deciding::DecidingService;
@@ -45,7 +48,7 @@ pub(crate) fn clients(
     front: &Front,
     health: HealthServer<impl Health>,
     ports: Ports,
-) -> Result<Router, StartError> {
+) -> Result<ClientPort, StartError> {
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(millrace_proto::DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
@@ -54,22 +57,10 @@ pub(crate) fn clients(
     let routes = client_routes(front)
         .add_service(health)
         .add_service(reflection);
-    let mut routes = common(routes, ports, front);
-    let router = routes.axum_router_mut();
-    *router = std::mem::take(router).layer(MapRequestLayer::new(of_client));
-    Ok(server().add_routes(routes))
-}
-
-/// Adds the address and the certificate of its client to a request.
-fn of_client(mut request: axum::extract::Request) -> axum::extract::Request {
-    let extensions = request.extensions_mut();
-    if let Some(FromClient { tcp, certificate }) = extensions.remove() {
-        extensions.insert(tcp);
-        if let Some(certificate) = certificate {
-            extensions.insert(certificate);
-        }
-    }
-    request
+    Ok(ClientPort {
+        routes: common(routes, ports, front),
+        stop: front.cluster.tasks().stop().clone(),
+    })
 }
 
 /// The peer port: communication between nodes, the `Membership` service, and forwarded calls.
@@ -90,7 +81,7 @@ pub(crate) fn peers(mesh: &Mesh, seat: &Seat, guard: &Arc<Guard>, calls: &PeerCa
 
 /// Adds the address and the proven identity of its sender to a request.
 fn arrived(guard: &Guard, mut request: HttpRequest) -> HttpRequest {
-    if let Some(from) = request.extensions_mut().remove::<FromNode>() {
+    if let Some(from) = request.extensions_mut().remove::<TokenOrigin>() {
         recognise(guard, &request, &from.recognition);
         let extensions = request.extensions_mut();
         extensions.insert(from.tcp);
@@ -113,13 +104,7 @@ fn recognise(guard: &Guard, request: &HttpRequest, recognition: &Recognition) {
 /// Serves routes at the control port: adds the address of its sender to each request.
 fn control_server(mut routes: Routes, guard: &Arc<Guard>) -> Router {
     let guard = Arc::clone(guard);
-    let arrived = move |mut request: HttpRequest| {
-        if let Some(FromOperator { tcp, recognition }) = request.extensions_mut().remove() {
-            recognise(&guard, &request, &recognition);
-            request.extensions_mut().insert(tcp);
-        }
-        request
-    };
+    let arrived = move |request| arrived(&guard, request);
     let router = routes.axum_router_mut();
     *router = std::mem::take(router).layer(MapRequestLayer::new(arrived));
     server().add_routes(routes)

@@ -15,55 +15,6 @@ const POD_VARIABLE: &str = "KUBERNETES_SERVICE_HOST";
 /// A cgroup limit above this value means that there is none. Version 1 writes a number near 2^63.
 const UNLIMITED_BYTES: u64 = 1 << 60;
 
-/// How a node divides its memory limit. A message that is larger than a part is still accepted if
-/// it is alone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Shares {
-    /// Part for the bodies of stored messages.
-    pub(crate) bodies: u64,
-    /// Part for arriving publishes.
-    pub(crate) publishes: u64,
-    /// Part for other arriving requests, so that settlements do not wait for publishes.
-    pub(crate) requests: u64,
-    /// Part for answers that clients have not read.
-    pub(crate) answers: u64,
-    /// Part for requests and answers at the port for SQS; 0 without that port.
-    pub(crate) sqs: u64,
-}
-
-impl Shares {
-    /// The parts for requests and answers.
-    pub(crate) const fn traffic(self) -> millrace_grpc::Shares {
-        millrace_grpc::Shares {
-            publishes: self.publishes,
-            requests: self.requests,
-            answers: self.answers,
-        }
-    }
-
-    /// Divides a limit in bytes.
-    pub(crate) const fn of(limit: u64) -> Self {
-        let (publishes, requests, answers) = (limit / 8, limit / 16, limit / 8);
-        Self {
-            bodies: limit - publishes - requests - answers,
-            publishes,
-            requests,
-            answers,
-            sqs: 0,
-        }
-    }
-
-    /// Takes a part from the bodies for the port for SQS.
-    pub(crate) const fn with_sqs(self) -> Self {
-        let sqs = self.publishes;
-        Self {
-            bodies: self.bodies - sqs,
-            sqs,
-            ..self
-        }
-    }
-}
-
 /// The default for `--memory-limit`, in bytes.
 #[must_use]
 pub(crate) fn limit_default() -> u64 {
@@ -141,21 +92,6 @@ fn total_of(meminfo: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn shares_add_up_to_the_limit() {
-        for limit in [0, 1, 1_000_003, 256 << 20, u64::MAX] {
-            let Shares {
-                bodies,
-                publishes,
-                requests,
-                answers,
-                sqs,
-            } = Shares::of(limit).with_sqs();
-            assert_eq!(bodies + publishes + requests + answers + sqs, limit);
-            assert!(bodies >= limit / 2);
-        }
-    }
 
     #[test]
     fn the_smallest_limit_between_our_cgroup_and_the_root_counts() {

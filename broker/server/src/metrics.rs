@@ -6,6 +6,7 @@
 //! and `millrace_omitted_objects` is the number of those left out.
 
 mod access;
+mod fronts;
 mod peers;
 mod quotas;
 mod tables;
@@ -15,7 +16,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use millrace_access::Access;
-use millrace_cluster::{Cluster, NamespaceUse};
+use millrace_cluster::NamespaceUse;
+use millrace_front::Services;
 use millrace_peers::PeerStatus;
 use millrace_types::Address;
 use prometheus_client::collector::Collector;
@@ -26,9 +28,9 @@ use prometheus_client::registry::Registry;
 
 use crate::mesh::Mesh;
 use crate::state::{State, StateCell};
-use millrace_grpc::Refusals;
 use millrace_node::{Area, Broker, Exit, Stats, TimesSeen};
 
+use fronts::FrontCounts;
 use tables::{Kind, Metric, NODE, QUEUE, SHARD, TIMES, TOPIC, count};
 
 /// Upper bound for the queues, and for the topics, with series of their own. Each has fewer than
@@ -43,10 +45,9 @@ pub(crate) struct Metrics {
     state: StateCell,
     mesh: Mesh,
     broker: Arc<OnceLock<Broker>>,
-    refusals: Refusals,
     access: Access,
-    /// Knows the quotas; empty until the broker runs.
-    cluster: Arc<OnceLock<Cluster>>,
+    /// Knows the quotas and the traffic of clients; empty until the broker runs.
+    services: Arc<OnceLock<Services>>,
 }
 
 impl Metrics {
@@ -55,15 +56,9 @@ impl Metrics {
             state,
             mesh,
             broker: Arc::default(),
-            refusals: Refusals::default(),
             access,
-            cluster: Arc::default(),
+            services: Arc::default(),
         }
-    }
-
-    /// Counts refusals.
-    pub(crate) const fn refusals(&self) -> &Refusals {
-        &self.refusals
     }
 
     /// Adds the values of the broker to all later scrapes.
@@ -71,9 +66,9 @@ impl Metrics {
         self.broker.get_or_init(|| broker.clone());
     }
 
-    /// Adds the use of quotas to all later scrapes.
-    pub(crate) fn watch_quotas(&self, cluster: &Cluster) {
-        self.cluster.get_or_init(|| cluster.clone());
+    /// Adds the use of quotas and the traffic of clients to all later scrapes.
+    pub(crate) fn watch_clients(&self, services: &Services) {
+        self.services.get_or_init(|| services.clone());
     }
 
     /// Answers a scrape.
@@ -85,18 +80,17 @@ impl Metrics {
             Some(broker) => Some(broker.stats(OBJECTS_MAX).await),
             None => None,
         };
+        let services = self.services.get();
         let mut registry = Registry::with_prefix(PREFIX);
         registry.register_collector(Box::new(Scrape {
             state: self.state.now(),
             node: self.broker.get().map(node).unwrap_or_default(),
             peers: self.mesh.status(),
             expires_at: self.mesh.tls().certificate().map(|it| it.expires_at()),
-            refusals: self.refusals.counts(),
+            fronts: services.map(FrontCounts::of).unwrap_or_default(),
             access: access::Counts::of(&self.access),
-            quotas: self
-                .cluster
-                .get()
-                .map(Cluster::quota_use)
+            quotas: services
+                .map(|it| it.cluster.quota_use())
                 .unwrap_or_default(),
             stats,
         }));
@@ -115,8 +109,7 @@ struct Scrape {
     peers: Vec<PeerStatus>,
     /// End of the certificate that the node uses among nodes.
     expires_at: Option<SystemTime>,
-    /// Number of refusals by reason.
-    refusals: Vec<(&'static str, u64)>,
+    fronts: FrontCounts,
     access: access::Counts,
     /// What namespaces use of their quotas, the fullest first.
     quotas: Vec<NamespaceUse>,
@@ -141,8 +134,7 @@ impl Collector for Scrape {
         )?;
         let help = "1 while the node takes calls and knows a leader of any shard, 0 otherwise";
         single(&mut encoder, "node_serving", help, &Labels::new(), serving)?;
-        let help = "Messages and calls that clients were refused, by reason";
-        counters(&mut encoder, ("refusals", help), "reason", &self.refusals)?;
+        self.fronts.encode(&mut encoder)?;
         let help = "Always 1; its labels say which node this is";
         single(&mut encoder, "node_info", help, &self.node, 1.0)?;
         peers::figures(&mut encoder, &self.peers)?;
@@ -379,7 +371,7 @@ mod tests {
             node: Labels::new(),
             peers: Vec::new(),
             expires_at: None,
-            refusals: Refusals::default().counts(),
+            fronts: FrontCounts::default(),
             access: access::Counts::default(),
             quotas: Vec::new(),
             stats: Some(stats),

@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use millrace_access::Access;
+use millrace_access::{Access, ClientCertificate};
+use millrace_front::Encryption;
 use millrace_peers::{CertificateRefused, NodeCertificate, NodeTls};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls;
@@ -26,10 +27,9 @@ use crate::file_identity::FileIdentity;
 
 /// Interval of checks for changed files. Two calls of `stat` per second cost nothing.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The name of HTTP/2 in a TLS handshake (RFC 9113 §3.2).
-pub(crate) const HTTP_2: &[u8] = b"h2";
-/// The name of HTTP/1.1 in a TLS handshake (RFC 7301 §6).
-pub(crate) const HTTP_1: &[u8] = b"http/1.1";
+
+/// Names of the protocol of a port in TLS handshakes (ALPN).
+type Alpn = &'static [&'static str];
 
 /// The certificate of a port.
 #[derive(Debug)]
@@ -37,6 +37,8 @@ pub(crate) struct Tls {
     certificate: PortCertificate,
     /// Says whether clients can prove their identity by certificates; `None` if none can.
     access: Option<Access>,
+    /// Has the authorities of the nodes, whose certificates are no client's.
+    nodes: NodeTls,
 }
 
 #[derive(Debug)]
@@ -49,8 +51,7 @@ enum PortCertificate {
 #[derive(Debug)]
 struct CertificateFiles {
     files: TlsFiles,
-    /// Name of the protocol that the port uses, for the TLS handshake.
-    protocol: &'static [u8],
+    protocol: Alpn,
     seen: Mutex<LoadedCertificate>,
 }
 
@@ -58,7 +59,7 @@ struct CertificateFiles {
 #[derive(Debug)]
 struct SharedCertificate {
     tls: NodeTls,
-    protocol: &'static [u8],
+    protocol: Alpn,
     /// The last certificate, and the configurations that were made from it.
     seen: Mutex<Option<(Arc<NodeCertificate>, Handshakes)>>,
 }
@@ -117,14 +118,14 @@ pub enum TlsError {
 
 impl Tls {
     /// The certificate of a port for clients. Reads both files for the first time, if there are
-    /// any. `protocol` is the name of the port's protocol in TLS handshakes.
+    /// any.
     ///
     /// # Errors
     /// If the files cannot be used.
     pub(crate) fn open(
         files: Option<TlsFiles>,
         node: &NodeTls,
-        (protocol, access): (&'static [u8], &Access),
+        (protocol, access): (Alpn, &Access),
     ) -> Result<Self, TlsError> {
         let own = Self::of_node(node, protocol);
         let certificate = match files {
@@ -139,11 +140,12 @@ impl Tls {
         Ok(Self {
             certificate,
             access,
+            nodes: own.nodes,
         })
     }
 
     /// The certificate that the node uses among nodes. No client is asked for one.
-    pub(crate) fn of_node(node: &NodeTls, protocol: &'static [u8]) -> Self {
+    pub(crate) fn of_node(node: &NodeTls, protocol: Alpn) -> Self {
         let certificate = PortCertificate::Node(SharedCertificate {
             tls: node.clone(),
             protocol,
@@ -152,11 +154,19 @@ impl Tls {
         Self {
             certificate,
             access: None,
+            nodes: node.clone(),
         }
     }
+}
 
-    /// Returns the configuration for a new connection; `None` if there is no certificate yet.
-    pub(crate) fn acceptor(&self) -> Option<TlsAcceptor> {
+impl Encryption for Tls {
+    fn client_certificate(&self, shown: &[CertificateDer<'_>]) -> Option<ClientCertificate> {
+        let own = self.nodes.certificate();
+        let authorities = own.as_ref().map(|own| own.authorities());
+        ClientCertificate::new(shown, authorities.unwrap_or_default())
+    }
+
+    fn acceptor(&self) -> Option<TlsAcceptor> {
         let handshakes = match &self.certificate {
             PortCertificate::Files(files) => files.handshakes(),
             PortCertificate::Node(shared) => shared.handshakes()?,
@@ -241,7 +251,7 @@ fn identities(files: &TlsFiles) -> Result<[FileIdentity; 2], TlsError> {
     Ok([identity(&files.certificate)?, identity(&files.key)?])
 }
 
-fn read(files: &TlsFiles, protocol: &[u8]) -> Result<LoadedCertificate, TlsError> {
+fn read(files: &TlsFiles, protocol: Alpn) -> Result<LoadedCertificate, TlsError> {
     // The identity is read first, so that the next check notices a change that happens in between.
     let identity = identities(files)?;
     let TlsFiles { certificate, key } = files;

@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 /// Each crate of the workspace with the crates that it may depend on. Dependencies of tests are not
 /// restricted.
-const ALLOWED: [(&str, &[&str]); 26] = [
+const ALLOWED: [(&str, &[&str]); 25] = [
     ("millrace-types", &[]),
     ("millrace-engine", &["millrace-types"]),
     ("millrace-storage", &["millrace-types"]),
@@ -38,8 +38,10 @@ const ALLOWED: [(&str, &[&str]); 26] = [
             "millrace-types",
         ],
     ),
-    ("millrace-grpc", &FRONT),
-    ("millrace-sqs", &FRONT),
+    (
+        "millrace-front",
+        &["millrace-cluster", "millrace-crds", "millrace-types"],
+    ),
     (
         "millrace-server",
         &[
@@ -47,11 +49,10 @@ const ALLOWED: [(&str, &[&str]); 26] = [
             "millrace-cluster",
             "millrace-crds",
             "millrace-engine",
-            "millrace-grpc",
+            "millrace-front",
             "millrace-node",
             "millrace-peers",
             "millrace-proto",
-            "millrace-sqs",
             "millrace-storage",
             "millrace-types",
         ],
@@ -132,13 +133,24 @@ const ALLOWED: [(&str, &[&str]); 26] = [
     ("millrace-xtask", &[]),
 ];
 
-/// Crates that a front may depend on: the cluster as one broker, and messages.
-const FRONT: [&str; 3] = ["millrace-cluster", "millrace-proto", "millrace-types"];
+/// A crate in this folder is a front, and needs no row in the table.
+const FRONTS: &str = "/broker/fronts/";
+/// The only crate that may depend on fronts.
+const MOUNTS_FRONTS: &str = "millrace-server";
+/// Crates that a front may depend on: the cluster as one broker, what fronts share, and messages.
+const FRONT: [&str; 4] = [
+    "millrace-cluster",
+    "millrace-front",
+    "millrace-proto",
+    "millrace-types",
+];
 
 /// A crate as `cargo metadata` describes it.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Package {
     name: String,
+    #[serde(default)]
+    manifest_path: String,
     dependencies: Vec<Dependency>,
 }
 
@@ -166,13 +178,17 @@ pub fn packages(metadata: &str) -> Result<Vec<Package>, serde_json::Error> {
 pub fn forbidden_edges(packages: &[Package]) -> Vec<String> {
     let mut broken = Vec::new();
     for package in packages {
-        let Some((_, allowed)) = ALLOWED.iter().find(|(name, _)| *name == package.name) else {
+        let row = ALLOWED.iter().find(|(name, _)| *name == package.name);
+        let front = package.manifest_path.contains(FRONTS).then_some(&FRONT[..]);
+        let Some(allowed) = row.map(|(_, allowed)| *allowed).or(front) else {
             broken.push(format!("{}: not in the table of crates", package.name));
             continue;
         };
         let own = |edge: &&Dependency| edge.path.is_some() && edge.kind.as_deref() != Some("dev");
         for edge in package.dependencies.iter().filter(own) {
-            if !allowed.contains(&edge.name.as_str()) {
+            let is_to_front = edge.path.as_ref().is_some_and(|it| it.contains(FRONTS));
+            let is_mount = is_to_front && package.name == MOUNTS_FRONTS;
+            if !is_mount && !allowed.contains(&edge.name.as_str()) {
                 broken.push(format!("{} must not depend on {}", package.name, edge.name));
             }
         }
@@ -192,10 +208,16 @@ mod tests {
                 {"name": "bytes", "kind": null, "path": null},
                 {"name": "millrace-client", "kind": "dev", "path": "x"},
                 {"name": "millrace-storage", "kind": null, "path": "x"}]},
+            {"name": "millrace-new", "manifest_path": "/broker/fronts/new/x", "dependencies": [
+                {"name": "millrace-front", "kind": null, "path": "/broker/fronts/shared"},
+                {"name": "millrace-sqs", "kind": null, "path": "/broker/fronts/sqs"}]},
+            {"name": "millrace-server", "dependencies": [
+                {"name": "millrace-new", "kind": null, "path": "/broker/fronts/new"}]},
             {"name": "millrace-surprise", "dependencies": []}]}"#;
         let found = forbidden_edges(&packages(metadata).unwrap());
         let expected = [
             "millrace-engine must not depend on millrace-storage",
+            "millrace-new must not depend on millrace-sqs",
             "millrace-surprise: not in the table of crates",
         ];
         assert_eq!(found, expected);

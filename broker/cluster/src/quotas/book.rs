@@ -37,8 +37,6 @@ pub(super) struct QuotaBook {
 #[derive(Debug, Default)]
 struct ClientSockets {
     open: usize,
-    /// Whether a call has proven an identity.
-    is_identified: bool,
     /// `None` until a call has proven a ServiceAccount.
     namespace: Option<String>,
 }
@@ -208,18 +206,6 @@ impl QuotaBook {
     /// Counts a connection for no namespace yet.
     pub(super) fn open(&mut self, client: SocketAddr) {
         self.connections.entry(client).or_default().open += 1;
-    }
-
-    /// Notes that a call on a connection has proven an identity.
-    pub(super) fn identify(&mut self, client: SocketAddr) {
-        if let Some(sockets) = self.connections.get_mut(&client) {
-            sockets.is_identified = true;
-        }
-    }
-
-    pub(super) fn is_identified(&self, client: SocketAddr) -> bool {
-        let sockets = self.connections.get(&client);
-        sockets.is_some_and(|sockets| sockets.is_identified)
     }
 
     /// Decides whether a connection may be one of a namespace. Connections that `open` has not

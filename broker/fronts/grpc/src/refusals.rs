@@ -1,36 +1,26 @@
 //! Counts refusals by reason, at the node that the client is connected to. Each refused message of
 //! a batch counts. Calls that another node forwarded are counted there.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use axum::http::HeaderMap;
 use millrace_cluster::{Entries, detail};
+use millrace_front::Refusals;
 use millrace_proto::v1;
 use millrace_types::ErrorCode;
 use tonic::{Code, Status};
 
-/// Number of refused messages and calls, by reason. Cheap to clone.
-#[derive(Clone, Debug)]
-pub struct Refusals(Arc<[AtomicU64; ErrorCode::ALL.len()]>);
-
-impl Default for Refusals {
-    fn default() -> Self {
-        Self(Arc::new(std::array::from_fn(|_| AtomicU64::default())))
-    }
-}
+/// Reads refusals from the answers of gRPC. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RefusalCounter(pub(crate) Refusals);
 
 /// Number of messages in each entry of a publish.
 #[derive(Debug)]
 pub(crate) struct Weights(Vec<u32>);
 
-impl Refusals {
+impl RefusalCounter {
     fn add(&self, reason: &str, count: u64) {
-        let place = ErrorCode::ALL
-            .iter()
-            .position(|code| code.reason() == reason);
-        if let Some(counter) = place.and_then(|place| self.0.get(place)) {
-            counter.fetch_add(count, Ordering::Relaxed);
+        let mut codes = ErrorCode::ALL.into_iter();
+        if let Some(code) = codes.find(|code| code.reason() == reason) {
+            self.0.add(code, count);
         }
     }
 
@@ -63,15 +53,6 @@ impl Refusals {
             }
         }
     }
-
-    /// The counts of all reasons. Reasons without refusals are included, so that rates can be
-    /// computed from the first refusal on.
-    #[must_use]
-    pub fn counts(&self) -> Vec<(&'static str, u64)> {
-        let all = ErrorCode::ALL.iter().zip(self.0.iter());
-        all.map(|(code, count)| (code.reason(), count.load(Ordering::Relaxed)))
-            .collect()
-    }
 }
 
 impl Weights {
@@ -89,15 +70,13 @@ mod tests {
     use super::*;
     use crate::convert;
 
-    fn count(refusals: &Refusals, code: ErrorCode) -> u64 {
-        let counts = refusals.counts();
-        let found = counts.iter().find(|(reason, _)| *reason == code.reason());
-        found.unwrap().1
+    fn count(refusals: &RefusalCounter, code: ErrorCode) -> u64 {
+        refusals.0.count(code)
     }
 
     #[test]
     fn a_refused_batch_counts_with_all_its_messages() {
-        let refusals = Refusals::default();
+        let refusals = RefusalCounter::default();
         let full = || convert::refused(Refusal::new(ErrorCode::QueueFull, "full"));
         let batch = |count| v1::RecordBatch {
             count,
@@ -114,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_call_that_ends_with_a_refusal_counts_once() {
-        let refusals = Refusals::default();
+        let refusals = RefusalCounter::default();
         let status = crate::status::status(Refusal::new(ErrorCode::NoSuchQueue, "unknown"));
         let (headers, ()) = status.into_http::<()>().into_parts();
         refusals.ended(&headers.headers);

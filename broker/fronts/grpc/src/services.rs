@@ -15,7 +15,8 @@ use std::time::Duration;
 
 use axum::extract::Request as HttpRequest;
 use axum::middleware::{Next, from_fn};
-use millrace_cluster::{Caller, ClientCertificate, Cluster, Stop, draining, headers, refusal_in};
+use millrace_cluster::{Caller, Cluster, Stop, draining, headers, refusal_in};
+use millrace_front::{Link, Services};
 use millrace_proto::encoded::answers_server::AnswersServer;
 use millrace_proto::encoded::consumer_server::ConsumerServer;
 use millrace_proto::encoded::stream_reader_server::StreamReaderServer;
@@ -29,7 +30,7 @@ use tonic::service::Routes;
 use tonic::{Code, Request, Status};
 
 use crate::calls::{Ports, common};
-use crate::refusals::Refusals;
+use crate::refusals::RefusalCounter;
 use crate::status::status;
 use crate::traffic::Traffic;
 use crate::transport::GRPC_MESSAGE_BYTES_MAX;
@@ -40,9 +41,9 @@ pub struct Front {
     /// Executes the calls.
     pub cluster: Cluster,
     /// Limits the memory of requests and answers.
-    pub traffic: Traffic,
+    pub(crate) traffic: Traffic,
     /// Counts refusals.
-    pub refusals: Refusals,
+    pub(crate) refusals: RefusalCounter,
 }
 
 /// Builds the services of the client port.
@@ -82,15 +83,31 @@ fn caller<T>(request: &Request<T>) -> Caller {
     let passed_on = request.extensions().get::<Caller>();
     let client = || {
         let caller = headers::of_client(request.metadata().as_ref());
-        let certificate = request.extensions().get::<ClientCertificate>();
-        caller
-            .at(request.remote_addr())
-            .certified(certificate.cloned())
+        match request.extensions().get::<Link>() {
+            Some(link) => on_link(caller, link),
+            None => caller.at(request.remote_addr()),
+        }
     };
     passed_on.cloned().unwrap_or_else(client)
 }
 
+/// Adds the address and the certificate of its connection to a caller.
+pub(crate) fn on_link(caller: Caller, link: &Link) -> Caller {
+    let certificate = link.certificate().cloned();
+    caller.at(Some(link.address())).certified(certificate)
+}
+
 impl Front {
+    /// Creates the one front of a node, for all ports that speak gRPC.
+    #[must_use]
+    pub fn new(services: &Services) -> Self {
+        Self {
+            cluster: services.cluster.clone(),
+            traffic: Traffic::new(services),
+            refusals: RefusalCounter(services.counters.refusals("grpc")),
+        }
+    }
+
     /// Refuses new work once the drain has started.
     fn admit(&self) -> Result<(), Status> {
         if self.stop().is_draining() {

@@ -1,31 +1,30 @@
 //! Limits the memory of requests and answers. Each takes a part of the node's memory limit, by its
 //! encoded size and by its growth when it is decoded. A client that sends or leaves unread more
 //! than there is memory for has to wait, and is refused after a while. Other clients are not
-//! affected.
+//! affected. A call on a connection without a login is read only while it is small ([`login`]).
 
 mod body;
+mod login;
 mod meter;
-pub(crate) mod room;
 mod schema;
-pub(crate) mod unread;
 
-use std::collections::HashMap;
-use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::http::Extensions;
+use axum::http::header::USER_AGENT;
 use axum::middleware::{Next, from_fn};
 use axum::response::Response;
 use axum::{Router, body::Body};
+use millrace_cluster::Cluster;
 use millrace_cluster::headers::HOPS;
-use tonic::transport::server::TcpConnectInfo;
+use millrace_front::{Budget, Link, Portion, Services, Unread};
 
+use crate::status::status;
 use body::{Incoming, Outgoing};
+use login::BeforeLogin;
 use meter::Meter;
-use room::Room;
 use schema::Schema;
-use unread::Unread;
 
 /// Path prefix of publishes. They have their own share of memory, because they may wait for a long
 /// time and must not delay settlements.
@@ -37,48 +36,30 @@ const READS: [&str; 3] = [
     "/millrace.v1.StreamReader/",
 ];
 
-/// Memory limits for requests and answers, in bytes.
-#[derive(Clone, Copy, Debug)]
-pub struct Shares {
-    /// Limit for publishes.
-    pub publishes: u64,
-    /// Limit for other requests, so that settlements do not wait for publishes.
-    pub requests: u64,
-    /// Limit for answers that clients have not read.
-    pub answers: u64,
-}
-
-/// Memory of all requests and answers of the node. Cheap to clone.
+/// Charges the calls of gRPC to the node's memory budget. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Traffic(Arc<Inner>);
+pub(crate) struct Traffic(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     schema: Arc<Schema>,
-    publishes: Arc<Room>,
-    requests: Arc<Room>,
-    answers: Arc<Room>,
-    clients: Mutex<Clients>,
+    budget: Budget,
+    cluster: Cluster,
 }
 
-/// Connections on which clients read messages, each with the answers that it has not read yet.
-#[derive(Debug, Default)]
-struct Clients {
-    known: HashMap<SocketAddr, Weak<Unread>>,
-    /// Number of connections at which closed ones are removed.
-    sweep_at: usize,
+/// Attaches memory to its answer, so that it is released when the transport has taken the answer.
+pub(crate) fn holding<T>(memory: Portion, answer: T) -> tonic::Response<T> {
+    let mut response = tonic::Response::new(answer);
+    response.extensions_mut().insert(Arc::new(memory));
+    response
 }
 
 impl Traffic {
-    /// Creates the limits, with nothing taken.
-    #[must_use]
-    pub fn new(shares: Shares) -> Self {
+    pub(crate) fn new(services: &Services) -> Self {
         Self(Arc::new(Inner {
             schema: Arc::new(Schema::of_protocol()),
-            publishes: Room::new(shares.publishes),
-            requests: Room::new(shares.requests),
-            answers: Room::new(shares.answers),
-            clients: Mutex::default(),
+            budget: services.budget.clone(),
+            cluster: services.cluster.clone(),
         }))
     }
 
@@ -94,23 +75,44 @@ impl Traffic {
     /// Returns the unread answers of the client of a call.
     pub(crate) fn unread(&self, call: &Extensions) -> Arc<Unread> {
         let known = call.get::<Arc<Unread>>().cloned();
-        known.unwrap_or_else(|| Unread::new(&self.0.answers))
+        known.unwrap_or_else(|| Unread::new(&self.0.budget.replies))
     }
 
     async fn pass(&self, mut request: Request, next: Next) -> Response {
         let path = request.uri().path();
         let method = self.0.schema.method(path);
         let reads = READS.iter().any(|service| path.starts_with(service));
-        let room = if path.starts_with(PUBLISHES) {
-            &self.0.publishes
+        let share = if path.starts_with(PUBLISHES) {
+            &self.0.budget.publishes
         } else {
-            &self.0.requests
+            &self.0.budget.requests
         };
-        if reads {
-            let client = self.client(&request);
-            request.extensions_mut().insert(client);
+        let link = request.extensions().get::<Link>().cloned();
+        let mut before_login = None;
+        if let Some(link) = &link {
+            let headers = request.headers();
+            if link.count_request()
+                && let Some(agent) = headers.get(USER_AGENT)
+            {
+                link.name_client(agent.as_bytes());
+            }
+            if link.is_unauthenticated() {
+                let call = BeforeLogin::new(&self.0.cluster, &self.0.budget, link, headers);
+                if let Err(refusal) = Box::pin(call.admit(0)).await {
+                    return status(refusal).into_http();
+                }
+                before_login = Some(Arc::new(call));
+            }
+            // On a connection of another node, each call counts separately, because the calls
+            // belong to many clients.
+            if reads
+                && !headers.contains_key(HOPS)
+                && let Some(unread) = link.unread()
+            {
+                request.extensions_mut().insert(Arc::clone(unread));
+            }
         }
-        let place = Arc::new(room.enter(0));
+        let place = Arc::new(share.enter(0));
         let request = request.map(|body| {
             let incoming = Incoming {
                 data: body.into_data_stream(),
@@ -119,6 +121,9 @@ impl Traffic {
                     method.map(|method| method.request),
                 ),
                 place: Arc::clone(&place),
+                backlog: link.as_ref().and_then(Link::backlog),
+                link,
+                before_login: before_login.clone(),
                 is_stream: method.is_some_and(|method| method.is_stream),
             };
             incoming.into_body()
@@ -130,28 +135,5 @@ impl Traffic {
         let body = std::mem::take(response.body_mut());
         let outgoing = Outgoing::new(body, response.extensions_mut());
         response.map(|_| Body::new(outgoing))
-    }
-
-    /// Returns the unread answers of a connection. On a connection of another node, each call
-    /// counts separately, because the calls belong to many clients.
-    fn client(&self, request: &Request) -> Arc<Unread> {
-        let info = request.extensions().get::<TcpConnectInfo>();
-        let address = info.and_then(TcpConnectInfo::remote_addr);
-        let Some(address) = address.filter(|_| !request.headers().contains_key(HOPS)) else {
-            return Unread::new(&self.0.answers);
-        };
-        // A panic cannot leave the value half changed.
-        let clients = self.0.clients.lock();
-        let mut clients = clients.unwrap_or_else(PoisonError::into_inner);
-        if let Some(client) = clients.known.get(&address).and_then(Weak::upgrade) {
-            return client;
-        }
-        if clients.known.len() >= clients.sweep_at {
-            clients.known.retain(|_, client| client.strong_count() > 0);
-            clients.sweep_at = 2 * clients.known.len() + 64;
-        }
-        let client = Unread::new(&self.0.answers);
-        clients.known.insert(address, Arc::downgrade(&client));
-        client
     }
 }

@@ -1,10 +1,23 @@
 //! The HTTP/2 settings of the servers: flow-control windows, keep-alive and limits. A client that
 //! sends invalid HTTP/2 loses only its own connection.
 
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _};
+use millrace_cluster::Stop;
+use millrace_front::{Connection, Listener};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tonic::service::Routes;
 use tonic::transport::Server;
+use tonic::transport::server::Connected;
 
+/// Number of bytes that every client sends first: the preface and the 9 bytes of the header of a
+/// `SETTINGS` frame (RFC 9113 §3.4). After that, keep-alive finds out whether it is still there.
+const GREETING_BYTES: usize = 24 + 9;
 /// Flow-control window of a stream. It has 32 times the default size, with which one stream carries
 /// only about 1 MB/s at a round trip of 64 ms.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
@@ -37,4 +50,104 @@ pub fn server() -> Server {
         .max_concurrent_streams(STREAMS_MAX)
         .max_frame_size(FRAME_BYTES_MAX)
         .http2_max_header_list_size(HEADER_LIST_BYTES_MAX)
+}
+
+/// The services of the client port, as the front of its listener.
+#[derive(Debug)]
+pub struct ClientPort {
+    /// The services.
+    pub routes: Routes,
+    /// Its drain tells the clients to connect elsewhere.
+    pub stop: Stop,
+}
+
+impl millrace_front::Front for ClientPort {
+    fn serve(&self, listener: Listener) -> BoxFuture<'static, Result<(), String>> {
+        let connections = listener.into_acceptor().map(|connection| {
+            let link = connection.link().clone();
+            link.multiplex(STREAM_WINDOW_BYTES.into());
+            Ok::<_, io::Error>(Http2Connection::new(connection, link))
+        });
+        let (router, stop) = (server().add_routes(self.routes.clone()), self.stop.clone());
+        let draining = async move { stop.draining().await };
+        let serving = router.serve_with_incoming_shutdown(connections, draining);
+        serving.map(|end| end.map_err(|it| it.to_string())).boxed()
+    }
+}
+
+/// A connection that reports the greeting of HTTP/2. Its requests have `I` as an extension.
+#[derive(Debug)]
+pub struct Http2Connection<I> {
+    connection: Connection,
+    info: I,
+    /// Number of bytes of the greeting that have not arrived.
+    greeting_left: usize,
+}
+
+impl<I> Http2Connection<I> {
+    /// Wraps a connection from which nothing was read yet.
+    pub const fn new(connection: Connection, info: I) -> Self {
+        Self {
+            connection,
+            info,
+            greeting_left: GREETING_BYTES,
+        }
+    }
+}
+
+impl<I: Clone + Send + Sync + 'static> Connected for Http2Connection<I> {
+    type ConnectInfo = I;
+
+    fn connect_info(&self) -> I {
+        self.info.clone()
+    }
+}
+
+impl<I: Unpin> AsyncRead for Http2Connection<I> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.connection).poll_read(context, buffer))?;
+        if self.greeting_left > 0 {
+            let read = buffer.filled().len() - before;
+            self.greeting_left = self.greeting_left.saturating_sub(read);
+            if self.greeting_left == 0 {
+                self.connection.link().greeted();
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<I: Unpin> AsyncWrite for Http2Connection<I> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.connection).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.connection).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.connection.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.connection).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.connection).poll_shutdown(context)
+    }
 }

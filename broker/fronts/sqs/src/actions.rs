@@ -14,13 +14,13 @@ mod settle;
 mod tags;
 
 use millrace_cluster::Handover;
+use millrace_front::Portion;
 use serde_json::Value;
 
 use crate::call::Call;
 use crate::coder::Input;
 use crate::fault::{Fault, Shape};
 use crate::login;
-use crate::room::Part;
 
 /// The answer to a request.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ pub(crate) struct Answer {
     /// Returns the messages in the answer to their queue if the answer is not sent completely.
     pub(crate) handover: Option<Handover>,
     /// Memory of the answer.
-    pub(crate) memory: Option<Part>,
+    pub(crate) memory: Option<Portion>,
 }
 
 impl From<Value> for Answer {

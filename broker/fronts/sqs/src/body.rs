@@ -7,8 +7,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use millrace_cluster::Handover;
-
-use crate::room::Part;
+use millrace_front::Portion;
 
 /// Size of the pieces that the transport gets. What it has not taken yet is counted as memory.
 const PIECE_BYTES: usize = 64 << 10;
@@ -19,7 +18,7 @@ pub(crate) struct Outgoing {
     rest: Bytes,
     handover: Option<Handover>,
     /// Memory of the answer, which is free again when the body is dropped.
-    _memory: Option<Part>,
+    _memory: Option<Portion>,
 }
 
 impl Outgoing {
@@ -33,9 +32,9 @@ impl Outgoing {
 
     /// Attaches the messages and the memory of the answer: the messages return to their queue if
     /// the body is not sent completely, and the memory is released with the body.
-    pub(crate) fn guard(&mut self, handover: Option<Handover>, memory: Option<Part>) {
+    pub(crate) fn guard(&mut self, handover: Option<Handover>, memory: Option<Portion>) {
         self.handover = handover;
-        self._memory = memory;
+        self._memory = memory.map(|memory| memory.fit(self.rest.len() as u64));
     }
 }
 

@@ -1,18 +1,18 @@
 //! One request: from its bytes to the encoded answer.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Limited};
-use hyper::body::{Body as _, Incoming};
-use hyper::header::HOST;
+use hyper::body::Incoming;
+use hyper::header::{HOST, USER_AGENT};
 use hyper::http::request;
 use hyper::{Method, Request, Response};
 use millrace_cluster::{Caller, LeaderWait, Peek, QueueDeclaration, draining};
+use millrace_front::{Link, Unread};
 use millrace_proto::v1::Message;
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
 use prost::Message as _;
-use tokio::time::timeout;
 
 use crate::actions;
 use crate::body::Outgoing;
@@ -21,15 +21,10 @@ use crate::coder::Protocol;
 use crate::fault::{Fault, Shape};
 use crate::login;
 use crate::names::{QueueName, encode, name_of};
-use crate::room::Part;
+use crate::request::Body;
 use crate::server::{Front, Origin};
 use crate::signature::{Presigned, Signature};
 
-/// Upper bound for the size of a request. A message of 1 MiB can have six times as many bytes in
-/// JSON.
-const REQUEST_BYTES_MAX: usize = 8 << 20;
-/// Time limit for the body of a request.
-const BODY_WITHIN: Duration = Duration::from_secs(60);
 /// How long a request waits for the leader of its queue. SDKs try only three times, which may all
 /// be before the end of an election. Together with the longest poll, this is less than the 30 s
 /// after which the SDK for Java gives up.
@@ -44,6 +39,9 @@ const REGION: &str = "us-east-1";
 pub(crate) struct Call {
     pub(crate) front: Front,
     pub(crate) caller: Caller,
+    pub(crate) link: Link,
+    /// Answers that the client has not read.
+    pub(crate) unread: Arc<Unread>,
     /// Namespace of queues that are named without one.
     pub(crate) namespace: String,
     /// Beginning of queue URLs, by which the client reaches this cluster.
@@ -63,13 +61,24 @@ pub(crate) async fn answer(
     let id = request_id();
     let (head, body) = request.into_parts();
     let protocol = Protocol::of(&head);
-    match run(front, origin, protocol, (head, body)).await {
+    let link = origin.0.clone();
+    if link.count_request()
+        && let Some(agent) = head.headers.get(USER_AGENT)
+    {
+        link.name_client(agent.as_bytes());
+    }
+    let result = run(front, origin, protocol, (head, body)).await;
+    link.consumed_all();
+    match result {
         Ok((action, answer)) => {
             let mut response = protocol.answer(&action, &answer.content, &id);
             response.body_mut().guard(answer.handover, answer.memory);
             response
         }
-        Err(fault) => protocol.fault(&fault, &id),
+        Err(fault) => {
+            link.count_refusals(fault.reason, 1);
+            protocol.fault(&fault, &id)
+        }
     }
 }
 
@@ -87,7 +96,8 @@ async fn run(
                     requests with parameters.";
         return Err(Fault::new(Shape::InvalidAction, text));
     }
-    let (body, _memory) = read(&front, body).await?;
+    let mut request = Body::read(&origin.0, &head, body).await?;
+    let body = request.bytes.clone();
     if protocol == Protocol::Query && login::is_login(&body) {
         let input = protocol.read(&head.headers, "/", body)?;
         let action = input.action.clone();
@@ -95,6 +105,7 @@ async fn run(
         return Ok((action, answer.into()));
     }
     let call = Call::new(front, origin, &head, &body).await?;
+    request.count(&call.link).await?;
     let body = match head.uri.query().filter(|_| head.method == Method::GET) {
         Some(query) => Bytes::copy_from_slice(query.as_bytes()),
         None => body,
@@ -102,31 +113,6 @@ async fn run(
     let input = protocol.read(&head.headers, head.uri.path(), body)?;
     let action = input.action.clone();
     Ok((action, actions::run(&call, input).await?))
-}
-
-/// Reads the body of a request, once there is memory for it.
-async fn read(front: &Front, body: Incoming) -> Result<(Bytes, Part), Fault> {
-    let max = REQUEST_BYTES_MAX as u64;
-    let bytes = body.size_hint().upper().unwrap_or(max);
-    let too_long = || {
-        let text = format!("A request must have at most {REQUEST_BYTES_MAX} bytes.");
-        Fault::new(Shape::InvalidParameterValue, text)
-    };
-    if bytes > max {
-        return Err(too_long());
-    }
-    let Some(part) = front.room.take(bytes).await else {
-        let text = "There is no memory for the request; others are under way.";
-        return Err(Fault::new(Shape::RequestThrottled, text));
-    };
-    match timeout(BODY_WITHIN, Limited::new(body, REQUEST_BYTES_MAX).collect()).await {
-        Ok(Ok(body)) => Ok((body.to_bytes(), part)),
-        Ok(Err(_)) => Err(too_long()),
-        Err(_) => {
-            let text = format!("The request did not arrive within {BODY_WITHIN:?}.");
-            Err(Fault::new(Shape::RequestTimeout, text))
-        }
-    }
 }
 
 impl Call {
@@ -143,8 +129,11 @@ impl Call {
         let Client { caller, namespace } = client.await?;
         let header = |name: &str| head.headers.get(name)?.to_str().ok().map(str::to_owned);
         let host = header("x-forwarded-host").or_else(|| header(HOST.as_str()));
-        let scheme = header("x-forwarded-proto").unwrap_or_else(|| origin.scheme.text().to_owned());
+        let scheme = header("x-forwarded-proto").unwrap_or_else(|| origin.scheme().to_owned());
+        let unread = origin.0.unread().cloned();
         Ok(Self {
+            unread: unread.expect("the listener is one for clients"),
+            link: origin.0,
             namespace: namespace.unwrap_or_else(|| front.settings.namespace.clone()),
             base: format!("{scheme}://{}", host.unwrap_or_else(|| "localhost".into())),
             region: signature.map_or(REGION, |it| it.region).to_owned(),

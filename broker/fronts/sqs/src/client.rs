@@ -47,7 +47,7 @@ impl Client {
         let access = front.cluster.access();
         // The access key of a user counts more than a certificate.
         let has_key = || signature.is_some_and(|it| access.signer(it.key).is_some());
-        let certificate = origin.certificate.as_ref().filter(|_| !has_key());
+        let certificate = origin.0.certificate().filter(|_| !has_key());
         if mode != Mode::Open {
             let client = match certificate {
                 Some(_) => Self::of_certificate(front, origin, signature).await,
@@ -75,7 +75,7 @@ impl Client {
         origin: &Origin,
         signature: Option<&Signature<'_>>,
     ) -> Result<Self, Fault> {
-        let caller = origin.caller().certified(origin.certificate.clone());
+        let caller = origin.caller().certified(origin.0.certificate().cloned());
         let principal = front.cluster.identity(&caller).await?;
         let namespace = match (principal.namespace(), signature) {
             (Some(namespace), _) => Some(namespace.to_owned()),
@@ -114,7 +114,8 @@ impl Client {
         let signature = signature.ok_or_else(unsigned)?;
         let (access, now) = (front.cluster.access(), SystemTime::now());
         let refused = |fault: Fault| async move {
-            let delay = access.note_bad_signature(signature.key, origin.address, Instant::now());
+            let address = Some(origin.0.address());
+            let delay = access.note_bad_signature(signature.key, address, Instant::now());
             tokio::time::sleep(delay).await;
             fault
         };

@@ -15,7 +15,7 @@ use crate::body::Outgoing;
 use crate::fault::{Fault, Shape};
 
 /// Header with the action of a JSON request, `AmazonSQS.ACTION`.
-const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
+pub(crate) const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
 /// Header that tells SDKs the code that an error had in the Query protocol.
 const QUERY_ERROR: HeaderName = HeaderName::from_static("x-amzn-query-error");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");

@@ -104,6 +104,27 @@ impl Shape {
         }
     }
 
+    /// The reason in metrics, for a fault that the front finds itself.
+    const fn reason(self) -> ErrorCode {
+        match self {
+            Self::AccessDenied
+            | Self::IdentityProviderUnreachable
+            | Self::InvalidClientTokenId
+            | Self::InvalidIdentityToken
+            | Self::RequestTimeTooSkewed
+            | Self::SignatureDoesNotMatch => ErrorCode::Unauthenticated,
+            Self::ExpiredToken => ErrorCode::CredentialExpired,
+            Self::InternalFailure => ErrorCode::Internal,
+            Self::MessageNotInflight => ErrorCode::StaleDelivery,
+            Self::QueueDoesNotExist | Self::ResourceNotFound => ErrorCode::NoSuchQueue,
+            Self::QueueNameExists => ErrorCode::DeclaredDifferently,
+            Self::ReceiptHandleIsInvalid => ErrorCode::InvalidTag,
+            Self::RequestThrottled | Self::RequestTimeout => ErrorCode::Overloaded,
+            Self::ServiceUnavailable => ErrorCode::AuthorizationUnavailable,
+            _ => ErrorCode::InvalidArgument,
+        }
+    }
+
     /// Whether the client has to change its request before it tries again. Programs that send
     /// batches repeat the entries for which this is false.
     pub(crate) const fn is_of_sender(self) -> bool {
@@ -119,6 +140,8 @@ const MESSAGE_BYTES_MAX: usize = 1024;
 pub(crate) struct Fault {
     pub(crate) shape: Shape,
     pub(crate) message: String,
+    /// The reason under which metrics count the fault.
+    pub(crate) reason: ErrorCode,
     /// Whether the queue has no leader, and the request can be repeated. It will have one soon.
     pub(crate) lacks_leader: bool,
 }
@@ -132,9 +155,15 @@ impl Fault {
         }
         Self {
             shape,
+            reason: shape.reason(),
             message,
             lacks_leader: false,
         }
+    }
+
+    /// Sets a more exact reason than that of the shape.
+    pub(crate) fn because(self, reason: ErrorCode) -> Self {
+        Self { reason, ..self }
     }
 
     /// The request names no queue that exists.
@@ -206,7 +235,7 @@ impl From<Refusal> for Fault {
             Shape::QueueDoesNotExist => Self::no_queue(),
             _ => Self {
                 lacks_leader: is_without_leader,
-                ..Self::new(shape, refusal.to_string())
+                ..Self::new(shape, refusal.to_string()).because(refusal.code)
             },
         }
     }

@@ -17,9 +17,9 @@ mod login;
 mod message;
 mod names;
 mod number;
-mod room;
+mod request;
 mod server;
 mod signature;
 mod text;
 
-pub use server::{Front, Origin, Scheme, Settings};
+pub use server::MOUNT;

@@ -1,129 +1,89 @@
 //! Serves connections with HTTP/1.1.
 
 use std::io;
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::{Stream, StreamExt as _};
+use futures::future::BoxFuture;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use millrace_cluster::{Caller, ClientCertificate, Cluster, Kind};
-use tokio::io::{AsyncRead, AsyncWrite};
+use millrace_cluster::{Caller, Cluster};
+use millrace_front::{Connection, Link, Listener, ListenerSettings, Mount, Services};
 use tokio::time::sleep;
 
 use crate::call;
-use crate::room::Room;
 
 /// Time limit for the head of a request, and for the pause between two requests. SDKs keep
 /// connections for later requests.
 const REQUEST_WITHIN: Duration = Duration::from_secs(75);
 /// While the node drains, connections without a request are closed after this time.
 const LEAVE_WITHIN: Duration = Duration::from_secs(1);
+/// Upper bound for the buffer of a connection, and so for the head of a request.
+const BUFFER_BYTES_MAX: usize = 64 << 10;
 
-/// How a client has connected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scheme {
-    /// Without TLS.
-    Http,
-    /// With TLS.
-    Https,
+/// Makes the front for the listeners of SQS.
+pub const MOUNT: Mount = Mount {
+    protocol: "sqs",
+    front: |services: &Services| {
+        Box::new(SqsFront {
+            cluster: services.cluster.clone(),
+        })
+    },
+};
+
+/// The state that all listeners share.
+struct SqsFront {
+    cluster: Cluster,
 }
 
-impl Scheme {
-    pub(crate) const fn text(self) -> &'static str {
-        match self {
-            Self::Http => "http",
-            Self::Https => "https",
-        }
-    }
-}
-
-/// What a connection says about its client.
+/// The connection on which a request has arrived.
 #[derive(Clone, Debug)]
-pub struct Origin {
-    /// How the client has connected.
-    pub scheme: Scheme,
-    /// The certificate that it has shown, if it has one.
-    pub certificate: Option<ClientCertificate>,
-    /// Address of the client, for the audit log and the quota of connections.
-    pub address: Option<SocketAddr>,
-}
+pub(crate) struct Origin(pub(crate) Link);
 
 impl Origin {
     /// The caller at the address of this connection, still without credentials.
     pub(crate) fn caller(&self) -> Caller {
-        Caller::anyone().at(self.address)
+        self.0.caller()
+    }
+
+    pub(crate) fn scheme(&self) -> &'static str {
+        match self.0.is_encrypted() {
+            true => "https",
+            false => "http",
+        }
     }
 }
 
-/// The configuration of the front.
+/// Everything that the requests of one listener need. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Settings {
-    /// Namespace of clients that do not name another one.
-    pub namespace: String,
-    /// Memory in bytes for requests that arrive and answers that are not read yet.
-    pub memory_bytes: u64,
+pub(crate) struct Front {
+    pub(crate) cluster: Cluster,
+    pub(crate) settings: Arc<ListenerSettings>,
 }
 
-/// Everything that requests need. Cheap to clone.
-#[derive(Clone, Debug)]
-pub struct Front {
-    pub(crate) cluster: Cluster,
-    pub(crate) settings: Arc<Settings>,
-    pub(crate) room: Room,
+impl millrace_front::Front for SqsFront {
+    fn serve(&self, listener: Listener) -> BoxFuture<'static, Result<(), String>> {
+        let front = Front {
+            cluster: self.cluster.clone(),
+            settings: Arc::clone(listener.settings()),
+        };
+        listener.serve_each(move |connection| front.clone().converse(connection))
+    }
 }
 
 impl Front {
-    /// Creates the front of a cluster.
-    #[must_use]
-    pub fn new(cluster: Cluster, settings: Settings) -> Self {
-        Self {
-            cluster,
-            room: Room::new(settings.memory_bytes),
-            settings: Arc::new(settings),
-        }
-    }
-
-    /// Serves connections until the node drains.
-    ///
-    /// # Errors
-    /// If no connection can be accepted any more.
-    pub async fn serve<C>(
-        self,
-        mut connections: impl Stream<Item = io::Result<(C, Origin)>> + Unpin,
-    ) -> io::Result<()>
-    where
-        C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        let tasks = self.cluster.tasks().clone();
-        loop {
-            let next = tokio::select! {
-                biased;
-                () = tasks.stop().draining() => return Ok(()),
-                next = connections.next() => next,
-            };
-            let Some(connection) = next.transpose()? else {
-                return Ok(());
-            };
-            let serving = self.clone().converse(connection);
-            tasks.spawn(Kind::Stream, "sqs connection", serving);
-        }
-    }
-
     /// Answers the requests of one connection.
-    async fn converse<C>(self, (connection, origin): (C, Origin)) -> io::Result<()>
-    where
-        C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    async fn converse(self, connection: Connection) -> io::Result<()> {
+        let link = connection.link().clone();
         let stop = self.cluster.tasks().stop().clone();
         let running = Arc::new(AtomicUsize::new(0));
         let service = service_fn(|request| {
             let (front, running) = (self.clone(), Running::new(&running));
-            let origin = origin.clone();
+            link.greeted();
+            let origin = Origin(link.clone());
             async move {
                 let response = call::answer(front, origin, request).await;
                 drop(running);
@@ -133,6 +93,7 @@ impl Front {
         let mut server = http1::Builder::new();
         server
             .timer(TokioTimer::new())
+            .max_buf_size(BUFFER_BYTES_MAX)
             .header_read_timeout(REQUEST_WITHIN);
         let mut serving = pin!(server.serve_connection(TokioIo::new(connection), service));
         // An error on this connection affects no other client.
@@ -143,7 +104,6 @@ impl Front {
         loop {
             tokio::select! {
                 _gone = &mut serving => return Ok(()),
-                () = stop.ended() => return Ok(()),
                 () = sleep(LEAVE_WITHIN) => {}
             }
             if running.load(Ordering::Relaxed) == 0 {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use millrace_crds::listeners::ListenerOption;
 use millrace_engine::catalogue::REPLICATION_MAX;
 use millrace_node::{Advertised, NODE_ADDRESSES_MAX, NodeAddress, NodeFacts};
 use millrace_types::{ADDRESS_BYTES_MAX, FEATURE_LEVEL, FOUNDERS_MAX};
@@ -20,7 +21,7 @@ const NETWORKS: &str = "--advertise-in";
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) facts: NodeFacts,
-    /// Addresses for clients in other networks.
+    /// Addresses for clients of other protocols and networks.
     addresses: Vec<NodeAddress>,
     pub(crate) way: Way,
     pub(crate) terms: Terms,
@@ -28,10 +29,14 @@ pub(crate) struct Settings {
 
 /// The addresses on which a node listens.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Listening {
+pub(crate) struct Listening<'a> {
     pub(crate) peers: SocketAddr,
     pub(crate) clients: SocketAddr,
+    pub(crate) others: &'a BoundAddresses,
 }
+
+/// The addresses of the ports for protocols other than gRPC, by the name of their listener.
+type BoundAddresses = BTreeMap<&'static str, SocketAddr>;
 
 /// The reason why the configuration is invalid.
 #[derive(Debug, thiserror::Error)]
@@ -50,6 +55,14 @@ pub enum PeeringError {
     Address {
         /// Option with the address.
         option: &'static str,
+        /// The invalid address.
+        address: String,
+    },
+    /// The address that a listener advertises does not have the form `HOST:PORT`.
+    #[error("--{option} {address:?} is not of the form HOST:PORT")]
+    Advertised {
+        /// Option with the address, without its dashes.
+        option: String,
         /// The invalid address.
         address: String,
     },
@@ -81,7 +94,9 @@ pub enum PeeringError {
     #[error("{NETWORKS} {0:?} is not of the form NETWORK=HOST:PORT, with a name of a-z, 0-9 and -")]
     Network(String),
     /// There are too many networks.
-    #[error("{NETWORKS} has at most {NODE_ADDRESSES_MAX} addresses, not {given}")]
+    #[error(
+        "{NETWORKS} and the listeners have at most {NODE_ADDRESSES_MAX} addresses, not {given}"
+    )]
     Networks {
         /// Configured number of addresses.
         given: usize,
@@ -114,7 +129,7 @@ impl Settings {
     pub(crate) fn new(
         config: &Config,
         peering: &Peering,
-        listening: Listening,
+        listening: Listening<'_>,
     ) -> Result<Self, PeeringError> {
         let address = listening.peers;
         if !address.ip().is_loopback() && config.control_token_file.is_none() {
@@ -142,7 +157,13 @@ impl Settings {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             feature_level: FEATURE_LEVEL,
         };
-        let addresses = networks(&peering.networks)?;
+        let mut addresses = networks(&peering.networks)?;
+        let own = Some(facts.peer_address.as_str());
+        addresses.extend(listener_addresses(config, listening.others, own)?);
+        if addresses.len() > NODE_ADDRESSES_MAX {
+            let given = addresses.len();
+            return Err(PeeringError::Networks { given });
+        }
         Ok(Self {
             facts,
             addresses,
@@ -160,6 +181,36 @@ impl Settings {
             addresses: self.addresses.clone(),
         }
     }
+}
+
+/// The entries of the listeners in the node directory. The network of each is the listener's name.
+/// A listener on all interfaces of a node without a peer address has one only if it is told.
+pub(crate) fn listener_addresses(
+    config: &Config,
+    bound: &BoundAddresses,
+    peer_address: Option<&str>,
+) -> Result<Vec<NodeAddress>, PeeringError> {
+    let host = peer_address.and_then(|address| Some(address.rsplit_once(':')?.0));
+    let mut addresses = Vec::new();
+    for listener in &config.listeners {
+        let kind = listener.settings.kind;
+        let listen = bound.get(kind.name).unwrap_or(&listener.listen);
+        let address = match (&listener.advertise, host) {
+            (Some(address), _) => checked("", address).map_err(|_| PeeringError::Advertised {
+                option: kind.flag(ListenerOption::Advertise),
+                address: address.clone(),
+            })?,
+            (None, _) if !listen.ip().is_unspecified() => listen.to_string(),
+            (None, Some(host)) => format!("{host}:{}", listen.port()),
+            (None, None) => continue,
+        };
+        addresses.push(NodeAddress {
+            protocol: kind.protocol.to_owned(),
+            network: kind.name.to_owned(),
+            address,
+        });
+    }
+    Ok(addresses)
 }
 
 /// Checks the addresses for clients in other networks, and sorts them.
@@ -289,8 +340,10 @@ mod tests {
         }
     }
 
-    fn listening(ip: [u8; 4]) -> Listening {
+    fn listening(ip: [u8; 4]) -> Listening<'static> {
+        static NONE: BoundAddresses = BTreeMap::new();
         Listening {
+            others: &NONE,
             peers: SocketAddr::from((ip, 7073)),
             clients: SocketAddr::from((ip, 7070)),
         }
@@ -321,6 +374,29 @@ mod tests {
         pod.advertise = Some("pod-0.nodes:7073".into());
         let pod = settings(&pod, [0, 0, 0, 0]).unwrap();
         assert_eq!(pod.facts.client_address, "pod-0.nodes:7070");
+    }
+
+    #[test]
+    fn a_listener_is_where_it_says_or_where_it_listens() {
+        let address = |listen: &str, advertise: Option<&str>, peer| {
+            let mut config = Config::local("data");
+            config.listeners.push(crate::config::ListenerConfig {
+                listen: listen.parse().unwrap(),
+                advertise: advertise.map(str::to_owned),
+                ..crate::config::ListenerConfig::local(&millrace_crds::listeners::LISTENERS[0])
+            });
+            match listener_addresses(&config, &BTreeMap::new(), peer) {
+                Ok(mut found) => found.pop().unwrap_or_default().address,
+                Err(error) => error.to_string(),
+            }
+        };
+        let pod = Some("pod-0.nodes:7073");
+        assert_eq!(address("[::]:1", None, pod), "pod-0.nodes:1");
+        assert_eq!(address("[::]:1", Some("Out:2"), pod), "out:2");
+        assert_eq!(address("10.0.0.1:1", None, pod), "10.0.0.1:1");
+        assert_eq!(address("[::]:1", None, None), "");
+        let refused = "--sqs-advertise \"out\" is not of the form HOST:PORT";
+        assert_eq!(address("[::]:1", Some("out"), None), refused);
     }
 
     #[test]

@@ -8,6 +8,9 @@ use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use futures::StreamExt as _;
+use millrace_front::Acceptor;
+use millrace_grpc::Http2Connection;
 use millrace_node::Broker;
 use millrace_storage::{DataDir, Disk, Expect, OwnIncarnation, PeerIncarnations, Random, RealDisk};
 use tokio::net::TcpListener;
@@ -18,6 +21,7 @@ use tracing::info;
 
 use super::{END_WITHIN, Outside, Sockets, serve, set_health};
 use crate::config::{Config, Peering};
+use crate::connections;
 use crate::founding;
 use crate::founding::asking::Asking;
 use crate::founding::seat::Seat;
@@ -26,6 +30,7 @@ use crate::listeners;
 use crate::mesh::{self, Mesh};
 use crate::restore;
 use crate::start_error::StartError;
+use crate::tls::Tls;
 use crate::vouching::{self, Memory, VouchError};
 use millrace_cluster::{Kind, Stop, Tasks};
 
@@ -34,20 +39,20 @@ use millrace_cluster::{Kind, Stop, Tasks};
 pub(super) async fn seat(
     config: &Config,
     peering: &Peering,
-    (sockets, peers): (&Sockets, &TcpListener),
-    mesh: &Mesh,
+    peers: &TcpListener,
+    outside: Outside<'_>,
 ) -> Result<Seat, StartError> {
-    let address = |listener: &TcpListener| {
-        let address = listener.local_addr();
-        address.map_err(|error| StartError::Internal(format!("a listener has no address: {error}")))
-    };
+    let peers = peers.local_addr();
+    let peers = peers
+        .map_err(|error| StartError::Internal(format!("a listener has no address: {error}")))?;
     let listening = Listening {
-        peers: address(peers)?,
-        clients: address(&sockets.clients)?,
+        peers,
+        clients: outside.addresses.clients,
+        others: &outside.addresses.listeners,
     };
     let settings = Settings::new(config, peering, listening)?;
     let (dir, memory) = open(config).await?;
-    Ok(Seat::new(dir, settings, memory, mesh))
+    Ok(Seat::new(dir, settings, memory, outside.mesh))
 }
 
 /// Returns when the node belongs to a cluster. The data directory is then free for the broker.
@@ -60,8 +65,13 @@ pub(super) async fn enter(
         let (guard, tasks) = (outside.guard, Tasks::new(Stop::default()));
         let (health, answers) = health_reporter();
         set_health(&health, ServingStatus::NotServing).await;
-        let copies = (copy(&sockets.clients)?, copy(&sockets.control)?);
-        let (for_clients, for_control) = sockets.tls.connections(copies, tasks.stop(), None);
+        let for_clients = Acceptor::new(copy(&sockets.clients.socket)?, tasks.stop())
+            .with_tls(Arc::<Tls>::clone(&sockets.clients.tls))
+            .map(|connection| Ok(Http2Connection::new(connection, ())));
+        let for_control = sockets
+            .control_tls
+            .acceptor(copy(&sockets.control)?, tasks.stop());
+        let for_control = connections::of_operator(for_control);
         let router = listeners::waiting_clients(answers);
         serve(&tasks, "client listener", router, for_clients);
         let router = listeners::waiting_control(seat, guard);

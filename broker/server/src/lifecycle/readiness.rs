@@ -11,7 +11,6 @@
 //! parallel, and the operator restarts no other broker until this one is ready.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,16 +100,14 @@ impl Readiness {
             control,
             metrics,
             peers,
-            sqs,
-        } = self.addresses;
-        let text = |address: Option<SocketAddr>| address.map(|it| it.to_string());
-        let (peers, sqs) = (
-            text(peers).unwrap_or_default(),
-            text(sqs).unwrap_or_default(),
-        );
-        info!(%clients, %control, %metrics, peers, sqs, "ready");
+            listeners,
+        } = &self.addresses;
+        let peers = peers.map(|it| it.to_string()).unwrap_or_default();
+        let listeners = listeners.iter().map(|(name, at)| format!("{name}={at}"));
+        let listeners = listeners.collect::<Vec<_>>().join(",");
+        info!(%clients, %control, %metrics, peers, listeners, "ready");
         match self.ready_file.as_deref() {
-            Some(path) => write_ready(path, self.addresses),
+            Some(path) => write_ready(path, &self.addresses),
             None => Ok(()),
         }
     }

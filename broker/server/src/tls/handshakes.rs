@@ -25,11 +25,11 @@ pub(super) struct Handshakes {
 }
 
 impl Handshakes {
-    /// Uses this certificate. `protocol` is the name of the port's protocol.
+    /// Uses this certificate. `protocol` has the names of the port's protocol.
     ///
     /// # Errors
     /// Never, because the provider supports all default versions.
-    pub(super) fn new(key: &Arc<CertifiedKey>, protocol: &[u8]) -> Result<Self, Error> {
+    pub(super) fn new(key: &Arc<CertifiedKey>, protocol: &[&str]) -> Result<Self, Error> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let algorithms = provider.signature_verification_algorithms;
         let config =
@@ -39,11 +39,11 @@ impl Handshakes {
             .clone()
             .with_no_client_auth()
             .with_cert_resolver(Arc::clone(&certificate) as Arc<_>);
-        silent.alpn_protocols = vec![protocol.to_vec()];
+        silent.alpn_protocols = protocol.iter().map(|name| name.as_bytes().into()).collect();
         let mut asking = config
             .with_client_cert_verifier(Arc::new(AnyCertificate(algorithms)))
             .with_cert_resolver(certificate);
-        asking.alpn_protocols = vec![protocol.to_vec()];
+        asking.alpn_protocols.clone_from(&silent.alpn_protocols);
         // A client that resumes a session would keep the certificate of the first one for ever.
         asking.send_tls13_tickets = 0;
         asking.session_storage = Arc::new(NoServerSessionStorage {});

@@ -42,7 +42,7 @@ fn identity(by: &Authority, user: &str, id: Option<&str>) -> Identity {
 }
 
 /// Connects to a port with TLS, and shows this certificate.
-async fn open(
+pub(crate) async fn open(
     address: std::net::SocketAddr,
     trusted: &Authority,
     (identity, protocol): (Option<Identity>, &[u8]),
@@ -94,7 +94,7 @@ async fn publish(channel: Channel, token: Option<&str>) -> Option<v1::Error> {
 
 /// Sends one message to the port for SQS. Returns the whole answer, with its status line.
 async fn send_message(node: &Node, trusted: &Authority, own: Identity) -> String {
-    let address = node.running().addresses().sqs.unwrap();
+    let address = node.running().addresses().listeners["sqs"];
     let mut stream = open(address, trusted, (Some(own), b"http/1.1")).await;
     let body = json!({ "QueueUrl": "http://any/test/orders", "MessageBody": "a" }).to_string();
     let (head, length) = (json_head("SendMessage"), body.len());

@@ -224,7 +224,7 @@ async fn a_start_that_fails_says_why_and_leaves_nothing_behind() {
     let local = || Config::local(dir.path().join("data"));
 
     let mut taken = local();
-    taken.listen = node.running().addresses().clients;
+    taken.clients.listen = node.running().addresses().clients;
     let error = Server::start(taken).await.unwrap_err();
     assert_eq!(error.exit_code(), exit::LISTEN);
     assert!(error.to_string().contains("127.0.0.1"), "{error}");

@@ -1,56 +1,115 @@
-//! A front for another protocol, which uses only the cluster API. Each line over TCP is a command.
+//! A front for another protocol, which is mounted like any other. Each line over TCP is a command.
 //!
 //! `PUB queue/a/b TEXT` publishes and answers `OK`; a repeated text counts as a retry of the same
 //! message. `TAKE queue/a/b` sends `MSG TEXT` for each message from then on, and accepts it. `READ
 //! topic/a/b` sends `MSG TEXT` for every message in partition 0, and then `END`. `LOGIN NAME
 //! PASSWORD` answers `OK USER`; later commands have the rights of that user.
+//! `TOKEN T CLIENT` does the same with a token.
+//! `BLOB N` is followed by N bytes, and answers their number.
 
 use std::io;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use millrace_cluster::argument::address;
 use millrace_cluster::{
     Acknowledge, Caller, Cluster, ConsumerEvent, Credit, Entries, LeaderChange, Login,
     OpenConsumer, Partitioning, Position, Publish, Read, Settle, SettleTag, Window,
 };
+use millrace_front::{Connection, Front, Link, Listener, ListenerKind, Mount, Purpose, TlsMode};
 use millrace_proto::v1::Message;
 use millrace_types::{Applied, Refusal};
 use prost::Message as _;
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedWriteHalf;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
+/// The row in the table of listeners.
+pub(crate) const LINE: ListenerKind = ListenerKind {
+    name: "line",
+    protocol: "line",
+    clients: "the line protocol",
+    port: 7979,
+    alpn: &["line/1"],
+    scheme: "line",
+    tls: TlsMode::RequiredInEnforce,
+    since: "0.3.0",
+};
+
+pub(crate) const MOUNT: Mount = Mount {
+    protocol: "line",
+    front: |services| Box::new(LineFront(services.cluster.clone())),
+};
+
+const LINE_BYTES_MAX: u64 = 4_096;
 /// Upper bound of the messages that a `TAKE` has in flight.
 const WINDOW: u32 = 4;
 
-/// Serves a connection until its client disconnects.
-pub(crate) async fn serve(cluster: Cluster, socket: TcpStream) -> io::Result<()> {
-    let (read, mut write) = socket.into_split();
-    let mut lines = BufReader::new(read).lines();
-    let mut caller = Caller::anyone();
-    while let Some(line) = lines.next_line().await? {
-        let (verb, rest) = line.split_once(' ').unwrap_or((&line, ""));
-        let done = match verb {
-            "LOGIN" => login(&cluster, rest, &mut caller).await,
-            "PUB" => publish(&cluster, &caller, rest).await,
-            "TAKE" => take(&cluster, &caller, rest, &mut write).await,
-            "READ" => read_all(&cluster, &caller, rest, &mut write).await,
-            _ => Ok("ERR no such command".to_owned()),
-        };
-        let answer = done.unwrap_or_else(|refusal| format!("ERR {refusal}"));
-        tell(&mut write, &answer).await?;
+struct LineFront(Cluster);
+
+impl Front for LineFront {
+    fn serve(&self, listener: Listener) -> BoxFuture<'static, Result<(), String>> {
+        let cluster = self.0.clone();
+        listener.serve_each(move |connection| serve(cluster.clone(), connection))
     }
-    Ok(())
 }
 
-async fn login(cluster: &Cluster, rest: &str, caller: &mut Caller) -> Result<String, Refusal> {
+type Socket = BufReader<Connection>;
+
+/// Serves a connection until its client disconnects, or the node drains.
+async fn serve(cluster: Cluster, connection: Connection) -> io::Result<()> {
+    let link = connection.link().clone();
+    let (mut socket, mut caller) = (BufReader::new(connection), link.caller());
+    let mut draining = std::pin::pin!(link.draining());
+    loop {
+        let (mut line, mut limited) = (String::new(), (&mut socket).take(LINE_BYTES_MAX));
+        tokio::select! {
+            () = &mut draining => return tell(&mut socket, "BYE").await,
+            read = limited.read_line(&mut line) => if read? == 0 {
+                return Ok(());
+            },
+        }
+        link.greeted();
+        link.count_request();
+        link.consumed_all();
+        let (verb, rest) = line.trim_end().split_once(' ').unwrap_or((&line, ""));
+        let done = match verb {
+            "LOGIN" => login(&cluster, &link, rest, &mut caller).await,
+            "TOKEN" => {
+                let (token, name) = rest.split_once(' ').unwrap_or((rest, ""));
+                link.name_client(name.as_bytes());
+                caller = link.caller().showing(token.to_owned().into());
+                cluster.identity(&caller).await.map(|_| "OK".to_owned())
+            }
+            "BLOB" => {
+                let length = rest.parse().map_err(io::Error::other)?;
+                let blob = link.read_request(&mut socket, length, Purpose::Publish);
+                Ok(blob.await?.0.len().to_string())
+            }
+            "PUB" => publish(&cluster, &caller, rest).await,
+            "TAKE" => take(&cluster, &caller, rest, &mut socket).await,
+            "READ" => read_all(&cluster, &caller, rest, &mut socket).await,
+            _ => Ok("ERR no such command".to_owned()),
+        };
+        let answer = done.unwrap_or_else(|refusal| {
+            link.count_refusals(refusal.code, 1);
+            format!("ERR {refusal}")
+        });
+        tell(&mut socket, &answer).await?;
+    }
+}
+
+async fn login(
+    cluster: &Cluster,
+    link: &Link,
+    rest: &str,
+    caller: &mut Caller,
+) -> Result<String, Refusal> {
     let (name, password) = rest.split_once(' ').unwrap_or((rest, ""));
     let login = Login {
         name,
         password: password.as_bytes(),
-        certificate: None,
+        certificate: link.certificate().cloned(),
     };
-    let client = cluster.login(Caller::anyone(), login).await?;
+    let client = cluster.login(link.caller(), login).await?;
     *caller = client.caller;
     let user = client.principal.as_ref().map_or("anyone", |it| it.user());
     Ok(format!("OK {user}"))
@@ -80,7 +139,7 @@ async fn take(
     cluster: &Cluster,
     caller: &Caller,
     from: &str,
-    write: &mut OwnedWriteHalf,
+    write: &mut Socket,
 ) -> Result<String, Refusal> {
     let open = OpenConsumer {
         address: address(from)?,
@@ -137,7 +196,7 @@ async fn read_all(
     cluster: &Cluster,
     caller: &Caller,
     from: &str,
-    write: &mut OwnedWriteHalf,
+    write: &mut Socket,
 ) -> Result<String, Refusal> {
     let mut read = Read {
         address: address(from)?,
@@ -171,6 +230,7 @@ fn text(message: Bytes) -> String {
     format!("MSG {}", String::from_utf8_lossy(&payload))
 }
 
-async fn tell(write: &mut OwnedWriteHalf, line: &str) -> io::Result<()> {
-    write.write_all(format!("{line}\n").as_bytes()).await
+async fn tell(write: &mut Socket, line: &str) -> io::Result<()> {
+    write.write_all(format!("{line}\n").as_bytes()).await?;
+    write.flush().await
 }

@@ -7,6 +7,7 @@ use millrace_types::ErrorCode;
 
 use crate::access::{accepting, using};
 use crate::elsewhere::QUEUE;
+use crate::listeners::with_plain_lines;
 use crate::other_protocol::Client;
 use crate::support::*;
 
@@ -19,6 +20,12 @@ rights:
 - {users: [ann, bob], verbs: [publish], queues: ['test/*']}
 ";
 
+async fn node() -> Node {
+    let node = Node::with(with_plain_lines).await;
+    node.declare(vec![queue("orders")]).await;
+    node
+}
+
 async fn ask(client: &mut Client, line: &str) -> String {
     client.say(line).await;
     client.hear().await
@@ -30,7 +37,7 @@ async fn publish(client: &mut Client) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_login_gives_the_rights_of_its_user_until_the_credential_is_gone() {
-    let node = Node::declaring(vec![queue("orders")]).await;
+    let node = node().await;
     const WRONG: &str = "ERR UNAUTHENTICATED: the name or the password is wrong";
     for (login, greeting, published) in [
         ("ann of-ann", "OK ann", "OK"),
@@ -56,7 +63,7 @@ async fn a_login_gives_the_rights_of_its_user_until_the_credential_is_gone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn anybody_logs_in_unless_rights_are_enforced() {
-    let node = Node::declaring(vec![queue("orders")]).await;
+    let node = node().await;
     for mode in ["Open", "Audit"] {
         using(&node, &format!("mode: {mode}{USERS}"));
         let mut client = Client::of(&node).await;

@@ -3,34 +3,52 @@
 
 use futures::future::join_all;
 use millrace_proto::v1;
+use millrace_server::config::{Config, ListenerConfig};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
+use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
 
-use crate::elsewhere::{QUEUE, TOPIC, lead, leader, routing, three};
+use crate::elsewhere::{QUEUE, TOPIC, declared, founders, lead, leader, routing};
 use crate::line_front;
 use crate::support::*;
+
+/// Gives a node the small front, and a listener for it.
+pub(crate) fn with_lines(config: &mut Config) {
+    config.fronts.push(line_front::MOUNT);
+    config
+        .listeners
+        .push(ListenerConfig::local(&line_front::LINE));
+}
+
+async fn three() -> Vec<Node> {
+    declared(founders(with_lines).await).await
+}
 
 /// A client of the small protocol.
 pub(crate) struct Client {
     answers: Lines<BufReader<OwnedReadHalf>>,
-    commands: OwnedWriteHalf,
+    pub(crate) commands: OwnedWriteHalf,
 }
 
 impl Client {
-    /// Starts a front at a node, and connects to it.
     pub(crate) async fn of(node: &Node) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let cluster = node.running().cluster().clone();
-        tokio::spawn(async move {
-            let (socket, _) = listener.accept().await.unwrap();
-            line_front::serve(cluster, socket).await
-        });
+        let address = node.running().addresses().listeners["line"];
         let socket = TcpStream::connect(address).await.unwrap();
         let (answers, commands) = socket.into_split();
         let answers = BufReader::new(answers).lines();
         Self { answers, commands }
+    }
+
+    /// Sends a command, and returns the answer.
+    pub(crate) async fn ask(&mut self, line: &str) -> String {
+        self.say(line).await;
+        self.hear().await
+    }
+
+    /// Waits until the node has closed the connection without another line.
+    pub(crate) async fn assert_closed(&mut self) {
+        let line = within(self.answers.next_line()).await;
+        assert!(!matches!(line, Ok(Some(_))), "{line:?}");
     }
 
     pub(crate) async fn say(&mut self, line: &str) {

@@ -341,7 +341,7 @@ async fn an_sqs_client_is_throttled_while_its_namespace_has_too_many_connections
     let head = format!("{head}\r\nx-amz-security-token: {token}");
     let body = json!({"QueueUrl": ORDERS, "MessageBody": "a"}).to_string();
 
-    let address = node.running().addresses().sqs.unwrap();
+    let address = node.running().addresses().listeners["sqs"];
     let mut first = TcpStream::connect(address).await.unwrap();
     let length = body.len();
     let request = format!("{head}\r\nhost: a\r\ncontent-length: {length}\r\n\r\n{body}");

@@ -1,13 +1,12 @@
 //! Tests the port for clients of Amazon SQS, over HTTP as the SDKs use it.
 
-use std::net::SocketAddr;
-
 use futures::future::join_all;
+use millrace_crds::listeners::ListenerKind;
 use millrace_proto::v1;
 use millrace_proto::v1::header::Value as Header;
 use millrace_proto::v1::queue_rules::Ordering;
 use millrace_proto::v1::settlement::Outcome;
-use millrace_server::config::SqsListen;
+use millrace_server::config::ListenerConfig;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -18,10 +17,9 @@ use crate::support::*;
 pub(crate) const ORDERS: &str = "http://any/test/orders";
 
 pub(crate) fn listening(config: &mut millrace_server::Config) {
-    config.sqs = Some(SqsListen {
-        listen: SocketAddr::from(([127, 0, 0, 1], 0)),
-        namespace: "test".into(),
-    });
+    let mut listener = ListenerConfig::local(ListenerKind::named("sqs").unwrap());
+    listener.settings.namespace = "test".into();
+    config.listeners.push(listener);
 }
 
 async fn node(objects: Vec<v1::TopologyObject>) -> Node {
@@ -54,7 +52,7 @@ impl Answer {
 
 /// Sends a request on a connection of its own.
 async fn open(node: &Node, head: &str, body: &str) -> TcpStream {
-    let address = node.running().addresses().sqs.unwrap();
+    let address = node.running().addresses().listeners["sqs"];
     let mut socket = TcpStream::connect(address).await.unwrap();
     let length = body.len();
     let request = format!(
@@ -310,7 +308,7 @@ async fn a_node_that_stops_ends_long_polls_at_once() {
     node.declare(vec![queue("orders")]).await;
     let poll = json!({"QueueUrl": ORDERS, "WaitTimeSeconds": 20}).to_string();
     let mut socket = open(&node, &json_head("ReceiveMessage"), &poll).await;
-    let idle = TcpStream::connect(node.running().addresses().sqs.unwrap())
+    let idle = TcpStream::connect(node.running().addresses().listeners["sqs"])
         .await
         .unwrap();
     let start = std::time::Instant::now();

@@ -36,7 +36,7 @@ impl Signing {
     async fn start() -> Self {
         let node = Node::with(|config| {
             listening(config);
-            config.sqs.as_mut().unwrap().namespace = "elsewhere".into();
+            config.listeners[0].settings.namespace = "elsewhere".into();
         });
         let node = node.await;
         node.declare(vec![queue("orders")]).await;

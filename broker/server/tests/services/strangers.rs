@@ -23,7 +23,7 @@ const PLACES: usize = 4_096;
 /// The limit of the port for metrics.
 const METRICS_PLACES: usize = 256;
 /// All that a client of HTTP/2 has to send in order to stay: the preface, and empty settings.
-const HTTP_2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+pub(crate) const HTTP_2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// The beginning of a request of HTTP/1.1.
 const HTTP_1: &[u8] = b"POST / HTTP/1.1\r\nhost: queues.example\r\n";
 
@@ -93,7 +93,7 @@ async fn strangers_that_fill_a_port_shut_out_neither_known_nor_new_callers() {
     let peers = ports.peers.unwrap();
     assert_served(peers, millrace_peers::CONNECTIONS_MAX, &identify).await;
 
-    let strangers = crowd(ports.sqs.unwrap(), PLACES, HTTP_1).await;
+    let strangers = crowd(ports.listeners["sqs"], PLACES, HTTP_1).await;
     let answer = call(node, "ListQueues", serde_json::json!({})).await;
     assert!(answer.body.contains("AccessDenied"), "{}", answer.body);
     drop(strangers);

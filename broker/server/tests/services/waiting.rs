@@ -4,6 +4,7 @@
 use std::fs;
 use std::net::SocketAddr;
 
+use millrace_crds::listeners::GRPC;
 use millrace_proto::membership::v1::identify_response::State;
 use millrace_proto::membership::v1::membership_client::MembershipClient;
 use millrace_proto::membership::v1::{
@@ -12,7 +13,7 @@ use millrace_proto::membership::v1::{
 use millrace_proto::v1;
 use millrace_proto::v1::cluster_client::ClusterClient;
 use millrace_proto::v1::publisher_client::PublisherClient;
-use millrace_server::config::{Meeting, Peering};
+use millrace_server::config::{ListenerConfig, Meeting, Peering};
 use millrace_server::{Config, PeeringError, Server, StartError, exit};
 use millrace_test_kit::ports;
 use tonic::{Code, Request};
@@ -28,7 +29,10 @@ fn waiting(dir: &tempfile::TempDir) -> Config {
     let token = dir.path().join("token");
     fs::write(&token, "s3cret").unwrap();
     Config {
-        listen: free(),
+        clients: ListenerConfig {
+            listen: free(),
+            ..ListenerConfig::local(&GRPC)
+        },
         control_listen: free(),
         metrics_listen: free(),
         control_token_file: Some(token),
@@ -86,7 +90,7 @@ async fn is_open_to_those_with_the_token(ports: [SocketAddr; 2]) {
 async fn a_node_without_a_cluster_says_what_it_waits_for_and_takes_a_record_from_who_may_send_it() {
     let dir = tempfile::tempdir().unwrap();
     let config = waiting(&dir);
-    let (clients, control) = (config.listen, config.control_listen);
+    let (clients, control) = (config.clients.listen, config.control_listen);
     let (metrics, peers) = (
         config.metrics_listen,
         config.peering.as_ref().unwrap().listen,

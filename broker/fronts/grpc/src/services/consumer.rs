@@ -17,6 +17,7 @@ use millrace_cluster::{
     ANSWER_BYTES_MAX, Caller, FailurePolicy, Kind, MESSAGES_MAX, Peek, Receive, SettleTag,
     WAIT_MAX, check_settle,
 };
+use millrace_front::Unread;
 use millrace_proto::encoded::consumer_server::Consumer;
 use millrace_proto::{encoded, v1};
 use millrace_types::{Address, Offset, Refusal};
@@ -28,7 +29,7 @@ use super::{Front, caller};
 use crate::convert;
 use crate::convert::time;
 use crate::status::status;
-use crate::traffic::unread::Unread;
+use crate::traffic::holding;
 
 /// Default number of messages for `Peek`.
 const PEEK_MESSAGES_DEFAULT: u32 = 10;
@@ -89,7 +90,7 @@ impl Consumer for ConsumerService {
         };
         let bytes = answer.encoded_len() as u64;
         let room = room.unwrap_or_else(|| unread.enter(bytes));
-        let mut response = room.fit(bytes).with(answer);
+        let mut response = holding(room.fit(bytes), answer);
         response.extensions_mut().insert(handover);
         Ok(response)
     }
@@ -132,7 +133,7 @@ impl Consumer for ConsumerService {
             messages: peeked.messages.into_iter().map(convert::peeked).collect(),
             next: peeked.next.map(Offset::get),
         };
-        Ok(room.fit(answer.encoded_len() as u64).with(answer))
+        Ok(holding(room.fit(answer.encoded_len() as u64), answer))
     }
 }
 

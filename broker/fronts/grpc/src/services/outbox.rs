@@ -6,12 +6,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::Stream;
+use millrace_front::Portion;
 use millrace_types::Refusal;
 use tokio::sync::mpsc;
 use tonic::Status;
 
 use crate::status::status;
-use crate::traffic::unread::Portion;
 
 /// Upper bound for replies that wait for the transport. The bound is low, because a reply can have
 /// megabytes, but high enough to keep the transport busy while the next one is made.

@@ -16,6 +16,7 @@ use super::consumer::{Client, answer_bytes};
 use super::outbox::{Replies, outbox};
 use crate::convert;
 use crate::status::status;
+use crate::traffic::holding;
 
 /// Upper bound for the messages of one `Read`, the same as for one batch.
 const READ_MESSAGES_MAX: u32 = millrace_types::BATCH_MESSAGES_MAX;
@@ -50,7 +51,7 @@ impl StreamReader for StreamReaderService {
             next: answer.next.get(),
             available: Some(convert::offsets(&answer.available)),
         };
-        Ok(room.fit(answer.encoded_len() as u64).with(answer))
+        Ok(holding(room.fit(answer.encoded_len() as u64), answer))
     }
 
     async fn subscribe(

@@ -2,6 +2,7 @@
 //! decoded. An answer is passed to the transport in pieces, so that its unread part stays here,
 //! where it is counted.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -14,20 +15,17 @@ use futures::StreamExt as _;
 use futures::stream;
 use http_body::{Frame, SizeHint};
 use millrace_cluster::Handover;
+use millrace_front::{Backlog, Link, Portion, Reservation};
 use millrace_types::{ErrorCode, Refusal};
 use tokio::time::timeout;
 
+use super::login::{BeforeLogin, Charged};
 use super::meter::{Excess, GROWTH_BYTES_MAX, Meter, REQUEST_BYTES_MAX};
-use super::room::Reservation;
-use super::unread::Portion;
 use crate::status::status;
 
 /// Upper bound for a pause in the middle of a message. It is longer than the recovery from some
 /// lost packets, and short enough to release the memory for other requests.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
-/// Upper bound of the time that a request waits for memory, the same as for a publish that waits
-/// for the disk.
-const ROOM_WAIT_MAX: Duration = Duration::from_secs(5);
 const RETRY_AFTER_MS: u64 = 100;
 /// Size of the pieces of an answer: several HTTP/2 frames.
 const PIECE_BYTES: usize = 64 << 10;
@@ -37,6 +35,11 @@ pub(super) struct Incoming {
     pub(super) data: BodyDataStream,
     pub(super) meter: Meter,
     pub(super) place: Arc<Reservation>,
+    /// `None` unless the call has arrived at the client port.
+    pub(super) link: Option<Link>,
+    /// Set while the transport may have bytes that this body has not read.
+    pub(super) backlog: Option<Backlog>,
+    pub(super) before_login: Option<Arc<BeforeLogin>>,
     /// True if the client sends a stream. The memory of a message is then released when the next
     /// one is read. The request of a unary call is kept until it is answered.
     pub(super) is_stream: bool,
@@ -56,12 +59,12 @@ impl Incoming {
             self.place.shrink(self.meter.bytes());
         }
         let data = if self.meter.is_within() {
-            match timeout(SILENCE_MAX, self.data.next()).await {
+            match timeout(SILENCE_MAX, self.read()).await {
                 Ok(data) => data?,
                 Err(_) => return Some(Err(refused(silent()))),
             }
         } else {
-            self.data.next().await?
+            self.read().await?
         };
         Some(match data {
             Ok(data) => self.admit(&data).await.map(|()| data).map_err(refused),
@@ -69,19 +72,36 @@ impl Incoming {
         })
     }
 
+    /// Takes the next piece from the transport.
+    fn read(&mut self) -> impl Future<Output = Option<Result<Bytes, axum::Error>>> {
+        poll_fn(|context| {
+            let polled = self.data.poll_next_unpin(context);
+            if !matches!(polled, Poll::Ready(Some(Ok(_)))) {
+                self.backlog = None;
+            } else if self.backlog.is_none() {
+                self.backlog = self.link.as_ref().and_then(Link::backlog);
+            }
+            polled
+        })
+    }
+
     /// Waits until there is memory for the data.
     async fn admit(&mut self, data: &[u8]) -> Result<(), Refusal> {
         self.meter.take(data).map_err(excessive)?;
         let bytes = self.meter.bytes();
-        if self.place.grow(bytes, ROOM_WAIT_MAX).await {
-            return Ok(());
+        if let Some(call) = &self.before_login
+            // The future is large, and most calls never need it.
+            && Box::pin(call.admit(bytes)).await? == Charged::Nothing
+        {
+            self.before_login = None;
         }
-        let text = format!(
-            "there is no memory for a request that takes {bytes} bytes; others are under way"
-        );
-        Err(Refusal::new(ErrorCode::Overloaded, text)
-            .with("actual", bytes.to_string())
-            .retry_after_millis(RETRY_AFTER_MS))
+        if self.before_login.is_none() {
+            Link::grow(self.link.as_ref(), &self.place, bytes).await?;
+        }
+        if let Some(link) = &self.link {
+            link.consumed(data.len());
+        }
+        Ok(())
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use crate::call::Call;
 use crate::fault::{Fault, Shape};
 
 /// Upper bound for the entries of a batch.
@@ -44,11 +45,28 @@ pub(super) fn check<'a>(
     Ok(())
 }
 
+/// Encodes the results of a batch, and counts its failed entries as refusals.
+///
+/// # Errors
+/// As for [`results`]. Then the request is refused, and not its entries.
+pub(super) fn answer(
+    call: &Call,
+    entries: Vec<(String, Result<Value, Fault>)>,
+) -> Result<Value, Fault> {
+    let faults = entries.iter().filter_map(|(_, it)| it.as_ref().err());
+    let reasons: Vec<_> = faults.map(|fault| fault.reason).collect();
+    let content = results(entries)?;
+    for reason in reasons {
+        call.link.count_refusals(reason, 1);
+    }
+    Ok(content)
+}
+
 /// Encodes the results of a batch. A list without entries is left out, as SQS does.
 ///
 /// # Errors
 /// If no entry succeeded, and the queue has no leader: then the whole batch can be repeated.
-pub(super) fn results(results: Vec<(String, Result<Value, Fault>)>) -> Result<Value, Fault> {
+fn results(results: Vec<(String, Result<Value, Fault>)>) -> Result<Value, Fault> {
     let mut faults = results
         .iter()
         .filter_map(|(_, result)| result.as_ref().err());

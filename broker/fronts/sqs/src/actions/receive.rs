@@ -68,11 +68,11 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
         lease: visibility.map(|seconds| Duration::from_secs(seconds.max(1).into())),
         policy: FailurePolicy::Count,
     };
+    call.unread.ready().await?;
     let mut memory = None;
     let room = |bytes: u64| {
-        let (part, bytes) = call.front.room.take_some(bytes.saturating_mul(GROWTH));
-        memory = part;
-        bytes / GROWTH
+        let portion = memory.insert(call.unread.take_some(bytes.saturating_mul(GROWTH)));
+        portion.bytes() / GROWTH
     };
     let cluster = &call.front.cluster;
     let stop = cluster.tasks().stop();

@@ -93,7 +93,7 @@ pub(super) async fn batch(call: &Call, batch: SendBatch) -> Result<Value, Fault>
         }
     }
     let sent = send(call, &queue, prepared).await;
-    batch::results(ids.into_iter().zip(sent).collect())
+    batch::answer(call, ids.into_iter().zip(sent).collect())
 }
 
 /// The trace header of the request, for messages that have none of their own. One that cannot be

@@ -176,7 +176,7 @@ async fn several(
             });
             (id, result)
         });
-    batch::results(results.collect())
+    batch::answer(call, results.collect())
 }
 
 /// Settles the messages of all valid entries, and returns one result for each entry.

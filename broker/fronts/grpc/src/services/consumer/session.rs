@@ -11,6 +11,7 @@ use millrace_cluster::{
     Cluster, Consumer, ConsumerEvent, Delivered, LeaderChange, OpenConsumer, Resume,
     SETTLE_TAGS_MAX, SettleResults, Window, draining,
 };
+use millrace_front::{Portion, Unread};
 use millrace_proto::encoded::consume_reply::Reply;
 use millrace_proto::v1::consume_frame::Frame;
 use millrace_proto::{encoded, v1};
@@ -24,7 +25,6 @@ use crate::convert;
 use crate::convert::time::{duration, lease};
 use crate::services::outbox::{Gone, Outbox};
 use crate::services::{has_had_time, unreadable};
-use crate::traffic::unread::{Portion, Unread};
 
 /// Interval of pings. A client can miss three of them before the time to live of its session is
 /// over.

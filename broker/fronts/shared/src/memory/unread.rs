@@ -10,9 +10,8 @@ use std::time::Duration;
 use millrace_types::{ErrorCode, Refusal};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::Response;
 
-use super::room::{Reservation, Room};
+use super::share::{Reservation, Share};
 
 /// Minimum size of an answer: reading messages for a smaller one is not worth the work.
 const PORTION_BYTES_MIN: u64 = 64 << 10;
@@ -24,8 +23,8 @@ const RETRY_AFTER_MS: u64 = 100;
 
 /// Answers that one connection has not read.
 #[derive(Debug)]
-pub(crate) struct Unread {
-    answers: Arc<Room>,
+pub struct Unread {
+    answers: Arc<Share>,
     bytes: AtomicU64,
     /// Notified when the client has read something.
     read: Notify,
@@ -34,13 +33,14 @@ pub(crate) struct Unread {
 /// Memory of one answer. It is taken before the messages are read, and released when the transport
 /// has taken the answer.
 #[derive(Debug)]
-pub(crate) struct Portion {
+pub struct Portion {
     client: Arc<Unread>,
     place: Reservation,
 }
 
 impl Unread {
-    pub(crate) fn new(answers: &Arc<Room>) -> Arc<Self> {
+    /// Starts with nothing unread.
+    pub fn new(answers: &Arc<Share>) -> Arc<Self> {
         Arc::new(Self {
             answers: Arc::clone(answers),
             bytes: AtomicU64::new(0),
@@ -63,18 +63,18 @@ impl Unread {
 
     /// Takes memory for an answer, at most `bytes`. Returns `None` if the client has to read
     /// earlier ones first.
-    pub(crate) fn try_take(self: &Arc<Self>, bytes: u64) -> Option<Portion> {
+    pub fn try_take(self: &Arc<Self>, bytes: u64) -> Option<Portion> {
         let allowed = self.allowed();
         (allowed > 0).then(|| self.enter(bytes.min(allowed)))
     }
 
     /// Takes memory for an answer that cannot wait: at most `bytes`, but always a small amount.
-    pub(crate) fn take_some(self: &Arc<Self>, bytes: u64) -> Portion {
+    pub fn take_some(self: &Arc<Self>, bytes: u64) -> Portion {
         self.enter(bytes.min(self.allowed().max(PORTION_BYTES_MIN)))
     }
 
     /// Takes memory for an answer that exists already.
-    pub(crate) fn enter(self: &Arc<Self>, bytes: u64) -> Portion {
+    pub fn enter(self: &Arc<Self>, bytes: u64) -> Portion {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         Portion {
             client: Arc::clone(self),
@@ -83,12 +83,12 @@ impl Unread {
     }
 
     /// Whether the client may get another answer now.
-    pub(crate) fn has_room(&self) -> bool {
+    pub fn has_room(&self) -> bool {
         self.allowed() > 0
     }
 
     /// Resolves when the client may get another answer. Cancel-safe.
-    pub(crate) async fn roomy(&self) {
+    pub async fn roomy(&self) {
         loop {
             let mut read = pin!(self.read.notified());
             read.as_mut().enable();
@@ -106,7 +106,7 @@ impl Unread {
     ///
     /// # Errors
     /// `OVERLOADED` if the client does not read earlier answers in time.
-    pub(crate) async fn ready(&self) -> Result<(), Refusal> {
+    pub async fn ready(&self) -> Result<(), Refusal> {
         if self.has_room() {
             return Ok(());
         }
@@ -126,7 +126,7 @@ impl Unread {
     ///
     /// # Errors
     /// The same as for `ready`.
-    pub(crate) async fn take(self: &Arc<Self>, bytes: u64) -> Result<Portion, Refusal> {
+    pub async fn take(self: &Arc<Self>, bytes: u64) -> Result<Portion, Refusal> {
         self.ready().await?;
         Ok(self.take_some(bytes))
     }
@@ -134,13 +134,13 @@ impl Unread {
 
 impl Portion {
     /// Upper bound for the size of the answer.
-    pub(crate) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         self.place.bytes()
     }
 
     /// Adjusts the memory to the actual size of the answer. It can be larger than planned if the
     /// answer is a single large message.
-    pub(crate) fn fit(self, bytes: u64) -> Self {
+    pub fn fit(self, bytes: u64) -> Self {
         if bytes > self.bytes() {
             let client = Arc::clone(&self.client);
             drop(self);
@@ -150,14 +150,6 @@ impl Portion {
         self.place.shrink(bytes);
         self.client.give_back(before - bytes);
         self
-    }
-
-    /// Attaches the memory to the answer, so that it is released when the transport has taken the
-    /// answer.
-    pub(crate) fn with<T>(self, answer: T) -> Response<T> {
-        let mut response = Response::new(answer);
-        response.extensions_mut().insert(Arc::new(self));
-        response
     }
 }
 
@@ -187,7 +179,7 @@ mod tests {
 
     #[test]
     fn a_client_that_does_not_read_leaves_room_for_others() {
-        let answers = Room::new(32 * MIB);
+        let answers = Share::new(32 * MIB);
         let deaf = Unread::new(&answers);
         let mut unread = Vec::new();
         while let Some(portion) = deaf.try_take(4 * MIB) {
@@ -204,7 +196,7 @@ mod tests {
 
     #[test]
     fn many_that_do_not_read_keep_little_each() {
-        let answers = Room::new(32 * MIB);
+        let answers = Share::new(32 * MIB);
         let clients: Vec<_> = (0..1_000).map(|_| Unread::new(&answers)).collect();
         let mut unread = Vec::new();
         for _ in 0..10 {
@@ -218,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_message_larger_than_its_room_counts_whole() {
-        let answers = Room::new(MIB);
+        let answers = Share::new(MIB);
         let client = Unread::new(&answers);
         let portion = client.try_take(MIB).unwrap().fit(16 * MIB);
         assert_eq!((portion.bytes(), answers.taken()), (16 * MIB, 16 * MIB));
@@ -231,7 +223,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_is_woken_when_it_has_read() {
-        let answers = Room::new(MIB);
+        let answers = Share::new(MIB);
         let client = Unread::new(&answers);
         let portion = client.enter(MIB);
         let waiting = Arc::clone(&client);

@@ -20,21 +20,21 @@ const LITTLE_PARTS: u64 = 4;
 
 /// A memory limit, and how much of it is taken.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub struct Share {
     limit: u64,
     taken: AtomicU64,
     /// Notified when memory is released.
     freed: Notify,
 }
 
-/// Memory taken from a room. It is released when this is dropped.
+/// Memory taken from a share. It is released when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Reservation {
-    room: Arc<Room>,
+pub struct Reservation {
+    share: Arc<Share>,
     bytes: AtomicU64,
 }
 
-impl Room {
+impl Share {
     pub(crate) fn new(limit: u64) -> Arc<Self> {
         Arc::new(Self {
             limit,
@@ -43,8 +43,13 @@ impl Room {
         })
     }
 
+    /// The size in bytes.
+    pub const fn limit(&self) -> u64 {
+        self.limit
+    }
+
     /// Number of free bytes.
-    pub(crate) fn free(&self) -> u64 {
+    pub fn free(&self) -> u64 {
         self.limit.saturating_sub(self.taken())
     }
 
@@ -54,15 +59,15 @@ impl Room {
     }
 
     /// Number of bytes that are taken. This can be above the limit.
-    pub(crate) fn taken(&self) -> u64 {
+    pub fn taken(&self) -> u64 {
         self.taken.load(Ordering::Relaxed)
     }
 
     /// Takes memory without checking the limit.
-    pub(crate) fn enter(self: &Arc<Self>, bytes: u64) -> Reservation {
+    pub fn enter(self: &Arc<Self>, bytes: u64) -> Reservation {
         self.taken.fetch_add(bytes, Ordering::Relaxed);
         Reservation {
-            room: Arc::clone(self),
+            share: Arc::clone(self),
             bytes: AtomicU64::new(bytes),
         }
     }
@@ -88,45 +93,90 @@ impl Room {
 }
 
 impl Reservation {
-    pub(crate) fn bytes(&self) -> u64 {
+    /// The size that is taken now.
+    pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
     /// Releases the bytes above `bytes`.
-    pub(crate) fn shrink(&self, bytes: u64) {
+    pub fn shrink(&self, bytes: u64) {
+        if self.bytes() <= bytes {
+            return;
+        }
         let before = self.bytes.fetch_min(bytes, Ordering::Relaxed);
-        self.room.give_back(before.saturating_sub(bytes));
+        self.share.give_back(before.saturating_sub(bytes));
+    }
+
+    pub(crate) fn share(&self) -> &Share {
+        &self.share
+    }
+
+    /// Bytes that all other reservations have taken from the share.
+    pub(crate) fn of_others(&self) -> u64 {
+        self.share.taken().saturating_sub(self.bytes())
+    }
+
+    /// Grows to `bytes`, however many that are, if the others leave anything of the share.
+    pub(crate) fn grow_unless_others_fill(&self, bytes: u64) -> bool {
+        let (had, limit) = (self.bytes(), self.share.limit);
+        let more = bytes.saturating_sub(had);
+        let fits = |taken: u64| (taken.saturating_sub(had) <= limit).then_some(taken + more);
+        let (set, read) = (Ordering::Relaxed, Ordering::Relaxed);
+        let has_grown = self.share.taken.fetch_update(set, read, fits).is_ok();
+        if has_grown {
+            self.bytes.fetch_add(more, Ordering::Relaxed);
+        }
+        has_grown
+    }
+
+    /// Adds `more` bytes as if they were a reservation of their own, if there is memory now.
+    pub(crate) fn try_add(&self, more: u64) -> bool {
+        let has_grown = self.share.try_take(more, 0);
+        if has_grown {
+            self.bytes.fetch_add(more, Ordering::Relaxed);
+        }
+        has_grown
+    }
+
+    /// Releases up to `less` bytes.
+    pub(crate) fn subtract(&self, less: u64) {
+        let (set, read) = (Ordering::Relaxed, Ordering::Relaxed);
+        let rest = |bytes: u64| Some(bytes.saturating_sub(less));
+        let (Ok(before) | Err(before)) = self.bytes.fetch_update(set, read, rest);
+        self.share.give_back(before.min(less));
+    }
+
+    /// Grows to `bytes` if there is memory now, and returns whether there was.
+    pub fn try_grow(&self, bytes: u64) -> bool {
+        let had = self.bytes();
+        let more = bytes.saturating_sub(had);
+        let has_grown = more == 0 || self.share.try_take(more, had);
+        if has_grown {
+            self.bytes.fetch_add(more, Ordering::Relaxed);
+        }
+        has_grown
     }
 
     /// Grows to `bytes`. Waits for free memory for at most `patience`, and returns whether there
     /// was enough.
     pub(crate) async fn grow(&self, bytes: u64, patience: Duration) -> bool {
-        let had = self.bytes();
-        let more = bytes.saturating_sub(had);
-        if more == 0 {
-            return true;
-        }
-        if !self.room.try_take(more, had) {
-            let until = Instant::now() + patience;
-            loop {
-                let mut freed = pin!(self.room.freed.notified());
-                freed.as_mut().enable();
-                if self.room.try_take(more, had) {
-                    break;
-                }
-                if timeout_at(until, freed).await.is_err() {
-                    return false;
-                }
+        let until = Instant::now() + patience;
+        loop {
+            let mut freed = pin!(self.share.freed.notified());
+            freed.as_mut().enable();
+            if self.try_grow(bytes) {
+                return true;
+            }
+            if timeout_at(until, freed).await.is_err() {
+                return false;
             }
         }
-        self.bytes.fetch_add(more, Ordering::Relaxed);
-        true
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.room.give_back(self.bytes());
+        self.share.give_back(self.bytes());
     }
 }
 
@@ -139,47 +189,47 @@ mod tests {
 
     #[tokio::test]
     async fn large_ones_leave_room_for_small_ones() {
-        let room = Room::new(16 * MIB);
-        let places: Vec<Reservation> = (0..5).map(|_| room.enter(0)).collect();
+        let share = Share::new(16 * MIB);
+        let places: Vec<Reservation> = (0..5).map(|_| share.enter(0)).collect();
         assert!(places[0].grow(10 * MIB, MOMENT).await, "the only one");
         assert!(!places[1].grow(4 * MIB, MOMENT).await);
         assert!(places[1].grow(3 * MIB, MOMENT).await, "half of the rest");
         assert!(!places[2].grow(2 * MIB, MOMENT).await);
         assert!(places[2].grow(MIB, MOMENT).await);
-        assert_eq!(room.free(), 2 * MIB);
+        assert_eq!(share.free(), 2 * MIB);
         drop(places);
-        assert_eq!(room.free(), 16 * MIB);
+        assert_eq!(share.free(), 16 * MIB);
     }
 
     #[tokio::test]
     async fn one_larger_than_the_room_passes_alone_and_does_not_stop_small_ones() {
-        let room = Room::new(2 * MIB);
-        let large = room.enter(0);
+        let share = Share::new(2 * MIB);
+        let large = share.enter(0);
         assert!(large.grow(3 * MIB, MOMENT).await);
-        assert!(!room.enter(0).grow(MIB, MOMENT).await);
-        assert!(room.enter(0).grow(1_000, MOMENT).await);
+        assert!(!share.enter(0).grow(MIB, MOMENT).await);
+        assert!(share.enter(0).grow(1_000, MOMENT).await);
         // Even small requests have to wait when twice the limit is taken.
-        let more = room.enter(MIB);
-        assert!(!room.enter(0).grow(1_000, MOMENT).await);
+        let more = share.enter(MIB);
+        assert!(!share.enter(0).grow(1_000, MOMENT).await);
         drop((large, more));
-        assert!(room.enter(0).grow(MIB, MOMENT).await);
+        assert!(share.enter(0).grow(MIB, MOMENT).await);
     }
 
     #[tokio::test]
     async fn a_large_one_does_not_wait_for_small_ones_that_stay() {
-        let room = Room::new(4 * MIB);
-        let small: Vec<Reservation> = (0..100).map(|_| room.enter(1_000)).collect();
-        let large = room.enter(0);
+        let share = Share::new(4 * MIB);
+        let small: Vec<Reservation> = (0..100).map(|_| share.enter(1_000)).collect();
+        let large = share.enter(0);
         assert!(large.grow(10 * MIB, MOMENT).await);
-        assert!(!room.enter(0).grow(MIB, MOMENT).await, "a second one");
+        assert!(!share.enter(0).grow(MIB, MOMENT).await, "a second one");
         drop((small, large));
-        assert_eq!(room.taken(), 0);
+        assert_eq!(share.taken(), 0);
     }
 
     #[tokio::test]
     async fn one_that_waits_gets_the_room_that_another_gives_back() {
-        let room = Room::new(MIB);
-        let (first, second) = (room.enter(MIB), room.enter(0));
+        let share = Share::new(MIB);
+        let (first, second) = (share.enter(MIB), share.enter(0));
         let waiting = tokio::spawn(async move {
             let has_grown = second.grow(MIB / 2, Duration::from_secs(20)).await;
             (has_grown, second)
@@ -188,6 +238,6 @@ mod tests {
         first.shrink(0);
         let (has_grown, second) = waiting.await.unwrap();
         assert!(has_grown);
-        assert_eq!((second.bytes(), room.taken()), (MIB / 2, MIB / 2));
+        assert_eq!((second.bytes(), share.taken()), (MIB / 2, MIB / 2));
     }
 }

@@ -8,12 +8,12 @@ use super::*;
 const LONG: Duration = Duration::from_secs(60);
 
 /// Creates a listener with a time limit for the first bytes, and returns its address.
-async fn connections(greeting_max: Duration, stop: &Stop) -> (Connections, SocketAddr) {
+async fn connections(greeting_max: Duration, stop: &Stop) -> (Acceptor, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let connections = Connections {
-        greeting_max: Some(greeting_max),
-        ..Connections::new(listener, stop)
+    let connections = Acceptor {
+        greeting_max,
+        ..Acceptor::new(listener, stop)
     };
     (connections, address)
 }
@@ -23,7 +23,7 @@ async fn end(greeting_max: Duration, stop: &Stop, said: &[u8]) -> io::ErrorKind 
     let (mut connections, address) = connections(greeting_max, stop).await;
     let mut client = TcpStream::connect(address).await.unwrap();
     client.write_all(said).await.unwrap();
-    let mut connection = connections.next().await.unwrap().unwrap();
+    let mut connection = connections.next().await.unwrap();
     let end = connection.read_to_end(&mut Vec::new()).await;
     drop(client);
     end.unwrap_err().kind()
@@ -34,8 +34,8 @@ async fn one_connection_too_many_is_closed_and_its_place_comes_back() {
     let (connections, address) = connections(LONG, &Stop::default()).await;
     let mut connections = connections.with_places(1);
     let _client = TcpStream::connect(address).await.unwrap();
-    let first = connections.next().await.unwrap().unwrap();
-    first.place.recognition().give();
+    let first = connections.next().await.unwrap();
+    first.recognition().give();
 
     let mut refused = TcpStream::connect(address).await.unwrap();
     let mut closed = async move { refused.read(&mut [0]).await }.boxed();
@@ -45,7 +45,7 @@ async fn one_connection_too_many_is_closed_and_its_place_comes_back() {
     }
     drop(first);
     let _client = TcpStream::connect(address).await.unwrap();
-    connections.next().await.unwrap().unwrap();
+    connections.next().await.unwrap();
 }
 
 #[tokio::test]
@@ -54,11 +54,11 @@ async fn a_new_connection_takes_the_place_of_the_oldest_stranger() {
     let mut connections = connections.with_places(3);
     let mut connect = async || {
         let client = TcpStream::connect(address).await.unwrap();
-        (client, connections.next().await.unwrap().unwrap())
+        (client, connections.next().await.unwrap())
     };
     // Connections that have ended are forgotten on the way.
     let (_client, known) = connect().await;
-    known.place.recognition().give();
+    known.recognition().give();
     let (_client, mut oldest) = connect().await;
     for _ in 0..10 {
         connect().await;
@@ -86,7 +86,7 @@ async fn a_new_connection_takes_the_place_of_the_oldest_stranger() {
 #[tokio::test]
 async fn a_client_that_does_not_finish_its_greeting_in_time_is_closed() {
     let soon = Duration::from_millis(20);
-    for said in [&b""[..], b"PRI * HTTP/2.0", &[b'P'; GREETING_BYTES - 1]] {
+    for said in [&b""[..], b"PRI * HTTP/2.0", &[b'P'; 1_000]] {
         let end = end(soon, &Stop::default(), said).await;
         assert_eq!(end, io::ErrorKind::TimedOut, "after {said:?}");
     }
@@ -104,11 +104,15 @@ async fn a_client_that_has_greeted_may_be_quiet() {
     let soon = Duration::from_millis(20);
     let (mut connections, address) = connections(soon, &Stop::default()).await;
     let mut client = TcpStream::connect(address).await.unwrap();
-    client.write_all(&[b'P'; GREETING_BYTES]).await.unwrap();
-    let mut connection = connections.next().await.unwrap().unwrap();
-    connection
-        .read_exact(&mut [0; GREETING_BYTES])
-        .await
-        .unwrap();
-    assert!(connection.greeting.is_none());
+    let mut connection = connections.next().await.unwrap();
+    connection.link().greeted();
+    // This connection is younger, so the time limit has passed for both when it ends.
+    let later = async {
+        let _silent = TcpStream::connect(address).await.unwrap();
+        let mut silent = connections.next().await.unwrap();
+        silent.read_u8().await.unwrap_err();
+        client.write_all(b"a").await.unwrap();
+    };
+    let (read, ()) = tokio::join!(connection.read_u8(), later);
+    assert_eq!(read.unwrap(), b'a');
 }

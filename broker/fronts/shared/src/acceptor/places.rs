@@ -9,8 +9,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::task::{Context, Poll};
 
 use futures::task::AtomicWaker;
-use millrace_cluster::OpenConnection;
+use millrace_cluster::Direction;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::link::{Link, LinkState};
 
 /// The places of one listener.
 #[derive(Debug)]
@@ -23,27 +25,29 @@ pub(super) struct ConnectionPlaces {
 
 /// The place of one connection. It is free again when this is dropped.
 #[derive(Debug)]
-pub(super) struct ConnectionPlace {
+pub(crate) struct ConnectionPlace {
     permit: Mutex<Option<OwnedSemaphorePermit>>,
     is_lost: AtomicBool,
-    /// Wakes the task of the connection when it loses the place.
-    waker: AtomicWaker,
+    /// Wakes the reader and the writer of the connection when it loses the place.
+    wakers: [AtomicWaker; 2],
     recognition: Recognition,
-    /// Set at the ports of clients, where the cluster API proves identities.
-    counted: OnceLock<OpenConnection>,
+    /// Set after the handshake. At the ports of clients, the cluster API proves identities.
+    link: OnceLock<Weak<LinkState>>,
 }
 
 /// Whether a call on a connection has shown the control token. Clones share the value.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Recognition(Arc<AtomicBool>);
+pub struct Recognition(Arc<AtomicBool>);
 
 impl Recognition {
-    pub(crate) fn is_given(&self) -> bool {
+    /// True once a call has shown the token.
+    #[must_use]
+    pub fn is_given(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 
     /// Lets the connection keep its place until it ends.
-    pub(crate) fn give(&self) {
+    pub fn give(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
@@ -82,9 +86,9 @@ impl ConnectionPlaces {
         let place = Arc::new(ConnectionPlace {
             permit: Mutex::new(Some(permit)),
             is_lost: AtomicBool::new(false),
-            waker: AtomicWaker::new(),
+            wakers: Default::default(),
             recognition: Recognition::default(),
-            counted: OnceLock::new(),
+            link: OnceLock::new(),
         });
         self.arrivals.push_back(Arc::downgrade(&place));
         place
@@ -92,23 +96,23 @@ impl ConnectionPlaces {
 }
 
 impl ConnectionPlace {
-    pub(super) fn recognition(&self) -> Recognition {
+    pub(crate) fn recognition(&self) -> Recognition {
         self.recognition.clone()
     }
 
-    /// Lets the connection count in the cluster API until it ends.
-    pub(super) fn count(&self, open: impl FnOnce() -> OpenConnection) {
-        self.counted.get_or_init(open);
+    pub(super) fn belongs_to(&self, link: &Link) {
+        self.link.get_or_init(|| Arc::downgrade(&link.0));
     }
 
     /// Passes on the result of an operation on the socket, or fails once the place is lost.
-    pub(super) fn unless_lost<T>(
+    pub(crate) fn unless_lost<T>(
         &self,
         context: &Context<'_>,
+        direction: Direction,
         polled: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         if polled.is_pending() {
-            self.waker.register(context.waker());
+            self.wakers[direction as usize].register(context.waker());
         }
         if self.is_lost.load(Ordering::Acquire) {
             let text = "the port is full, and the client has proven no identity";
@@ -118,13 +122,14 @@ impl ConnectionPlace {
     }
 
     fn is_of_stranger(&self) -> bool {
-        let counted = self.counted.get();
-        !self.recognition.is_given() && !counted.is_some_and(OpenConnection::is_identified)
+        let link = self.link.get().and_then(Weak::upgrade);
+        let account = link.as_ref().and_then(|link| link.account.as_ref());
+        !self.recognition.is_given() && !account.is_some_and(|it| it.row.is_identified())
     }
 
     fn lose(&self) -> Option<OwnedSemaphorePermit> {
         self.is_lost.store(true, Ordering::Release);
-        self.waker.wake();
+        self.wakers.iter().for_each(AtomicWaker::wake);
         // No code panics while it holds this lock.
         let mut permit = self.permit.lock().unwrap_or_else(PoisonError::into_inner);
         permit.take()

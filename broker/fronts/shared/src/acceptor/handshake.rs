@@ -1,0 +1,95 @@
+//! Finds out by its first byte whether a client uses TLS, and does the handshake if so.
+
+use std::fmt;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use millrace_cluster::ClientCertificate;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_util::either::Either;
+
+use super::places::ConnectionPlace;
+use crate::connection::Socket;
+
+/// First byte of a TLS handshake (RFC 8446 §5.1). HTTP and AMQP start with a letter, MQTT with 16,
+/// and Kafka with the highest byte of a length below 352 MiB.
+const HANDSHAKE: u8 = 22;
+
+/// The certificate of a listener, and the rules for those of the other side.
+pub trait Encryption: fmt::Debug + Send + Sync {
+    /// The configuration for a new connection; `None` if there is no certificate yet.
+    fn acceptor(&self) -> Option<TlsAcceptor>;
+
+    /// The credential in the certificates that a client has shown.
+    fn client_certificate(&self, _shown: &[CertificateDer<'_>]) -> Option<ClientCertificate> {
+        None
+    }
+
+    /// The text of a warning, if a failed handshake needs one.
+    fn warning(&self, _error: &io::Error) -> Option<String> {
+        None
+    }
+}
+
+/// A connection that its front has not got yet.
+pub(super) struct Arriving<S> {
+    pub(super) socket: S,
+    pub(super) address: SocketAddr,
+    pub(super) place: Arc<ConnectionPlace>,
+    /// Resolves when the greeting is late.
+    pub(super) late: BoxFuture<'static, ()>,
+}
+
+/// Why a connection ended before its front got it.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// The client has gone, or has lost its place.
+    Gone,
+    Late,
+    Tls(SocketAddr, io::Error),
+}
+
+impl Arriving<TcpStream> {
+    pub(super) fn plain(self) -> Arriving<Socket> {
+        Arriving {
+            socket: Either::Left(self.socket),
+            address: self.address,
+            place: self.place,
+            late: self.late,
+        }
+    }
+
+    pub(super) async fn shake_hands(
+        mut self,
+        tls: TlsAcceptor,
+    ) -> Result<Arriving<Socket>, Failure> {
+        let mut first = [0];
+        let read = tokio::select! {
+            biased;
+            read = self.socket.peek(&mut first) => read,
+            () = &mut self.late => return Err(Failure::Late),
+        };
+        if !matches!(read, Ok(1)) {
+            return Err(Failure::Gone);
+        }
+        if first != [HANDSHAKE] {
+            return Ok(self.plain());
+        }
+        let stream = tokio::select! {
+            biased;
+            stream = tls.accept(self.socket) => stream,
+            () = &mut self.late => return Err(Failure::Late),
+        };
+        let stream = stream.map_err(|error| Failure::Tls(self.address, error))?;
+        Ok(Arriving {
+            socket: Either::Right(Box::new(stream)),
+            address: self.address,
+            place: self.place,
+            late: self.late,
+        })
+    }
+}

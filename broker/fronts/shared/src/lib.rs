@@ -1,0 +1,20 @@
+//! The layer below all fronts. It accepts connections, does TLS, bounds their number and their
+//! memory, counts them, and tells them when the node drains. It knows no protocol.
+//!
+//! A protocol implements [`Front`]. It gets each [`Connection`] as a stream of bytes, and reports
+//! through the connection's [`Link`] what these bytes were.
+
+mod acceptor;
+mod connection;
+mod counters;
+mod link;
+mod listener;
+mod memory;
+
+pub use acceptor::{Acceptor, CONNECTIONS_DEFAULT, Encryption, Recognition, listen};
+pub use connection::Connection;
+pub use counters::{Counters, ProtocolCounts, Refusals};
+pub use link::{Link, Purpose};
+pub use listener::{Front, Listener, ListenerSettings, Mount, Services};
+pub use memory::{Backlog, Budget, Charge, Portion, Reservation, Share, Shares, Unread};
+pub use millrace_crds::listeners::{ListenerKind, TlsMode};

@@ -1,0 +1,277 @@
+//! A front's handle to one connection: it tells what is known about the client, and takes the
+//! front's reports about greeting, requests and memory.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use millrace_cluster::{Caller, ClientCertificate, OpenConnection, Stop};
+use millrace_types::{ErrorCode, Refusal};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::counters::ProtocolCounters;
+use crate::memory::{Backlog, Budget, Buffered, Charge, Reservation, Unread};
+
+/// Upper bound of the time that a request waits for memory, the same as for a publish that waits
+/// for the disk.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Interval at which a waiting request checks that the bytes behind it may still wait.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+const RETRY_AFTER_MS: u64 = 100;
+/// Upper bound for a pause in the middle of a request. It is longer than the recovery from some
+/// lost packets, and short enough to release the memory for other requests.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+/// Size of the steps in which a request is read.
+const STEP_BYTES: usize = 64 << 10;
+/// A drain tells one connection of a listener each millisecond, and all within this many, so that
+/// the other nodes do not get all handshakes and logins at once.
+const DRAIN_SPREAD_MS: u64 = 4_096;
+
+/// Selects the share of memory for a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// The request has messages, and may wait long for the disk.
+    Publish,
+    /// Any other request.
+    Other,
+}
+
+/// The handle. Cheap to clone. The connection stays in the node's table while a clone exists.
+#[derive(Clone, Debug)]
+pub struct Link(pub(crate) Arc<LinkState>);
+
+#[derive(Debug)]
+pub(crate) struct LinkState {
+    pub(crate) address: SocketAddr,
+    pub(crate) is_encrypted: bool,
+    pub(crate) certificate: Option<ClientCertificate>,
+    pub(crate) has_greeted: AtomicBool,
+    pub(crate) stop: Stop,
+    /// Number of the listener's connections that know of the drain.
+    pub(crate) drained: Arc<AtomicU64>,
+    /// `None` at a port that is not for clients, and while the node has no cluster.
+    pub(crate) account: Option<Account>,
+}
+
+/// The entries of a client's connection in the table, the counters and the budget.
+#[derive(Debug)]
+pub(crate) struct Account {
+    pub(crate) row: OpenConnection,
+    pub(crate) counters: Arc<ProtocolCounters>,
+    pub(crate) budget: Budget,
+    pub(crate) buffered: Arc<Buffered>,
+    pub(crate) unread: Arc<Unread>,
+}
+
+impl Link {
+    /// Address of the client.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.0.address
+    }
+
+    /// True if the client uses TLS.
+    #[must_use]
+    pub fn is_encrypted(&self) -> bool {
+        self.0.is_encrypted
+    }
+
+    /// The certificate that the client has shown in the handshake.
+    #[must_use]
+    pub fn certificate(&self) -> Option<&ClientCertificate> {
+        self.0.certificate.as_ref()
+    }
+
+    /// The caller at this connection, still without credentials. A call that proves the identity of
+    /// this caller logs the connection in.
+    #[must_use]
+    pub fn caller(&self) -> Caller {
+        Caller::anyone().at(Some(self.0.address))
+    }
+
+    /// True while the client has to prove an identity, and has not.
+    #[must_use]
+    pub fn is_unauthenticated(&self) -> bool {
+        self.account().is_some_and(|it| it.row.is_unauthenticated())
+    }
+
+    /// Ends the time limit of a new connection. From now on, the front has to notice by itself when
+    /// its client is gone.
+    pub fn greeted(&self) {
+        self.0.has_greeted.store(true, Ordering::Relaxed);
+    }
+
+    /// Records the name that the client gives itself, for the table of connections.
+    pub fn name_client(&self, name: &[u8]) {
+        if let Some(account) = self.account() {
+            account.row.name_client(name);
+        }
+    }
+
+    /// Counts a call or request. Returns true for the first one of the connection.
+    pub fn count_request(&self) -> bool {
+        self.account().is_some_and(|account| {
+            account.counters.requests.fetch_add(1, Ordering::Relaxed);
+            account.row.count_request() == 0
+        })
+    }
+
+    /// Counts refused messages, or one refused request that has none.
+    pub fn count_refusals(&self, reason: ErrorCode, count: u64) {
+        if let Some(account) = self.account() {
+            account.counters.refusals.add(reason, count);
+        }
+    }
+
+    /// Reports that bytes from the socket have left the buffers, or count in a [`Reservation`] now.
+    pub fn consumed(&self, bytes: usize) {
+        if let Some(account) = self.account() {
+            account.buffered.release(bytes as u64);
+        }
+    }
+
+    /// Reports the same for all bytes so far. A front that reads through one small buffer calls
+    /// this after each request; otherwise its connection stalls when memory is short.
+    pub fn consumed_all(&self) {
+        self.consumed(usize::MAX);
+    }
+
+    /// Declares that the protocol's library keeps a buffer of up to `stream_bytes_max` for each
+    /// stream, and drops bytes without a report. Only streams with a [`Backlog`] count then.
+    pub fn multiplex(&self, stream_bytes_max: u64) {
+        if let Some(account) = self.account() {
+            account.buffered.multiplex(stream_bytes_max);
+        }
+    }
+
+    /// Marks one stream as busy until the result is dropped.
+    #[must_use]
+    pub fn backlog(&self) -> Option<Backlog> {
+        self.account().map(|account| account.buffered.backlog())
+    }
+
+    /// Takes memory for something that a client begins before its login, such as a stream; `None`
+    /// if the share for such clients is full.
+    #[must_use]
+    pub fn charge_unauthenticated(&self, bytes: u64) -> Option<Charge> {
+        self.account()?.buffered.charge(bytes)
+    }
+
+    /// The replies that this client has not read; `None` at a port that is not for clients.
+    #[must_use]
+    pub fn unread(&self) -> Option<&Arc<Unread>> {
+        self.account().map(|account| &account.unread)
+    }
+
+    /// Reads the next `length` bytes, which the protocol has announced as one request. The front
+    /// checks `length` against its own limit first, and keeps the reservation until it has replied.
+    ///
+    /// After a login, this waits for the memory of the whole request before it reads. Before one,
+    /// bytes count as they arrive.
+    ///
+    /// # Errors
+    /// Those of the socket; `TimedOut` if the client pauses for long, and `OutOfMemory` if no
+    /// memory is free in time. The request was not read to its end, so the connection is useless.
+    pub async fn read_request(
+        &self,
+        socket: &mut (impl AsyncRead + Unpin),
+        length: usize,
+        purpose: Purpose,
+    ) -> io::Result<(Bytes, Option<Reservation>)> {
+        let lacking = |refusal: Refusal| {
+            self.count_refusals(refusal.code, 1);
+            io::Error::new(io::ErrorKind::OutOfMemory, refusal.message)
+        };
+        let is_trusted = !self.is_unauthenticated();
+        let (mut request, mut memory) = (BytesMut::new(), None);
+        if is_trusted {
+            memory = self.reserve(purpose, length).await.map_err(lacking)?;
+            request.reserve(length);
+        }
+        while request.len() < length {
+            let step = STEP_BYTES.min(length - request.len());
+            request.reserve(step);
+            let mut part = (&mut request).limit(step);
+            match timeout(SILENCE_MAX, socket.read_buf(&mut part)).await?? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                bytes if is_trusted => self.consumed(bytes),
+                _ => {}
+            }
+        }
+        if !is_trusted {
+            let share = self.account().map(|it| &it.budget.unauthenticated);
+            memory = share.map(|share| share.enter(length as u64));
+        }
+        self.consumed_all();
+        Ok((request.freeze(), memory))
+    }
+
+    /// Waits for the memory of a request from a client that need not log in any more. Returns
+    /// `None` at a port that is not for clients.
+    ///
+    /// # Errors
+    /// As for [`Link::grow`].
+    pub async fn reserve(
+        &self,
+        purpose: Purpose,
+        bytes: usize,
+    ) -> Result<Option<Reservation>, Refusal> {
+        let Some(Account { budget, .. }) = self.account() else {
+            return Ok(None);
+        };
+        let memory = match purpose {
+            Purpose::Publish => budget.publishes.enter(0),
+            Purpose::Other => budget.requests.enter(0),
+        };
+        Self::grow(Some(self), &memory, bytes as u64).await?;
+        Ok(Some(memory))
+    }
+
+    /// Waits until a reservation has `bytes`. `link` is the connection of the request, if that is a
+    /// client's.
+    ///
+    /// # Errors
+    /// `OVERLOADED` after five seconds, or as soon as the bytes that pile up behind the request
+    /// lack memory, too.
+    pub async fn grow(
+        link: Option<&Self>,
+        memory: &Reservation,
+        bytes: u64,
+    ) -> Result<(), Refusal> {
+        if memory.try_grow(bytes) {
+            return Ok(());
+        }
+        let (account, until) = (
+            link.and_then(Self::account),
+            Instant::now() + MEMORY_WAIT_MAX,
+        );
+        while Instant::now() < until && !account.is_some_and(|it| it.buffered.is_crowding()) {
+            if memory.grow(bytes, LOOK_EVERY).await {
+                return Ok(());
+            }
+        }
+        let text = format!(
+            "there is no memory for a request that takes {bytes} bytes; others are under way"
+        );
+        Err(Refusal::new(ErrorCode::Overloaded, text)
+            .with("actual", bytes.to_string())
+            .retry_after_millis(RETRY_AFTER_MS))
+    }
+
+    /// Resolves when the node drains and this connection's turn has come. The front then finishes
+    /// its requests, and closes the connection in the words of its protocol. Each call waits for a
+    /// turn of its own, so a loop should keep one future.
+    pub async fn draining(&self) {
+        self.0.stop.draining().await;
+        let turn = self.0.drained.fetch_add(1, Ordering::Relaxed);
+        sleep(Duration::from_millis(turn % DRAIN_SPREAD_MS)).await;
+    }
+
+    pub(crate) fn account(&self) -> Option<&Account> {
+        self.0.account.as_ref()
+    }
+}

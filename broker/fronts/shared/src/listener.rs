@@ -1,0 +1,138 @@
+//! The place where a front is mounted: a listener for clients, with the services of the node.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _};
+use millrace_cluster::{Cluster, Kind};
+use millrace_crds::listeners::{ListenerKind, TlsMode};
+use tracing::debug;
+
+use crate::acceptor::Acceptor;
+use crate::connection::Connection;
+use crate::counters::Counters;
+use crate::memory::Budget;
+
+/// The server side of a protocol. A node has one for all listeners of that protocol.
+pub trait Front: Send + Sync {
+    /// Serves a listener until the node drains; most fronts call [`Listener::serve_each`].
+    ///
+    /// # Errors
+    /// The reason why the node has to stop.
+    fn serve(&self, listener: Listener) -> BoxFuture<'static, Result<(), String>>;
+}
+
+/// A protocol, and how its front is made.
+#[derive(Clone, Copy, Debug)]
+pub struct Mount {
+    /// As in [`ListenerKind::protocol`].
+    pub protocol: &'static str,
+    /// Called once, if the node has a listener for the protocol.
+    pub front: fn(&Services) -> Box<dyn Front>,
+}
+
+/// The parts of a node that all fronts use. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Services {
+    /// Executes the calls.
+    pub cluster: Cluster,
+    /// Bounds the memory of connections, requests and replies.
+    pub budget: Budget,
+    /// Counts connections, requests and refusals.
+    pub counters: Counters,
+}
+
+/// How a listener treats its clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListenerSettings {
+    /// The row in the table of listeners.
+    pub kind: &'static ListenerKind,
+    /// Namespace of clients that name no other one.
+    pub namespace: String,
+    /// Whether clients have to use TLS.
+    pub tls: TlsMode,
+    /// Upper bound for open connections.
+    pub connections_max: usize,
+}
+
+/// A port for clients.
+#[derive(Debug)]
+pub struct Listener {
+    acceptor: Acceptor,
+    settings: Arc<ListenerSettings>,
+    cluster: Cluster,
+}
+
+impl ListenerSettings {
+    /// The defaults of a row.
+    #[must_use]
+    pub fn of(kind: &'static ListenerKind) -> Self {
+        Self {
+            kind,
+            namespace: millrace_crds::DEFAULT_NAMESPACE.to_owned(),
+            tls: kind.tls,
+            connections_max: crate::CONNECTIONS_DEFAULT,
+        }
+    }
+}
+
+impl Listener {
+    /// Puts the connections of an acceptor into the node's table, counters and memory budget.
+    #[must_use]
+    pub fn new(acceptor: Acceptor, settings: ListenerSettings, services: &Services) -> Self {
+        let settings = Arc::new(settings);
+        Self {
+            acceptor: acceptor.for_clients(Arc::clone(&settings), services),
+            settings,
+            cluster: services.cluster.clone(),
+        }
+    }
+
+    /// The configuration, which all connections share.
+    #[must_use]
+    pub const fn settings(&self) -> &Arc<ListenerSettings> {
+        &self.settings
+    }
+
+    /// The connections as a stream, for a server that runs their tasks itself. The stream has no
+    /// end: the server drops it when the node drains.
+    #[must_use]
+    pub fn into_acceptor(self) -> Acceptor {
+        self.acceptor
+    }
+
+    /// Runs a task for each connection, and closes the port when the node drains. The drain waits
+    /// for these tasks, which watch [`crate::Link::draining`]; after its time limit they are
+    /// dropped. An error ends only its own connection.
+    pub fn serve_each<F>(
+        mut self,
+        serve: impl Fn(Connection) -> F + Send + 'static,
+    ) -> BoxFuture<'static, Result<(), String>>
+    where
+        F: Future<Output = std::io::Result<()>> + Send + 'static,
+    {
+        let (tasks, protocol) = (self.cluster.tasks().clone(), self.settings.kind.protocol);
+        async move {
+            loop {
+                let connection = tokio::select! {
+                    biased;
+                    () = tasks.stop().draining() => return Ok(()),
+                    Some(connection) = self.acceptor.next() => connection,
+                };
+                let (serving, stop) = (serve(connection), tasks.stop().clone());
+                tasks.spawn(Kind::Stream, protocol, async move {
+                    tokio::select! {
+                        biased;
+                        () = stop.ended() => {}
+                        served = serving => if let Err(error) = served {
+                            debug!(%error, protocol, "a connection has failed");
+                        },
+                    }
+                    Ok::<(), Infallible>(())
+                });
+            }
+        }
+        .boxed()
+    }
+}

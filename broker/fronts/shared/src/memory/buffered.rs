@@ -1,0 +1,348 @@
+//! Counts the bytes that were read from a socket and wait in the buffers of a protocol's library.
+//!
+//! Each connection may hold a small allowance. The rest is charged to a share before the next read,
+//! and the connection is not read while the *other* connections have filled that share. So the
+//! connection that was charged last can always finish its request, and a share is exceeded by one
+//! connection at most.
+
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::task::AtomicWaker;
+use tokio::time::{Instant, Sleep, sleep};
+
+use super::Budget;
+use super::share::Reservation;
+
+/// Bytes that a connection holds without a charge: two reads of most fronts.
+const ALLOWANCE_BYTES: u64 = 128 << 10;
+/// The same before a login: enough for a login, or a small signed request.
+const UNAUTHENTICATED_ALLOWANCE_BYTES: u64 = 32 << 10;
+/// Interval at which a connection above its allowance looks at the share again.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Time for which a client without a login may hold a part of a full share.
+const UNAUTHENTICATED_HOLD_MAX: Duration = Duration::from_secs(5);
+/// Time that a multiplexed connection without a login waits for a full share. Its calls show their
+/// credentials before their bodies, so it has had its chance by then.
+const MULTIPLEXED_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// The buffered bytes of one connection.
+#[derive(Debug)]
+pub(crate) struct Buffered {
+    bytes: AtomicU64,
+    transport: Reservation,
+    unauthenticated: Reservation,
+    /// The sum of the connection's [`Charge`]s, until its client logs in.
+    charges: Reservation,
+    /// Wakes a paused reader when the front has taken bytes.
+    reader: AtomicWaker,
+    /// Upper bound for the buffer of one stream; set if the connection is multiplexed.
+    stream_bytes_max: OnceLock<u64>,
+    backlogs: AtomicU64,
+}
+
+/// Marks a stream of a multiplexed connection whose reader is busy, so that bytes may wait for it.
+#[derive(Debug)]
+pub struct Backlog(Arc<Buffered>);
+
+/// A part of the share for unauthenticated clients. It is released when this is dropped, or when
+/// the client logs in.
+#[derive(Debug)]
+pub struct Charge(Arc<Buffered>, u64);
+
+/// The reader's side of [`Buffered`].
+#[derive(Debug, Default)]
+pub(crate) struct Throttle {
+    /// Runs while the connection is above its allowance.
+    timer: Option<Pin<Box<Sleep>>>,
+    /// Start of the present charge to the share of unauthenticated clients.
+    charged_since: Option<Instant>,
+    /// Start of the present wait for that share.
+    waiting_since: Option<Instant>,
+}
+
+/// A client without a login has held memory for too long that others wait for.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Evicted;
+
+impl Buffered {
+    pub(crate) fn new(budget: &Budget) -> Arc<Self> {
+        Arc::new(Self {
+            bytes: AtomicU64::new(0),
+            transport: budget.transport.enter(0),
+            unauthenticated: budget.unauthenticated.enter(0),
+            charges: budget.unauthenticated.enter(0),
+            reader: AtomicWaker::new(),
+            stream_bytes_max: OnceLock::new(),
+            backlogs: AtomicU64::new(0),
+        })
+    }
+
+    pub(crate) fn add(&self, bytes: usize) {
+        self.bytes.fetch_add(bytes as u64, Relaxed);
+    }
+
+    /// Stops counting up to `bytes`.
+    pub(crate) fn release(&self, bytes: u64) {
+        let less = |held: u64| Some(held.saturating_sub(bytes));
+        let (Ok(before) | Err(before)) = self.bytes.fetch_update(Relaxed, Relaxed, less);
+        if before > UNAUTHENTICATED_ALLOWANCE_BYTES {
+            let held = before.saturating_sub(bytes);
+            self.transport.shrink(held.saturating_sub(ALLOWANCE_BYTES));
+            self.unauthenticated
+                .shrink(held.saturating_sub(UNAUTHENTICATED_ALLOWANCE_BYTES));
+            self.reader.wake();
+        }
+    }
+
+    pub(crate) fn charge(self: &Arc<Self>, bytes: u64) -> Option<Charge> {
+        let has_room = self.charges.try_add(bytes);
+        has_room.then(|| Charge(Arc::clone(self), bytes))
+    }
+
+    pub(crate) fn multiplex(&self, stream_bytes_max: u64) {
+        self.stream_bytes_max.get_or_init(|| stream_bytes_max);
+    }
+
+    pub(crate) fn backlog(self: &Arc<Self>) -> Backlog {
+        self.backlogs.fetch_add(1, Relaxed);
+        Backlog(Arc::clone(self))
+    }
+
+    /// True if this connection is above its allowance, and others have taken half of the share for
+    /// transport. Its requests should then be refused rather than wait.
+    pub(crate) fn is_crowding(&self) -> bool {
+        let limit = self.transport.share().limit();
+        self.bytes.load(Relaxed) > ALLOWANCE_BYTES && self.transport.of_others() > limit / 2
+    }
+
+    /// Forgets the bytes that no stream can hold any more: the framing of a multiplexed connection,
+    /// and data for streams that have ended. Before a login, the connection's own buffer counts as
+    /// one more stream, because it keeps the size of the largest frame.
+    fn forget_discarded(&self, is_unauthenticated: bool) {
+        if let Some(stream_bytes_max) = self.stream_bytes_max.get() {
+            let buffers = self.backlogs.load(Relaxed) + u64::from(is_unauthenticated);
+            let possible = buffers * stream_bytes_max;
+            self.release(self.bytes.load(Relaxed).saturating_sub(possible));
+        }
+    }
+}
+
+impl Drop for Backlog {
+    fn drop(&mut self) {
+        self.0.backlogs.fetch_sub(1, Relaxed);
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.0.charges.subtract(self.1);
+    }
+}
+
+impl Throttle {
+    /// Ready when the connection may be read.
+    pub(crate) fn poll_admit(
+        &mut self,
+        context: &mut Context<'_>,
+        buffered: &Buffered,
+        is_unauthenticated: impl Fn() -> bool,
+    ) -> Poll<Result<(), Evicted>> {
+        if buffered.charges.bytes() > 0 && !is_unauthenticated() {
+            buffered.charges.shrink(0);
+        }
+        if buffered.bytes.load(Relaxed) <= UNAUTHENTICATED_ALLOWANCE_BYTES {
+            (self.charged_since, self.waiting_since) = (None, None);
+            return Poll::Ready(Ok(()));
+        }
+        let is_unauthenticated = is_unauthenticated();
+        let timer = self
+            .timer
+            .get_or_insert_with(|| Box::pin(sleep(LOOK_EVERY)));
+        while timer.as_mut().poll(context).is_ready() {
+            // A late timer may be left from an earlier request, and says nothing about this one.
+            if timer.deadline().elapsed() < LOOK_EVERY {
+                buffered.forget_discarded(is_unauthenticated);
+            }
+            timer.as_mut().reset(Instant::now() + LOOK_EVERY);
+        }
+        buffered.reader.register(context.waker());
+        let held = buffered.bytes.load(Relaxed);
+        let (own, other, allowance) = if is_unauthenticated {
+            let allowance = UNAUTHENTICATED_ALLOWANCE_BYTES;
+            (&buffered.unauthenticated, &buffered.transport, allowance)
+        } else {
+            let allowance = ALLOWANCE_BYTES;
+            (&buffered.transport, &buffered.unauthenticated, allowance)
+        };
+        other.shrink(0);
+        let excess = held.saturating_sub(allowance);
+        own.shrink(excess);
+        let is_admitted = excess == 0 || own.grow_unless_others_fill(excess);
+        if buffered.unauthenticated.bytes() == 0 {
+            self.charged_since = None;
+        } else {
+            let since = *self.charged_since.get_or_insert_with(Instant::now);
+            if since.elapsed() >= UNAUTHENTICATED_HOLD_MAX && own.share().free() == 0 {
+                return Poll::Ready(Err(Evicted));
+            }
+        }
+        if is_admitted || !is_unauthenticated {
+            self.waiting_since = None;
+        } else if buffered.stream_bytes_max.get().is_some()
+            && self
+                .waiting_since
+                .get_or_insert_with(Instant::now)
+                .elapsed()
+                >= MULTIPLEXED_WAIT_MAX
+        {
+            return Poll::Ready(Err(Evicted));
+        }
+        match is_admitted {
+            true => Poll::Ready(Ok(())),
+            false => Poll::Pending,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::task::Waker;
+
+    use super::*;
+    use crate::memory::Shares;
+
+    const MIB: u64 = 1 << 20;
+    const READ_BYTES: usize = 64 << 10;
+
+    struct Client {
+        buffered: Arc<Buffered>,
+        throttle: Throttle,
+        is_unauthenticated: bool,
+    }
+
+    impl Client {
+        fn known(budget: &Budget) -> Self {
+            Self {
+                buffered: Buffered::new(budget),
+                throttle: Throttle::default(),
+                is_unauthenticated: false,
+            }
+        }
+
+        fn unknown(budget: &Budget) -> Self {
+            Self {
+                is_unauthenticated: true,
+                ..Self::known(budget)
+            }
+        }
+
+        fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Evicted>> {
+            let is_unauthenticated = || self.is_unauthenticated;
+            self.throttle
+                .poll_admit(context, &self.buffered, is_unauthenticated)
+        }
+
+        fn admission(&mut self) -> Poll<Result<(), Evicted>> {
+            self.poll(&mut Context::from_waker(Waker::noop()))
+        }
+
+        /// Reads once, if the connection may be read.
+        fn read(&mut self) -> bool {
+            let is_admitted = self.admission() == Poll::Ready(Ok(()));
+            if is_admitted {
+                self.buffered.add(READ_BYTES);
+            }
+            is_admitted
+        }
+    }
+
+    /// Has 2 MiB for clients without a login, and 4 MiB for the transport of others.
+    fn budget() -> Budget {
+        Budget::new(Shares::of(64 * MIB))
+    }
+
+    #[tokio::test]
+    async fn many_large_requests_before_a_login_stay_in_their_share_and_all_arrive() {
+        let budget = budget();
+        let mut sending: Vec<_> = (0..50).map(|_| (Client::unknown(&budget), 16)).collect();
+        while !sending.is_empty() {
+            let mut has_moved = false;
+            for (client, reads_left) in &mut sending {
+                if client.read() {
+                    *reads_left -= 1;
+                    has_moved = true;
+                }
+                assert!(budget.unauthenticated.taken() <= 3 * MIB);
+            }
+            assert!(has_moved, "all wait for each other");
+            assert_eq!(budget.transport.taken(), 0);
+            sending.retain(|(_, reads_left)| *reads_left > 0);
+        }
+        assert_eq!(budget.unauthenticated.taken(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_login_moves_the_bytes_of_a_connection_out_of_the_full_share() {
+        let budget = budget();
+        let (mut hog, mut client) = (Client::unknown(&budget), Client::unknown(&budget));
+        assert!((0..48).all(|_| hog.read()));
+        assert!(client.read(), "the allowance is always there");
+        assert!(!client.read());
+
+        client.is_unauthenticated = false;
+
+        assert!((0..16).all(|_| client.read()));
+        assert_eq!(client.buffered.unauthenticated.bytes(), 0);
+        assert!(budget.transport.taken() > MIB / 2);
+        client.buffered.release(u64::MAX);
+        assert_eq!(budget.transport.taken(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_client_without_a_login_loses_its_part_of_a_full_share_after_a_while() {
+        let budget = budget();
+        let mut hog = Client::unknown(&budget);
+        assert!((0..4).all(|_| hog.read()));
+        hog.throttle.charged_since = Some(Instant::now() - UNAUTHENTICATED_HOLD_MAX);
+        assert!(hog.read(), "nobody lacks memory");
+        hog.buffered.add(3 << 20);
+        assert_eq!(hog.admission(), Poll::Ready(Err(Evicted)));
+    }
+
+    #[tokio::test]
+    async fn unfinished_frames_before_a_login_keep_counting_and_their_connection_is_closed() {
+        let budget = budget();
+        let (mut hog, mut late) = (Client::unknown(&budget), Client::unknown(&budget));
+        for client in [&mut hog, &mut late] {
+            client.buffered.multiplex(3 * MIB);
+            client.buffered.add(4 << 20);
+        }
+        assert!(hog.read());
+        hog.buffered.forget_discarded(true);
+        assert!(budget.unauthenticated.taken() > 2 * MIB);
+
+        assert_eq!(poll_fn(|context| late.poll(context)).await, Err(Evicted));
+    }
+
+    #[tokio::test]
+    async fn bytes_for_streams_that_have_ended_do_not_stop_a_connection() {
+        let budget = budget();
+        let (mut hog, mut client) = (Client::known(&budget), Client::known(&budget));
+        assert!((0..80).all(|_| hog.read()));
+        client.buffered.multiplex(MIB);
+        let backlog = client.buffered.backlog();
+        client.buffered.add(2 << 20);
+        client.buffered.forget_discarded(false);
+        assert_eq!(client.buffered.bytes.load(Relaxed), MIB);
+        assert!(!client.read() && client.buffered.is_crowding());
+
+        drop(backlog);
+
+        poll_fn(|context| client.poll(context)).await.unwrap();
+    }
+}

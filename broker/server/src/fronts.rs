@@ -1,0 +1,84 @@
+//! The fronts of this binary, and how they get their listeners.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use millrace_cluster::Kind;
+use millrace_front::{Acceptor, Front, Listener, ListenerSettings, Mount, Services};
+use tokio::net::TcpListener;
+
+use crate::config::Config;
+use crate::start_error::StartError;
+use crate::tls::Tls;
+
+/// The front of each protocol in `millrace_crds::listeners::LISTENERS`.
+pub(crate) const FRONTS: &[Mount] = &[millrace_sqs::MOUNT];
+
+/// A port for clients that is bound, and not served yet.
+#[derive(Debug)]
+pub(crate) struct BoundPort {
+    pub(crate) socket: TcpListener,
+    pub(crate) settings: ListenerSettings,
+    pub(crate) tls: Arc<Tls>,
+}
+
+impl BoundPort {
+    /// Has a front serve the port until the node drains.
+    pub(crate) fn serve(self, front: &dyn Front, services: &Services) {
+        let (tasks, name) = (services.cluster.tasks(), self.settings.kind.name);
+        let acceptor = Acceptor::new(self.socket, tasks.stop()).with_tls(self.tls);
+        let listener = Listener::new(acceptor, self.settings, services);
+        tasks.spawn(Kind::Vital, name, front.serve(listener));
+    }
+}
+
+/// Checks that each listener has a name of its own, and a front.
+pub(crate) fn check(config: &Config) -> Result<(), StartError> {
+    let mut names = vec![config.clients.settings.kind.name];
+    for kind in config.listeners.iter().map(|it| it.settings.kind) {
+        let (name, protocol) = (kind.name, kind.protocol);
+        if names.contains(&name) {
+            return Err(StartError::Internal(format!(
+                "two listeners are called {name}"
+            )));
+        }
+        if !config.fronts.iter().any(|it| it.protocol == protocol) {
+            let text = format!("the listener {name} has no front for the protocol {protocol}");
+            return Err(StartError::Internal(text));
+        }
+        names.push(name);
+    }
+    Ok(())
+}
+
+/// Serves the ports, with one front for all of a protocol. [`check`] has found these fronts.
+pub(crate) fn serve(ports: Vec<BoundPort>, mounts: &[Mount], services: &Services) {
+    let mut fronts = BTreeMap::new();
+    for port in ports {
+        let protocol = port.settings.kind.protocol;
+        let mount = mounts.iter().find(|mount| mount.protocol == protocol);
+        let mount = mount.expect("the configuration was checked");
+        let front = fronts
+            .entry(protocol)
+            .or_insert_with(|| (mount.front)(services));
+        port.serve(&**front, services);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_crds::listeners::LISTENERS;
+
+    use super::*;
+    use crate::config::ListenerConfig;
+
+    #[test]
+    fn each_listener_of_the_table_has_a_front() {
+        let mut config = Config::local("data");
+        config.listeners = LISTENERS.iter().map(ListenerConfig::local).collect();
+        check(&config).unwrap();
+        config.fronts.clear();
+        let error = check(&config).unwrap_err().to_string();
+        assert!(error.contains("sqs has no front"), "{error}");
+    }
+}

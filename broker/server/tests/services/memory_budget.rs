@@ -1,0 +1,205 @@
+//! Tests that all fronts keep to one memory budget, in which clients without a login have a small
+//! share of their own.
+
+use futures::future::join_all;
+use millrace_proto::v1;
+use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tonic::Code;
+
+use crate::access::using;
+use crate::listeners::{USERS, dropped, metric, with_plain_lines};
+use crate::other_protocol::Client;
+use crate::sqs::{ORDERS, call, listening};
+use crate::strangers::HTTP_2;
+use crate::support::*;
+
+const QUEUE: &str = "queue/test/orders";
+const MIB: f64 = 1_048_576.0;
+
+/// A node with 2 MiB for clients without a login, 4 MiB for transport, and 8 MiB for publishes.
+async fn node() -> Node {
+    let node = Node::with(|config| {
+        listening(config);
+        with_plain_lines(config);
+    });
+    let node = node.await;
+    node.declare(vec![queue("orders")]).await;
+    node
+}
+
+async fn taken(node: &Node, share: &str) -> f64 {
+    metric(node, &format!(r#"traffic_memory_bytes{{share="{share}"}}"#)).await
+}
+
+fn frame(kind: u8, flags: u8, stream: u32, body: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(body.len()).unwrap().to_be_bytes();
+    [&length[1..], &[kind, flags], &stream.to_be_bytes(), body].concat()
+}
+
+/// Opens a connection of HTTP/2, and begins publishes of 1 MB on it, of which `sent` bytes arrive.
+async fn unfinished_publishes(node: &Node, calls: u32, sent: usize) -> TcpStream {
+    let address = node.running().addresses().clients;
+    let mut socket = TcpStream::connect(address).await.unwrap();
+    socket.write_all(HTTP_2).await.unwrap();
+    // The node's windows apply once its settings are acknowledged.
+    within(socket.read_u8()).await.unwrap();
+    let mut bytes = frame(4, 1, 0, &[]);
+    let mut head = Vec::new();
+    for text in [
+        [":method", "POST"],
+        [":scheme", "http"],
+        [":path", "/millrace.v1.Publisher/Publish"],
+        ["content-type", "application/grpc"],
+    ] {
+        head.push(0);
+        for part in text {
+            head.push(u8::try_from(part.len()).unwrap());
+            head.extend(part.as_bytes());
+        }
+    }
+    let body = [&[0][..], &1_000_000_u32.to_be_bytes(), &vec![0xff; sent]].concat();
+    for stream in (0..calls).map(|call| 2 * call + 1) {
+        bytes.extend(frame(1, 4, stream, &head));
+        bytes.extend(body.chunks(16_384).flat_map(|it| frame(0, 0, stream, it)));
+    }
+    within(socket.write_all(&bytes)).await.unwrap();
+    socket
+}
+
+async fn refused_by_grpc(node: &Node, reason: &str) -> f64 {
+    let series = format!(r#"protocol_refusals_total{{protocol="grpc",reason="{reason}"}}"#);
+    metric(node, &series).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_publishes_without_a_login_are_refused_before_they_have_arrived() {
+    let node = node().await;
+    using(&node, USERS);
+
+    let _strangers = join_all((0..20).map(|_| unfinished_publishes(&node, 7, 100))).await;
+
+    eventually("all are refused", || async {
+        assert_eq!(taken(&node, "publishes").await, 0.0);
+        refused_by_grpc(&node, "UNAUTHENTICATED").await == 140.0
+    })
+    .await;
+    let large = publish_request(QUEUE, vec![message(&"x".repeat(900_000))]);
+    let refused = node.publisher().await.publish(large.clone()).await;
+    assert_refused(refused, Code::Unauthenticated, "UNAUTHENTICATED");
+    let first = node.publisher().await.publish(by("of-ann", large)).await;
+    acknowledged(&first.unwrap().into_inner().results[0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_leaves_the_share_of_clients_without_a_login_when_its_client_logs_in() {
+    let node = node().await;
+    using(&node, USERS);
+    let channel = node.clients().await;
+    let (_sender, silent) = frames::<v1::ConsumeFrame>();
+    let mut consumer = v1::consumer_client::ConsumerClient::new(channel.clone());
+    let _stream = tokio::spawn(async move { consumer.consume(by("of-ann", silent)).await });
+    eventually("the stream counts", || async {
+        taken(&node, "unauthenticated").await > 0.0
+    })
+    .await;
+
+    let mut admin = v1::admin_client::AdminClient::new(channel);
+    let list = by("of-ann", v1::ListRequest::default());
+    admin.list(list).await.unwrap();
+
+    assert_eq!(taken(&node, "unauthenticated").await, 0.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bytes_that_wait_in_the_transport_count_and_end_the_wait_of_their_requests() {
+    let node = node().await;
+    let _admitted = unfinished_publishes(&node, 7, 100).await;
+    eventually("the share for publishes is used", || async {
+        taken(&node, "publishes").await == 7_000_000.0
+    })
+    .await;
+
+    let first = unfinished_publishes(&node, 4, 900_000).await;
+    eventually("the buffers count", || async {
+        taken(&node, "transport").await > 3.0 * MIB
+    })
+    .await;
+    let second = unfinished_publishes(&node, 4, 900_000).await;
+
+    // The calls of the first connection wait for five seconds, and all are refused in the end.
+    eventually("a call is refused while others still wait", || async {
+        let refused = refused_by_grpc(&node, "OVERLOADED").await;
+        refused > 0.0 && taken(&node, "transport").await > 2.0 * MIB
+    })
+    .await;
+    node.publish(QUEUE, vec![message("small")]).await;
+    drop((first, second));
+    eventually("the buffers are free", || async {
+        taken(&node, "transport").await == 0.0
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn announced_bytes_of_clients_without_a_login_take_no_memory() {
+    let node = node().await;
+    using(&node, USERS);
+    let (address, mut strangers) = (node.running().addresses().listeners["sqs"], Vec::new());
+    for _ in 0..9 {
+        let mut http = TcpStream::connect(address).await.unwrap();
+        let head = b"POST / HTTP/1.1\r\nhost: x\r\ncontent-length: 8388608\r\n\r\n";
+        http.write_all(head).await.unwrap();
+        let mut line = Client::of(&node).await;
+        line.say("BLOB 8388608").await;
+        strangers.push((http, line));
+    }
+    eventually("the heads have arrived", || async {
+        metric(&node, r#"requests_total{protocol="sqs"}"#).await == 9.0
+            && metric(&node, r#"requests_total{protocol="line"}"#).await == 9.0
+    })
+    .await;
+
+    for share in ["publishes", "requests", "unauthenticated"] {
+        assert_eq!(taken(&node, share).await, 0.0, "{share}");
+    }
+    // A signature is checked when the whole request has arrived, even one larger than the share.
+    let large = json!({ "QueueUrl": ORDERS, "MessageBody": "x".repeat(3 << 20) });
+    let answer = call(&node, "SendMessage", large).await;
+    assert!(answer.body.contains("AccessDenied"), "{}", answer.body);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_without_a_login_that_fill_their_share_delay_no_known_client_and_are_closed() {
+    let node = node().await;
+    using(&node, USERS);
+    let blob = vec![0; 3 << 20];
+    let mut stranger = Client::of(&node).await;
+    stranger.say("BLOB 8000000").await;
+    within(stranger.commands.write_all(&blob)).await.unwrap();
+    eventually("the share is full", || async {
+        taken(&node, "unauthenticated").await > 2.0 * MIB
+    })
+    .await;
+
+    let mut known = Client::of(&node).await;
+    assert_eq!(known.ask("TOKEN of-ann").await, "OK");
+    known.say(&format!("BLOB {}", blob.len())).await;
+    eventually("the announced size is reserved", || async {
+        taken(&node, "publishes").await == 3.0 * MIB
+    })
+    .await;
+    within(known.commands.write_all(&blob)).await.unwrap();
+    assert_eq!(known.hear().await, blob.len().to_string());
+    let large = publish_request(QUEUE, vec![message(&"x".repeat(900_000))]);
+    let first = node.publisher().await.publish(by("of-ann", large)).await;
+    acknowledged(&first.unwrap().into_inner().results[0]);
+
+    stranger.assert_closed().await;
+    eventually("the share is free", || async {
+        dropped(&node, "line", "evicted").await == 1.0
+            && taken(&node, "unauthenticated").await == 0.0
+    })
+    .await;
+}

@@ -1,0 +1,169 @@
+//! Options of `millrace serve` for the listeners of clients. They follow from the table in
+//! `millrace_crds::listeners`.
+
+use std::net::SocketAddr;
+
+use clap::builder::{PossibleValuesParser, RangedU64ValueParser, TypedValueParser as _};
+use clap::{Arg, ArgMatches, Command, value_parser};
+use millrace_crds::listeners::{GRPC, LISTENERS, ListenerKind, ListenerOption, TlsMode};
+use millrace_server::config::{CONNECTIONS_DEFAULT, ListenerConfig, ListenerSettings};
+
+/// Highest value of `--NAME-max-connections`: the file descriptors that Linux gives a process.
+const CONNECTIONS_MAX: u64 = 1 << 20;
+
+/// The listeners that the command line asks for.
+#[derive(Debug)]
+pub(super) struct ListenerOptions {
+    /// The address of this listener is `--listen`.
+    pub(super) grpc: ListenerSettings,
+    pub(super) others: Vec<ListenerConfig>,
+}
+
+impl clap::Args for ListenerOptions {
+    fn augment_args(command: Command) -> Command {
+        let others = LISTENERS.iter().flat_map(|kind| {
+            let own = addresses(kind).into_iter();
+            own.chain(limits(kind))
+        });
+        let all = limits(&GRPC).into_iter().chain(others);
+        command.args(all.map(|arg| arg.help_heading("Listeners")))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl clap::FromArgMatches for ListenerOptions {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let others = LISTENERS.iter().filter_map(|kind| {
+            Some(ListenerConfig {
+                listen: given(matches, kind, ListenerOption::Listen)?,
+                advertise: given(matches, kind, ListenerOption::Advertise),
+                settings: settings(matches, kind),
+            })
+        });
+        Ok(Self {
+            grpc: settings(matches, &GRPC),
+            others: others.collect(),
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+fn addresses(kind: &ListenerKind) -> [Arg; 3] {
+    let (clients, listen) = (kind.clients, kind.flag(ListenerOption::Listen));
+    [
+        option(kind, ListenerOption::Listen, "ADDR")
+            .value_parser(value_parser!(SocketAddr))
+            .help(format!(
+                "Address and port for clients of {clients}. Uses the same certificate as --listen"
+            )),
+        option(kind, ListenerOption::Advertise, "HOST:PORT").help(format!(
+            "Address at which clients of {clients} reach this node [default: --{listen}, or its \
+             port at the host of --peer-advertise]"
+        )),
+        option(kind, ListenerOption::Namespace, "NAMESPACE")
+            .default_value(millrace_crds::DEFAULT_NAMESPACE)
+            .help(format!(
+                "Namespace of clients of {clients}, unless their login or request names another one"
+            )),
+    ]
+}
+
+fn limits(kind: &ListenerKind) -> [Arg; 2] {
+    let clients = kind.clients;
+    let modes = PossibleValuesParser::new(TlsMode::ALL.map(TlsMode::word)).map(|word| {
+        let mode = TlsMode::ALL.into_iter().find(|mode| mode.word() == word);
+        mode.expect("the parser knows only these words")
+    });
+    [
+        option(kind, ListenerOption::Tls, "MODE")
+            .value_parser(modes)
+            .default_value(kind.tls.word())
+            .help(format!("Whether clients of {clients} have to use TLS")),
+        option(kind, ListenerOption::MaxConnections, "N")
+            .value_parser(RangedU64ValueParser::<usize>::new().range(1..=CONNECTIONS_MAX))
+            .help(format!(
+                "Most connections of clients of {clients} [default: {CONNECTIONS_DEFAULT}]"
+            )),
+    ]
+}
+
+fn option(kind: &ListenerKind, option: ListenerOption, value: &'static str) -> Arg {
+    // clap wants static names, and the options are built once in a process.
+    let flag: &'static str = kind.flag(option).leak();
+    let variable: &'static str = kind.variable(option).leak();
+    Arg::new(flag).long(flag).env(variable).value_name(value)
+}
+
+fn settings(matches: &ArgMatches, kind: &'static ListenerKind) -> ListenerSettings {
+    let usual = ListenerSettings::of(kind);
+    let connections_max = given(matches, kind, ListenerOption::MaxConnections);
+    ListenerSettings {
+        kind,
+        namespace: given(matches, kind, ListenerOption::Namespace).unwrap_or(usual.namespace),
+        tls: given(matches, kind, ListenerOption::Tls).unwrap_or(usual.tls),
+        connections_max: connections_max.unwrap_or(usual.connections_max),
+    }
+}
+
+/// The value of an option; `None` also if the listener has no such option.
+fn given<T: Clone + Send + Sync + 'static>(
+    matches: &ArgMatches,
+    kind: &ListenerKind,
+    option: ListenerOption,
+) -> Option<T> {
+    matches.try_get_one(&kind.flag(option)).ok()?.cloned()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, FromArgMatches as _};
+
+    use super::*;
+
+    fn parse(line: &str) -> Result<ListenerOptions, clap::Error> {
+        let command = ListenerOptions::augment_args(Command::new("serve").no_binary_name(true));
+        ListenerOptions::from_arg_matches(&command.try_get_matches_from(line.split(' '))?)
+    }
+
+    #[test]
+    fn each_row_of_the_table_has_its_options() {
+        for kind in LISTENERS {
+            let line = "--X-listen=[::]:1 --X-advertise=a:2 --X-namespace=shop --X-tls=required \
+                        --X-max-connections=7";
+            let options = parse(&line.replace('X', kind.name)).unwrap();
+            let expected = ListenerConfig {
+                listen: "[::]:1".parse().unwrap(),
+                advertise: Some("a:2".to_owned()),
+                settings: ListenerSettings {
+                    kind,
+                    namespace: "shop".to_owned(),
+                    tls: TlsMode::Required,
+                    connections_max: 7,
+                },
+            };
+            assert_eq!(options.others, [expected]);
+            assert_eq!(options.grpc, ListenerSettings::of(&GRPC));
+        }
+    }
+
+    #[test]
+    fn only_the_listener_for_grpc_exists_without_an_address() {
+        let options = parse("--grpc-tls=required-in-enforce --sqs-namespace=shop").unwrap();
+        assert_eq!(options.grpc.tls, TlsMode::RequiredInEnforce);
+        assert_eq!(options.others, []);
+        for wrong in [
+            "--sqs-tls=yes",
+            "--grpc-max-connections=0",
+            "--sqs-listen=9324",
+        ] {
+            assert!(parse(wrong).is_err(), "{wrong}");
+        }
+    }
+}

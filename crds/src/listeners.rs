@@ -1,0 +1,151 @@
+//! The table of the listeners for clients. From a row follow the options of `millrace serve`, the
+//! field in `spec.listeners`, the ports of pods and Services, and the NetworkPolicy.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The listener for gRPC. Every broker has it, so it has no field in a BrokerCluster.
+pub const GRPC: ListenerKind = ListenerKind {
+    name: "grpc",
+    protocol: "grpc",
+    clients: "gRPC",
+    port: 7070,
+    alpn: &["h2"],
+    scheme: "http",
+    tls: TlsMode::Optional,
+    since: "0.1.0",
+};
+
+/// The listeners that a broker has if it is asked to. A protocol can have several.
+pub const LISTENERS: &[ListenerKind] = &[ListenerKind {
+    name: "sqs",
+    protocol: "sqs",
+    clients: "Amazon SQS",
+    port: 9324,
+    alpn: &["http/1.1"],
+    scheme: "http",
+    tls: TlsMode::Optional,
+    since: "0.2.0",
+}];
+
+/// A row of the table. Its name and port are public, and never change after a release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ListenerKind {
+    /// Name of the field, the port and the network in the node directory, and the first word of the
+    /// options. Up to 11 lower-case letters and digits, since `NAME-tls` names a port, too.
+    pub name: &'static str,
+    /// Selects the front. The label `protocol` of metrics has this value.
+    pub protocol: &'static str,
+    /// Completes "clients of" in help texts.
+    pub clients: &'static str,
+    /// Port in a pod, and the usual one of the protocol.
+    pub port: u16,
+    /// Names of the protocol in a TLS handshake. A client that offers only other names is refused;
+    /// with an empty list, none is.
+    pub alpn: &'static [&'static str],
+    /// Scheme of the URLs by which clients connect without TLS.
+    pub scheme: &'static str,
+    /// The default. New protocols take [`TlsMode::RequiredInEnforce`].
+    pub tls: TlsMode,
+    /// First version of the broker with this listener.
+    pub since: &'static str,
+}
+
+/// Whether clients have to use TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum TlsMode {
+    /// Clients choose.
+    Optional,
+    /// Connections without TLS are closed.
+    Required,
+    /// `Required` while the access mode is `Enforce`, otherwise `Optional`.
+    RequiredInEnforce,
+}
+
+/// A setting of a listener, which `millrace serve` reads from an option or a variable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ListenerOption {
+    /// The address to listen on.
+    Listen,
+    /// The address at which clients reach this node.
+    Advertise,
+    /// The namespace of clients that name none.
+    Namespace,
+    /// A [`TlsMode`].
+    Tls,
+    /// Upper bound for open connections.
+    MaxConnections,
+}
+
+impl ListenerKind {
+    /// The row with a name.
+    #[must_use]
+    pub fn named(name: &str) -> Option<&'static Self> {
+        LISTENERS.iter().find(|kind| kind.name == name)
+    }
+
+    /// The option without its dashes, such as `sqs-listen`.
+    #[must_use]
+    pub fn flag(&self, option: ListenerOption) -> String {
+        let word = match option {
+            ListenerOption::Listen => "listen",
+            ListenerOption::Advertise => "advertise",
+            ListenerOption::Namespace => "namespace",
+            ListenerOption::Tls => "tls",
+            ListenerOption::MaxConnections => "max-connections",
+        };
+        format!("{}-{word}", self.name)
+    }
+
+    /// The environment variable of an option, such as `MILLRACE_SQS_LISTEN`.
+    #[must_use]
+    pub fn variable(&self, option: ListenerOption) -> String {
+        let flag = self.flag(option).to_ascii_uppercase();
+        format!("MILLRACE_{}", flag.replace('-', "_"))
+    }
+}
+
+impl TlsMode {
+    /// All modes, from the most to the least permissive.
+    pub const ALL: [Self; 3] = [Self::Optional, Self::RequiredInEnforce, Self::Required];
+
+    /// The value on the command line.
+    #[must_use]
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::Optional => "optional",
+            Self::Required => "required",
+            Self::RequiredInEnforce => "required-in-enforce",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn each_row_has_a_name_and_a_port_of_its_own() {
+        let mut names = BTreeSet::from([GRPC.name, "clients", "control", "metrics", "peers"]);
+        names.extend(["peer", "node"]);
+        let mut ports = BTreeSet::from([GRPC.port, 7071, 7072, 7073]);
+        for kind in LISTENERS {
+            let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+            assert!(kind.name.bytes().all(is_plain), "{kind:?}");
+            assert!((1..=11).contains(&kind.name.len()), "{kind:?}");
+            assert!(names.insert(kind.name), "{kind:?}");
+            assert!(ports.insert(kind.port), "{kind:?}");
+        }
+    }
+
+    #[test]
+    fn the_released_names_stay() {
+        let sqs = ListenerKind::named("sqs").unwrap();
+        assert_eq!(sqs.flag(ListenerOption::Listen), "sqs-listen");
+        let variable = sqs.variable(ListenerOption::Namespace);
+        assert_eq!(variable, "MILLRACE_SQS_NAMESPACE");
+        assert_eq!((sqs.port, sqs.tls), (9324, TlsMode::Optional));
+    }
+}
