@@ -30,8 +30,8 @@ mod tls;
 mod update;
 
 pub use auth::{AccountTokens, Auth, CertificateAuthority};
-pub use listeners::{Listeners, SqsListener};
-pub use network::{NetworkMode, NetworkRules};
+pub use listeners::{Listener, Listeners};
+pub use network::{Mesh, NetworkMode, NetworkRules, OperatorNamespace};
 pub use observability::{Backlog, Observability};
 pub use orphans::{ORPHANS_NAMED_MAX, OrphanStatus, OrphansStatus};
 pub use pod::Pod;
@@ -39,7 +39,7 @@ pub(crate) use quotas::QUOTA_PATTERN;
 pub use quotas::{NamespaceQuota, QuotaLimits, Quotas};
 pub use recovery::{Recover, RecoveryStatus};
 pub use scheduling::{Scheduling, Spread, Toleration, TolerationEffect, TolerationOperator};
-pub use service::{ClientService, ServiceType};
+pub use service::{ClientService, ServiceType, TrafficPolicy};
 pub use status::{
     BrokerClusterStatus, FounderStatus, FoundingStatus, NodeStatus, OperationStatus, TopologyStatus,
 };

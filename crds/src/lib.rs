@@ -34,9 +34,10 @@ pub use cluster::{
     NamespaceQuota, NamespaceSelector, NetworkMode, NetworkRules, NodeCertificates, NodeStatus,
     ORPHANS_NAMED_MAX, Observability, OperationStatus, OrphanStatus, OrphansStatus, Pod,
     QuotaLimits, Quotas, Reconcile, Recover, RecoveryStatus, Resources, Scheduling, SecretRef,
-    ServiceType, Shutdown, Spread, SqsListener, Storage, Tenancy, Tls, Toleration,
-    TolerationEffect, TolerationOperator, TopologyStatus, Update, UpdateStrategy, Window,
+    ServiceType, Shutdown, Spread, Storage, Tenancy, Tls, Toleration, TolerationEffect,
+    TolerationOperator, TopologyStatus, Update, UpdateStrategy, Window,
 };
+pub use cluster::{Listener, Mesh, OperatorNamespace, TrafficPolicy};
 pub use common::{ClusterRef, Dedup, DeletionPolicy, Durability, QueueRef, TopicRef};
 pub use documents::BYTES_MAX as FILE_BYTES_MAX;
 pub use encoding::{EncodingError, decode};

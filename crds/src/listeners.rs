@@ -1,6 +1,8 @@
 //! The table of the listeners for clients. From a row follow the options of `millrace serve`, the
 //! field in `spec.listeners`, the ports of pods and Services, and the NetworkPolicy.
 
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -120,6 +122,20 @@ impl TlsMode {
     }
 }
 
+/// Variable with the address of the API server, which Kubernetes sets in every container.
+pub const API_SERVER_VARIABLE: &str = "KUBERNETES_SERVICE_HOST";
+
+/// The address that a pod listens on in place of `address`. Where the API server has an IPv6
+/// address, probes and Services use IPv6, so `0.0.0.0` becomes `[::]`, which takes both families.
+#[must_use]
+pub fn in_pod(address: SocketAddr, api_server: Option<&str>) -> SocketAddr {
+    let is_ipv6 = api_server.is_some_and(|host| host.parse::<Ipv6Addr>().is_ok());
+    match is_ipv6 && address.ip() == Ipv4Addr::UNSPECIFIED {
+        true => SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port())),
+        false => address,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -137,6 +153,19 @@ mod tests {
             assert!((1..=11).contains(&kind.name.len()), "{kind:?}");
             assert!(names.insert(kind.name), "{kind:?}");
             assert!(ports.insert(kind.port), "{kind:?}");
+        }
+    }
+
+    #[test]
+    fn all_interfaces_include_those_of_ipv6_where_the_cluster_uses_it() {
+        for (address, api_server, expected) in [
+            ("0.0.0.0:1", Some("fd00::1"), "[::]:1"),
+            ("127.0.0.1:1", Some("fd00::1"), "127.0.0.1:1"),
+            ("0.0.0.0:1", Some("10.96.0.1"), "0.0.0.0:1"),
+            ("0.0.0.0:1", None, "0.0.0.0:1"),
+        ] {
+            let found = in_pod(address.parse().unwrap(), api_server);
+            assert_eq!(found.to_string(), expected);
         }
     }
 

@@ -288,12 +288,19 @@ spec:
                 properties:
                   sqs:
                     description: |-
-                      Port for clients of Amazon SQS, which then only change their endpoint. The brokers restart
-                      when it is added or removed. Default: no such port.
+                      Port for clients of Amazon SQS, usually 9324; `tls` is Optional unless it is set.
+                      The brokers restart when it is added or removed. Default: no such port.
                     properties:
-                      port:
+                      maxConnections:
                         description: |-
-                          Port of the Service that clients connect to, usually 9324. Can be changed at any time. 1 to
+                          Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
+                          4096.
+                        maximum: 1048576.0
+                        minimum: 1.0
+                        type: integer
+                      port:
+                        description: >-
+                          Port of the Service that clients connect to. Can be changed at any time. 1 to
                           65535.
                         maximum: 65535.0
                         minimum: 1.0
@@ -301,6 +308,20 @@ spec:
                         x-kubernetes-validations:
                         - message: is the port for gRPC
                           rule: self != 7070
+                      tls:
+                        description: Whether clients have to use TLS.
+                        enum:
+                        - Optional
+                        - Required
+                        - RequiredInEnforce
+                        type: string
+                      tlsPort:
+                        description: |-
+                          A second port of the Service, for clients that expect TLS at a port of its own. Both lead to
+                          the same listener. 1 to 65535. Default: none.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
                     required:
                     - port
                     type: object
@@ -440,6 +461,12 @@ spec:
                         rule: has(self.ipBlock) != (has(self.podSelector) || has(self.namespaceSelector))
                     maxItems: 32
                     type: array
+                  mesh:
+                    description: A service mesh that needs rules of its own.
+                    enum:
+                    - None
+                    - IstioAmbient
+                    type: string
                   metrics:
                     description: |-
                       The same for the port of metrics and health. The probes of Kubernetes always get through. At
@@ -578,6 +605,12 @@ spec:
                     enum:
                     - None
                     - Managed
+                    type: string
+                  operatorNamespace:
+                    description: The pods of the operator's namespace that count as clients.
+                    enum:
+                    - AllPods
+                    - OperatorPods
                     type: string
                 type: object
               observability:
@@ -1954,6 +1987,19 @@ spec:
                       32.
                     maxProperties: 32
                     type: object
+                  appProtocol:
+                    description: |-
+                      The `appProtocol` of the port `grpc` in both Services. Istio takes that port for HTTP/2
+                      without TLS by its name, and passes TLS with `tcp`. At most 63 characters. Default: none.
+                    maxLength: 63
+                    minLength: 1
+                    type: string
+                  externalTrafficPolicy:
+                    description: How connections from outside of the Kubernetes cluster reach a broker.
+                    enum:
+                    - Cluster
+                    - Local
+                    type: string
                   loadBalancerSourceRanges:
                     description: |-
                       Address ranges that may connect to the load balancer, such as `10.0.0.0/8`. Default: all. At

@@ -53,7 +53,7 @@ pub(crate) async fn reconcile(
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
     let is_meant = |secret: &Secret| cluster_of(secret).as_ref() == Some(&key);
     let secrets = ctx.stores.access_keys.state_filter(is_meant);
-    let has_port = cluster.spec.listeners.sqs.is_some();
+    let has_port = !cluster.spec.listeners.0.is_empty();
     if secrets.is_empty() && !has_port {
         return Ok(Action::await_change());
     }

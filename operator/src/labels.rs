@@ -47,7 +47,12 @@ pub const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Label that Kubernetes sets on nodes and, since 1.35, on their pods: the zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
 
-const COMPONENT: &str = "app.kubernetes.io/component";
+/// Label with the role of a pod.
+pub const COMPONENT: &str = "app.kubernetes.io/component";
+/// Value of [`COMPONENT`] that the chart gives the operator's pods.
+pub const OPERATOR_COMPONENT: &str = "operator";
+/// The same for the pod of `helm test`.
+pub const SELF_TEST_COMPONENT: &str = "self-test";
 const BROKER: &str = "broker";
 
 /// Labels that select the broker pods of a cluster. They cannot be changed in a StatefulSet, and

@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use kube::Resource;
 use kube::runtime::reflector::ObjectRef;
+use millrace_crds::listeners::GRPC;
 
 /// Field manager of every object the operator applies.
 pub const FIELD_MANAGER: &str = "millrace-operator";
@@ -23,7 +24,7 @@ pub const LEADER_LEASE: &str = "millrace-operator";
 pub const CLUSTER_NAME_BYTES_MAX: usize = 63 - 11;
 
 /// Port for clients.
-pub const CLIENT_PORT: u16 = 7070;
+pub const CLIENT_PORT: u16 = GRPC.port;
 /// Port for administration; every call needs the control token.
 pub const CONTROL_PORT: u16 = 7071;
 /// Port for connections between brokers, which also accepts the founding record; every call needs
@@ -31,19 +32,15 @@ pub const CONTROL_PORT: u16 = 7071;
 pub const PEER_PORT: u16 = 7073;
 /// Port of metrics and health.
 pub const METRICS_PORT: u16 = 7072;
-/// Port of a broker pod for clients of Amazon SQS. The Service can have another one.
-pub const SQS_PORT: u16 = 9324;
 
 /// Name of the client port in Services and pods.
-pub const CLIENT_PORT_NAME: &str = "grpc";
+pub const CLIENT_PORT_NAME: &str = GRPC.name;
 /// Name of the control port.
 pub const CONTROL_PORT_NAME: &str = "control";
 /// Name of the peer port.
 pub const PEER_PORT_NAME: &str = "peer";
 /// Name of the metrics and health port.
 pub const METRICS_PORT_NAME: &str = "metrics";
-/// Name of the port for clients of Amazon SQS.
-pub const SQS_PORT_NAME: &str = "sqs";
 
 /// Name of the broker's claim template. A claim's name consists of it and the pod's name.
 pub const DATA_VOLUME: &str = "data";

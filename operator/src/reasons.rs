@@ -193,8 +193,17 @@ reasons! {
         "Set `spec.auth.mode`, as [access](access.md#from-open-to-enforce) describes. `Open` there \
          takes the warning away.";
     LISTENER_MISSING = "ListenerMissing", [WARNING],
-        "Brokers of an earlier version do not have a port that `spec.listeners` asks for.",
+        "Brokers of an earlier version lack a port or a setting that `spec.listeners` asks for.",
         "Upgrade `spec.image`.";
+    NETWORK_POLICY_IGNORED = "NetworkPolicyIgnored", [WARNING],
+        "`spec.networkPolicy` has `clients` or `metrics`, but the cluster has no NetworkPolicy.",
+        "Set `spec.networkPolicy.mode` to `Managed`, or remove the lists.";
+    NAMESPACE_ADMITTED = "NamespaceAdmitted", [WARNING],
+        "The operator runs in the cluster's namespace, so all its pods count as clients.",
+        "Set `spec.networkPolicy.operatorNamespace`. `AllPods` only takes the warning away.";
+    CLIENT_ADDRESSES_HIDDEN = "ClientAddressesHidden", [WARNING],
+        "The NetworkPolicy admits address ranges, but the Service may hide those of clients.",
+        "Set `spec.service.externalTrafficPolicy`. `Cluster` only takes the warning away.";
     KEYS_STALE = "KeysStale", [WARNING],
         "The operator cannot read the keys of the API server for tokens of ServiceAccounts. \
          Brokers go on with the last ones; tokens that a newer key has signed are refused.",

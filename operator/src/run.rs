@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use kube::Client;
+use millrace_crds::listeners::{API_SERVER_VARIABLE, in_pod};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -36,7 +37,8 @@ pub async fn run(options: RunOptions, log: &str) -> anyhow::Result<()> {
         .context("cannot create a Kubernetes client")?;
     let metrics = Arc::new(Metrics::new());
     let (phase, phase_seen) = watch::channel(Phase::WaitingForDefinitions);
-    let listener = TcpListener::bind(options.http_listen)
+    let api_server = std::env::var(API_SERVER_VARIABLE).ok();
+    let listener = TcpListener::bind(in_pod(options.http_listen, api_server.as_deref()))
         .await
         .with_context(|| format!("cannot listen on {}", options.http_listen))?;
     let stop = CancellationToken::new();

@@ -1,29 +1,85 @@
-//! Ports of a cluster for protocols other than gRPC.
+//! Ports of a cluster for protocols other than gRPC: a field for each row of [`LISTENERS`].
 #![expect(
     unreachable_pub,
     reason = "the derive repeats the types inside functions"
 )]
 
+use std::borrow::Cow;
+
 use kube::KubeSchema;
-use serde::{Deserialize, Serialize};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Map, Value};
 
-/// Ports for clients of other protocols.
-#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Listeners {
-    /// Port for clients of Amazon SQS, which then only change their endpoint. The brokers restart
-    /// when it is added or removed. Default: no such port.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sqs: Option<SqsListener>,
-}
+use crate::listeners::{LISTENERS, ListenerKind, TlsMode};
 
-/// The port for clients of Amazon SQS.
+/// The listeners that a cluster asks for, in the order of the table.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Listeners(pub Vec<(&'static ListenerKind, Listener)>);
+
+/// A port for clients.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct SqsListener {
-    /// Port of the Service that clients connect to, usually 9324. Can be changed at any time. 1 to
-    /// 65535.
+pub struct Listener {
+    /// Port of the Service that clients connect to. Can be changed at any time. 1 to 65535.
     #[schemars(range(min = 1, max = 65535))]
     #[x_kube(validation = Rule::new("self != 7070").message("is the port for gRPC"))]
     pub port: u16,
+    /// A second port of the Service, for clients that expect TLS at a port of its own. Both lead to
+    /// the same listener. 1 to 65535. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65535))]
+    pub tls_port: Option<u16>,
+    /// `Required` closes connections without TLS, and `RequiredInEnforce` does so while `auth.mode`
+    /// is `Enforce`. The brokers restart when it changes. Default: that of the listener.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<TlsMode>,
+    /// Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
+    /// 4096.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 1_048_576))]
+    pub max_connections: Option<u32>,
+}
+
+impl Serialize for Listeners {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().map(|(kind, listener)| (kind.name, listener)))
+    }
+}
+
+/// Ignores the listeners of a newer version, like any unknown field.
+impl<'de> Deserialize<'de> for Listeners {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let fields = Map::deserialize(deserializer)?;
+        let mut listeners = Vec::new();
+        for kind in LISTENERS {
+            if let Some(field) = fields.get(kind.name).filter(|field| !field.is_null()) {
+                let listener = Listener::deserialize(field).map_err(D::Error::custom)?;
+                listeners.push((kind, listener));
+            }
+        }
+        Ok(Self(listeners))
+    }
+}
+
+impl JsonSchema for Listeners {
+    fn schema_name() -> Cow<'static, str> {
+        "Listeners".into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let mut fields = Map::new();
+        for kind in LISTENERS {
+            let (clients, port, tls) = (kind.clients, kind.port, kind.tls);
+            let text = format!(
+                "Port for clients of {clients}, usually {port}; `tls` is {tls:?} unless it is \
+                 set.\nThe brokers restart when it is added or removed. Default: no such port."
+            );
+            let mut field = Listener::json_schema(generator);
+            field.insert("description".to_owned(), text.into());
+            fields.insert(kind.name.to_owned(), Value::from(field));
+        }
+        json_schema!({ "type": "object", "properties": fields })
+    }
 }

@@ -32,6 +32,32 @@ pub struct NetworkRules {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "shapes::network_peers")]
     pub metrics: Vec<NetworkPolicyPeer>,
+    /// Which pods of the operator's namespace reach the port for gRPC without being in `clients`.
+    /// Only the operator's own reach the control port. Default: AllPods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operator_namespace: Option<OperatorNamespace>,
+    /// The service mesh that the brokers are in, if the policy has to let its traffic through.
+    /// Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mesh: Option<Mesh>,
+}
+
+/// The pods of the operator's namespace that count as clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum OperatorNamespace {
+    /// Every pod.
+    AllPods,
+    /// The operator and the pod of `helm test`.
+    OperatorPods,
+}
+
+/// A service mesh that needs rules of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Mesh {
+    /// No mesh, or one with sidecars.
+    None,
+    /// Istio's ambient mode, which tunnels all connections through port 15008.
+    IstioAmbient,
 }
 
 /// Whether the operator keeps a NetworkPolicy for a cluster.

@@ -47,6 +47,24 @@ pub struct ClientService {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(max = 43)))]
     pub load_balancer_source_ranges: Vec<String>,
+    /// As in Kubernetes' Service; has no effect with type ClusterIP. `Local` keeps the addresses of
+    /// clients, which an `ipBlock` in `networkPolicy.clients` needs. Default: Cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external_traffic_policy: Option<TrafficPolicy>,
+    /// The `appProtocol` of the port `grpc` in both Services. Istio takes that port for HTTP/2
+    /// without TLS by its name, and passes TLS with `tcp`. At most 63 characters. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub app_protocol: Option<String>,
+}
+
+/// How connections from outside of the Kubernetes cluster reach a broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum TrafficPolicy {
+    /// Through any node, whose address they then have.
+    Cluster,
+    /// Only through nodes with a broker.
+    Local,
 }
 
 /// From where a Service can be reached.

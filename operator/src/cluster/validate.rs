@@ -113,7 +113,8 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
         node_selector: spec.scheduling.node_selector.clone(),
         tolerations: spec.scheduling.tolerations.iter().map(toleration).collect(),
         spread: spec.scheduling.spread,
-        listeners: spec.listeners.clone(),
+        listeners: super::listeners::checked(&spec.listeners)
+            .map_err(|problem| field("spec.listeners", problem))?,
         tls_secret: tls.and_then(|tls| tls.secret_name.clone()),
         node_certificates: tls.and_then(|tls| tls.nodes).unwrap_or_default(),
         network: spec.network_policy.clone(),

@@ -1,6 +1,8 @@
 //! Ports for clients of protocols other than gRPC.
 
 use k8s_openapi::jiff::Timestamp;
+use millrace_crds::Listener;
+use millrace_crds::listeners::{ListenerKind, TlsMode};
 use millrace_operator::cluster::build::{objects, template_hash};
 use millrace_operator::cluster::desired::Desired;
 use millrace_operator::cluster::object::Kind;
@@ -62,25 +64,90 @@ fn the_service_has_the_port_that_is_declared() {
     }
 }
 
+/// The reason of the condition `Warning` while the broker has this version.
+pub(crate) fn warning_of(desired: &Desired, version: &str) -> Option<String> {
+    let mut observed = converged(desired);
+    let nodes = &mut observed.view.as_mut().unwrap().nodes;
+    nodes.get_mut(&node(0)).unwrap().version = version.to_owned();
+    let inputs = Inputs {
+        previous: &observed.status.clone().unwrap(),
+        generation: 1,
+        desired: Some(desired),
+        observed: Some(&observed),
+        outcome: &Outcome::done(&Plan::default()),
+        report: None,
+    };
+    let status = status(inputs, Timestamp::UNIX_EPOCH);
+    let found = condition::find(&status.conditions, reasons::condition::WARNING);
+    found.map(|found| found.reason.clone())
+}
+
+#[test]
+fn a_row_of_the_table_is_all_that_pods_services_and_policy_need() {
+    const LINE: ListenerKind = ListenerKind {
+        name: "line",
+        protocol: "line",
+        clients: "the line protocol",
+        port: 7979,
+        alpn: &[],
+        scheme: "line",
+        tls: TlsMode::RequiredInEnforce,
+        since: "0.3.0",
+    };
+    let spec = json!({ "networkPolicy": { "mode": "Managed" } });
+    let mut desired = validated(&with_spec(spec), claimless());
+    let listener = Listener {
+        port: 79,
+        tls_port: Some(80),
+        tls: Some(TlsMode::Required),
+        max_connections: Some(9),
+    };
+    desired.listeners.0.push((&LINE, listener));
+
+    let named = |name: &str, port| (name.to_owned(), port);
+    assert_eq!(
+        ports(&desired, "orders")[1..],
+        [named("line", 79), named("line-tls", 80)]
+    );
+    assert!(ports(&desired, "orders-nodes").contains(&named("line", 7979)));
+    let text = |kind| {
+        let objects = objects(&desired).into_iter().filter(|it| it.kind == kind);
+        objects.map(|it| it.body.to_string()).collect::<String>()
+    };
+    assert_eq!(
+        text(Kind::Service)
+            .matches(r#""targetPort":"line""#)
+            .count(),
+        3
+    );
+    assert!(text(Kind::NetworkPolicy).contains(r#""port":7979"#));
+    for part in [
+        json!({ "containerPort": 7979, "name": "line" }),
+        json!({ "name": "MILLRACE_LINE_LISTEN", "value": "0.0.0.0:7979" }),
+        json!({ "name": "MILLRACE_LINE_TLS", "value": "required" }),
+        json!({ "name": "MILLRACE_LINE_MAX_CONNECTIONS", "value": "9" }),
+    ] {
+        let (part, set) = (part.to_string(), text(Kind::StatefulSet));
+        assert!(
+            set.contains(part.trim_end_matches('}')),
+            "no {part} in {set}"
+        );
+    }
+}
+
+#[test]
+fn two_ports_of_the_service_cannot_have_one_number() {
+    for taken in [7070, 9324] {
+        let spec = json!({ "listeners": { "sqs": { "port": 9324, "tlsPort": taken } } });
+        let refused = crate::support::try_validated(&with_spec(spec), claimless()).unwrap_err();
+        let text = format!("spec.listeners: sqs has the port {taken}, which is taken");
+        assert_eq!(refused.to_string(), text);
+    }
+}
+
 #[test]
 fn brokers_without_the_port_are_told_in_a_warning() {
-    let warning = |listeners, version: &str| {
-        let desired = listening(listeners);
-        let mut observed = converged(&desired);
-        let nodes = &mut observed.view.as_mut().unwrap().nodes;
-        nodes.get_mut(&node(0)).unwrap().version = version.to_owned();
-        let inputs = Inputs {
-            previous: &observed.status.clone().unwrap(),
-            generation: 1,
-            desired: Some(&desired),
-            observed: Some(&observed),
-            outcome: &Outcome::done(&Plan::default()),
-            report: None,
-        };
-        let status = status(inputs, Timestamp::UNIX_EPOCH);
-        let found = condition::find(&status.conditions, reasons::condition::WARNING);
-        found.map(|found| found.reason.clone())
-    };
+    let warning = |listeners, version| warning_of(&listening(listeners), version);
 
     let missing = Some(reasons::LISTENER_MISSING.to_owned());
     assert_eq!(
@@ -89,4 +156,7 @@ fn brokers_without_the_port_are_told_in_a_warning() {
     );
     assert_eq!(warning(json!({ "sqs": { "port": 9324 } }), "0.2.0"), None);
     assert_eq!(warning(json!({}), "0.1.0"), None);
+    let required = json!({ "sqs": { "port": 9324, "tls": "Required" } });
+    assert_eq!(warning(required.clone(), "0.2.0"), missing);
+    assert_eq!(warning(required, "0.10.0"), None);
 }

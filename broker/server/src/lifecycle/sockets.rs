@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use millrace_access::Access;
 use millrace_cluster::Stop;
-use millrace_crds::listeners::GRPC;
+use millrace_crds::listeners::{API_SERVER_VARIABLE, GRPC, in_pod};
 use millrace_front::{Acceptor, Encryption, listen};
 use millrace_peers::NodeTls;
 use tokio::net::TcpListener;
@@ -104,6 +104,7 @@ fn bind(
     address: SocketAddr,
     purpose: &'static str,
 ) -> Result<(TcpListener, SocketAddr), StartError> {
+    let address = in_pod(address, std::env::var(API_SERVER_VARIABLE).ok().as_deref());
     let fail = |source| StartError::Listen {
         address,
         purpose,

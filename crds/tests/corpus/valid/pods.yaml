@@ -75,3 +75,12 @@ metadata:
   name: a
 spec:
   service: { loadBalancerSourceRanges: [] }
+---
+apiVersion: millrace.dev/v1alpha1
+kind: BrokerCluster
+metadata: { name: in-a-mesh }
+spec:
+  listeners:
+    sqs: { port: 80, tlsPort: 443, tls: RequiredInEnforce, maxConnections: 10000 }
+  service: { type: NodePort, externalTrafficPolicy: Local, appProtocol: tcp }
+  networkPolicy: { mode: Managed, operatorNamespace: OperatorPods, mesh: IstioAmbient }

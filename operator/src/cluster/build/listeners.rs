@@ -1,50 +1,66 @@
-//! The ports for protocols other than gRPC. Without them, pods and Services are what they were
-//! before there were such ports, so that an upgrade of the operator restarts no broker.
+//! The ports for protocols other than gRPC, from their rows in the table of listeners. A cluster
+//! gets only what it asks for, so that a new row restarts no broker.
 
 use k8s_openapi::api::core::v1::{ContainerPort, EnvVar, ServicePort};
+use millrace_crds::listeners::ListenerOption;
 
 use super::{pod, services};
 use crate::cluster::desired::Desired;
-use crate::names;
 
-/// Environment variable with the address on which a broker listens for clients of Amazon SQS.
-/// Variables rather than arguments, because a broker image older than this operator ignores unknown
-/// variables.
-const SQS_LISTEN_VARIABLE: &str = "MILLRACE_SQS_LISTEN";
-/// Environment variable with the namespace of SQS clients that name no other one.
-const SQS_NAMESPACE_VARIABLE: &str = "MILLRACE_SQS_NAMESPACE";
-
-/// Environment variables of a broker for its ports.
+/// Environment variables of a broker for its ports. Variables rather than arguments, because a
+/// broker image older than this operator ignores unknown variables.
 pub(super) fn variables(desired: &Desired) -> Vec<EnvVar> {
-    if desired.listeners.sqs.is_none() {
-        return Vec::new();
+    let mut variables = Vec::new();
+    for (kind, listener) in &desired.listeners.0 {
+        let connections = listener.max_connections.map(|most| most.to_string());
+        for (option, value) in [
+            (
+                ListenerOption::Listen,
+                Some(format!("0.0.0.0:{}", kind.port)),
+            ),
+            (
+                ListenerOption::Namespace,
+                Some(desired.key.namespace.clone()),
+            ),
+            (
+                ListenerOption::Tls,
+                listener.tls.map(|it| it.word().to_owned()),
+            ),
+            (ListenerOption::MaxConnections, connections),
+        ] {
+            variables.extend(value.map(|value| pod::variable(&kind.variable(option), value)));
+        }
     }
-    let address = format!("0.0.0.0:{}", names::SQS_PORT);
-    vec![
-        pod::variable(SQS_LISTEN_VARIABLE, address),
-        pod::variable(SQS_NAMESPACE_VARIABLE, desired.key.namespace.clone()),
-    ]
+    variables
 }
 
 /// Ports of a broker container. They do not depend on those of the Service, so that a change of the
 /// latter restarts no broker.
 pub(super) fn of_pod(desired: &Desired) -> Vec<ContainerPort> {
-    let sqs = desired.listeners.sqs.iter();
-    sqs.map(|_| pod::port(names::SQS_PORT_NAME, names::SQS_PORT))
+    let listeners = desired.listeners.0.iter();
+    listeners
+        .map(|(kind, _)| pod::port(kind.name, kind.port))
         .collect()
 }
 
 /// Ports of the Service that clients connect to.
 pub(super) fn of_service(desired: &Desired) -> Vec<ServicePort> {
-    let sqs = desired.listeners.sqs.iter();
-    sqs.map(|sqs| services::port(names::SQS_PORT_NAME, sqs.port))
-        .collect()
+    let mut ports = Vec::new();
+    for (kind, listener) in &desired.listeners.0 {
+        ports.push(services::port(kind.name, listener.port));
+        ports.extend(listener.tls_port.map(|number| ServicePort {
+            name: Some(format!("{}-tls", kind.name)),
+            ..services::port(kind.name, number)
+        }));
+    }
+    ports
 }
 
 /// Ports of the headless Service for protocols other than gRPC. They have the same numbers as in
 /// the pods.
 pub(super) fn of_nodes(desired: &Desired) -> Vec<ServicePort> {
-    let sqs = desired.listeners.sqs.iter();
-    sqs.map(|_| services::port(names::SQS_PORT_NAME, names::SQS_PORT))
+    let listeners = desired.listeners.0.iter();
+    listeners
+        .map(|(kind, _)| services::port(kind.name, kind.port))
         .collect()
 }

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use millrace_crds::ServiceType;
+use millrace_crds::{ServiceType, TrafficPolicy};
 
 use super::{listeners, meta};
 use crate::cluster::desired::Desired;
@@ -19,8 +19,14 @@ pub(super) fn client(desired: &Desired) -> Service {
         ServiceType::NodePort => Some("NodePort".to_owned()),
         ServiceType::LoadBalancer => Some("LoadBalancer".to_owned()),
     };
+    // The API server refuses the field for type ClusterIP.
+    let traffic = service.external_traffic_policy.filter(|_| type_.is_some());
+    let external_traffic_policy = traffic.map(|policy| match policy {
+        TrafficPolicy::Cluster => "Cluster".to_owned(),
+        TrafficPolicy::Local => "Local".to_owned(),
+    });
     let ranges = &service.load_balancer_source_ranges;
-    let mut ports = vec![port(names::CLIENT_PORT_NAME, names::CLIENT_PORT)];
+    let mut ports = vec![grpc_port(desired)];
     ports.extend(listeners::of_service(desired));
     Service {
         metadata: ObjectMeta {
@@ -29,6 +35,7 @@ pub(super) fn client(desired: &Desired) -> Service {
         },
         spec: Some(ServiceSpec {
             type_,
+            external_traffic_policy,
             load_balancer_source_ranges: (!ranges.is_empty()).then(|| ranges.clone()),
             selector: Some(labels::selector(&desired.key)),
             ports: Some(ports),
@@ -42,7 +49,7 @@ pub(super) fn client(desired: &Desired) -> Service {
 /// because the operator and other brokers must reach a broker before it serves.
 pub(super) fn nodes(desired: &Desired) -> Service {
     let mut ports = vec![
-        port(names::CLIENT_PORT_NAME, names::CLIENT_PORT),
+        grpc_port(desired),
         port(names::CONTROL_PORT_NAME, names::CONTROL_PORT),
         port(names::PEER_PORT_NAME, names::PEER_PORT),
         port(names::METRICS_PORT_NAME, names::METRICS_PORT),
@@ -58,6 +65,13 @@ pub(super) fn nodes(desired: &Desired) -> Service {
             ..ServiceSpec::default()
         }),
         ..Service::default()
+    }
+}
+
+fn grpc_port(desired: &Desired) -> ServicePort {
+    ServicePort {
+        app_protocol: desired.service.app_protocol.clone(),
+        ..port(names::CLIENT_PORT_NAME, names::CLIENT_PORT)
     }
 }
 

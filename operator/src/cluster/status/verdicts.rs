@@ -286,7 +286,7 @@ fn warnings(inputs: Inputs<'_>) -> Vec<(&'static str, String)> {
     warnings.extend(certificates::warnings(inputs, desired));
     warnings.extend(desired.admission.warnings());
     let observed = inputs.observed;
-    warnings.extend(observed.and_then(|observed| listeners::warning(desired, observed)));
+    warnings.extend(listeners::warnings(desired, observed));
     let asked = desired.replicas;
     if asked > 0 && asked.is_multiple_of(2) {
         let message = format!(

@@ -113,7 +113,7 @@ fn policy(world: &mut World) -> Result<Verdict> {
         world.get(SHOP, &object).map(Some)
     })?;
     let rules = made["spec"]["ingress"].as_array().map(Vec::len);
-    ensure!(rules == Some(4), "{made}");
+    ensure!(rules == Some(5), "{made}");
     set("None")?;
     wait::until_true("the NetworkPolicy is deleted", LIMIT, || {
         let names = ["get", "networkpolicies", "-n", SHOP, "-o", "name"];
