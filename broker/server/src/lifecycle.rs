@@ -135,8 +135,7 @@ impl Server {
         let pages = Tasks::new(Stop::default());
         serve_pages(&pages, (&state, &metrics, &mesh), listeners.metrics);
 
-        let peers = Tasks::new(Stop::default());
-        let sockets = listeners.sockets;
+        let (peers, sockets) = (Tasks::new(Stop::default()), listeners.sockets);
         let calls = PeerCalls::new(Arc::clone(&guard));
         let outside = Outside {
             guard: &guard,
