@@ -243,11 +243,17 @@ impl Queue {
                 awaited: self.awaits_room(),
             };
         }
-        self.room_beside(&match self.semantics {
-            Semantics::Legacy => self.legacy_fixed_load(),
+        let load = match self.semantics {
+            Semantics::Legacy => return self.room_beside(&self.legacy_fixed_load()),
             Semantics::Current if self.check_leaving().is_err() => self.load(),
             Semantics::Current => self.fixed_load(way),
-        })
+        };
+        let room = self.room_beside(&load);
+        // With nothing in its way, a single message of any size is taken, so a proposer has to try.
+        Room {
+            awaited: room.awaited && load.messages > 0,
+            ..room
+        }
     }
 
     /// How much the queue accepts in addition to a load.

@@ -26,7 +26,7 @@ pub(super) const fn rank(priority: u8) -> Rank {
 /// The place at which a message with a due time of its own has joined its key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Place {
-    /// The end of the queue at that time: the message comes after all lower offsets of its key.
+    /// The end of the due messages then: the message comes after all lower offsets of its key.
     pub(super) before: Offset,
     /// Orders the messages of a key that joined at the same end.
     pub(super) turn: u64,
@@ -52,6 +52,8 @@ pub(super) struct Aside {
     /// Messages in `delayed` that have their place in their key and wait only for the delay of an
     /// ordered queue, with the time at which they entered.
     pub(super) in_line: Calendar,
+    /// The own due times of messages in line. They count if the queue's delay is shortened.
+    pub(super) own_due: Calendar,
     /// Expiry times of the messages that are overdue, which are not in `expiries`.
     pub(super) overdue: Calendar,
     /// Due times of the messages that were delayed and have become due.
@@ -66,6 +68,7 @@ numbered! { struct Aside {
     5: blocked since PATTERNS_LEVEL,
     20: joined since RULES_LEVEL,
     21: in_line since RULES_LEVEL,
+    22: own_due since RULES_LEVEL,
     40: overdue since RULES_LEVEL,
     41: ripened since RULES_LEVEL,
 } }
@@ -123,6 +126,7 @@ impl Aside {
         self.expiries.restore(end)?;
         self.blocked.restore(end)?;
         self.in_line.restore(end)?;
+        self.own_due.restore(end)?;
         self.overdue.restore(end)?;
         self.ripened.restore(end)?;
         let last = self.waiting.firsts().map(|(rank, _)| rank).max();

@@ -142,7 +142,10 @@ impl Queue {
     /// Removes a message that was never delivered, or one that is parked.
     fn cancel(&mut self, offset: Offset) -> Result<(), Refusal> {
         let exception = self.ledger.exception(offset);
-        let is_touched = exception.is_some_and(|exception| !exception.is_parked);
+        // An overdue message has an entry even if it was never delivered.
+        let is_overdue = self.ledger.is_held(offset);
+        let is_touched =
+            exception.is_some_and(|it| !(it.is_parked || is_overdue && it.acquired == 0));
         if is_touched || self.ledger.pull(offset).is_none() {
             return Err(refusal::delivered(&self.address, offset));
         }

@@ -1,6 +1,6 @@
 //! Expiry and due times while the clock is not proven, or after it was corrected.
 
-use millrace_engine::command::{BatchHeader, Command, Entry, Settle, Settlement};
+use millrace_engine::command::{BatchHeader, Change, Command, Entry, Settle, Settlement};
 use millrace_engine::marks::{Mark, Marks, OrderKey};
 use millrace_engine::outcome::{Delivery, Outcome};
 use millrace_engine::spec::{Ordering, QueueRules, QueueSpec};
@@ -204,6 +204,17 @@ fn an_overdue_message_waits_for_its_due_time_after_the_clock_goes_back() {
     assert_eq!((machine.take(), machine.counts()), (vec![], (0, 1)));
     machine.pass(HOUR);
     assert_eq!(machine.take(), [0]);
+}
+
+#[test]
+fn an_overdue_message_can_be_cancelled() {
+    let mut machine = Machine::new(Ordering::None);
+    machine.publish(expiring(HOUR));
+    machine.start_a_day_ahead();
+    let offset = Default::default();
+    let (queue, change) = (QUEUE, Some(Change::Cancel { offset }));
+    machine.apply(Command::Manage { queue, change });
+    assert_eq!(machine.counts(), (0, 0));
 }
 
 #[test]

@@ -397,3 +397,43 @@ fn with_one_message_in_flight_none_overtakes_a_backoff() {
         assert_eq!(drain(&mut bench), then);
     }
 }
+
+#[test]
+fn a_shorter_delay_delivers_no_message_before_its_own_due_time() {
+    let mut bench = bench(Current, |spec| {
+        spec.rules.delay_ms = 100;
+        ordered(spec);
+    });
+    publish(&mut bench, keyed("k", 50));
+    publish(&mut bench, keyed("k", 0));
+    reconfigure(&mut bench, |spec| spec.rules.delay_ms = 0);
+    bench.pass(49);
+    assert_eq!(drain(&mut bench), [1]);
+    bench.pass(1);
+    assert_eq!(drain(&mut bench), [0]);
+}
+
+#[test]
+fn a_message_that_is_due_does_not_wait_for_the_delay_of_later_ones() {
+    let mut bench = bench(Current, |spec| {
+        spec.rules.delay_ms = 100;
+        ordered(spec);
+    });
+    publish(&mut bench, keyed("k", 150));
+    bench.pass(140);
+    publish(&mut bench, keyed("other", 0));
+    bench.pass(10);
+    assert_eq!(drain(&mut bench), [0]);
+}
+
+#[test]
+fn a_large_copy_does_not_wait_because_a_redrive_does() {
+    let mut bench = bench(Current, |spec| {
+        (spec.bytes_max, spec.rules.overflow) = (Some(150), Overflow::DropOldest);
+    });
+    bench.publish(1);
+    let redrive = arrive(&mut bench, returning_source(DEAD), 0, batch(1));
+    assert_eq!(refused(&redrive), ErrorCode::QueueFull);
+    assert!(bench.queue().room(Way::Redrive).awaited);
+    assert!(!bench.queue().room(Way::Copy).awaited);
+}

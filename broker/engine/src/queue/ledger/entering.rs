@@ -48,8 +48,8 @@ impl Ledger {
                 Semantics::Legacy => rules.legacy_mark(asked, now),
                 Semantics::Current => {
                     let stored = batch.details.first_stored(at).unwrap_or(now);
-                    let mark = rules.mark(on_way(asked, entering.way), stored, now);
-                    self.keep_in_line(offset, mark, entering)
+                    let own = on_way(asked, entering.way);
+                    self.keep_in_line(offset, rules.mark(own, stored, now), own.due, entering)
                 }
             };
             self.place(offset, &mark);
@@ -77,7 +77,13 @@ impl Ledger {
     /// Notes a message of an ordered queue that waits for the queue's delay, or behind others that
     /// do. Such messages become ready in the order of their offsets, whatever happens to the delay
     /// or the clock.
-    fn keep_in_line(&mut self, offset: Offset, mark: Mark, entering: &Entering<'_>) -> Mark {
+    fn keep_in_line(
+        &mut self,
+        offset: Offset,
+        mark: Mark,
+        own_due: Option<Wall>,
+        entering: &Entering<'_>,
+    ) -> Mark {
         let (rules, now) = (&entering.spec.rules, entering.now);
         if rules.ordering != Ordering::Key {
             return mark;
@@ -91,6 +97,9 @@ impl Ledger {
         let entered = Wall::from_millis(due.as_millis().saturating_sub(rules.delay_ms));
         let aside = self.aside.get_or_insert_default();
         aside.in_line.add(offset, entered, 0);
+        if let Some(own_due) = own_due.filter(|own_due| *own_due > now) {
+            aside.own_due.add(offset, own_due, 0);
+        }
         let due = Some(due);
         Mark { due, ..mark }
     }

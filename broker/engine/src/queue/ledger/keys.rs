@@ -6,7 +6,7 @@
 //! other keys.
 //!
 //! A message with a due time of its own holds up nothing until it is due. Then it *joins* its key,
-//! behind all messages that the queue has at that time.
+//! behind all messages that are due at that time.
 
 use alloc::vec::Vec;
 
@@ -78,9 +78,14 @@ impl Ledger {
         was_blocked
     }
 
-    /// Puts a message that has become due behind all present messages with its key.
+    /// Puts a message that has become due behind those with its key. Later ones that are still in
+    /// line do not count: they have no index by key, so it would wait for those of all keys.
     pub(super) fn join(&mut self, key: OrderKey, offset: Offset) {
-        let (before, turn) = (self.end, u64::MAX);
+        let in_line = self.aside.as_ref().and_then(|it| it.in_line.first());
+        let (before, turn) = (
+            in_line.map_or(self.end, |first| first.max(offset)),
+            u64::MAX,
+        );
         let last = self.index.joined.last_upto(&(key, Place { before, turn }));
         let last = last.filter(|((of, place), _)| (*of, place.before) == (key, before));
         let turn = last.map_or(0, |((_, place), _)| place.turn.saturating_add(1));

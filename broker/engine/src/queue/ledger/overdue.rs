@@ -20,6 +20,13 @@ impl Ledger {
         expiry.or_else(|| aside.overdue.get(offset)).map(|it| it.at)
     }
 
+    /// True if a message is overdue, and neither parked nor with a consumer.
+    pub(crate) fn is_held(&self, offset: Offset) -> bool {
+        self.exceptions
+            .get(&offset)
+            .is_some_and(|it| it.state == HELD)
+    }
+
     /// Makes a message overdue. A consumer that is at work on it may go on.
     pub(crate) fn hold(&mut self, offset: Offset) {
         if let Some(aside) = &mut self.aside

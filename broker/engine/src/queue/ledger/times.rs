@@ -15,6 +15,7 @@ impl Ledger {
         let aside = self.aside.as_mut()?;
         if let Some(delayed) = aside.delayed.take(offset) {
             aside.in_line.take(offset);
+            aside.own_due.take(offset);
             return Some(delayed.priority);
         }
         if let Some(priority) = aside.take_waiting(offset) {
@@ -83,6 +84,10 @@ impl Ledger {
         let offset = in_line.unwrap_or(due);
         aside.in_line.take(offset);
         let delayed = aside.delayed.take(offset);
+        if let Some(own_due) = aside.own_due.take(offset).filter(|it| it.at > now) {
+            // The delay was shortened, so the message joins its key when it is due.
+            return aside.delayed.add(offset, own_due.at, 0);
+        }
         let (at, priority) = delayed.map_or((now, 0), |it| (it.at.min(now), it.priority));
         aside.ripened.add(offset, at, 0);
         match self.spans.key(offset) {
