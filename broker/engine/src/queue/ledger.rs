@@ -265,7 +265,7 @@ impl Ledger {
         let held = old.is_some_and(|old| old.holds_key());
         match (held, exception.holds_key()) {
             (false, true) => self.occupy(offset),
-            (true, false) => self.vacate(offset),
+            (true, false) => self.vacate(offset, exception.acquired),
             _ => {}
         }
     }
@@ -280,7 +280,7 @@ impl Ledger {
             self.parked_notes.remove(&offset);
         }
         if old.holds_key() {
-            self.vacate(offset);
+            self.vacate(offset, old.acquired);
         }
     }
 

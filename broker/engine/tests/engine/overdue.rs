@@ -218,6 +218,34 @@ fn an_overdue_message_can_be_cancelled() {
 }
 
 #[test]
+fn overdue_messages_keep_their_order_after_one_call_had_several_of_them() {
+    let mut machine = Machine::new(Ordering::Key);
+    let key = Some(OrderKey::of(b"k"));
+    for _ in 0..3 {
+        machine.publish(Mark {
+            key,
+            ..expiring(HOUR)
+        });
+    }
+    machine.apply(Command::Acquire {
+        queue: QUEUE,
+        owner: OWNER,
+        messages_max: 2,
+        bytes_max: u64::MAX,
+        lease_ms: None,
+        policy: millrace_engine::FailurePolicy::Count,
+        waiting: 0,
+    });
+    machine.settle(0, 1, Settle::Release { delay_ms: 0 });
+    machine.start_a_day_ahead();
+    machine.correct_clock();
+    for (offset, acquired) in [(0, 2), (1, 2), (2, 1)] {
+        assert_eq!(machine.take(), [offset]);
+        machine.settle(offset, acquired, Settle::Accept);
+    }
+}
+
+#[test]
 fn a_message_from_after_the_start_expires_in_time() {
     let mut machine = Machine::new(Ordering::None);
     machine.start_a_day_ahead();

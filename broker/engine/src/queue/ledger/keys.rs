@@ -147,7 +147,7 @@ impl Ledger {
     }
 
     /// Notes that later messages with the same key no longer have to wait for this one.
-    pub(super) fn vacate(&mut self, offset: Offset) {
+    pub(super) fn vacate(&mut self, offset: Offset, acquired: u32) {
         if let Some(key) = self.spans.key(offset) {
             self.change_key(key, |ledger| {
                 match ledger.index.busy.get(&key).copied().unwrap_or(0) {
@@ -155,7 +155,10 @@ impl Ledger {
                     count => ledger.index.busy.insert(key, count - 1),
                 };
             });
-            self.move_up(key, offset);
+            // An overdue message that was never delivered has no followers, and is none.
+            if acquired > 0 {
+                self.move_up(key, offset);
+            }
         }
     }
 

@@ -37,8 +37,16 @@ impl Ledger {
                 aside.ripened.add(offset, due.at, 0);
             }
         }
-        let is_parked = self.exceptions.get(&offset).is_some_and(|it| it.is_parked);
-        if !is_parked && let Some(exception) = self.pull(offset) {
+        // A message that was delivered keeps its entry, and so its place among those of its key.
+        let exception = match self.exceptions.get(&offset).copied() {
+            Some(it) if it.is_parked => None,
+            Some(it) => match it.state {
+                DeliveryState::Returned | DeliveryState::Delayed { .. } => Some(it),
+                DeliveryState::Leased(_) | DeliveryState::Dying => None,
+            },
+            None => self.pull(offset),
+        };
+        if let Some(exception) = exception {
             let state = HELD;
             self.put(offset, Exception { state, ..exception });
         }
