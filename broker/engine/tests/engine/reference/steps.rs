@@ -67,7 +67,10 @@ impl World {
                 require!(is_due, "the end of a lease is a deadline", "{deadline:?}");
                 let applied = self.propose(Command::NoteSent { sent });
                 self.follow(applied)?;
-            } else if is_due || left == 0 {
+            } else if is_due {
+                let applied = self.propose(Command::Tick);
+                self.follow(applied)?;
+            } else if left == 0 {
                 self.follow(Applied::default())?;
             }
         }
