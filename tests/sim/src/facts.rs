@@ -328,6 +328,8 @@ impl Facts {
                 let until = asked_ms + least_ms;
                 lease.until_ms = lease.until_ms.max(until.saturating_sub(ROUNDING_MS));
             }
+            // The answer to a retry has come after that to a later, final settlement.
+            Answer::Done(()) if end == End::Retry && lease.done.is_some_and(|it| it != end) => {}
             Answer::Done(()) => {
                 lease.ran_until_done = in_time;
                 (lease.done, lease.done_at, lease.done_asked) = (Some(end), events, asked);

@@ -126,7 +126,8 @@ impl History {
             (BindingStart::Earliest, None) => None,
             (BindingStart::At(at), None) => Some(at),
             // The binding begins where the queue is, which is not before the start of the others.
-            (BindingStart::Earliest | BindingStart::At(_), Some(first)) => first.min(Some(now)),
+            (BindingStart::Earliest, Some(first)) => first.min(Some(now)),
+            (BindingStart::At(at), Some(first)) => first.min(Some(at.max(now))),
         };
         Dated {
             binding: without_start(binding),

@@ -79,8 +79,9 @@ impl BatchOrder {
         if delivered.acquired != 1 || delivered.session.is_some() {
             return Ok(());
         }
-        // Such a call gets the messages of each key together.
-        if delivered.counts && facts.has_had_keys(delivered.log) {
+        // A counting call gets the messages of each key together, and a message with a due time
+        // joins the end of its key.
+        if (delivered.counts || facts.asking.times) && facts.has_had_keys(delivered.log) {
             return Ok(());
         }
         let Some(rank) = rank(facts, delivered) else {

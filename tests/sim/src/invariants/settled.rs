@@ -74,7 +74,9 @@ impl Settled {
         let lease = &facts.leases[lease];
         let place = (lease.log, lease.offset);
         // If both were requested at the same time, the extension may have been applied first.
-        let after = end != End::Extend || lease.done_at <= asked;
+        // So may the retry of a counting call, which is not final.
+        let is_counted_retry = end == End::Retry && lease.counting_call.is_some();
+        let after = (end != End::Extend && !is_counted_retry) || lease.done_at <= asked;
         // After a retry, a call with `FailurePolicy::Count` can still settle the message.
         let is_final = |before: &End| *before != End::Retry || lease.counting_call.is_none();
         if let Some(before) = lease.done.filter(is_final)
