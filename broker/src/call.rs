@@ -68,7 +68,7 @@ pub(crate) async fn reach(
         };
         if error.is_not_found()
             && let Some(letters) = target.dead_letters()
-            && client.admin().describe(&letters.to_string()).await.is_ok()
+            && is_there(client, &letters).await
         {
             return Ok(letters);
         }
@@ -76,6 +76,12 @@ pub(crate) async fn reach(
             return Err(Failure::call(&address, client.url(), &error));
         }
     }
+}
+
+/// Whether a queue exists, also if the user may do something with it but not look.
+async fn is_there(client: &Client, address: &Address) -> bool {
+    let described = client.admin().describe(&address.to_string()).await;
+    described.map_or_else(|error| error.code == Code::PermissionDenied, |_| true)
 }
 
 /// Like [`reach`], for commands whose users need no right to browse: brokers would log and count a

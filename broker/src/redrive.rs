@@ -238,7 +238,7 @@ pub(crate) async fn run(mut args: Args) -> Result<(), Failure> {
     args.target.queue()?;
     args.complete()?;
     let client = args.connection.client()?;
-    let address = call::reach(&client, &args.target, Duration::ZERO).await?;
+    let address = call::find(&client, &args.target, Duration::ZERO).await?;
     if args.status {
         return task::status(&client, &address).await;
     }

@@ -17,7 +17,7 @@ pub struct ClockGuard {
 /// Time that starts and jumps have added to the time of day since the clock was last proven.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Skip {
-    /// The time of day before the last start or jump.
+    /// The time of day after the last start or jump, without all skipped time.
     pub from: Wall,
     /// The sum of all skipped time, in milliseconds.
     pub ms: u64,
@@ -41,7 +41,8 @@ impl Skip {
     /// Whether a message that has expired by `now` may have time left if the clock is wrong. One
     /// that entered after the skip has had its time, unless its expiry is that of an earlier copy.
     pub(crate) fn may_explain(self, entered: Wall, expires: Wall, now: Wall) -> bool {
-        let is_older = entered <= self.from || expires <= self.from.plus_millis(self.ms);
+        let resumed = self.from.plus_millis(self.ms);
+        let is_older = entered < resumed || expires <= resumed;
         is_older && expires > proven(now, Some(self))
     }
 }

@@ -60,7 +60,8 @@ def take(queue: Json, most: int) -> list[Json]:
             "receipt": f"{url(queue)} {message['ReceiptHandle']}",
             "body": message["Body"],
             "offset": offset(message["Attributes"]),
-            "copy": message["MessageId"],
+            # A send that a broker repeats at the next leader can be stored twice with one id.
+            "copy": f"{message['MessageId']} {message['Attributes']['SentTimestamp']}",
             "deliveries": int(message["Attributes"]["ApproximateReceiveCount"]),
         }
         for message in found.get("Messages", [])

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use millrace_cluster::{Acknowledge, Caller, Entries, LeaderWait, Partitioning, Publish};
-use millrace_types::{ErrorCode, Refusal};
+use millrace_types::{Applied, ErrorCode, Refusal};
 use serde_json::json;
 
 use crate::elsewhere::{QUEUE, declared, founders, routing};
@@ -43,7 +43,10 @@ async fn a_patient_call_outlasts_a_time_without_leaders_and_others_are_refused()
         let refusals = async {
             for caller in [Caller::anyone(), patient.within(Duration::from_secs(1))] {
                 let refusal = publish(&last, caller).await.unwrap_err();
-                assert_eq!(refusal.code, ErrorCode::NotLeader, "{refusal}");
+                // Either code says that the shard has no leader, and that nothing was stored.
+                let codes = [ErrorCode::NotLeader, ErrorCode::ShardUnavailable];
+                assert!(codes.contains(&refusal.code), "{refusal}");
+                assert_eq!(refusal.applied, Applied::No, "{refusal}");
             }
         };
         tokio::select! {

@@ -23,7 +23,7 @@ const TOPOLOGY: Option<i32> = Some(16);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_topology_names_the_field() -> Result<()> {
-    let yaml = given::TOPOLOGY.replace("maxDeliveries: 2", "maxDeliveries: 0");
+    let yaml = given::TOPOLOGY.replace("maxDeliveries: 2", "maxDeliveries: -1");
     let ended = Node::new(&yaml)?.must_not_start().await?;
     assert_eq!(ended.code, TOPOLOGY, "{}", ended.log);
     assert_has(&ended.log, "spec.delivery.maxDeliveries");

@@ -36,6 +36,7 @@ impl Skips {
         if jump_ms.unsigned_abs() > STEP_MS_MAX {
             let before = self.skip.map_or(0, |skip| skip.ms);
             let ms = before.saturating_add_signed(jump_ms);
+            let from = Wall::from_millis(time.wall.as_millis().saturating_sub(ms));
             self.skip = (ms > 0).then_some(Skip { from, ms });
         }
         self.skip
@@ -63,8 +64,8 @@ mod tests {
         };
         assert_eq!(start(time(900, false)), Some((100, 800)));
         assert_eq!(start(time(900, false)), Some((100, 800)));
-        assert_eq!(start(time(905, false)), Some((900, 805)));
-        assert_eq!(start(time(110, false)), Some((905, 10)));
+        assert_eq!(start(time(905, false)), Some((100, 805)));
+        assert_eq!(start(time(110, false)), Some((100, 10)));
         assert_eq!(start(time(110, true)), None);
         assert_eq!(Skips::default().read(now, time(900, false)), None);
     }
