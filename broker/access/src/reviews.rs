@@ -28,7 +28,7 @@ const VALID_MAX: usize = 10_000;
 pub enum Review {
     /// The API server accepts the token.
     Valid,
-    /// The API server refuses the token, or nobody can be asked.
+    /// The API server refuses the token, or this broker has no way to ask it.
     Refused,
     /// There is no verdict yet.
     Pending,

@@ -215,7 +215,7 @@ impl OpenConnection {
         counter.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// True once somebody has asked to close the connection.
+    /// True once `Cluster::close_connection` was called for this connection.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.row.is_closed.load(Ordering::Acquire)
