@@ -19,16 +19,38 @@ pub const GRPC: ListenerKind = ListenerKind {
 };
 
 /// The listeners that a broker has if it is asked to. A protocol can have several.
-pub const LISTENERS: &[ListenerKind] = &[ListenerKind {
-    name: "sqs",
-    protocol: "sqs",
-    clients: "Amazon SQS",
-    port: 9324,
-    alpn: &["http/1.1"],
-    scheme: "http",
-    tls: TlsMode::Optional,
-    since: "0.2.0",
-}];
+pub const LISTENERS: &[ListenerKind] = &[
+    ListenerKind {
+        name: "sqs",
+        protocol: "sqs",
+        clients: "Amazon SQS",
+        port: 9324,
+        alpn: &["http/1.1"],
+        scheme: "http",
+        tls: TlsMode::Optional,
+        since: "0.2.0",
+    },
+    ListenerKind {
+        name: "kafka",
+        protocol: "kafka",
+        clients: "Apache Kafka",
+        port: 9092,
+        alpn: &[],
+        scheme: "kafka",
+        tls: TlsMode::RequiredInEnforce,
+        since: "0.3.0",
+    },
+    ListenerKind {
+        name: "amqp",
+        protocol: "amqp",
+        clients: "RabbitMQ (AMQP 0-9-1)",
+        port: 5672,
+        alpn: &[],
+        scheme: "amqp",
+        tls: TlsMode::RequiredInEnforce,
+        since: "0.3.0",
+    },
+];
 
 /// A row of the table. Its name and port are public, and never change after a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

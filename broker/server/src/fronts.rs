@@ -12,7 +12,11 @@ use crate::start_error::StartError;
 use crate::tls::Tls;
 
 /// The front of each protocol in `millrace_crds::listeners::LISTENERS`.
-pub(crate) const FRONTS: &[Mount] = &[millrace_sqs::MOUNT];
+pub(crate) const FRONTS: &[Mount] = &[
+    millrace_sqs::MOUNT,
+    millrace_kafka::MOUNT,
+    millrace_amqp::MOUNT,
+];
 
 /// A port for clients that is bound, and not served yet.
 #[derive(Debug)]

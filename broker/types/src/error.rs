@@ -94,11 +94,21 @@ pub enum ErrorCode {
     AuthorizationUnavailable,
     /// The namespace uses as much of the cluster as its quota allows.
     QuotaExceeded,
+    /// The number of an ordered producer's batch is not the next one.
+    OutOfSequence,
+    /// An ordered producer has a higher epoch than its batch.
+    StaleProducer,
+    /// No consumer group has this name.
+    NoSuchGroup,
+    /// A group has members, or another client has a queue for itself.
+    InUse,
+    /// No binding of an exchange matches a message that has to be routed.
+    Unroutable,
 }
 
 impl ErrorCode {
     /// All codes, in the order of the documentation.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 38] = [
         Self::InvalidArgument,
         Self::NoSuchQueue,
         Self::NoSuchTopic,
@@ -132,6 +142,11 @@ impl ErrorCode {
         Self::Forbidden,
         Self::AuthorizationUnavailable,
         Self::QuotaExceeded,
+        Self::OutOfSequence,
+        Self::StaleProducer,
+        Self::NoSuchGroup,
+        Self::InUse,
+        Self::Unroutable,
     ];
 
     /// The stable name of the reason, as clients receive it.
@@ -171,6 +186,11 @@ impl ErrorCode {
             Self::Forbidden => "FORBIDDEN",
             Self::AuthorizationUnavailable => "AUTHORIZATION_UNAVAILABLE",
             Self::QuotaExceeded => "QUOTA_EXCEEDED",
+            Self::OutOfSequence => "OUT_OF_SEQUENCE",
+            Self::StaleProducer => "STALE_PRODUCER",
+            Self::NoSuchGroup => "NO_SUCH_GROUP",
+            Self::InUse => "IN_USE",
+            Self::Unroutable => "UNROUTABLE",
         }
     }
 
@@ -179,7 +199,11 @@ impl ErrorCode {
     pub const fn grpc_code(self) -> i32 {
         match self {
             Self::InvalidArgument | Self::WrongKind | Self::MessageTooLarge | Self::InvalidTag => 3,
-            Self::NoSuchQueue | Self::NoSuchTopic | Self::NoSuchPartition | Self::NoSuchNode => 5,
+            Self::NoSuchQueue
+            | Self::NoSuchTopic
+            | Self::NoSuchPartition
+            | Self::NoSuchNode
+            | Self::NoSuchGroup => 5,
             Self::DeclaredDifferently => 6,
             Self::NotAllowed => 7,
             Self::QueueFull
@@ -194,6 +218,10 @@ impl ErrorCode {
             | Self::WrongCluster
             | Self::NodeInUse
             | Self::NotEmpty
+            | Self::OutOfSequence
+            | Self::StaleProducer
+            | Self::InUse
+            | Self::Unroutable
             | Self::RetryTooLate => 9,
             Self::RevisionConflict => 10,
             Self::OffsetOutOfRange => 11,
@@ -243,6 +271,11 @@ impl ErrorCode {
             | Self::DeclaredDifferently
             | Self::NotEmpty
             | Self::CredentialExpired
+            | Self::OutOfSequence
+            | Self::StaleProducer
+            | Self::InUse
+            | Self::Unroutable
+            | Self::NoSuchGroup
             | Self::Forbidden => false,
         }
     }
@@ -316,6 +349,6 @@ mod tests {
             assert_eq!(code as usize, place);
         }
         // A code added after the last one must be added to the list.
-        assert_eq!(ErrorCode::QuotaExceeded as usize + 1, ErrorCode::ALL.len());
+        assert_eq!(ErrorCode::Unroutable as usize + 1, ErrorCode::ALL.len());
     }
 }

@@ -31,6 +31,14 @@ pub const PATTERNS_LEVEL: u32 = 3;
 pub const RULES_LEVEL: u32 = 4;
 /// Feature level from which on nodes take the private call for new operations on their peer port.
 pub const OPERATIONS_LEVEL: u32 = 4;
+/// Feature level from which on partitions and queues know ordered producers, and clients can change
+/// and trim their topics.
+pub const STREAMS_LEVEL: u32 = 4;
+/// Feature level from which on shards keep consumer groups.
+pub const GROUPS_LEVEL: u32 = 4;
+/// Feature level from which on topics can be exchanges, and queues have the settings that clients
+/// of AMQP ask for.
+pub const EXCHANGES_LEVEL: u32 = 4;
 /// Highest priority that queues tell apart. Ten levels, as in JMS and Celery.
 pub const PRIORITY_MAX: u8 = 9;
 /// Feature level from which on messages have binary and empty keys, no payload, nested headers, a

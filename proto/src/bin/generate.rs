@@ -9,7 +9,7 @@ use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::Type;
 
 /// Protocol files for clients and the operator.
-const PUBLIC: [&str; 13] = [
+const PUBLIC: [&str; 14] = [
     "millrace/v1/access.proto",
     "millrace/v1/admin.proto",
     "millrace/v1/answers.proto",
@@ -17,6 +17,7 @@ const PUBLIC: [&str; 13] = [
     "millrace/v1/cluster.proto",
     "millrace/v1/consumer.proto",
     "millrace/v1/error.proto",
+    "millrace/v1/groups.proto",
     "millrace/v1/message.proto",
     "millrace/v1/nodes.proto",
     "millrace/v1/publisher.proto",

@@ -4,12 +4,13 @@ use serde::Deserialize;
 
 /// Each crate of the workspace with the crates that it may depend on. Dependencies of tests are not
 /// restricted.
-const ALLOWED: [(&str, &[&str]); 25] = [
+const ALLOWED: [(&str, &[&str]); 26] = [
     ("millrace-types", &[]),
     ("millrace-engine", &["millrace-types"]),
     ("millrace-storage", &["millrace-types"]),
     ("millrace-replica", &["millrace-types"]),
     ("millrace-proto", &[]),
+    ("millrace-records", &["millrace-proto", "millrace-types"]),
     ("millrace-crds", &["millrace-proto", "millrace-types"]),
     ("millrace-access", &["millrace-crds", "millrace-types"]),
     ("millrace-client", &["millrace-proto"]),
@@ -138,10 +139,11 @@ const FRONTS: &str = "/broker/fronts/";
 /// The only crate that may depend on fronts.
 const MOUNTS_FRONTS: &str = "millrace-server";
 /// Crates that a front may depend on: the cluster as one broker, what fronts share, and messages.
-const FRONT: [&str; 4] = [
+const FRONT: [&str; 5] = [
     "millrace-cluster",
     "millrace-front",
     "millrace-proto",
+    "millrace-records",
     "millrace-types",
 ];
 

@@ -216,9 +216,10 @@ impl From<Refusal> for Fault {
             | ErrorCode::AuthorizationUnavailable
             | ErrorCode::Draining => Shape::ServiceUnavailable,
             ErrorCode::CredentialExpired => Shape::ExpiredToken,
-            ErrorCode::Unauthenticated | ErrorCode::Forbidden | ErrorCode::NotAllowed => {
-                Shape::AccessDenied
-            }
+            ErrorCode::Unauthenticated
+            | ErrorCode::Forbidden
+            | ErrorCode::NotAllowed
+            | ErrorCode::InUse => Shape::AccessDenied,
             ErrorCode::DeclaredDifferently => Shape::QueueNameExists,
             ErrorCode::WrongKind | ErrorCode::NoSuchTopic | ErrorCode::NoSuchPartition => {
                 Shape::UnsupportedOperation
@@ -227,6 +228,10 @@ impl From<Refusal> for Fault {
             | ErrorCode::SessionExpired
             | ErrorCode::WrongCluster
             | ErrorCode::NoSuchNode
+            | ErrorCode::OutOfSequence
+            | ErrorCode::StaleProducer
+            | ErrorCode::NoSuchGroup
+            | ErrorCode::Unroutable
             | ErrorCode::NodeInUse => Shape::InternalFailure,
         };
         let is_without_leader = refusal.code == ErrorCode::NotLeader

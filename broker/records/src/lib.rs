@@ -1,0 +1,1 @@
+//! Converts between record batches of Kafka and messages.
