@@ -25,8 +25,8 @@ pub struct AccessFile {
     /// that enforces rights.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub mode_is_assumed: bool,
-    /// Whether ServiceAccounts may publish to, consume from and browse the queues and topics of
-    /// their own namespace without any other right. Default: Allow.
+    /// Whether ServiceAccounts may publish, consume and browse in their own namespace without any
+    /// other right; with a listener for Kafka or AMQP, also declare. Default: Allow.
     pub same_namespace: SameNamespace,
     /// How long the last answer that allowed something counts while no new answer can be had.
     /// Default 24h.
@@ -256,9 +256,12 @@ pub struct Right {
     pub queues: Vec<String>,
     /// With which topics, in the same form.
     pub topics: Vec<String>,
+    /// With which consumer groups, in the same form. Their names may contain slashes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub consumer_groups: Vec<String>,
 }
 
-/// A right to the messages of a queue or topic.
+/// A right to a queue, a topic or a consumer group.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
@@ -270,6 +273,8 @@ pub enum Verb {
     Consume,
     /// Look at messages, and at the state of the queue or topic, and see that it exists.
     Browse,
-    /// Purge, pause, redrive, cancel, declare, delete, and settle for others.
+    /// Purge, pause, redrive, cancel, settle for others, and all that `declare` allows.
     Manage,
+    /// Create, bind, change and delete the queues and topics that belong to clients.
+    Declare,
 }

@@ -30,7 +30,7 @@ mod tls;
 mod update;
 
 pub use auth::{AccountTokens, Auth, CertificateAuthority};
-pub use listeners::{Listener, Listeners};
+pub use listeners::{Listener, ListenerStatus, Listeners};
 pub use network::{Mesh, NetworkMode, NetworkRules, OperatorNamespace};
 pub use observability::{Backlog, Observability};
 pub use orphans::{ORPHANS_NAMED_MAX, OrphanStatus, OrphansStatus};
@@ -58,6 +58,11 @@ const IMAGE_RULE: &str = "self.matches('^[a-z0-9][a-zA-Z0-9._:/-]*\
 /// Pattern for the name of a Secret, StorageClass or PriorityClass.
 pub(crate) const SUBDOMAIN_PATTERN: &str =
     r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$";
+/// Pattern for a DNS name, or an IP address of either family.
+pub(crate) const HOST_PATTERN: &str = concat!(
+    r"^([a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*",
+    r"|[0-9a-f]*:[0-9a-f]*:[0-9a-f:]*)$"
+);
 /// Pattern for the key of a label or taint.
 pub(crate) const QUALIFIED_PATTERN: &str =
     r"^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$";

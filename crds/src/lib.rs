@@ -18,6 +18,7 @@ mod quantity;
 mod queue;
 mod rules;
 mod schema;
+pub mod scram;
 mod span;
 mod status;
 mod topic;
@@ -37,7 +38,7 @@ pub use cluster::{
     ServiceType, Shutdown, Spread, Storage, Tenancy, Tls, Toleration, TolerationEffect,
     TolerationOperator, TopologyStatus, Update, UpdateStrategy, Window,
 };
-pub use cluster::{Listener, Mesh, OperatorNamespace, TrafficPolicy};
+pub use cluster::{Listener, ListenerStatus, Mesh, OperatorNamespace, TrafficPolicy};
 pub use common::{ClusterRef, Dedup, DeletionPolicy, Durability, QueueRef, TopicRef};
 pub use documents::BYTES_MAX as FILE_BYTES_MAX;
 pub use encoding::{EncodingError, decode};

@@ -15,6 +15,8 @@ pub const GRPC: ListenerKind = ListenerKind {
     alpn: &["h2"],
     scheme: "http",
     tls: TlsMode::Optional,
+    addressing: Addressing::AnyNode,
+    clients_declare: false,
     since: "0.1.0",
 };
 
@@ -28,6 +30,8 @@ pub const LISTENERS: &[ListenerKind] = &[
         alpn: &["http/1.1"],
         scheme: "http",
         tls: TlsMode::Optional,
+        addressing: Addressing::AnyNode,
+        clients_declare: false,
         since: "0.2.0",
     },
     ListenerKind {
@@ -38,6 +42,20 @@ pub const LISTENERS: &[ListenerKind] = &[
         alpn: &[],
         scheme: "kafka",
         tls: TlsMode::RequiredInEnforce,
+        addressing: Addressing::EachNode,
+        clients_declare: true,
+        since: "0.3.0",
+    },
+    ListenerKind {
+        name: "kafkasingle",
+        protocol: "kafka",
+        clients: "Apache Kafka behind one address",
+        port: 9094,
+        alpn: &[],
+        scheme: "kafka",
+        tls: TlsMode::RequiredInEnforce,
+        addressing: Addressing::Single,
+        clients_declare: true,
         since: "0.3.0",
     },
     ListenerKind {
@@ -48,6 +66,8 @@ pub const LISTENERS: &[ListenerKind] = &[
         alpn: &[],
         scheme: "amqp",
         tls: TlsMode::RequiredInEnforce,
+        addressing: Addressing::AnyNode,
+        clients_declare: true,
         since: "0.3.0",
     },
 ];
@@ -71,8 +91,25 @@ pub struct ListenerKind {
     pub scheme: &'static str,
     /// The default. New protocols take [`TlsMode::RequiredInEnforce`].
     pub tls: TlsMode,
+    /// Which addresses the listener tells its clients.
+    pub addressing: Addressing,
+    /// True if clients of the protocol usually create what they use. With such a listener,
+    /// `sameNamespace` includes the verb `declare`, and the operator turns `clientObjects` on.
+    pub clients_declare: bool,
     /// First version of the broker with this listener.
     pub since: &'static str,
+}
+
+/// Which addresses a listener tells its clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Addressing {
+    /// Clients need no other address than the one that they were given.
+    AnyNode,
+    /// Clients learn the address of each node, and connect to the leaders.
+    EachNode,
+    /// Clients learn one address, such as that of a load balancer, and take the cluster for one
+    /// node. The node that they reach forwards their calls.
+    Single,
 }
 
 /// Whether clients have to use TLS.
@@ -99,6 +136,8 @@ pub enum ListenerOption {
     Tls,
     /// Upper bound for open connections.
     MaxConnections,
+    /// Whether a topic is created at its first use.
+    CreateTopics,
 }
 
 impl ListenerKind {
@@ -106,6 +145,12 @@ impl ListenerKind {
     #[must_use]
     pub fn named(name: &str) -> Option<&'static Self> {
         LISTENERS.iter().find(|kind| kind.name == name)
+    }
+
+    /// True for the listeners that can create a topic at its first use, and offer SCRAM.
+    #[must_use]
+    pub fn is_for_kafka(&self) -> bool {
+        self.protocol == "kafka"
     }
 
     /// The option without its dashes, such as `sqs-listen`.
@@ -117,6 +162,7 @@ impl ListenerKind {
             ListenerOption::Namespace => "namespace",
             ListenerOption::Tls => "tls",
             ListenerOption::MaxConnections => "max-connections",
+            ListenerOption::CreateTopics => "create-topics",
         };
         format!("{}-{word}", self.name)
     }

@@ -4,17 +4,18 @@ mod account_checks;
 mod control_calls;
 mod passwords;
 mod records;
+mod scram_logins;
 mod signers;
 mod token_reviews;
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use millrace_crds::access::{AccessFile, Issuer, Mode, Verb};
-use millrace_types::Address;
+use millrace_crds::listeners::ListenerKind;
 use tokio::sync::futures::OwnedNotified;
 use tokio::sync::{Notify, watch};
 
@@ -28,15 +29,20 @@ use crate::fingerprint::{Fingerprint, Fingerprints};
 use crate::key_search::KeySearch;
 use crate::policy::{Complaint, Grounds, Policy};
 use crate::principal::{Principal, Proof};
+use crate::protected::Protected;
 use crate::reviews::Reviews;
 use crate::tokens::KnownTokens;
 use crate::verifier::{TOLERANCE, Unproven};
 
 pub use account_checks::CheckedAccounts;
+pub use scram_logins::ScramLogin;
 pub use signers::{AccountKey, DayKey, Signer, SigningSecret};
 
 /// When this many questions have waiting calls, questions whose callers have given up are removed.
 const WAITING_MAX: usize = 4_096;
+/// Upper bound for a name in a question to the operator. Only the name of a consumer group can be
+/// longer, or empty; such a group needs a right to all groups of its namespace.
+const ASKED_NAME_BYTES_MAX: usize = 1_024;
 
 /// The time of a call, on both clocks.
 #[derive(Clone, Copy, Debug)]
@@ -128,6 +134,9 @@ pub struct Access(Arc<Shared>);
 struct Shared {
     mode: AtomicU8,
     policy: Mutex<Arc<Policy>>,
+    /// True if the node has a listener whose clients usually declare what they use.
+    clients_declare: AtomicBool,
+    offers_scram: AtomicBool,
     fingerprints: Fingerprints,
     tokens: Mutex<KnownTokens>,
     /// Access keys of ServiceAccounts by id; `None` until the operator has brought them.
@@ -184,6 +193,8 @@ impl Access {
         Self(Arc::new(Shared {
             mode: AtomicU8::new(Mode::Open as u8),
             policy: Mutex::new(Arc::new(policy)),
+            clients_declare: AtomicBool::new(false),
+            offers_scram: AtomicBool::new(false),
             fingerprints,
             tokens: Mutex::default(),
             account_keys: Mutex::default(),
@@ -206,10 +217,22 @@ impl Access {
         }))
     }
 
+    /// Notes a listener of the node. It counts for the access files that are prepared afterwards.
+    pub fn add_listener(&self, kind: &ListenerKind) {
+        let (declare, scram) = (&self.0.clients_declare, &self.0.offers_scram);
+        declare.fetch_or(kind.clients_declare, Ordering::Relaxed);
+        scram.fetch_or(kind.is_for_kafka(), Ordering::Relaxed);
+    }
+
     /// Prepares an access file. The caller has already read each user's `tokenFile` into `token`.
     #[must_use]
     pub fn prepare(&self, file: &AccessFile) -> (Policy, Vec<Complaint>) {
-        Policy::new(file, &self.0.fingerprints)
+        let (mut policy, complaints) = Policy::new(file, &self.0.fingerprints);
+        policy.clients_declare = self.0.clients_declare.load(Ordering::Relaxed);
+        if self.0.offers_scram.load(Ordering::Relaxed) {
+            policy.derive_scram(file, &self.0.fingerprints);
+        }
+        (policy, complaints)
     }
 
     /// Uses another access file from now on. Open streams check their rights again.
@@ -365,8 +388,8 @@ impl Access {
 
     /// Whether the access file itself grants a right.
     #[must_use]
-    pub fn grants(&self, principal: &Principal, verb: Verb, address: &Address) -> bool {
-        self.policy().grounds(principal, verb, address).is_some()
+    pub fn grants(&self, principal: &Principal, verb: Verb, object: &impl Protected) -> bool {
+        self.policy().grounds(principal, verb, object).is_some()
     }
 
     /// Whether a principal has a right, as far as it is known. Asks the operator if necessary,
@@ -375,18 +398,21 @@ impl Access {
     pub fn look(
         &self,
         principal: &Principal,
-        (verb, address, names): (Verb, &Address, Names),
+        (verb, object, names): (Verb, &impl Protected, Names),
         now: Moment,
     ) -> Look {
         let policy = self.policy();
-        if let Some(grounds) = policy.grounds(principal, verb, address) {
+        if let Some(grounds) = policy.grounds(principal, verb, object) {
             return Look::Allowed(grounds);
         }
         if !policy.asks_operator {
             return Look::Refused;
         }
-        let all = Question::about(&principal.subject, verb, address);
-        let one = all.of_name(address.name());
+        let all = Question::about(&principal.subject, verb, object);
+        let one = match object.name().len() {
+            1..=ASKED_NAME_BYTES_MAX => all.of_name(object.name()),
+            _ => all.clone(),
+        };
         let limit = policy.fail_static_for;
         let mut decisions = lock(&self.0.decisions);
         // Most rights are for a whole namespace, so that question comes first. The operator is

@@ -1,8 +1,8 @@
 //! The audit log: calls of clients, and whether they were allowed. Its lines have the target
 //! `audit`; the process decides where they go.
 //!
-//! A right that is used again (same user, verb and object) gets a line once an hour, except for the
-//! right `manage`, of which each use has a line. A refusal is logged at once; further equal
+//! A right that is used again (same user, verb and object) gets a line once an hour. Each use of
+//! `manage` and `declare`, and each purge, has a line. A refusal is logged at once; further equal
 //! refusals are logged every ten seconds, with their number. There is no line for each message. No
 //! line contains a secret: tokens are named by their ids or fingerprints.
 
@@ -12,9 +12,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use millrace_crds::access::{Mode, Verb};
-use millrace_types::Address;
 
 use crate::principal::Principal;
+use crate::protected::Protected;
 use crate::refusals::verb_name;
 use crate::verifier::Unproven;
 
@@ -58,10 +58,10 @@ pub(crate) struct RefusedLogin<'a> {
 
 /// What a line of the audit log is about.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Event<'a> {
+pub(crate) struct Event<'a, O> {
     pub(crate) principal: &'a Principal,
     pub(crate) verb: Verb,
-    pub(crate) object: &'a Address,
+    pub(crate) object: &'a O,
     /// `allowed`, `refused`, or `would_refuse` in mode `Audit`.
     pub(crate) decision: &'static str,
     /// What has granted the right, or the reason of the refusal.
@@ -145,7 +145,12 @@ impl Trail {
     }
 
     /// Writes the line of a decision, unless an equal one was written recently.
-    pub(crate) fn decided(&mut self, event: Event<'_>, source: Source<'_>, now: Instant) {
+    pub(crate) fn decided(
+        &mut self,
+        event: Event<'_, impl Protected>,
+        source: Source<'_>,
+        now: Instant,
+    ) {
         let Event {
             principal,
             verb,
@@ -154,7 +159,8 @@ impl Trail {
             reason,
         } = event;
         let every = match (decision, verb) {
-            (_, Verb::Manage) => Duration::ZERO,
+            (_, Verb::Manage) | ("allowed", Verb::Declare) => Duration::ZERO,
+            ("allowed", _) if source.action == Some("purge") => Duration::ZERO,
             ("allowed", _) => USE_EVERY,
             _ => REFUSAL_EVERY,
         };

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_crds::access::Verb;
-use millrace_types::Address;
 
 use crate::principal::Subject;
+use crate::protected::{Protected, Resource};
 
 /// A granted right that is in use is confirmed after this time, so that a right which was taken
 /// away ends within about a minute.
@@ -43,15 +43,6 @@ const CUT_OFF_AFTER: Duration = Duration::from_secs(120);
 /// The operator counts as gone if it has not called for this long.
 const ATTENDED_FOR: Duration = Duration::from_secs(5);
 
-/// A kind of object in questions to Kubernetes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Resource {
-    /// Queues, with their dead-letter queues.
-    Queues,
-    /// Topics with all their partitions.
-    Topics,
-}
-
 /// A question that Kubernetes decides: may this user do this?
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Question {
@@ -69,17 +60,20 @@ pub struct Question {
 
 impl Question {
     /// The question about everything in the namespace of an object.
-    pub(crate) fn about(subject: &Arc<Subject>, verb: Verb, address: &Address) -> Self {
+    pub(crate) fn about(subject: &Arc<Subject>, verb: Verb, object: &impl Protected) -> Self {
         Self {
             subject: Arc::clone(subject),
             verb,
-            resource: match address.is_queue() {
-                true => Resource::Queues,
-                false => Resource::Topics,
-            },
-            namespace: address.namespace().to_owned(),
+            resource: object.resource(),
+            namespace: object.namespace().to_owned(),
             name: None,
         }
+    }
+
+    /// False if operators before 0.3.0 leave the question unanswered.
+    #[must_use]
+    pub fn suits_every_operator(&self) -> bool {
+        self.verb != Verb::Declare && self.resource != Resource::Groups
     }
 
     /// The same question about a single object.

@@ -61,7 +61,13 @@ impl Counter {
     }
 }
 
-const VERBS: [Verb; 4] = [Verb::Publish, Verb::Consume, Verb::Browse, Verb::Manage];
+const VERBS: [Verb; 5] = [
+    Verb::Publish,
+    Verb::Consume,
+    Verb::Browse,
+    Verb::Manage,
+    Verb::Declare,
+];
 /// Results of a decision with their sources, in the order of [`place`].
 const RESULTS: [(&str, &str); 6] = [
     ("allowed", "manager"),

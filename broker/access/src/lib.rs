@@ -21,26 +21,31 @@ pub mod issuer;
 mod key_search;
 mod policy;
 mod principal;
+mod protected;
 mod refusals;
 mod reviews;
 mod rights;
+mod scram;
 mod tokens;
 mod verifier;
 
 pub use access::{
-    Access, AccountKey, Answered, CheckedAccounts, DayKey, Look, Moment, Names, Signer,
+    Access, AccountKey, Answered, CheckedAccounts, DayKey, Look, Moment, Names, ScramLogin, Signer,
     SigningSecret,
 };
 pub use accounts::AccountId;
 pub use audit::{ControlCall, Source};
 pub use certificate::{ClientCertificate, Credential};
-pub use decisions::{Question, Resource};
+pub use decisions::Question;
 pub use figures::Count;
 pub use policy::{Complaint, Grounds, Policy};
 pub use principal::{Principal, Proof, Subject};
+pub use protected::{ConsumerGroup, Protected, Resource};
 pub use refusals::{expired, forbidden, hidden, unavailable, unproven, unreviewed};
 pub use reviews::Review;
+pub use scram::{ScramError, ScramExchange};
 pub use verifier::{TOLERANCE, Unproven};
 
 /// Modes, verbs and secrets, as the access file has them.
 pub use millrace_crds::access::{AccessFile, Author, Issuer, Mode, Sensitive, Verb};
+pub use millrace_crds::scram::{ScramHash, ScramVerifier};

@@ -9,11 +9,12 @@ use std::time::Duration;
 use millrace_crds::access::{
     AccessFile, Decisions, Issuer, Mode, SameNamespace, Sensitive, User, Verb,
 };
-use millrace_types::Address;
+use millrace_crds::scram::ScramVerifier;
 
 use crate::authorities::{Authorities, RESERVED};
 use crate::fingerprint::{Fingerprint, Fingerprints};
 use crate::principal::{Principal, Proof, Subject};
+use crate::protected::Protected;
 use crate::rights::Grant;
 use crate::verifier::{Unproven, Verified, Verifier};
 
@@ -75,6 +76,10 @@ pub struct Policy {
     /// Replaced when the issuers have newer keys than the file.
     verifier: RwLock<Arc<Verifier>>,
     same_namespace: bool,
+    /// True if `same_namespace` includes the verb `declare`.
+    pub(crate) clients_declare: bool,
+    /// The verifiers for SCRAM by login name; empty unless a listener offers it.
+    scram: HashMap<String, Vec<(ScramVerifier, Arc<Principal>)>>,
     users: HashMap<Fingerprint, Arc<Principal>>,
     access_keys: HashMap<String, (Sensitive, Arc<Principal>)>,
     managers: HashSet<String>,
@@ -129,6 +134,8 @@ impl Policy {
             verifier: RwLock::new(Arc::new(verifier)),
             authorities,
             same_namespace: file.same_namespace == SameNamespace::Allow,
+            clients_declare: false,
+            scram: HashMap::new(),
             users: HashMap::new(),
             access_keys: HashMap::new(),
             signers: HashSet::new(),
@@ -186,6 +193,30 @@ impl Policy {
         Ok(())
     }
 
+    /// Derives the verifiers for SCRAM of the users that were accepted. Deriving one at its first
+    /// use would tell by the time that the user exists.
+    pub(crate) fn derive_scram(&mut self, file: &AccessFile, fingerprints: &Fingerprints) {
+        let tokens = file.users.iter().filter_map(|user| {
+            let token = user.token.as_ref()?;
+            let principal = self
+                .users
+                .get(&fingerprints.of(token.reveal().as_bytes()))?;
+            (principal.user() == user.name).then_some((&user.name, token, principal))
+        });
+        let keys = self.access_keys.iter();
+        let keys = keys.map(|(id, (secret, principal))| (id, secret, principal));
+        for (name, secret, principal) in keys.chain(tokens) {
+            let verifiers = ScramVerifier::all(name, secret.reveal().as_bytes());
+            let known = self.scram.entry(name.clone()).or_default();
+            known.extend(verifiers.map(|verifier| (verifier, Arc::clone(principal))));
+        }
+    }
+
+    /// The verifiers for SCRAM of a user's name or the id of an access key.
+    pub(crate) fn scram(&self, name: &str) -> &[(ScramVerifier, Arc<Principal>)] {
+        self.scram.get(name).map_or(&[], Vec::as_slice)
+    }
+
     /// Verifies tokens of ServiceAccounts.
     pub(crate) fn verifier(&self) -> Arc<Verifier> {
         // The value is only replaced as a whole, so a panic cannot damage it.
@@ -239,18 +270,19 @@ impl Policy {
         &self,
         principal: &Principal,
         verb: Verb,
-        address: &Address,
+        object: &impl Protected,
     ) -> Option<Grounds> {
         if principal.is_control() || self.managers.contains(principal.user()) {
             return Some(Grounds::Manager);
         }
         if self.same_namespace
-            && matches!(verb, Verb::Publish | Verb::Consume | Verb::Browse)
-            && principal.namespace() == Some(address.namespace())
+            && (matches!(verb, Verb::Publish | Verb::Consume | Verb::Browse)
+                || (verb == Verb::Declare && self.clients_declare))
+            && principal.namespace() == Some(object.namespace())
         {
             return Some(Grounds::Namespace);
         }
-        let covers = |grant: &Grant| grant.covers(&principal.subject, verb, address);
+        let covers = |grant: &Grant| grant.covers(&principal.subject, verb, object);
         self.rights.iter().any(covers).then_some(Grounds::File)
     }
 }

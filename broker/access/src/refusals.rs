@@ -2,9 +2,10 @@
 //! can grant it.
 
 use millrace_crds::access::Verb;
-use millrace_types::{Address, ErrorCode, Refusal};
+use millrace_types::{ErrorCode, Refusal};
 
 use crate::principal::Principal;
+use crate::protected::{Protected, Resource};
 use crate::verifier::Unproven;
 
 /// Approximate time until the operator has answered, or a new operator leads.
@@ -18,6 +19,7 @@ pub(crate) const fn verb_name(verb: Verb) -> &'static str {
         Verb::Consume => "consume",
         Verb::Browse => "browse",
         Verb::Manage => "manage",
+        Verb::Declare => "declare",
     }
 }
 
@@ -50,31 +52,31 @@ pub fn expired() -> Refusal {
 
 /// The refusal if the principal has other rights to the object, but not this one.
 #[must_use]
-pub fn forbidden(principal: &Principal, verb: Verb, address: &Address) -> Refusal {
+pub fn forbidden(principal: &Principal, verb: Verb, object: &impl Protected) -> Refusal {
     let (user, verb) = (principal.user(), verb_name(verb));
-    let resource = if address.is_queue() {
-        "queues"
-    } else {
-        "topics"
-    };
+    let (resource, namespace) = (object.resource().in_rule(), object.namespace());
     let text = format!(
-        "{user} may not {verb} at {address}: it needs the verb {verb} on {resource}/messages in \
-         namespace {}",
-        address.namespace()
+        "{user} may not {verb} at {object}: it needs the verb {verb} on {resource} in namespace \
+         {namespace}"
     );
-    Refusal::new(ErrorCode::Forbidden, text)
+    let refusal = Refusal::new(ErrorCode::Forbidden, text)
         .with("verb", verb)
-        .with("object", address.to_string())
-        .with("principal", user)
+        .with("object", object.to_string())
+        .with("principal", user);
+    match object.resource() {
+        Resource::Groups => refusal.with("resource", "groups"),
+        Resource::Queues | Resource::Topics => refusal,
+    }
 }
 
 /// The refusal if the principal has no right to the object. It says that the object does not exist,
 /// whether or not it does.
 #[must_use]
-pub fn hidden(principal: &Principal, address: &Address) -> Refusal {
-    let (code, kind) = match address.is_queue() {
-        true => (ErrorCode::NoSuchQueue, "queue"),
-        false => (ErrorCode::NoSuchTopic, "topic"),
+pub fn hidden(principal: &Principal, address: &impl Protected) -> Refusal {
+    let (code, kind) = match address.resource() {
+        Resource::Queues => (ErrorCode::NoSuchQueue, "queue"),
+        Resource::Topics => (ErrorCode::NoSuchTopic, "topic"),
+        Resource::Groups => (ErrorCode::NoSuchGroup, "group"),
     };
     let user = principal.user();
     let text = format!("there is no {kind} {address}, or {user} has no right to it");
@@ -85,7 +87,7 @@ pub fn hidden(principal: &Principal, address: &Address) -> Refusal {
 
 /// The refusal if the operator does not answer and nothing is known about the right.
 #[must_use]
-pub fn unavailable(principal: &Principal, verb: Verb, address: &Address) -> Refusal {
+pub fn unavailable(principal: &Principal, verb: Verb, address: &impl Protected) -> Refusal {
     let (user, verb) = (principal.user(), verb_name(verb));
     let text = format!("it is not known yet whether {user} may {verb} at {address}; try again");
     Refusal::new(ErrorCode::AuthorizationUnavailable, text)

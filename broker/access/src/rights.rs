@@ -1,9 +1,9 @@
 //! The rights that the access file grants. Each names users, groups, verbs and patterns of names.
 
 use millrace_crds::access::{Right, Verb};
-use millrace_types::Address;
 
 use crate::principal::Subject;
+use crate::protected::{Protected, Resource};
 
 /// A right of the access file with its patterns parsed.
 #[derive(Clone, Debug)]
@@ -13,6 +13,7 @@ pub(crate) struct Grant {
     verbs: Vec<Verb>,
     queues: Vec<Pattern>,
     topics: Vec<Pattern>,
+    consumer_groups: Vec<Pattern>,
 }
 
 /// `NAMESPACE/NAME`. In each part, `*` stands for any number of characters.
@@ -29,15 +30,17 @@ impl Grant {
             users: right.users.clone(),
             groups: right.groups.clone(),
             verbs: right.verbs.clone(),
-            queues: patterns("queues", &right.queues)?,
-            topics: patterns("topics", &right.topics)?,
+            queues: patterns("queues", &right.queues, Pattern::parse)?,
+            topics: patterns("topics", &right.topics, Pattern::parse)?,
+            consumer_groups: patterns("consumerGroups", &right.consumer_groups, Pattern::split)?,
         })
     }
 
-    pub(crate) fn covers(&self, subject: &Subject, verb: Verb, address: &Address) -> bool {
-        let patterns = match address.is_queue() {
-            true => &self.queues,
-            false => &self.topics,
+    pub(crate) fn covers(&self, subject: &Subject, verb: Verb, object: &impl Protected) -> bool {
+        let patterns = match object.resource() {
+            Resource::Queues => &self.queues,
+            Resource::Topics => &self.topics,
+            Resource::Groups => &self.consumer_groups,
         };
         let is_named = self.users.contains(&subject.user)
             || subject
@@ -46,28 +49,37 @@ impl Grant {
                 .any(|group| self.groups.contains(group));
         is_named
             && self.verbs.contains(&verb)
-            && patterns.iter().any(|pattern| pattern.fits(address))
+            && patterns.iter().any(|pattern| pattern.fits(object))
     }
 }
 
-fn patterns(field: &str, texts: &[String]) -> Result<Vec<Pattern>, String> {
+fn patterns(
+    field: &str,
+    texts: &[String],
+    parse: fn(&str) -> Option<Pattern>,
+) -> Result<Vec<Pattern>, String> {
     let texts = texts.iter().enumerate();
-    let parsed = texts.map(|(n, text)| Pattern::parse(text).ok_or_else(|| format!("{field}[{n}]")));
+    let parsed = texts.map(|(n, text)| parse(text).ok_or_else(|| format!("{field}[{n}]")));
     parsed.collect()
 }
 
 impl Pattern {
     fn parse(text: &str) -> Option<Self> {
+        Self::split(text).filter(|pattern| !pattern.name.contains('/'))
+    }
+
+    /// Like `parse`, for names that may contain slashes.
+    fn split(text: &str) -> Option<Self> {
         let (namespace, name) = text.split_once('/')?;
-        let is_pattern = !namespace.is_empty() && !name.is_empty() && !name.contains('/');
+        let is_pattern = !namespace.is_empty() && !name.is_empty();
         is_pattern.then(|| Self {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
         })
     }
 
-    fn fits(&self, address: &Address) -> bool {
-        fits(&self.namespace, address.namespace()) && fits(&self.name, address.name())
+    fn fits(&self, object: &impl Protected) -> bool {
+        fits(&self.namespace, object.namespace()) && fits(&self.name, object.name())
     }
 }
 
@@ -92,6 +104,8 @@ fn fits(pattern: &str, text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use millrace_types::Address;
+
     use super::*;
 
     #[test]
@@ -107,9 +121,9 @@ mod tests {
             ("team-*/*", "team-1/q", "team/q"),
         ] {
             let pattern = Pattern::parse(pattern).unwrap();
-            let address = |text| format!("queue/{text}").parse().unwrap();
+            let address = |text| format!("queue/{text}").parse::<Address>().unwrap();
             assert!(pattern.fits(&address(yes)), "{pattern:?} {yes}");
-            if let Ok(no) = format!("queue/{no}").parse() {
+            if let Ok(no) = format!("queue/{no}").parse::<Address>() {
                 assert!(!pattern.fits(&no), "{pattern:?} {no}");
             }
         }
@@ -125,7 +139,7 @@ mod tests {
             groups: vec!["workers".into()],
             verbs: vec![Verb::Publish],
             queues: vec!["a/*".into()],
-            topics: Vec::new(),
+            ..Right::default()
         };
         let grant = Grant::new(&right).unwrap();
         let covers = |user: &str, group: &str, verb, address: &str| {
@@ -133,7 +147,7 @@ mod tests {
                 user: user.into(),
                 groups: vec![group.into()],
             };
-            grant.covers(&subject, verb, &address.parse().unwrap())
+            grant.covers(&subject, verb, &address.parse::<Address>().unwrap())
         };
         assert!(covers("ann", "", Verb::Publish, "queue/a/b"));
         assert!(covers("bob", "workers", Verb::Publish, "queue/a/b/dead"));

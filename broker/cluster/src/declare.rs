@@ -4,8 +4,9 @@
 pub(crate) mod defaults;
 mod overlay;
 mod quotas;
+mod rights;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -44,6 +45,7 @@ impl Cluster {
     /// Creates queues and topics for a client, and compares those that exist with what it declares.
     /// Fields that the client has not set are not compared, and get defaults in new ones. Either
     /// all of them exist afterwards as declared, or nothing is created. Returns their warnings.
+    /// One that exists needs any right, and no quota.
     ///
     /// # Errors
     /// `NOT_ALLOWED`, `DECLARED_DIFFERENTLY`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, `ORPHANED`; a
@@ -55,22 +57,16 @@ impl Cluster {
     ) -> Result<Vec<Warning>, Refusal> {
         let caller = &caller.doing("declare");
         check_count("objects", objects.len())?;
-        let (mut wanted, mut quotas) = (Vec::with_capacity(objects.len()), BTreeMap::new());
-        let mut warnings = Vec::new();
+        let mut wanted = Vec::with_capacity(objects.len());
         for asked in objects {
             let object = topology::declared_by_client(&asked)?;
-            self.admit_owner(caller, &object.address).await?;
-            warnings.extend(self.admit_references(caller, &object).await?);
-            let namespace = object.address.namespace();
-            quotas.insert(namespace.to_owned(), self.quota(namespace)?);
             let compare = move |existing: &Bytes| defaults::compare(&asked, existing);
             wanted.push(Wanted {
                 object,
                 compare: Arc::new(compare),
             });
         }
-        let declare = || self.broker().declare(&wanted, &quotas);
-        self.awaiting_catalogue(caller, declare).await?;
+        let mut warnings = self.create_missing(caller, &wanted).await?;
         warnings.iter().for_each(Warning::log);
         warnings.extend(self.warn(wanted.iter().map(|one| &one.object.address)));
         Ok(warnings)
@@ -98,6 +94,7 @@ impl Cluster {
         let admitted = blank.dead_letter.and_then(|it| it.queue.parse().ok());
         let admitted = admitted.as_ref().map(Reference::DeadLetters);
         if let Some(reference) = admitted {
+            self.admit_dead_letters(caller, &address, reference).await?;
             self.admit_reference(caller, reference).await?;
         }
         let changed = |existing: &Bytes| {
@@ -176,6 +173,11 @@ impl Cluster {
             decoded.collect::<Result<Vec<_>, _>>()
         };
         let (made, removed) = (decoded("bindings", made)?, decoded("removed", removed)?);
+        let queues: BTreeSet<Address> = made.iter().map(|one| one.queue.clone()).collect();
+        if removed.is_empty() && self.are_bound(caller, &made).await? {
+            let (warnings, replays) = (self.warn(&queues), Vec::new());
+            return Ok(BindReport { warnings, replays });
+        }
         for (action, bindings) in [("bind", &made), ("unbind", &removed)] {
             for one in bindings {
                 self.admit_owner(&caller.doing(action), &one.queue).await?;
@@ -186,8 +188,8 @@ impl Cluster {
             self.check_binding_quota(caller, one).await?;
             self.admit_reference(caller, one.binding.reference())
                 .await?;
+            self.admit_filling(caller, &one.queue).await?;
         }
-        let queues: BTreeSet<Address> = made.iter().map(|one| one.queue.clone()).collect();
         let replays = self.broker().replays(&made).await;
         let bind = || self.broker().bind(made.clone(), removed.clone());
         self.awaiting_catalogue(caller, bind).await?;
@@ -213,7 +215,12 @@ impl Cluster {
     ) -> Result<Vec<Warning>, Refusal> {
         let mut warnings = Vec::new();
         for reference in object.spec.references(&[]) {
-            let Err(refusal) = self.admit_reference(caller, reference).await else {
+            let admitted = async {
+                self.admit_dead_letters(caller, &object.address, reference)
+                    .await?;
+                self.admit_reference(caller, reference).await
+            };
+            let Err(refusal) = admitted.await else {
                 continue;
             };
             let view = self.broker().catalogue().borrow().clone();

@@ -5,6 +5,7 @@
 //! at least as strictly. Only the peer port believes that ([`crate::headers`]).
 
 mod auditing;
+mod groups;
 
 use std::borrow::Cow;
 use std::fmt;
@@ -15,8 +16,8 @@ use futures::StreamExt as _;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use millrace_access::{
-    Access, Credential, Grounds, Look, Mode, Moment, Names, Principal, Review, TOLERANCE, Unproven,
-    Verb, forbidden, hidden, unavailable, unproven, unreviewed,
+    Access, Credential, Grounds, Look, Mode, Moment, Names, Principal, Protected, Resource, Review,
+    TOLERANCE, Unproven, Verb, forbidden, hidden, unavailable, unproven, unreviewed,
 };
 use millrace_node::List;
 use millrace_types::{Address, ErrorCode, Refusal};
@@ -38,10 +39,20 @@ const CONFIRMATION_WAIT: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
 /// All rights. A client with any of them to a queue or topic may know of it.
-pub(crate) const VERBS: [Verb; 4] = [Verb::Browse, Verb::Publish, Verb::Consume, Verb::Manage];
+pub(crate) const VERBS: [Verb; 5] = [
+    Verb::Browse,
+    Verb::Publish,
+    Verb::Consume,
+    Verb::Manage,
+    Verb::Declare,
+];
+/// The rights to create, bind, change and delete the objects of clients.
+pub(crate) const DECLARING: [Verb; 2] = [Verb::Declare, Verb::Manage];
+/// The rights to see how a queue is being managed.
+pub(crate) const OBSERVING: [Verb; 2] = [Verb::Browse, Verb::Manage];
 
-/// The rights of which a stream needs one, and the queue or topic that it uses.
-type StreamRight = (&'static [Verb], Address);
+/// The rights of which a stream needs one, and the object that it uses.
+type StreamRight<O> = (&'static [Verb], O);
 
 /// The right by which a call is allowed and what grants it, or the refusal.
 type Authorization = Result<(Verb, Grounds), Refusal>;
@@ -94,17 +105,26 @@ impl Cluster {
 
     /// Like `admit`, for a call that needs only one of several rights. The first one is the usual
     /// one, and refusals name it.
-    pub(crate) async fn admit_by<'a>(
+    pub(crate) fn admit_by<'a>(
         &self,
         caller: &'a Caller,
         verbs: &[Verb],
         address: &Address,
+    ) -> impl Future<Output = Result<Cow<'a, Caller>, Refusal>> {
+        self.admit_to(caller, verbs, address)
+    }
+
+    async fn admit_to<'a, O: Protected>(
+        &self,
+        caller: &'a Caller,
+        verbs: &[Verb],
+        address: &O,
     ) -> Result<Cow<'a, Caller>, Refusal> {
         let mode = self.access().mode();
         if caller.was_decided(mode) {
             return Ok(self.named_by_certificate(caller));
         }
-        let principal = match self.identify(caller, Some(address)).await {
+        let principal = match self.identify(caller, Some(address.namespace())).await {
             Ok(principal) => principal,
             Err(_) if mode == Mode::Audit => return Ok(Cow::Borrowed(caller)),
             Err(refusal) => return Err(refusal),
@@ -130,7 +150,7 @@ impl Cluster {
         self.admit_by(caller, &VERBS, address).await.map(drop)
     }
 
-    /// Checks that a caller may manage a queue or topic, which need not exist. A refusal therefore
+    /// Checks that a caller may declare a queue or topic, which need not exist. A refusal therefore
     /// always says which right is missing.
     ///
     /// # Errors
@@ -140,15 +160,26 @@ impl Cluster {
         caller: &Caller,
         address: &Address,
     ) -> Result<(), Refusal> {
-        match self.admit(caller, Verb::Manage, address).await {
+        self.admit_declaring(caller, &DECLARING, address).await
+    }
+
+    /// Like `admit_owner` with other rights. The refusal is the same, so that it does not tell
+    /// whether the object exists.
+    pub(crate) async fn admit_declaring(
+        &self,
+        caller: &Caller,
+        verbs: &[Verb],
+        address: &Address,
+    ) -> Result<(), Refusal> {
+        match self.admit_by(caller, verbs, address).await {
             Err(refusal)
                 if matches!(
                     refusal.code,
                     ErrorCode::NoSuchQueue | ErrorCode::NoSuchTopic
                 ) =>
             {
-                let principal = self.identify(caller, Some(address)).await?;
-                Err(forbidden(&principal, Verb::Manage, address))
+                let principal = self.identify(caller, Some(address.namespace())).await?;
+                Err(forbidden(&principal, Verb::Declare, address))
             }
             admitted => admitted.map(|_| ()),
         }
@@ -176,6 +207,10 @@ impl Cluster {
     /// Whether a caller sees an object in lists. The operator is asked only about whole namespaces
     /// and not about single objects, because a list can have a hundred thousand of them.
     pub(crate) async fn may_see(&self, caller: &Caller, address: &Address) -> bool {
+        self.may_browse(caller, address).await
+    }
+
+    async fn may_browse<O: Protected>(&self, caller: &Caller, address: &O) -> bool {
         if self.access().mode() != Mode::Enforce {
             return true;
         }
@@ -237,7 +272,7 @@ impl Cluster {
     async fn identify(
         &self,
         caller: &Caller,
-        object: Option<&Address>,
+        tenant: Option<&str>,
     ) -> Result<Arc<Principal>, Refusal> {
         let access = self.access();
         let mut proven = self.prove(caller, Moment::now());
@@ -268,7 +303,7 @@ impl Cluster {
             Err(why) => why,
         };
         let (failed, now) = ((caller.credential(), why), Moment::now());
-        access.note_unproven(failed, object, caller.source(), now);
+        access.note_unproven(failed, tenant, caller.source(), now);
         // Only the tokens of users and the control token can be guessed.
         if is_enforced && why == Unproven::Unknown {
             let delay = access.delay_refusal(caller.source(), now.clock);
@@ -310,12 +345,12 @@ impl Cluster {
     }
 
     /// Decides whether a principal has one of the rights. Waits for the operator if necessary.
-    async fn decide(
+    async fn decide<O: Protected>(
         &self,
         caller: &Caller,
         principal: &Principal,
         verbs: &[Verb],
-        address: &Address,
+        address: &O,
     ) -> Authorization {
         let until = Instant::now() + patience(caller);
         let access = self.access();
@@ -333,6 +368,11 @@ impl Cluster {
         if let Some(refusal) = refusal {
             return Err(refusal);
         }
+        let usual = verbs.first().copied().unwrap_or(Verb::Manage);
+        // A group is made by its first member, so a refusal tells nothing about what exists.
+        if address.resource() == Resource::Groups {
+            return Err(forbidden(principal, usual, address));
+        }
         // Names can be confidential. To principals without any right to an object, the refusal says
         // that it does not exist.
         let mut others = Vec::new();
@@ -344,16 +384,19 @@ impl Cluster {
         }
         let others = join_all(others).await;
         let is_visible = others.iter().any(|it| matches!(it, Ok(Some(_))));
-        let verb = verbs.first().copied().unwrap_or(Verb::Manage);
         Err(match is_visible {
-            true => forbidden(principal, verb, address),
+            true => forbidden(principal, usual, address),
             false => hidden(principal, address),
         })
     }
 
     /// Watches the right that a stream needs. `right` is `None` if the stream is not about a single
     /// object.
-    pub(crate) fn lapse(&self, caller: &Caller, right: Option<StreamRight>) -> Lapse {
+    pub(crate) fn lapse(&self, caller: &Caller, right: Option<StreamRight<Address>>) -> Lapse {
+        self.lapse_of(caller, right)
+    }
+
+    fn lapse_of<O: Protected>(&self, caller: &Caller, right: Option<StreamRight<O>>) -> Lapse {
         // Changes count from now on, not from the first call of `Lapse::ended`.
         let changes = self.access().changes();
         let watching = watch_over(self.clone(), caller.clone(), right, changes);
@@ -374,10 +417,10 @@ fn patience(caller: &Caller) -> Duration {
 ///
 /// # Errors
 /// `AUTHORIZATION_UNAVAILABLE` if there is no decision until then.
-async fn may(
+async fn may<O: Protected>(
     access: &Access,
     principal: &Principal,
-    right: (Verb, &Address, Names),
+    right: (Verb, &O, Names),
     until: Instant,
 ) -> Result<Option<Grounds>, Refusal> {
     loop {
@@ -404,10 +447,10 @@ async fn may(
 
 /// Resolves when a stream has to end, because its client has lost the right or its credential has
 /// expired.
-async fn watch_over(
+async fn watch_over<O: Protected>(
     cluster: Cluster,
     caller: Caller,
-    right: Option<StreamRight>,
+    right: Option<StreamRight<O>>,
     mut changes: watch::Receiver<u64>,
 ) -> Refusal {
     loop {
@@ -446,10 +489,10 @@ fn next_look(caller: &Caller) -> Duration {
 
 impl Cluster {
     /// Checks the credential and the right of an open stream.
-    async fn look_again(
+    async fn look_again<O: Protected>(
         &self,
         caller: &Caller,
-        right: Option<&StreamRight>,
+        right: Option<&StreamRight<O>>,
     ) -> Result<(), Refusal> {
         let mode = self.access().mode();
         if mode == Mode::Open {
@@ -462,7 +505,7 @@ impl Cluster {
         let caller = caller.clone().undecided();
         match right {
             Some((verbs, address)) => {
-                let admitted = self.admit_by(&caller, verbs, address).await;
+                let admitted = self.admit_to(&caller, verbs, address).await;
                 admitted.map(|_| ())
             }
             None => self.admit_known(&caller).await.map(|_| ()),

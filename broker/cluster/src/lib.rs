@@ -64,7 +64,8 @@ pub use tasks::{Kind, Stop, Tasks, draining};
 
 /// Identities of callers, and what they may do.
 pub use millrace_access::{
-    Access, ClientCertificate, DayKey, Mode, Principal, Proof, Signer, SigningSecret,
+    Access, ClientCertificate, ConsumerGroup, DayKey, Mode, Principal, Proof, ScramExchange,
+    ScramHash, Signer, SigningSecret,
 };
 
 /// Arguments and results of the calls.

@@ -1,9 +1,11 @@
-//! Logs clients in by name and password or by certificate, as SASL and MQTT do it once for a
-//! connection. The credential stays with the caller, and each later call verifies it again.
+//! Logs clients in by name and password, by SCRAM or by certificate, as SASL and MQTT do it once
+//! for a connection. The credential stays with the caller, and each later call verifies it again.
 
 use std::sync::Arc;
 
-use millrace_access::{ClientCertificate, Mode, Moment, Principal, Unproven};
+use millrace_access::{
+    ClientCertificate, Mode, Moment, Principal, ScramError, ScramExchange, ScramHash, Unproven,
+};
 use millrace_types::{ErrorCode, Refusal};
 
 use crate::argument::over;
@@ -84,6 +86,54 @@ impl Cluster {
         })
     }
 
+    /// Answers the first message of a login by SCRAM. The reply does not depend on the users.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED` if the message is malformed.
+    pub fn scram_first(
+        hash: ScramHash,
+        client_first: &[u8],
+    ) -> Result<(ScramExchange, Vec<u8>), Refusal> {
+        let mut random = [0; 24];
+        getrandom::fill(&mut random).map_err(|error| {
+            let text = format!("the system gives no random numbers: {error}");
+            Refusal::new(ErrorCode::Internal, text)
+        })?;
+        let (exchange, reply) =
+            ScramExchange::begin(hash, client_first, random).map_err(malformed)?;
+        Ok((exchange, reply.into_bytes()))
+    }
+
+    /// Verifies the last message of a login by SCRAM, and returns the reply. The reply proves that
+    /// the broker knows the password, so a wrong one is refused in every mode.
+    ///
+    /// # Errors
+    /// As [`Cluster::login`].
+    pub async fn scram_final(
+        &self,
+        client: Caller,
+        exchange: ScramExchange,
+        client_final: &[u8],
+    ) -> Result<(LoggedIn, Vec<u8>), Refusal> {
+        let access = self.access();
+        let verified = access.verify_scram(&exchange, client_final, Moment::now());
+        let verified = verified.map_err(malformed)?;
+        let login = Login {
+            name: exchange.name(),
+            password: &verified.password,
+            certificate: None,
+        };
+        let logged_in = self.login(client, login).await?;
+        if let Some(reply) = verified.reply {
+            return Ok((logged_in, reply.into_bytes()));
+        }
+        let source = logged_in.caller.source();
+        tokio::time::sleep(access.delay_refusal(source, Moment::now().clock)).await;
+        let text = "the name or the password is wrong: SCRAM needs a known user also while rights \
+                    are not enforced, and PLAIN does not";
+        Err(Refusal::new(ErrorCode::Unauthenticated, text).with("cause", Unproven::Unknown.cause()))
+    }
+
     /// Identifies the principal of a caller's token, or of its password if it has logged in.
     pub(crate) fn identify_secret(
         &self,
@@ -112,4 +162,8 @@ impl Cluster {
         }
         refusal
     }
+}
+
+fn malformed(error: ScramError) -> Refusal {
+    Refusal::new(ErrorCode::Unauthenticated, error.to_string())
 }

@@ -16,6 +16,8 @@ use crate::remote::Remote;
 const CHANGED_MAX: usize = 1000;
 /// A caller with any of these rights to a queue may move messages into it.
 pub(crate) const SENDING: [Verb; 2] = [Verb::Publish, Verb::Manage];
+/// A caller with any of these rights to a queue may take messages out of it.
+pub(crate) const TAKING: [Verb; 2] = [Verb::Consume, Verb::Manage];
 
 /// The result of a purge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +50,21 @@ impl Cluster {
             removed: self.ordered(caller, address, order).await?,
             left_in_topics: if options.copies { 0 } else { lag },
         })
+    }
+
+    /// Purges with the default options, for protocols in which a consumer may do that. The right
+    /// `consume` is enough: with it, the caller could take and settle the messages.
+    ///
+    /// # Errors
+    /// As [`Cluster::purge`].
+    pub async fn purge_as_consumer(
+        &self,
+        caller: &Caller,
+        address: &Address,
+    ) -> Result<Purged, Refusal> {
+        let caller = &caller.doing("purge");
+        let caller = &self.admit_by(caller, &TAKING, address).await?;
+        self.purge(caller, address, PurgeOptions::default()).await
     }
 
     /// Whether the cluster has the feature level for `PurgeOptions`.

@@ -22,7 +22,7 @@ use millrace_types::{Address, AddressError, ErrorCode, NOTE_BYTES_MAX, NodeId, R
 use crate::argument::{self, invalid, length};
 use crate::caller::Caller;
 use crate::cluster::Cluster;
-use crate::door::VERBS;
+use crate::door::OBSERVING;
 use crate::manage::SENDING;
 use crate::operation::{Operation, Place};
 pub(crate) use choose::ChooseLetters;
@@ -93,7 +93,7 @@ impl Cluster {
     /// this node. The queue need not exist any more.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`; the refusal if the caller has no right to the queue.
+    /// `INVALID_ARGUMENT`; the refusal if the caller may neither browse nor manage the queue.
     pub async fn redrives(
         &self,
         caller: &Caller,
@@ -101,7 +101,7 @@ impl Cluster {
     ) -> Result<v1::ListRedrivesResponse, Refusal> {
         let source = argument::address(&request.address)?;
         length("id", &request.id, ID_BYTES_MAX)?;
-        let caller = &self.admit_by(caller, &VERBS, &source).await?;
+        let caller = &self.admit_by(caller, &OBSERVING, &source).await?;
         request.address = source.to_string();
         for task in self.own_redrives().find(Some(&source), &request.id) {
             if !request.id.is_empty() {

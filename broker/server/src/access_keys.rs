@@ -1,5 +1,5 @@
 //! Keeps the access keys of ServiceAccounts on the disk, so that a broker that restarts knows them
-//! without the operator. The file has no password, only keys for the signatures of some days.
+//! without the operator. The file has no password, only keys that are derived from them.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};

@@ -6,11 +6,11 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use millrace_access::{
     Access, AccountId, AccountKey, CheckedAccounts, DayKey, Issuer, Moment, Question, Resource,
-    Sensitive, Subject, Verb,
+    ScramHash, ScramVerifier, Sensitive, Subject, Verb,
 };
 use millrace_cluster::Stop;
 use millrace_cluster::argument::{invalid, millis};
@@ -32,6 +32,26 @@ pub(crate) struct DecidingService {
     pub(crate) stop: Stop,
 }
 
+impl DecidingService {
+    /// Refuses the rights that an operator before 0.3.0 would never decide, and returns the other
+    /// questions. Open ones would take their place.
+    async fn questions_for_older_operator(&self, wait: Duration) -> Vec<Question> {
+        let until = Instant::now() + wait;
+        loop {
+            let left = until.saturating_duration_since(Instant::now());
+            let all = self.access.questions(left).await.into_iter();
+            let (known, unknown): (Vec<_>, Vec<_>) = all.partition(Question::suits_every_operator);
+            let is_over = !known.is_empty() || unknown.is_empty();
+            for question in unknown {
+                self.access.decide(question, false, Moment::now());
+            }
+            if is_over {
+                return known;
+            }
+        }
+    }
+}
+
 #[tonic::async_trait]
 impl v1::access_server::Access for DecidingService {
     async fn decide(
@@ -42,6 +62,7 @@ impl v1::access_server::Access for DecidingService {
             decisions,
             wait,
             issuers,
+            knows_declare_and_groups,
         } = request.into_inner();
         let wait = wait.as_ref().map(|wait| millis("wait", wait, WAIT_MAX));
         let wait = wait.transpose().map_err(status)?.unwrap_or(0);
@@ -61,10 +82,17 @@ impl v1::access_server::Access for DecidingService {
         for (question, allowed) in decisions {
             self.access.decide(question, allowed, Moment::now());
         }
+        let wait = Duration::from_millis(wait);
+        let questions = async {
+            match knows_declare_and_groups {
+                true => self.access.questions(wait).await,
+                false => self.questions_for_older_operator(wait).await,
+            }
+        };
         let questions = tokio::select! {
             biased;
             () = self.stop.draining() => Vec::new(),
-            questions = self.access.questions(Duration::from_millis(wait)) => questions,
+            questions = questions => questions,
         };
         Ok(Response::new(v1::DecideResponse {
             questions: questions.into_iter().map(wire_question).collect(),
@@ -143,6 +171,7 @@ fn account_key((at, key): (usize, v1::ServiceAccountKey)) -> Result<AccountKey, 
         namespace,
         service_account,
         days,
+        scram,
     } = key;
     let is_name = |name: &&String| !name.is_empty() && !name.contains(':');
     if ![&id, &namespace, &service_account].iter().all(is_name) {
@@ -155,7 +184,22 @@ fn account_key((at, key): (usize, v1::ServiceAccountKey)) -> Result<AccountKey, 
         let date = day.date;
         Ok(DayKey { date, key })
     };
+    let verifier = |keys: v1::ScramKeys| {
+        Some(ScramVerifier {
+            hash: ScramHash::of_mechanism(&keys.mechanism)?,
+            stored_key: keys.stored_key.to_vec(),
+            server_key: keys.server_key.to_vec(),
+        })
+    };
+    let scram: Vec<_> = scram.into_iter().filter_map(verifier).collect();
+    let is_whole =
+        |it: &ScramVerifier| [it.stored_key.len(), it.server_key.len()] == [it.hash.bytes(); 2];
+    if !scram.iter().all(is_whole) {
+        let text = "needs keys as long as a digest of the mechanism";
+        return Err(invalid(format!("keys[{at}].scram"), text));
+    }
     Ok(AccountKey {
+        scram,
         id,
         namespace,
         service_account,
@@ -193,11 +237,13 @@ fn question(
         "consume" => Verb::Consume,
         "browse" => Verb::Browse,
         "manage" => Verb::Manage,
+        "declare" => Verb::Declare,
         _ => return Err(invalid(format!("{field}.verb"), "is not known")),
     };
     let resource = match &*resource {
         "queues" => Resource::Queues,
         "topics" => Resource::Topics,
+        "groups" => Resource::Groups,
         _ => return Err(invalid(format!("{field}.resource"), "is not known")),
     };
     let subject = subjects.entry((user, groups)).or_insert_with_key(|key| {
@@ -219,10 +265,12 @@ fn wire_question(question: Question) -> v1::AccessQuestion {
         Verb::Consume => "consume",
         Verb::Browse => "browse",
         Verb::Manage => "manage",
+        Verb::Declare => "declare",
     };
     let resource = match question.resource {
         Resource::Queues => "queues",
         Resource::Topics => "topics",
+        Resource::Groups => "groups",
     };
     v1::AccessQuestion {
         user: question.subject.user.clone(),

@@ -320,6 +320,9 @@ fn access(config: &Config) -> Result<(Access, Option<AccessWatch>), StartError> 
         StartError::Internal(format!("the system gives no random numbers: {error}"))
     })?;
     let access = Access::open(key, std::time::Instant::now());
+    for listener in &config.listeners {
+        access.add_listener(listener.settings.kind);
+    }
     let source = config.access.clone();
     let watch = source.map(|source| AccessWatch::open(&access, source, &config.data_dir));
     Ok((access, watch.transpose()?))

@@ -23,7 +23,7 @@ impl clap::Args for ListenerOptions {
     fn augment_args(command: Command) -> Command {
         let others = LISTENERS.iter().flat_map(|kind| {
             let own = addresses(kind).into_iter();
-            own.chain(limits(kind))
+            own.chain(limits(kind)).chain(create_topics(kind))
         });
         let all = limits(&GRPC).into_iter().chain(others);
         command.args(all.map(|arg| arg.help_heading("Listeners")))
@@ -94,6 +94,17 @@ fn limits(kind: &ListenerKind) -> [Arg; 2] {
     ]
 }
 
+fn create_topics(kind: &ListenerKind) -> Option<Arg> {
+    kind.is_for_kafka().then(|| {
+        option(kind, ListenerOption::CreateTopics, "BOOL")
+            .value_parser(value_parser!(bool))
+            .help(format!(
+                "Whether a topic is created when a client of {} first uses it [default: true]",
+                kind.clients
+            ))
+    })
+}
+
 fn option(kind: &ListenerKind, option: ListenerOption, value: &'static str) -> Arg {
     // clap wants static names, and the options are built once in a process.
     let flag: &'static str = kind.flag(option).leak();
@@ -104,8 +115,11 @@ fn option(kind: &ListenerKind, option: ListenerOption, value: &'static str) -> A
 fn settings(matches: &ArgMatches, kind: &'static ListenerKind) -> ListenerSettings {
     let usual = ListenerSettings::of(kind);
     let connections_max = given(matches, kind, ListenerOption::MaxConnections);
+    let creates_topics = given(matches, kind, ListenerOption::CreateTopics);
     ListenerSettings {
         kind,
+        creates_topics: creates_topics.unwrap_or(usual.creates_topics),
+        advertised: None,
         namespace: given(matches, kind, ListenerOption::Namespace).unwrap_or(usual.namespace),
         tls: given(matches, kind, ListenerOption::Tls).unwrap_or(usual.tls),
         connections_max: connections_max.unwrap_or(usual.connections_max),
@@ -142,15 +156,23 @@ mod tests {
                 listen: "[::]:1".parse().unwrap(),
                 advertise: Some("a:2".to_owned()),
                 settings: ListenerSettings {
-                    kind,
                     namespace: "shop".to_owned(),
                     tls: TlsMode::Required,
                     connections_max: 7,
+                    ..ListenerSettings::of(kind)
                 },
             };
             assert_eq!(options.others, [expected]);
             assert_eq!(options.grpc, ListenerSettings::of(&GRPC));
         }
+    }
+
+    #[test]
+    fn only_listeners_for_kafka_can_be_told_to_create_no_topics() {
+        let creates = |line: &str| parse(line).map(|it| it.others[0].settings.creates_topics);
+        assert!(creates("--kafka-listen=[::]:1").unwrap());
+        assert!(!creates("--kafka-listen=[::]:1 --kafka-create-topics=false").unwrap());
+        assert!(creates("--amqp-listen=[::]:1 --amqp-create-topics=false").is_err());
     }
 
     #[test]

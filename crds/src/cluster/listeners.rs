@@ -12,7 +12,8 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
-use crate::listeners::{LISTENERS, ListenerKind, TlsMode};
+use super::HOST_PATTERN;
+use crate::listeners::{Addressing, LISTENERS, ListenerKind, TlsMode};
 
 /// The listeners that a cluster asks for, in the order of the table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,6 +41,43 @@ pub struct Listener {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_048_576))]
     pub max_connections: Option<u32>,
+    /// Whether a topic is created when a client first uses it, if the client may declare it. The
+    /// brokers restart when it changes. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub create_topics: Option<bool>,
+    /// DNS name or IP address at which clients reach the Service, such as that of its load
+    /// balancer, or `localhost` for a forwarded port. The certificates of the brokers get it. The
+    /// brokers restart when it changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = HOST_PATTERN))]
+    pub advertised_host: Option<String>,
+    /// Port at which clients reach `advertisedHost`. The brokers restart when it changes. 1 to
+    /// 65535. Default: `port`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65535))]
+    pub advertised_port: Option<u16>,
+}
+
+/// Where clients reach a listener.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ListenerStatus {
+    /// Name of the field in `spec.listeners`.
+    #[schemars(length(max = 16))]
+    pub name: String,
+    /// Address for clients: `HOST:PORT`.
+    #[schemars(length(max = 320))]
+    pub endpoint: String,
+    /// Whether connections without TLS are closed.
+    pub tls_required: bool,
+}
+
+impl Listeners {
+    /// True if the row of one of the listeners has a property.
+    #[must_use]
+    pub fn any(&self, has: impl Fn(&ListenerKind) -> bool) -> bool {
+        self.0.iter().any(|(kind, _)| has(kind))
+    }
 }
 
 impl Serialize for Listeners {
@@ -78,8 +116,24 @@ impl JsonSchema for Listeners {
             );
             let mut field = Listener::json_schema(generator);
             field.insert("description".to_owned(), text.into());
-            fields.insert(kind.name.to_owned(), Value::from(field));
+            fields.insert(kind.name.to_owned(), narrowed(field.into(), kind));
         }
         json_schema!({ "type": "object", "properties": fields })
     }
+}
+
+/// The schema of a listener without the fields that mean nothing for its row.
+fn narrowed(mut schema: Value, kind: &ListenerKind) -> Value {
+    let is_single = kind.addressing == Addressing::Single;
+    if let Some(fields) = schema["properties"].as_object_mut() {
+        fields.retain(|name, _| match name.as_str() {
+            "createTopics" => kind.is_for_kafka(),
+            "advertisedHost" | "advertisedPort" => is_single,
+            _ => true,
+        });
+    }
+    if is_single {
+        schema["required"] = ["advertisedHost", "port"].as_slice().into();
+    }
+    schema
 }

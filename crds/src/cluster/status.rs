@@ -10,7 +10,7 @@ use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
 use super::auth::mode;
-use super::{AuthorityStatus, OrphansStatus, RecoveryStatus};
+use super::{AuthorityStatus, ListenerStatus, OrphansStatus, RecoveryStatus};
 use crate::access::Mode;
 use crate::status::{conditions, not_reconciled, unknown};
 
@@ -63,6 +63,10 @@ pub struct BrokerClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 320))]
     pub endpoint: Option<String>,
+    /// Addresses for clients of the protocols in `spec.listeners`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    pub listeners: Vec<ListenerStatus>,
     /// The operator that manages the cluster, as NAMESPACE/NAME of its Lease; other operators
     /// ignore the cluster. The annotation `millrace.dev/operator` hands it over to another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -233,6 +237,7 @@ impl Default for BrokerClusterStatus {
             cluster_id: None,
             auth_mode: None,
             endpoint: None,
+            listeners: Vec::new(),
             operator: None,
             control_secret: None,
             authority: None,

@@ -23,9 +23,10 @@ pub struct Tenancy {
     /// allowed again.
     #[serde(default)]
     pub allowed_namespaces: AllowedNamespaces,
-    /// Lets clients declare queues and topics while they run, without resources. Every client that
-    /// reaches the brokers may do that. The brokers restart when this is added or removed, and take
-    /// over other changes within two minutes. Default: clients cannot declare anything.
+    /// Lets clients with the right `declare` create queues and topics while they run, without
+    /// resources. The brokers restart when this is turned on or off, and take over other changes
+    /// within two minutes. Default: with a listener for Kafka or AMQP, 10000 in each of
+    /// `allowedNamespaces`; otherwise clients cannot declare anything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_objects: Option<ClientObjects>,
     /// Upper bounds for what each namespace uses of the whole cluster. Running brokers take over a
@@ -38,8 +39,8 @@ pub struct Tenancy {
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientObjects {
-    /// Upper bound for the queues and topics that clients have in one namespace. 1 to 100000.
-    #[schemars(range(min = 1, max = 100_000))]
+    /// Upper bound for the queues and topics that clients have in one namespace. 0 to 100000.
+    #[schemars(range(min = 0, max = 100_000))]
     pub max: u32,
     /// Namespaces in which clients may declare queues and topics. At most 64. Default: the
     /// namespace of the cluster.

@@ -9,7 +9,7 @@ use kube::KubeSchema;
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-use super::SUBDOMAIN_PATTERN;
+use super::{HOST_PATTERN, SUBDOMAIN_PATTERN};
 
 /// Certificates of the brokers.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +29,11 @@ pub struct Tls {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "node_certificates")]
     pub nodes: Option<NodeCertificates>,
+    /// Further DNS names and IP addresses in the certificates of `nodes`, for clients outside the
+    /// Kubernetes cluster. Can be changed at any time, without a restart. At most 16.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(min = 1, max = 253), regex(pattern = HOST_PATTERN)))]
+    pub extra_hosts: Vec<String>,
 }
 
 /// Whether the operator gives the brokers certificates. None of the words is `Off`, which kubectl

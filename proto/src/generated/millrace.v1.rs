@@ -10,6 +10,10 @@ pub struct DecideRequest {
     /// access file replaces them.
     #[prost(message, repeated, tag = "3")]
     pub issuers: ::prost::alloc::vec::Vec<TokenIssuer>,
+    /// The caller answers questions with the verb `declare`, and about `groups`. Operators before 0.3.0
+    /// do not: they get no such question, and the broker takes the right as refused.
+    #[prost(bool, tag = "4")]
+    pub knows_declare_and_groups: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DecideResponse {
@@ -37,10 +41,11 @@ pub struct AccessQuestion {
     pub user: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "2")]
     pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// `publish`, `consume`, `browse` or `manage`.
+    /// `publish`, `consume`, `browse`, `declare` or `manage`.
     #[prost(string, tag = "3")]
     pub verb: ::prost::alloc::string::String,
-    /// `queues` or `topics`, of the API group millrace.dev; the subresource is `messages`.
+    /// Of the API group millrace.dev: `queues` or `topics` with the subresource `messages`, or `groups`
+    /// with the subresource `members`.
     #[prost(string, tag = "4")]
     pub resource: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
@@ -79,6 +84,21 @@ pub struct ServiceAccountKey {
     /// A day has several while a password is being replaced.
     #[prost(message, repeated, tag = "4")]
     pub days: ::prost::alloc::vec::Vec<DaySigningKey>,
+    /// One for each mechanism and password; none in a cluster without a listener for Kafka.
+    #[prost(message, repeated, tag = "5")]
+    pub scram: ::prost::alloc::vec::Vec<ScramKeys>,
+}
+/// Verifies logins by SCRAM (RFC 5802) with 4096 iterations. The salt is the first 16 bytes of the
+/// SHA-256 of "millrace.dev/scram/" and the id of the access key.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScramKeys {
+    /// `SCRAM-SHA-256` or `SCRAM-SHA-512`. A broker ignores the keys of other mechanisms.
+    #[prost(string, tag = "1")]
+    pub mechanism: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub stored_key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub server_key: ::prost::bytes::Bytes,
 }
 /// Verifies the signatures of one day (AWS Signature Version 4), for all regions and services.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2976,6 +2996,7 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("millrace.v1.Queues", "StartRedrive"));
             self.inner.unary(req, path, codec).await
         }
+        /// The caller needs the right `browse` or `manage` at the queue.
         pub async fn list_redrives(
             &mut self,
             request: impl tonic::IntoRequest<super::ListRedrivesRequest>,
@@ -3075,6 +3096,7 @@ pub mod queues_server {
             &self,
             request: tonic::Request<super::StartRedriveRequest>,
         ) -> std::result::Result<tonic::Response<super::Redrive>, tonic::Status>;
+        /// The caller needs the right `browse` or `manage` at the queue.
         async fn list_redrives(
             &self,
             request: tonic::Request<super::ListRedrivesRequest>,

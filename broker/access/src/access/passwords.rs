@@ -5,6 +5,7 @@ use std::sync::Arc;
 use hmac::{Hmac, Mac as _};
 use sha2::Sha256;
 
+use super::scram_logins::CLIENT_KEY;
 use super::{Access, Moment, Signer, SigningSecret, lock};
 use crate::principal::{Principal, Proof};
 use crate::verifier::Unproven;
@@ -22,6 +23,9 @@ impl Access {
         password: &[u8],
         now: Moment,
     ) -> Result<Arc<Principal>, Unproven> {
+        if let Some(client_key) = password.strip_prefix(CLIENT_KEY) {
+            return self.identify_client_key(name, client_key, now);
+        }
         if let Some(signer) = self.signer(name)
             && self.is_secret_of(&signer, password, now)
         {
@@ -82,7 +86,7 @@ impl Access {
 }
 
 /// The day in UTC, as `YYYYMMDD`.
-fn date(now: Moment) -> String {
+pub(super) fn date(now: Moment) -> String {
     let time = jiff::Timestamp::from_second(now.wall.cast_signed()).unwrap_or_default();
     time.strftime("%Y%m%d").to_string()
 }
@@ -117,6 +121,7 @@ users:
             namespace: namespace.to_owned(),
             service_account: "app".to_owned(),
             days: vec![DayKey { date, key }],
+            scram: Vec::new(),
         }
     }
 

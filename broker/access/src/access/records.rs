@@ -1,7 +1,7 @@
 //! Counts logins and decisions, and writes them to the audit log.
 
 use millrace_crds::access::{Mode, Verb};
-use millrace_types::{Address, ErrorCode, Refusal};
+use millrace_types::{ErrorCode, Refusal};
 
 use super::{Access, Moment, lock};
 use crate::audit::{Event, RefusedLogin, Source};
@@ -9,13 +9,14 @@ use crate::certificate::Credential;
 use crate::figures::{Count, Judged};
 use crate::policy::Grounds;
 use crate::principal::Principal;
+use crate::protected::Protected;
 use crate::verifier::Unproven;
 
 impl Access {
     /// Notes a decision about a call or stream.
     pub fn note(
         &self,
-        (principal, verb, object): (&Principal, Verb, &Address),
+        (principal, verb, object): (&Principal, Verb, &impl Protected),
         result: &Result<Grounds, Refusal>,
         source: Source<'_>,
         now: Moment,
@@ -51,19 +52,18 @@ impl Access {
         lock(&self.0.trail).belongs_to(cluster.into(), node.into());
     }
 
-    /// Notes a credential that does not prove an identity. `object` is the queue or topic that the
-    /// call is about, if there is one.
+    /// Notes a credential that does not prove an identity. `tenant` is the namespace of the
+    /// object that the call is about, if there is one.
     pub fn note_unproven(
         &self,
         (credential, why): (Credential<'_>, Unproven),
-        object: Option<&Address>,
+        tenant: Option<&str>,
         source: Source<'_>,
         now: Moment,
     ) {
         self.0.logins.add(&[credential.name(), why.cause()]);
         if self.mode() == Mode::Audit {
-            let tenant = object.map_or("", Address::namespace);
-            self.0.would_refuse.add_tenant(tenant);
+            self.0.would_refuse.add_tenant(tenant.unwrap_or_default());
         }
         let fingerprint = credential.bytes().map(|it| self.0.fingerprints.of(it));
         let fingerprint = fingerprint.map(|it| it.to_string());

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_crds::access::Sensitive;
+use millrace_crds::scram::ScramVerifier;
 use serde::{Deserialize, Serialize};
 
 use super::{Access, lock};
@@ -20,6 +21,8 @@ pub struct Signer {
     pub secret: SigningSecret,
     /// The user or ServiceAccount that the access key stands for.
     pub principal: Arc<Principal>,
+    /// The verifiers for SCRAM that the operator has derived.
+    pub scram: Arc<[ScramVerifier]>,
 }
 
 /// What a broker knows of the secret part of an access key. Not printable.
@@ -51,6 +54,9 @@ pub struct AccountKey {
     pub service_account: String,
     /// A day has several keys while a password is being replaced.
     pub days: Vec<DayKey>,
+    /// One for each mechanism and password.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub scram: Vec<ScramVerifier>,
 }
 
 impl AccountKey {
@@ -64,6 +70,7 @@ impl AccountKey {
         Signer {
             secret: SigningSecret::Daily(self.days.as_slice().into()),
             principal: Arc::new(principal),
+            scram: self.scram.as_slice().into(),
         }
     }
 }
@@ -76,6 +83,7 @@ impl Access {
             return Some(Signer {
                 secret: SigningSecret::Whole(secret.clone()),
                 principal: Arc::clone(principal),
+                scram: Arc::default(),
             });
         }
         let keys = lock(&self.0.account_keys);
@@ -88,6 +96,8 @@ impl Access {
         let signers = signers.collect();
         *lock(&self.0.account_keys) = Some(signers);
         lock(&self.0.trail).keys_changed(keys.len());
+        // Connections that have logged in with a key check it again.
+        self.0.changes.send_modify(|changes| *changes += 1);
     }
 
     /// Whether an operator has still to bring the access keys, so that an unknown one may exist.

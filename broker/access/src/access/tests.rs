@@ -1,5 +1,6 @@
 //! Tests credentials and rights through the functions that the cluster API uses.
 
+use millrace_types::Address;
 use serde_json::json;
 
 use super::*;
@@ -32,7 +33,7 @@ fn accepting(key: &TestKey, more: &str) -> String {
 }
 
 fn look(access: &Access, principal: &Principal, verb: Verb, address: &str, now: Moment) -> Look {
-    let address = address.parse().unwrap();
+    let address: Address = address.parse().unwrap();
     access.look(principal, (verb, &address, Names::Asked), now)
 }
 
@@ -68,6 +69,59 @@ fn a_service_account_uses_its_own_namespace_unless_the_file_forbids_it() {
         may(Verb::Manage, "queue/other/a"),
         Look::Allowed(Grounds::Manager)
     ));
+}
+
+#[test]
+fn the_own_namespace_includes_declare_only_with_a_listener_whose_clients_declare() {
+    let (start, key) = (Instant::now(), TestKey::elliptic("a"));
+    let principal = Principal::service_account("shop", "billing", Proof::ServiceAccount);
+    for (listener, more, is_allowed) in [
+        ("sqs", "", false),
+        ("kafka", "", true),
+        ("kafkasingle", "", true),
+        ("amqp", "", true),
+        ("amqp", "sameNamespace: Deny", false),
+    ] {
+        let access = Access::open([1; 32], start);
+        access.add_listener(ListenerKind::named(listener).unwrap());
+        using(&access, &accepting(&key, more));
+        let may = |verb, address| {
+            let look = look(&access, &principal, verb, address, at(start, 0));
+            matches!(look, Look::Allowed(_))
+        };
+        assert_eq!(may(Verb::Declare, "topic/shop/a"), is_allowed, "{listener}");
+        assert!(!may(Verb::Declare, "topic/other/a"));
+        assert!(!may(Verb::Manage, "topic/shop/a"));
+    }
+}
+
+#[test]
+fn rights_to_consumer_groups_are_apart_from_those_to_queues_and_topics() {
+    let access = Access::open([1; 32], Instant::now());
+    using(
+        &access,
+        "rights:
+- {users: [ann], verbs: [consume], consumerGroups: ['shop/a/*']}
+- {users: [bob], verbs: [consume], queues: ['*/*'], topics: ['*/*']}",
+    );
+    let account = "system:serviceaccount:shop:app";
+    for (user, verb, namespace, name, is_allowed) in [
+        ("ann", Verb::Consume, "shop", "a/b c\n", true),
+        ("ann", Verb::Consume, "shop", "b", false),
+        ("ann", Verb::Consume, "bank", "a/b", false),
+        ("ann", Verb::Manage, "shop", "a/b", false),
+        ("bob", Verb::Consume, "shop", "a/b", false),
+        (account, Verb::Consume, "shop", "", true),
+        (account, Verb::Browse, "shop", "b", true),
+        (account, Verb::Manage, "shop", "b", false),
+        (account, Verb::Consume, "bank", "b", false),
+    ] {
+        let principal = Principal::new(user, Vec::new(), Proof::UserToken);
+        let (namespace, name) = (namespace.to_owned(), name.to_owned());
+        let group = crate::ConsumerGroup { namespace, name };
+        let found = access.grants(&principal, verb, &group);
+        assert_eq!(found, is_allowed, "{user} {verb:?} {group}");
+    }
 }
 
 #[test]
@@ -177,7 +231,7 @@ async fn the_operator_is_asked_for_the_namespace_first_and_then_for_the_name() {
         answered.wait().await;
     }
     assert!(matches!(may(), Look::Allowed(Grounds::Operator)));
-    let address = "queue/shop/a".parse().unwrap();
+    let address: Address = "queue/shop/a".parse().unwrap();
     let question = Question::about(&ann.subject, Verb::Consume, &address).of_name("a");
     let before = access.revision();
     access.decide(question, false, Moment::now());

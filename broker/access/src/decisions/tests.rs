@@ -14,7 +14,9 @@ fn question(user: &str, namespace: &str) -> Question {
         user: user.to_owned(),
         groups: Vec::new(),
     };
-    let address = format!("queue/{namespace}/q").parse().unwrap();
+    let address = format!("queue/{namespace}/q")
+        .parse::<millrace_types::Address>()
+        .unwrap();
     Question::about(&Arc::new(subject), Verb::Consume, &address)
 }
 

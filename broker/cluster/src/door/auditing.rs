@@ -4,11 +4,10 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use millrace_access::{Look, Moment, Names, Principal, Verb, forbidden, unavailable};
-use millrace_types::Address;
+use millrace_access::{Look, Moment, Names, Principal, Protected, Verb, forbidden, unavailable};
 use tokio::sync::Semaphore;
 
-use super::{Authorization, VERBS};
+use super::{Authorization, OBSERVING, VERBS};
 use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::tasks::Kind;
@@ -29,17 +28,19 @@ impl Default for PendingAudits {
 
 impl Cluster {
     /// Counts and logs a decision, under the verb that has allowed the call, or else the first one.
-    pub(super) fn record(
+    pub(super) fn record<O: Protected>(
         &self,
         caller: &Caller,
         principal: &Principal,
         verbs: &[Verb],
-        address: &Address,
+        address: &O,
         result: &Authorization,
     ) {
         let (verb, result) = match result {
             // A look-up for which any right will do uses none of them.
             Ok(_) if verbs == VERBS => return,
+            // Each use of `manage` has a line, and clients ask for a task's progress all the time.
+            Ok((Verb::Manage, _)) if verbs == OBSERVING => return,
             Ok((verb, grounds)) => (*verb, Ok(*grounds)),
             Err(refusal) => (usual(verbs), Err(refusal.clone())),
         };
@@ -49,12 +50,12 @@ impl Cluster {
     }
 
     /// Records what `Enforce` would decide: at once, or when the operator has answered.
-    pub(super) fn audit(
+    pub(super) fn audit<O: Protected>(
         &self,
         caller: &Caller,
         principal: &Arc<Principal>,
         verbs: &[Verb],
-        address: &Address,
+        address: &O,
     ) {
         if let Some(result) = self.foresee(principal, verbs, address) {
             return self.record(caller, principal, verbs, address, &result);
@@ -80,11 +81,11 @@ impl Cluster {
 
     /// What [`Cluster::decide`] would decide with the decisions that are known now. `None` if one
     /// of the operator is missing.
-    fn foresee(
+    fn foresee<O: Protected>(
         &self,
         principal: &Principal,
         verbs: &[Verb],
-        address: &Address,
+        address: &O,
     ) -> Option<Authorization> {
         for verb in verbs {
             let right = (*verb, address, Names::Asked);

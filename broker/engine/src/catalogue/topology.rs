@@ -242,6 +242,21 @@ impl Topology {
         active.is_some_and(|placed| placed.references().contains(&reference))
     }
 
+    /// True if a queue has a binding, by its declaration or by a client, and both the queue and the
+    /// topic are in use.
+    #[must_use]
+    pub fn has_binding(&self, wanted: &super::QueueBinding) -> bool {
+        let active = |address: &Address| {
+            let placed = self.objects.get(address);
+            placed.filter(|placed| placed.state == PlacedState::Active)
+        };
+        active(&wanted.binding.topic).is_some()
+            && active(&wanted.queue).is_some_and(|queue| {
+                let mut all = queue.spec.bindings().iter().chain(&queue.bindings);
+                all.any(|binding| binding.is_like(&wanted.binding))
+            })
+    }
+
     /// SHA-256 over the encodings of all objects that resources or topology files declare, without
     /// orphans, in order of their addresses as texts. The time that it takes grows with the number
     /// of objects.

@@ -54,6 +54,11 @@ pub struct ListenerSettings {
     pub tls: TlsMode,
     /// Upper bound for open connections.
     pub connections_max: usize,
+    /// True if a topic is created at its first use, in a protocol that has this habit.
+    pub creates_topics: bool,
+    /// `HOST:PORT` at which clients reach the listener. The node sets it when it binds the port; it
+    /// stays `None` for a port on all interfaces whose address nobody has named.
+    pub advertised: Option<String>,
 }
 
 /// A port for clients.
@@ -73,6 +78,8 @@ impl ListenerSettings {
             namespace: millrace_crds::DEFAULT_NAMESPACE.to_owned(),
             tls: kind.tls,
             connections_max: crate::CONNECTIONS_DEFAULT,
+            creates_topics: true,
+            advertised: None,
         }
     }
 }

@@ -100,6 +100,36 @@ impl Broker {
         self.known_everywhere(revision, addresses.collect()).await
     }
 
+    /// Compares like [`Broker::declare`], and creates nothing. Returns the addresses of the queues
+    /// and topics that do not exist.
+    ///
+    /// # Errors
+    /// As `declare`.
+    pub async fn compare(&self, wanted: &[Wanted]) -> Result<Vec<Address>, Refusal> {
+        let view = Attempts::begin(&self.node)?.current_view().await?;
+        let missing = missing(&view, wanted)?;
+        let addresses = wanted.iter().map(|one| &one.object.address);
+        self.known_everywhere(view.revision(), addresses.collect())
+            .await?;
+        Ok(missing.into_iter().map(|one| one.address).collect())
+    }
+
+    /// True if [`Broker::bind`] would find all of these bindings made. Changes nothing.
+    ///
+    /// # Errors
+    /// As `declare`.
+    pub async fn has_bindings(&self, bindings: &[QueueBinding]) -> Result<bool, Refusal> {
+        let view = Attempts::begin(&self.node)?.current_view().await?;
+        let topology = view.topology()?;
+        if !bindings.iter().all(|one| topology.has_binding(one)) {
+            return Ok(false);
+        }
+        let queues = bindings.iter().map(|one| &one.queue);
+        self.known_everywhere(view.revision(), queues.collect())
+            .await?;
+        Ok(true)
+    }
+
     /// Changes the settings of a queue or topic that a client has declared. `change` gets the
     /// encoded `TopologyObject`, and is called again if another client has changed it meanwhile.
     ///

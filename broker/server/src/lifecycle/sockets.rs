@@ -55,7 +55,9 @@ impl Listeners {
         fronts::check(config)?;
         let port = |listener: &ListenerConfig, purpose| {
             let (socket, address) = bind(listener.listen, purpose)?;
-            let settings = listener.settings.clone();
+            let mut settings = listener.settings.clone();
+            let own = (!address.ip().is_unspecified()).then(|| address.to_string());
+            settings.advertised = listener.advertise.clone().or(own);
             let tls = Tls::open(config.tls.clone(), node, (settings.kind.alpn, access))?;
             let port = BoundPort {
                 socket,

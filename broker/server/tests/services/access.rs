@@ -155,7 +155,7 @@ pub(crate) fn bind(token: &str, queue: &str) -> Request<v1::BindRequest> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn declaring_binding_and_deleting_need_the_right_to_manage() {
+async fn declaring_binding_and_deleting_are_part_of_the_right_to_manage() {
     let node = Node::with(|config| config.client_quotas = ClientQuotas::everywhere(10)).await;
     node.declare(vec![topic("events", 1)]).await;
     using(
@@ -170,7 +170,7 @@ rights:
     let mut admin = node.admin().await;
     let refused = admin.declare(declare("of-bob", "queue/test/new")).await;
     let error = assert_refused(refused, Code::PermissionDenied, "FORBIDDEN");
-    assert_eq!(error.metadata["verb"], "manage");
+    assert_eq!(error.metadata["verb"], "declare");
     admin
         .declare(declare("of-ann", "queue/test/new"))
         .await

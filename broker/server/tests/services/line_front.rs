@@ -16,7 +16,9 @@ use millrace_cluster::{
     Acknowledge, Caller, Cluster, ConsumerEvent, Credit, Entries, LeaderChange, Login,
     OpenConsumer, Partitioning, Position, Publish, Read, Settle, SettleTag, Window,
 };
-use millrace_front::{Connection, Front, Link, Listener, ListenerKind, Mount, Purpose, TlsMode};
+use millrace_front::{
+    Addressing, Connection, Front, Link, Listener, ListenerKind, Mount, Purpose, TlsMode,
+};
 use millrace_proto::v1::Message;
 use millrace_types::{Applied, Refusal};
 use prost::Message as _;
@@ -31,6 +33,8 @@ pub(crate) const LINE: ListenerKind = ListenerKind {
     alpn: &["line/1"],
     scheme: "line",
     tls: TlsMode::RequiredInEnforce,
+    addressing: Addressing::AnyNode,
+    clients_declare: false,
     since: "0.3.0",
 };
 

@@ -8,6 +8,7 @@
 mod access;
 mod access_accounts;
 mod access_bounds;
+mod access_declare;
 mod admin;
 mod answers;
 mod calls;

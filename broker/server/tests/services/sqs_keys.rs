@@ -61,6 +61,7 @@ impl Signing {
             namespace: "test".to_owned(),
             service_account: "partner".to_owned(),
             days: passwords.iter().map(|it| self.day(it)).collect(),
+            scram: Vec::new(),
         }
     }
 
