@@ -8,8 +8,8 @@ use clap::{ArgMatches, Command, FromArgMatches, Subcommand};
 use crate::connection::{Connection, ControlPort};
 use crate::exit::{EXIT_CODES, Failure};
 use crate::{
-    bind, consume, declare, delete, describe, export, list, manage, nodes, peek, publish, quotas,
-    read, redrive, request, restore,
+    bind, change, consume, declare, delete, describe, export, list, manage, nodes, peek, publish,
+    quotas, read, redrive, request, restore, trim,
 };
 
 /// One of these commands, with its options.
@@ -66,6 +66,12 @@ enum ClusterVerb {
     /// Delete queues and topics that were created with `declare`
     #[command(after_help = EXIT_CODES)]
     Delete(delete::Args),
+    /// Change the settings of a topic that was created with `declare`
+    #[command(after_help = EXIT_CODES)]
+    Change(change::Args),
+    /// Remove the oldest messages of a topic
+    #[command(after_help = EXIT_CODES)]
+    Trim(trim::Args),
     /// Give a queue copies of a topic's messages
     #[command(after_help = EXIT_CODES)]
     Bind(bind::BindArgs),
@@ -223,6 +229,8 @@ impl ClusterCommand {
             ClusterVerb::Quotas(args) => quotas::run(args).await,
             ClusterVerb::Declare(args) => declare::run(args).await,
             ClusterVerb::Delete(args) => delete::run(args).await,
+            ClusterVerb::Change(args) => change::run(args).await,
+            ClusterVerb::Trim(args) => trim::run(args).await,
             ClusterVerb::Bind(args) => bind::bind(args).await,
             ClusterVerb::Unbind(args) => bind::unbind(args).await,
             ClusterVerb::Export(args) => export::run(args).await,
@@ -272,6 +280,8 @@ impl ClusterCommand {
             ClusterVerb::Quotas(args) => (PortOptions::Clients(&mut args.connection), None),
             ClusterVerb::Declare(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Delete(args) => clients(&mut args.connection, &mut args.namespace),
+            ClusterVerb::Change(args) => clients(&mut args.connection, &mut args.target.namespace),
+            ClusterVerb::Trim(args) => clients(&mut args.connection, &mut args.target.namespace),
             ClusterVerb::Bind(args) => {
                 clients(&mut args.binding.connection, &mut args.binding.namespace)
             }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use millrace_proto::v1::topology_object::Spec;
 use millrace_proto::v1::{
-    DeclareRequest, QueueLimits, QueueSpec, TopicSpec, TopologyObject, queue_spec, topic_spec,
+    DeclareRequest, Partitioner, QueueLimits, QueueSpec, TopicSpec, TopologyObject, queue_spec,
+    topic_spec,
 };
 use millrace_types::Address;
 
@@ -63,6 +64,31 @@ struct TopicSettings {
     /// Delete messages that are older than this [default: keep them]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     retention: Option<Duration>,
+    /// The hash by which a key chooses its partition [default: fnv]
+    #[arg(long, value_enum)]
+    partitioner: Option<KeyHash>,
+}
+
+/// The values of `--partitioner`.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(crate) enum KeyHash {
+    /// 64-bit FNV-1a
+    Fnv,
+    /// As Kafka's client for Java
+    Murmur2,
+    /// As librdkafka
+    Crc32,
+}
+
+impl KeyHash {
+    /// The number of the `Partitioner` in the protocol.
+    pub(crate) fn wire(self) -> i32 {
+        i32::from(match self {
+            Self::Fnv => Partitioner::Fnv,
+            Self::Murmur2 => Partitioner::Murmur2,
+            Self::Crc32 => Partitioner::Crc32,
+        })
+    }
 }
 
 /// Runs `millrace declare`.
@@ -105,6 +131,10 @@ impl Args {
     fn queue_spec(&self) -> Result<QueueSpec, Failure> {
         if self.topic.partitions.is_some() || self.topic.retention.is_some() {
             let text = "--partitions and --retention are for topics: declare queues separately";
+            return Err(Failure::usage(text));
+        }
+        if self.topic.partitioner.is_some() {
+            let text = "--partitioner is for topics: declare queues separately";
             return Err(Failure::usage(text));
         }
         let QueueSettings {
@@ -158,12 +188,13 @@ impl Args {
         Ok(TopicSpec {
             partitions: self.topic.partitions.unwrap_or(0),
             retention: Some(retention),
+            partitioner: self.topic.partitioner.map_or(0, KeyHash::wire),
             ..TopicSpec::default()
         })
     }
 }
 
-fn span(duration: Duration) -> prost_types::Duration {
+pub(crate) fn span(duration: Duration) -> prost_types::Duration {
     prost_types::Duration {
         seconds: i64::try_from(duration.as_secs()).unwrap_or(i64::MAX),
         nanos: i32::try_from(duration.subsec_nanos()).unwrap_or(0),

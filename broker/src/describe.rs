@@ -262,6 +262,12 @@ fn topic(fields: &mut FieldTable, spec: &TopicSpec) {
     };
     fields.add("Kept per partition", kept);
     fields.add("Max message bytes", size(spec.max_message_bytes));
+    if let Some(partitioner) = spec::topic(spec).partitioner {
+        fields.add("Partitioner", format_args!("{partitioner:?}"));
+    }
+    for label in &spec.labels {
+        fields.add("Label", format_args!("{}={}", label.name, label.value));
+    }
     fields.add("Durability", durability(spec.durability()));
     deletion(fields, spec.deletion_policy(), spec.orphan_ttl.as_ref());
 }

@@ -3,6 +3,7 @@
 
 mod bind;
 mod call;
+mod change;
 mod cli;
 mod cluster_command;
 mod connection;
@@ -33,6 +34,7 @@ mod target;
 mod tell;
 mod terminal;
 mod topology;
+mod trim;
 
 pub use cli::main;
 pub use cluster_command::{ClusterCommand, Endpoint, Port, Respondent};

@@ -51,11 +51,15 @@ impl Target {
 
     /// The address, which must be a topic.
     pub(crate) fn topic(&self) -> Result<Address, Failure> {
+        self.topic_for("it is consumed, not read; use `millrace consume` or `millrace peek`")
+    }
+
+    /// Like `topic`, with the advice for somebody who names a queue.
+    pub(crate) fn topic_for(&self, advice: &str) -> Result<Address, Failure> {
         match self.address()? {
             address @ Address::Topic { .. } => Ok(address),
             address => Err(Failure::usage(format_args!(
-                "{address} is a queue: it is consumed, not read; use `millrace consume` or \
-                 `millrace peek`"
+                "{address} is a queue: {advice}"
             ))),
         }
     }

@@ -51,7 +51,7 @@ pub use queue::{
 };
 pub use schema::{crds, to_yaml};
 pub use span::{ParseSpanError, Span};
-pub use topic::{Retention, Topic, TopicContent, TopicLimits, TopicSpec, TopicStatus};
+pub use topic::{Partitioner, Retention, Topic, TopicContent, TopicLimits, TopicSpec, TopicStatus};
 pub use topology::{compiled, load};
 pub use values::values_schema;
 

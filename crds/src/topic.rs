@@ -6,6 +6,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::common::{name, settled_cluster, ttl_of_orphans};
@@ -72,11 +73,16 @@ pub struct TopicSpec {
     #[x_kube(validation = name())]
     pub name: Option<String>,
     /// Number of partitions. Messages are ordered within a partition, and all messages with the
-    /// same key are in the same one. 1 to 256, default 1; can only be raised.
+    /// same key are in the same one. 1 to 1024, default 1; can only be raised.
     #[serde(default = "one")]
-    #[schemars(range(min = 1, max = 256))]
+    #[schemars(range(min = 1, max = 1024))]
     #[x_kube(validation = Rule::new("self >= oldSelf").message("partitions can only grow"))]
     pub partitions: u32,
+    /// The hash by which brokers choose the partition of a key. Kafka's producers choose it
+    /// themselves: those for Java with `Murmur2`, those on librdkafka with `Crc32`. With theirs, a
+    /// key has one partition in all protocols. A change moves keys. Default: Fnv.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partitioner: Option<Partitioner>,
     /// How long each partition keeps messages. When a limit is exceeded, the oldest messages are
     /// deleted. Default: messages are kept for ever.
     #[serde(default)]
@@ -107,6 +113,17 @@ pub struct TopicSpec {
     #[serde(default, rename = "orphanTTL", skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = between("1s", "87600h"))]
     pub orphan_ttl: Option<Span>,
+}
+
+/// The hash of a key that chooses its partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Partitioner {
+    /// 64-bit FNV-1a.
+    Fnv,
+    /// The default of Kafka's client for Java.
+    Murmur2,
+    /// The default of librdkafka.
+    Crc32,
 }
 
 /// Limits for the messages that a partition keeps.

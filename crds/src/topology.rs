@@ -10,8 +10,9 @@ use thiserror::Error;
 
 use crate::{
     Backoff, Binding, DEFAULT_NAMESPACE, DeadLetter, Dedup, DeletionPolicy, Delivery, Durability,
-    ExpiryAction, Match, OnFailure, Ordering, Overflow, ParseSizeError, ParseSpanError, Paused,
-    Queue, QueueLimits, QueueSpec, Report, Retention, Size, Span, Topic, check,
+    ExpiryAction, Match, OnFailure, Ordering, Overflow, ParseSizeError, ParseSpanError,
+    Partitioner, Paused, Queue, QueueLimits, QueueSpec, Report, Retention, Size, Span, Topic,
+    check,
 };
 
 /// A resource cannot be compiled. Cannot happen for a resource that the API server or
@@ -101,6 +102,12 @@ pub fn compile_topic(topic: &Topic) -> Result<v1::TopologyObject, CompileError> 
         replication: spec.replication,
         durability: durability(spec.durability).into(),
         orphan_ttl: duration("spec.orphanTTL", spec.orphan_ttl.as_ref())?,
+        partitioner: i32::from(match spec.partitioner {
+            None | Some(Partitioner::Fnv) => v1::Partitioner::Fnv,
+            Some(Partitioner::Murmur2) => v1::Partitioner::Murmur2,
+            Some(Partitioner::Crc32) => v1::Partitioner::Crc32,
+        }),
+        labels: Vec::new(),
     };
     Ok(identity.object(AddressKind::Topic, Spec::Topic(spec)))
 }

@@ -1,11 +1,12 @@
-//! Calls about queues and topics: list, describe, declare, delete and bind. Shows quotas, too.
+//! Calls about queues and topics: list, describe, declare, change, delete, bind and trim. Shows
+//! quotas, too.
 
 use std::time::Duration;
 
 use millrace_proto::v1::{
-    BindRequest, BindResponse, DeclareRequest, DeclareResponse, DeleteRequest, DescribeRequest,
-    DescribeResponse, ListRequest, ListResponse, LocateRequest, NamespaceQuotas, QuotasRequest,
-    Summary, list_request::Kind,
+    BindRequest, BindResponse, ChangeTopicRequest, DeclareRequest, DeclareResponse, DeleteRequest,
+    DescribeRequest, DescribeResponse, ListRequest, ListResponse, LocateRequest, NamespaceQuotas,
+    QuotasRequest, Summary, TrimRequest, list_request::Kind,
 };
 
 use tonic::Request;
@@ -196,6 +197,33 @@ impl Admin {
             async move { route.admin().bind(request).await }
         };
         self.client.call(None, CHANGE_WAIT, ask).await
+    }
+
+    /// Changes the settings of a topic that a client has declared. Can be repeated.
+    ///
+    /// # Errors
+    /// `NOT_ALLOWED`, `NO_SUCH_TOPIC`, or another refusal of the server; when no server can be
+    /// reached.
+    pub async fn change_topic(&self, request: ChangeTopicRequest) -> Result<(), Error> {
+        let ask = |route: Route| {
+            let request = self.request(request.clone());
+            async move { route.admin().change_topic(request).await }
+        };
+        self.client.call(None, CHANGE_WAIT, ask).await.map(drop)
+    }
+
+    /// Removes the oldest messages of a partition, and returns the offset with which it begins now.
+    ///
+    /// # Errors
+    /// `IN_USE` if a bound queue still needs them, `OFFSET_OUT_OF_RANGE`, or another refusal of the
+    /// server; when no server can be reached.
+    pub async fn trim(&self, request: TrimRequest) -> Result<u64, Error> {
+        let ask = |route: Route| {
+            let request = self.request(request.clone());
+            async move { route.admin().trim(request).await }
+        };
+        let answer = self.client.call(None, CHANGE_WAIT, ask).await?;
+        Ok(answer.first)
     }
 
     /// Shows the quotas of a namespace, or of all namespaces if `namespace` is empty, and what is

@@ -4,6 +4,7 @@
 mod headers;
 mod level;
 mod message;
+mod produced;
 
 use std::fmt::Display;
 
@@ -17,6 +18,8 @@ use prost::encoding::decode_varint;
 
 use self::message::{content, counted_bytes};
 use crate::argument::{invalid, over};
+
+pub(crate) use produced::ProducedTally;
 
 /// The limits that a message is checked against.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +53,7 @@ pub(crate) struct CheckedBatch {
     pub(crate) keys: Vec<Vec<u8>>,
     /// Dedup id of the message, which is then the only one of the batch.
     pub(crate) dedup_id: Option<String>,
+    pub(crate) produced: ProducedTally,
 }
 
 /// Checks a batch that a client encoded: checksum, number of messages, framing, and each message.
@@ -99,7 +103,7 @@ fn each_record(
     let mut rest = batch.records.clone();
     let mut keys: Vec<Vec<u8>> = Vec::new();
     let mut dedup_id: Option<String> = None;
-    let mut count = 0_u32;
+    let (mut count, mut produced) = (0_u32, ProducedTally::default());
     while rest.has_remaining() {
         // Formatted only for an error, because this runs for every message.
         let name = format_args!("{field}.records[{count}]");
@@ -113,6 +117,7 @@ fn each_record(
         let parsed = v1::Message::decode(record)
             .map_err(|error| invalid(name, format!("is not a message: {error}")))?;
         one(&name, &parsed, rules)?;
+        produced.add(&parsed);
         if !parsed.dedup_id.is_empty() {
             if batch.count > 1 {
                 let text = "a message with a dedup id is alone in its batch";
@@ -142,7 +147,11 @@ fn each_record(
         );
         return Err(invalid(format!("{field}.count"), text));
     }
-    Ok(CheckedBatch { keys, dedup_id })
+    Ok(CheckedBatch {
+        keys,
+        dedup_id,
+        produced,
+    })
 }
 
 /// Copies the messages out of the records of a checked batch, so that none of them keeps the whole

@@ -5,6 +5,7 @@ pub(crate) mod defaults;
 mod overlay;
 mod quotas;
 mod rights;
+mod topics;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

@@ -38,6 +38,7 @@ mod settle;
 mod subscription;
 mod tasks;
 pub mod topology;
+mod trim;
 mod wire;
 
 pub use answers::{AnswerAddress, AnswerEvent, AnswerStream};

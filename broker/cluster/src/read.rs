@@ -30,6 +30,10 @@ impl Cluster {
     /// The refusal.
     pub async fn read(&self, caller: &Caller, read: Read) -> Result<ReadAnswer, Refusal> {
         let caller = &self.admit_by(caller, &READING, &read.address).await?;
+        if matches!(read.from, Position::Produced(_) | Position::LastProduced) {
+            // An earlier broker would start with the oldest message.
+            self.check_streams_level("a start by the producer's time")?;
+        }
         let shard = self.broker().partition_shard(&read.address, read.partition);
         self.at_leader(caller, shard.await?, Reading(read)).await
     }

@@ -31,12 +31,19 @@ pub(crate) fn check_kept(spec: &v1::QueueSpec) -> Result<(), Refusal> {
     if let Some(wait) = &spec.receive_wait {
         argument::millis("queue.receive_wait", wait, WAIT_MAX)?;
     }
-    let field = "queue.labels";
-    if spec.labels.len() > LABELS_MAX {
-        let text = format!("are {}; want at most {LABELS_MAX}", spec.labels.len());
+    check_labels("queue.labels", &spec.labels)
+}
+
+/// Checks the labels of a queue or topic.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` with the field.
+pub(crate) fn check_labels(field: &str, labels: &[v1::Label]) -> Result<(), Refusal> {
+    if labels.len() > LABELS_MAX {
+        let text = format!("are {}; want at most {LABELS_MAX}", labels.len());
         return Err(invalid(field, text));
     }
-    let names = spec.labels.iter().map(|label| &label.name);
+    let names = labels.iter().map(|label| &label.name);
     if !names.is_sorted_by(|one, next| one < next) {
         return Err(invalid(
             field,
@@ -47,7 +54,7 @@ pub(crate) fn check_kept(spec: &v1::QueueSpec) -> Result<(), Refusal> {
         (1..=LABEL_NAME_CHARS_MAX).contains(&label.name.chars().count())
             && label.value.chars().count() <= LABEL_VALUE_CHARS_MAX
     };
-    if spec.labels.iter().all(fits) {
+    if labels.iter().all(fits) {
         return Ok(());
     }
     let text = format!(

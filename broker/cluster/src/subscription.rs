@@ -154,7 +154,7 @@ impl Subscription {
         // reported.
         let place = match from {
             Position::Offset(offset) => offset,
-            Position::Earliest | Position::Latest | Position::Time(_) => start,
+            _ => start,
         };
         self.places.insert(partition, Position::Offset(place));
         self.due.push_back(partition);

@@ -9,6 +9,7 @@ mod bindings;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_engine::Partitioner;
 use millrace_engine::catalogue::{
     Declared, DeclaredDeadLetter, DeclaredLimits, DeclaredQueue, DeclaredSpec, DeclaredTopic,
     DeletionPolicy, REPLICATION_MAX, Removed, ShardClass,
@@ -25,7 +26,7 @@ use millrace_node::TopologyDelta;
 
 use crate::argument::{self, invalid, length, millis};
 use crate::declare::defaults;
-use crate::rules::{check_kept, queue_rules};
+use crate::rules::{check_kept, check_labels, queue_rules};
 
 pub(crate) use bindings::binding;
 use bindings::bindings;
@@ -253,6 +254,7 @@ fn topic(spec: &v1::TopicSpec) -> Result<DeclaredTopic, Refusal> {
         .transpose()?;
     let bytes = message_bytes("topic.max_message_bytes", spec.max_message_bytes)?;
     check_durability("topic.durability", spec.durability)?;
+    check_labels("topic.labels", &spec.labels)?;
     Ok(DeclaredTopic {
         partitions: spec.partitions,
         partition: PartitionSpec {
@@ -264,7 +266,17 @@ fn topic(spec: &v1::TopicSpec) -> Result<DeclaredTopic, Refusal> {
         },
         class: class("topic.replication", spec.replication)?,
         deletion: deletion("topic", spec.deletion_policy, spec.orphan_ttl.as_ref())?,
+        partitioner: partitioner(spec.partitioner)?,
     })
+}
+
+fn partitioner(wire: i32) -> Result<Partitioner, Refusal> {
+    match v1::Partitioner::try_from(wire) {
+        Ok(v1::Partitioner::Fnv) => Ok(Partitioner::Fnv),
+        Ok(v1::Partitioner::Murmur2) => Ok(Partitioner::Murmur2),
+        Ok(v1::Partitioner::Crc32) => Ok(Partitioner::Crc32),
+        Err(_) => Err(invalid("topic.partitioner", format!("{wire} is not known"))),
+    }
 }
 
 fn class(field: &str, replication: Option<u32>) -> Result<ShardClass, Refusal> {

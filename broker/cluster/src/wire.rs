@@ -102,12 +102,14 @@ pub(crate) fn read(answer: encoded::ReadResponse) -> ReadAnswer {
 }
 
 pub(crate) fn position(position: Position) -> v1::Position {
-    use v1::position::{At, Earliest, Latest};
+    use v1::position::{At, Earliest, LastProduced, Latest};
     let at = match position {
         Position::Earliest => At::Earliest(Earliest {}),
         Position::Latest => At::Latest(Latest {}),
         Position::Offset(offset) => At::Offset(offset.get()),
         Position::Time(wall) => At::Time(timestamp(wall)),
+        Position::Produced(wall) => At::Produced(timestamp(wall)),
+        Position::LastProduced => At::LastProduced(LastProduced {}),
     };
     v1::Position { at: Some(at) }
 }

@@ -6,12 +6,15 @@
 //! because old journals are replayed. A fix is a new variant at the end. A new field of an existing
 //! variant is a numbered field, see `numbered!`.
 
+mod dedup;
+mod produced;
+
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, Count, DedupKey, LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL,
-    SESSION_LEASE_LEVEL, SUSPECTS_LEVEL, SessionId, Stamp, Wall,
+    Address, Count, LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL, SESSION_LEASE_LEVEL,
+    STREAMS_LEVEL, SUSPECTS_LEVEL, SessionId, Stamp, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +25,9 @@ use crate::marks::{Details, Marks};
 use crate::policy::{FailurePolicy, Gone};
 use crate::semantics::Semantics;
 use crate::spec::{DeadLetters, PartitionSpec, Paused, QueueSpec};
+
+pub use dedup::{Dedup, DedupId, OrderedBatch, SEQUENCE_MAX};
+pub use produced::ProducedTimes;
 
 /// A command and the time at which it was proposed; together they are the whole header of an entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -361,7 +367,13 @@ impl Command {
     /// The field that needs the highest feature level; `None` if every broker knows all fields.
     #[must_use]
     pub fn needs(&self) -> Option<Needs> {
-        Parts::of(self).needs()
+        let needs = Parts::of(self).needs();
+        match self {
+            Self::Publish {
+                dedup: Some(dedup), ..
+            } if dedup.id.is_ordered() => needs.max(Some(OrderedBatch::NEEDS)),
+            _ => needs,
+        }
     }
 }
 
@@ -452,46 +464,16 @@ pub struct BatchHeader {
     /// More facts for a queue, such as the size of each message.
     #[serde(skip)]
     pub details: Details,
+    /// For a partition: the times that producers gave the messages; `None` if none has one.
+    #[serde(skip)]
+    pub produced: Option<ProducedTimes>,
 }
 
-numbered! { struct BatchHeader { 1: marks since PATTERNS_LEVEL, 20: details since RULES_LEVEL } }
-
-/// Recognises the retries of a publish.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Dedup {
-    /// Id of the publish, the same for each attempt.
-    pub id: DedupId,
-    /// Time since the first attempt, in milliseconds; 0 for the first attempt itself.
-    pub age_ms: u64,
-}
-
-/// Identifies a publish: all its attempts have the same id, and no other publish to that queue or
-/// partition has it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DedupId {
-    /// The publisher gave the message an id.
-    Message(DedupKey),
-    /// The publisher is a producer, which numbers its batches.
-    Batch {
-        /// Key of the producer's id.
-        producer: DedupKey,
-        /// The producer's number for the batch. Numbers may have gaps.
-        sequence: u64,
-        /// The producer no longer sends or repeats batches below this number.
-        floor: u64,
-    },
-}
-
-impl DedupId {
-    /// The key under which a queue or partition stores the id; all batches of a producer share one.
-    #[must_use]
-    pub const fn key(&self) -> DedupKey {
-        match self {
-            Self::Message(key) => *key,
-            Self::Batch { producer, .. } => *producer,
-        }
-    }
-}
+numbered! { struct BatchHeader {
+    1: marks since PATTERNS_LEVEL,
+    20: details since RULES_LEVEL,
+    90: produced since STREAMS_LEVEL,
+} }
 
 /// Upper bound of what a session has in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

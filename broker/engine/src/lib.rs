@@ -20,8 +20,10 @@ mod log;
 pub mod marks;
 pub mod outcome;
 mod partition;
+mod partitioner;
 mod policy;
 mod pool;
+mod producers;
 mod queue;
 mod refusal;
 mod removed;
@@ -42,10 +44,11 @@ pub use guard::{ClockGuard, Skip};
 pub use limits::{
     ACQUIRE_MESSAGES_MAX, CONFIGURE_BYTES_MAX, DEDUP_IDS_MAX, DEDUP_IDS_OF_SHARD_MAX,
     DELIVERIES_MAX, DETACHED_MAX, KEY_BATCH_MAX, LEAVING_BYTES_MAX, LEAVING_MAX,
-    PRODUCER_BATCHES_MAX, RETRY_DELAY_MS_MAX, SENT_MAX, SESSION_TTL_MS_MAX, SESSIONS_MAX,
-    SETTLEMENTS_MAX, SOURCES_MAX,
+    ORDERED_BATCHES_MAX, ORDERED_IDLE_MS_MAX, ORDERED_PRODUCERS_MAX, PRODUCER_BATCHES_MAX,
+    RETRY_DELAY_MS_MAX, SENT_MAX, SESSION_TTL_MS_MAX, SESSIONS_MAX, SETTLEMENTS_MAX, SOURCES_MAX,
 };
-pub use partition::Partition;
+pub use partition::{Partition, ProducedSpan};
+pub use partitioner::Partitioner;
 pub use policy::{FailurePolicy, Gone};
 pub use queue::{Queue, Way};
 pub use refusal::{QUEUE_FULL_RETRY_MS, priority_in_order};

@@ -16,6 +16,7 @@
 //! | arrival numbers of a removed queue | `SOURCES_MAX`, until `ForgetDead` | |
 //! | dedup ids of a queue or partition | `DEDUP_IDS_MAX` | `LIMIT_REACHED` |
 //! | undecided batches of a producer | `PRODUCER_BATCHES_MAX` | `LIMIT_REACHED` |
+//! | ordered producers of a shard | `ORDERED_PRODUCERS_MAX` | the one idle longest is forgotten |
 //! | dedup ids of a shard | `DEDUP_IDS_OF_SHARD_MAX` | `LIMIT_REACHED` |
 //! | messages that wait for others with their key | `BLOCKED_RUNS_MAX` | later ones wait too |
 //! | work of one entry | `EXPIRIES_MAX`, `DELIVERIES_MAX`, `DETACHED_MAX` | the next continues |
@@ -47,6 +48,14 @@ pub const DEDUP_IDS_OF_SHARD_MAX: usize = 2_000_000;
 /// Upper bound of undecided batches of one producer in one queue or partition: four times as many
 /// as the Millrace client has.
 pub const PRODUCER_BATCHES_MAX: usize = 65_536;
+/// Upper bound of ordered producers in a shard, about 50 MB. A producer counts once for each queue
+/// or partition that it publishes to.
+pub const ORDERED_PRODUCERS_MAX: usize = 200_000;
+/// The last batches of an ordered producer whose retries are recognised: as many as Kafka's clients
+/// have under way.
+pub const ORDERED_BATCHES_MAX: usize = 5;
+/// Time after its last batch for which an ordered producer is known: one day, as in Kafka.
+pub const ORDERED_IDLE_MS_MAX: u64 = 24 * 3_600_000;
 /// Upper bound of a session's time to live, one day: a client that is disconnected for longer is
 /// not expected back.
 pub const SESSION_TTL_MS_MAX: u64 = 24 * 3_600_000;

@@ -2,6 +2,7 @@
 //! messages retention no longer keeps; a `Trim` command removes them.
 
 mod first;
+mod produced;
 mod skips;
 
 use alloc::format;
@@ -23,6 +24,7 @@ use crate::spec::PartitionSpec;
 use skips::Skips;
 
 pub(crate) use first::PartitionV1;
+pub use produced::ProducedSpan;
 
 /// Upper bound of the time between the first and last message of a span. Retention by age removes a
 /// span as a whole.
@@ -50,7 +52,7 @@ pub struct Partition {
     skips: Skips,
 }
 
-numbered! { struct Partition { 1: spec, 2: skips since RESTORE_LEVEL } }
+numbered! { struct Partition { 1: spec, 2: skips since RESTORE_LEVEL, 90: spans } }
 
 /// The declared state of a partition, as in `Command::ConfigurePartition`.
 pub(crate) struct PartitionConfiguration<'a> {

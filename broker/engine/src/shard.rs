@@ -6,6 +6,7 @@
 
 mod clock;
 mod lives;
+mod ordered;
 mod publishing;
 mod restored;
 mod schedule;
@@ -26,6 +27,7 @@ use crate::limits::{DETACHED_MAX, EXPIRIES_MAX};
 use crate::outcome::{Applied, BodyChange, Effect, Outcome};
 use crate::partition::Partition;
 use crate::pool::Pool;
+use crate::producers::OrderedProducers;
 use crate::queue::{AcquireLimits, Arrivals, Move, Queue, SessionOwner};
 use crate::refusal;
 use crate::semantics::Semantics;
@@ -50,6 +52,7 @@ pub struct Shard {
     semantics: Semantics,
     queues: Logs<Queue>,
     partitions: Logs<Partition>,
+    producers: OrderedProducers,
     /// Number of leaders so far. A queue with a lower number has not changed under the present
     /// leader, and its sessions still have connections of a past one.
     leaders: u64,
@@ -100,6 +103,7 @@ impl Shard {
             semantics: Semantics::Legacy,
             queues: Chunks::new(),
             partitions: Chunks::new(),
+            producers: OrderedProducers::new(),
             leaders: 0,
             detaching: None,
             departed: BTreeMap::new(),

@@ -10,7 +10,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use millrace_types::{Offset, PATTERNS_LEVEL, RULES_LEVEL, Wall};
+use millrace_types::{Offset, PATTERNS_LEVEL, RULES_LEVEL, STREAMS_LEVEL, Wall};
 use serde::{Deserialize, Serialize};
 
 use crate::chunks::Chunks;
@@ -56,11 +56,24 @@ pub(crate) struct Span {
     /// Bytes of each message, also of removed ones; `None` if each counts as the average.
     #[serde(skip)]
     sizes: Option<Arc<Vec<u32>>>,
+    /// The value of `produced_last`; `None` if no producer has given a message a time.
+    #[serde(skip)]
+    pub(crate) produced: Option<Wall>,
 }
 
-numbered! { struct Span { 1: keys since PATTERNS_LEVEL, 20: sizes since RULES_LEVEL } }
+numbered! { struct Span {
+    1: keys since PATTERNS_LEVEL,
+    20: sizes since RULES_LEVEL,
+    90: produced since STREAMS_LEVEL,
+} }
 
 impl Span {
+    /// The latest time at which a message was produced, also a trimmed one. A message without such
+    /// a time counts with that at which it was stored.
+    pub(crate) fn produced_last(&self) -> Wall {
+        self.produced.unwrap_or(self.wall_last)
+    }
+
     fn average(&self) -> u64 {
         self.bytes.checked_div(self.live).unwrap_or(0)
     }
@@ -121,6 +134,10 @@ impl Spans {
             span.width = span.width.saturating_add(count);
             span.live = span.live.saturating_add(count);
             span.bytes = span.bytes.saturating_add(batch.bytes);
+            if span.produced.is_some() || batch.produced.is_some() {
+                let latest = batch.produced.map_or(wall, |it| it.latest_of_all(wall));
+                span.produced = Some(span.produced_last().max(latest));
+            }
             span.wall_last = wall;
             return;
         }
@@ -137,6 +154,7 @@ impl Spans {
             wall_last: wall,
             keys: None,
             sizes: sizes.map(|sizes| Arc::new(sizes.to_vec())),
+            produced: batch.produced.map(|times| times.latest_of_all(wall)),
         };
         self.by_first.insert(first, span);
     }

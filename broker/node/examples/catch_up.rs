@@ -232,6 +232,7 @@ async fn declare(brokers: &[Broker], address: &Address) -> Outcome<()> {
             partition,
             class: ShardClass::default(),
             deletion: DeletionPolicy::Orphan,
+            partitioner: Default::default(),
         }),
     };
     loop {
@@ -274,6 +275,7 @@ async fn publish(
                 records: records.clone(),
                 dedup: None,
                 pipeline: None,
+                produced: None,
             };
             if broker.publish(address, vec![batch]).await.remove(0).is_ok() {
                 return Ok(began.elapsed());

@@ -109,6 +109,7 @@ async fn fill(broker: &Broker, address: &Address, count: u64) -> Outcome<()> {
         records: records.into(),
         dedup: None,
         pipeline: None,
+        produced: None,
     };
     for _ in 0..count / u64::from(BATCH) {
         let mut results = broker.publish(address, vec![batch.clone()]).await;

@@ -116,6 +116,7 @@ async fn publish(
             records: read.split_to(records.len()).freeze(),
             dedup: None,
             pipeline: None,
+            produced: None,
         };
         drop(read);
         let answers = broker.publish(&address, vec![batch]).await;

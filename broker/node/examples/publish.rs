@@ -58,6 +58,7 @@ async fn run(publishers: u64, dir: PathBuf) -> Outcome<()> {
             partition,
             class: ShardClass::default(),
             deletion: DeletionPolicy::Orphan,
+            partitioner: Default::default(),
         }),
     };
     let delta = TopologyDelta {
@@ -105,6 +106,7 @@ async fn publish(broker: Broker, address: Address, number: u64, count: Count) ->
         records: records.into(),
         dedup: None,
         pipeline: None,
+        produced: None,
     };
     let (start, mut batches) = (Instant::now(), 0);
     while start.elapsed() < WATCH {

@@ -210,6 +210,7 @@ impl Bystander {
                     records: records.into(),
                     dedup: None,
                     pipeline: None,
+                    produced: None,
                 };
                 let start = Instant::now();
                 broker.publish(&address, vec![batch]).await.remove(0)?;

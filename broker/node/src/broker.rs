@@ -20,9 +20,11 @@ pub(crate) mod pipeline;
 mod publish;
 mod read;
 mod route;
+pub(crate) mod seek;
 pub(crate) mod shown;
 pub(crate) mod tag_queues;
 mod topology;
+mod trim;
 mod usage;
 
 use std::fmt;

@@ -254,6 +254,7 @@ fn batch(messages: &[Message]) -> Batch {
         records: records.into(),
         dedup: None,
         pipeline: None,
+        produced: None,
     }
 }
 
@@ -397,6 +398,7 @@ fn topic_with(at: &str, partitions: u32, change: impl FnOnce(&mut PartitionSpec)
             partition,
             class: ShardClass::default(),
             deletion,
+            partitioner: Default::default(),
         }),
     )
 }

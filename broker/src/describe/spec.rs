@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use millrace_crds::{
     Backoff, Binding, DeadLetter, DeadLetterLimits, Dedup, DeletionPolicy, Delivery, Durability,
-    Expiry, ExpiryAction, HeaderMatch, Match, OnFailure, Ordering, Overflow, Paused, QueueLimits,
-    QueueRef, QueueSpec, Retention, Size, Span, TopicLimits, TopicRef, TopicSpec,
+    Expiry, ExpiryAction, HeaderMatch, Match, OnFailure, Ordering, Overflow, Partitioner, Paused,
+    QueueLimits, QueueRef, QueueSpec, Retention, Size, Span, TopicLimits, TopicRef, TopicSpec,
 };
 use millrace_proto::v1;
 use millrace_proto::v1::{queue_rules, queue_spec};
@@ -84,6 +84,11 @@ pub(crate) fn topic(wire: &v1::TopicSpec) -> TopicSpec {
         cluster_ref: None,
         name: None,
         partitions: wire.partitions,
+        partitioner: match wire.partitioner() {
+            v1::Partitioner::Fnv => None,
+            v1::Partitioner::Murmur2 => Some(Partitioner::Murmur2),
+            v1::Partitioner::Crc32 => Some(Partitioner::Crc32),
+        },
         retention: Retention {
             age: span(retention.age),
             bytes: size(retention.bytes),

@@ -13,3 +13,4 @@ mod ports;
 mod publish;
 mod request;
 mod serve;
+mod topics;

@@ -122,7 +122,9 @@ pub const IN_FLIGHT_MAX: u32 = 100_000;
 /// Bindings in the declaration of one queue. Clients can add as many of their own.
 pub const BINDINGS_MAX: usize = 32;
 /// Partitions of one topic.
-pub const PARTITIONS_MAX: u32 = 256;
+pub const PARTITIONS_MAX: u32 = 1024;
+/// Partitions of one topic below `STREAMS_LEVEL`. Nodes of an earlier level refuse more.
+pub const PARTITIONS_LEGACY_MAX: u32 = 256;
 /// Longest namespace in bytes. It is a DNS label, as in Kubernetes.
 pub const NAMESPACE_BYTES_MAX: usize = 63;
 /// Longest name of a queue or topic in bytes. Queues of AMQP and topics of Kafka have no longer

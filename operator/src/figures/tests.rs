@@ -73,6 +73,20 @@ impl Admin for Holding {
         Err(Status::unimplemented("not faked"))
     }
 
+    async fn change_topic(
+        &self,
+        _: Request<millrace_proto::v1::ChangeTopicRequest>,
+    ) -> Result<Response<millrace_proto::v1::ChangeTopicResponse>, Status> {
+        Err(Status::unimplemented("not faked"))
+    }
+
+    async fn trim(
+        &self,
+        _: Request<millrace_proto::v1::TrimRequest>,
+    ) -> Result<Response<millrace_proto::v1::TrimResponse>, Status> {
+        Err(Status::unimplemented("not faked"))
+    }
+
     async fn bind(&self, _: Request<BindRequest>) -> Result<Response<BindResponse>, Status> {
         Err(Status::unimplemented("not faked"))
     }

@@ -1073,12 +1073,32 @@ pub struct Producer {
     /// Random, made anew by each life of a producer: 1..=64 bytes.
     #[prost(bytes = "bytes", tag = "1")]
     pub id: ::prost::bytes::Bytes,
-    /// The producer's number for the batch, counted for each address. There may be gaps.
+    /// The producer's number for the batch, counted for each address. There may be gaps. With `order`,
+    /// it is the number of the batch's first message.
     #[prost(uint64, tag = "2")]
     pub sequence: u64,
     /// All batches below are decided: the producer will send none of them again. At most `sequence`.
     #[prost(uint64, tag = "3")]
     pub floor: u64,
+    /// Makes this an ordered producer; `floor` is 0 then, and `age_ms` is not looked at. Needs feature
+    /// level 4: see `RoutingState.feature_level`. Earlier brokers ignore it.
+    #[prost(message, optional, tag = "4")]
+    pub order: ::core::option::Option<ProducerOrder>,
+}
+/// An ordered producer numbers its messages for each queue or partition without gaps, from 0 to
+/// 2147483647 and then from 0 again. A batch that does not begin with the next number is refused with
+/// OUT_OF_SEQUENCE, unless it is one of the last five: that one is acknowledged as a duplicate. A
+/// producer is known for a day after its last batch. An unknown one may begin with any number, so it
+/// waits for the answer to its first batch. A publish to a topic sets `partition` and `ignore_keys`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProducerOrder {
+    /// A higher epoch begins with the number 0. Lower ones are then refused with STALE_PRODUCER.
+    #[prost(uint32, tag = "1")]
+    pub epoch: u32,
+    /// The batch is a further part of the one before it, and all parts count as one of the five. A
+    /// duplicate of such a part is answered with offsets that are counted from the first part.
+    #[prost(bool, tag = "2")]
+    pub continues: bool,
 }
 /// A range of offsets, `first..end`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1405,7 +1425,7 @@ pub struct HeaderMatch {
     #[prost(string, optional, tag = "2")]
     pub value: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopicSpec {
     #[prost(uint32, tag = "1")]
     pub partitions: u32,
@@ -1430,6 +1450,13 @@ pub struct TopicSpec {
     /// As of a queue.
     #[prost(message, optional, tag = "9")]
     pub orphan_ttl: ::core::option::Option<::prost_types::Duration>,
+    /// How a key chooses its partition. All but `FNV` need feature level 4, as more than 256 partitions
+    /// do.
+    #[prost(enumeration = "Partitioner", tag = "10")]
+    pub partitioner: i32,
+    /// As of a queue. The settings of Kafka's clients that Millrace has no field for are kept here.
+    #[prost(message, repeated, tag = "11")]
+    pub labels: ::prost::alloc::vec::Vec<Label>,
 }
 /// Nested message and enum types in `TopicSpec`.
 pub mod topic_spec {
@@ -1503,6 +1530,39 @@ impl Paused {
         }
     }
 }
+/// The hash of a key's bytes that, modulo the number of partitions, is the key's partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Partitioner {
+    /// 64-bit FNV-1a.
+    Fnv = 0,
+    /// 32-bit MurmurHash2 without its highest bit, as in Kafka's client for Java.
+    Murmur2 = 1,
+    /// CRC-32, as in librdkafka.
+    Crc32 = 2,
+}
+impl Partitioner {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Fnv => "FNV",
+            Self::Murmur2 => "MURMUR2",
+            Self::Crc32 => "CRC32",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FNV" => Some(Self::Fnv),
+            "MURMUR2" => Some(Self::Murmur2),
+            "CRC32" => Some(Self::Crc32),
+            _ => None,
+        }
+    }
+}
 /// What becomes of the messages when the resource is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -1569,6 +1629,66 @@ impl DeclaredBy {
             _ => None,
         }
     }
+}
+/// Fields that are not set stay as they are.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeTopicRequest {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// The number can only grow.
+    #[prost(uint32, optional, tag = "2")]
+    pub partitions: ::core::option::Option<u32>,
+    /// The bounds of `TopicSpec.Retention`; 0 removes one.
+    #[prost(message, optional, tag = "3")]
+    pub retention_age: ::core::option::Option<::prost_types::Duration>,
+    #[prost(uint64, optional, tag = "4")]
+    pub retention_bytes: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "5")]
+    pub retention_messages: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "6")]
+    pub max_message_bytes: ::core::option::Option<u64>,
+    #[prost(enumeration = "Partitioner", optional, tag = "7")]
+    pub partitioner: ::core::option::Option<i32>,
+    /// Added, or replacing those with the same names.
+    #[prost(message, repeated, tag = "8")]
+    pub labels: ::prost::alloc::vec::Vec<Label>,
+    /// Names of labels that are removed first.
+    #[prost(string, repeated, tag = "9")]
+    pub removed_labels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeTopicResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrimRequest {
+    /// `topic/NAMESPACE/NAME`.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// Required.
+    #[prost(oneof = "trim_request::Extent", tags = "3, 4")]
+    pub extent: ::core::option::Option<trim_request::Extent>,
+}
+/// Nested message and enum types in `TrimRequest`.
+pub mod trim_request {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct All {}
+    /// Required.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Extent {
+        /// The messages below this offset, which is at most the end of the partition.
+        #[prost(uint64, tag = "3")]
+        Before(u64),
+        /// All messages that were acknowledged before the call.
+        #[prost(message, tag = "4")]
+        All(All),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrimResponse {
+    /// The offset with which the partition begins now.
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeclareRequest {
@@ -2365,6 +2485,51 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Admin", "Quotas"));
             self.inner.unary(req, path, codec).await
         }
+        /// Changes settings of a topic that a client has declared, where `Declare` works.
+        pub async fn change_topic(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeTopicRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeTopicResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Admin/ChangeTopic",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Admin", "ChangeTopic"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes the oldest messages of a partition. Needs the right `manage`. Removes nothing, and is
+        /// refused with IN_USE, if a bound queue has not looked at all of them.
+        pub async fn trim(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TrimRequest>,
+        ) -> std::result::Result<tonic::Response<super::TrimResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Admin/Trim");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Admin", "Trim"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2413,6 +2578,20 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::QuotasRequest>,
         ) -> std::result::Result<tonic::Response<super::QuotasResponse>, tonic::Status>;
+        /// Changes settings of a topic that a client has declared, where `Declare` works.
+        async fn change_topic(
+            &self,
+            request: tonic::Request<super::ChangeTopicRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeTopicResponse>,
+            tonic::Status,
+        >;
+        /// Removes the oldest messages of a partition. Needs the right `manage`. Removes nothing, and is
+        /// refused with IN_USE, if a bound queue has not looked at all of them.
+        async fn trim(
+            &self,
+            request: tonic::Request<super::TrimRequest>,
+        ) -> std::result::Result<tonic::Response<super::TrimResponse>, tonic::Status>;
     }
     /// Looks at queues and topics, and declares some for clients. What resources and topology files
     /// declare is changed on the control port.
@@ -2735,6 +2914,92 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = QuotasSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Admin/ChangeTopic" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeTopicSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::ChangeTopicRequest>
+                    for ChangeTopicSvc<T> {
+                        type Response = super::ChangeTopicResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeTopicRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::change_topic(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeTopicSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Admin/Trim" => {
+                    #[allow(non_camel_case_types)]
+                    struct TrimSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::TrimRequest>
+                    for TrimSvc<T> {
+                        type Response = super::TrimResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TrimRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::trim(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TrimSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -8018,7 +8283,7 @@ pub mod routing_server {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Position {
-    #[prost(oneof = "position::At", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "position::At", tags = "1, 2, 3, 4, 5, 6")]
     pub at: ::core::option::Option<position::At>,
 }
 /// Nested message and enum types in `Position`.
@@ -8027,6 +8292,8 @@ pub mod position {
     pub struct Earliest {}
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Latest {}
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct LastProduced {}
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum At {
         /// The oldest stored message.
@@ -8040,6 +8307,13 @@ pub mod position {
         /// The first message stored at this time or later.
         #[prost(message, tag = "4")]
         Time(::prost_types::Timestamp),
+        /// The first message whose `produced_at` is this time or later. A message without one counts with
+        /// the time at which it was stored. Needs feature level 4, as `last_produced` does.
+        #[prost(message, tag = "5")]
+        Produced(::prost_types::Timestamp),
+        /// The first of the messages with the latest such time.
+        #[prost(message, tag = "6")]
+        LastProduced(LastProduced),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -186,6 +186,7 @@ fn topic(shape: &TopicShape) -> DeclaredTopic {
         },
         class: ShardClass::default(),
         deletion: deletion(shape.deletes),
+        partitioner: Default::default(),
     }
 }
 

@@ -59,6 +59,7 @@ impl Producer {
             id: self.id.clone()?,
             sequence,
             floor: self.undecided.first().copied().unwrap_or(sequence),
+            order: None,
         })
     }
 }

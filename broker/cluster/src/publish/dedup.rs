@@ -1,6 +1,6 @@
 //! Finds the dedup id by which the broker recognises a repeated message or batch.
 
-use millrace_engine::command::{Dedup, DedupId};
+use millrace_engine::command::{Dedup, DedupId, OrderedBatch, SEQUENCE_MAX};
 use millrace_proto::v1;
 use millrace_types::Refusal;
 
@@ -42,10 +42,15 @@ pub(super) fn of_batch(
         id,
         sequence,
         floor,
+        order,
     } = producer;
     if id.is_empty() || id.len() > PRODUCER_ID_BYTES_MAX {
         let text = format!("has {} bytes; want 1 to {PRODUCER_ID_BYTES_MAX}", id.len());
         return Err(invalid(part(".id"), text));
+    }
+    if let Some(order) = order {
+        let id = DedupId::Ordered(ordered(field, producer, *order)?);
+        return Ok(Some(Dedup { id, age_ms }));
     }
     if floor > sequence {
         let text = format!("is {floor}, above the sequence {sequence}");
@@ -53,4 +58,26 @@ pub(super) fn of_batch(
     }
     let id = DedupId::of_batch(id, *sequence, *floor);
     Ok(Some(Dedup { id, age_ms }))
+}
+
+fn ordered(
+    field: &str,
+    producer: &v1::Producer,
+    order: v1::ProducerOrder,
+) -> Result<OrderedBatch, Refusal> {
+    if producer.floor != 0 {
+        let text = "is not for an ordered producer";
+        return Err(invalid(format!("{field}.producer.floor"), text));
+    }
+    let sequence = u32::try_from(producer.sequence).ok();
+    let Some(sequence) = sequence.filter(|sequence| *sequence <= SEQUENCE_MAX) else {
+        let text = format!("is {}; want at most {SEQUENCE_MAX}", producer.sequence);
+        return Err(invalid(format!("{field}.producer.sequence"), text));
+    };
+    Ok(OrderedBatch {
+        producer: DedupId::key_of_producer(&producer.id),
+        epoch: order.epoch,
+        sequence,
+        continues: order.continues,
+    })
 }

@@ -7,22 +7,21 @@
 
 use std::ops::Range;
 
-use millrace_engine::command::Dedup;
+use millrace_engine::command::{Dedup, DedupId, OrderedBatch, ProducedTimes};
 use millrace_engine::spec::Ordering;
-use millrace_engine::{Needs, priority_in_order};
-use millrace_node::{
-    Acknowledged, Batch, Capacity, CatalogueView, ObjectKind, Taken, check_level, partition_for,
-};
+use millrace_engine::{Needs, Partitioner, priority_in_order};
+use millrace_node::{Acknowledged, Batch, Capacity, CatalogueView, ObjectKind, Taken, check_level};
 use millrace_proto::v1;
 use millrace_types::{
     Address, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Count, ErrorCode, MESSAGE_LEVEL, Offset, Refusal,
+    STREAMS_LEVEL,
 };
 use prost::Message as _;
 use prost::encoding::encoded_len_varint;
 
 use super::{Answers, Entries, OutgoingBatch, Partitioning, Published, dedup, unanswered};
 use crate::argument::invalid;
-use crate::content::{self, Rules};
+use crate::content::{self, ProducedTally, Rules};
 
 /// The batches to send, and the source of each entry's result.
 #[derive(Debug, Default)]
@@ -49,6 +48,7 @@ struct AddressRules {
     /// Number of partitions of a topic; `None` for a queue.
     partitions: Option<u32>,
     partitioning: Partitioning,
+    partitioner: Partitioner,
     content: Rules,
     /// Limits of the queue. A batch that is formed here stays below them, because a larger one
     /// would be refused as a whole.
@@ -104,7 +104,7 @@ impl Plan {
             });
         }
         let made = open.into_iter().map(|open| OutgoingBatch {
-            batch: open.finish(),
+            batch: open.finish(&target),
             wire: None,
         });
         plan.batches = made.collect();
@@ -123,6 +123,7 @@ impl Plan {
                         records: batch.records.clone(),
                         dedup: checked.dedup,
                         pipeline: None,
+                        produced: checked.produced,
                     };
                     plan.batches.push(OutgoingBatch { batch, wire });
                     Slot::Batch(plan.batches.len() - 1)
@@ -154,6 +155,7 @@ fn target(
     Ok(AddressRules {
         partitions: object.partition_count(),
         partitioning,
+        partitioner: object.partitioner,
         content: Rules {
             message_bytes_max: object.message_bytes_max,
             feature_level,
@@ -180,7 +182,7 @@ impl AddressRules {
             (Partitioning::All(partition), _) | (Partitioning::Unkeyed(partition), None) => {
                 Some(partition)
             }
-            (_, Some(key)) => Some(partition_for(key, self.partitions?)),
+            (_, Some(key)) => Some(self.partitioner.partition(key, self.partitions?)),
             (Partitioning::ByKey, None) => None,
         }
     }
@@ -190,14 +192,39 @@ impl AddressRules {
     fn check(&self, field: &str, batch: &v1::RecordBatch) -> Result<Checked, Refusal> {
         let checked = content::batch(field, batch, self.content)?;
         let dedup = dedup::of_batch(field, batch, checked.dedup_id.as_deref())?;
+        if let Some(DedupId::Ordered(_)) = dedup.as_ref().map(|dedup| &dedup.id) {
+            self.check_ordered(field)?;
+        }
         let mut partitions = checked.keys.iter().map(|key| self.partition_of(Some(key)));
         let partition = partitions.next().unwrap_or_else(|| self.partition_of(None));
         if partitions.all(|other| other == partition) {
-            return Ok(Checked { partition, dedup });
+            let produced = self.produced(checked.produced, batch.count);
+            return Ok(Checked {
+                partition,
+                dedup,
+                produced,
+            });
         }
         let text = "holds keys of several partitions; send these messages singly, or in a batch \
                     for each partition";
         Err(invalid(format!("{field}.records"), text))
+    }
+
+    /// Checks that an ordered producer can publish. An earlier broker that gets the batch forwarded
+    /// would take it for another kind of producer.
+    fn check_ordered(&self, field: &str) -> Result<(), Refusal> {
+        check_level(self.content.feature_level, OrderedBatch::NEEDS)?;
+        if self.partitions.is_none() || matches!(self.partitioning, Partitioning::All(_)) {
+            return Ok(());
+        }
+        let text = "counts the messages of each partition, so it needs partition and ignore_keys";
+        Err(invalid(format!("{field}.producer.order"), text))
+    }
+
+    /// The producers' times of a batch, if its destination keeps them.
+    fn produced(&self, tally: ProducedTally, count: Count) -> Option<ProducedTimes> {
+        let times = tally.of_batch(count);
+        times.filter(|_| self.partitions.is_some() && self.content.feature_level >= STREAMS_LEVEL)
     }
 }
 
@@ -206,6 +233,7 @@ struct Checked {
     /// Partition of all its messages; `None` if the broker may choose.
     partition: Option<u32>,
     dedup: Option<Dedup>,
+    produced: Option<ProducedTimes>,
 }
 
 /// A batch that is being filled with single messages.
@@ -215,6 +243,7 @@ struct Open {
     records: Vec<u8>,
     /// Dedup id of the message, which is then the only one of the batch.
     dedup: Option<Dedup>,
+    produced: ProducedTally,
 }
 
 impl Open {
@@ -237,13 +266,14 @@ impl Open {
                     .min(BATCH_BYTES_MAX.into())
     }
 
-    fn finish(self) -> Batch {
+    fn finish(self, target: &AddressRules) -> Batch {
         Batch {
             partition: self.partition,
             count: self.count,
             records: self.records.into(),
             dedup: self.dedup,
             pipeline: None,
+            produced: target.produced(self.produced, self.count),
         }
     }
 }
@@ -267,6 +297,7 @@ fn place(open: &mut Vec<Open>, target: &AddressRules, message: &v1::Message) -> 
                 count: 0,
                 records: Vec::with_capacity(framed),
                 dedup,
+                produced: ProducedTally::default(),
             });
             open.len() - 1
         }
@@ -276,6 +307,7 @@ fn place(open: &mut Vec<Open>, target: &AddressRules, message: &v1::Message) -> 
         .encode_length_delimited(&mut batch.records)
         .expect("a vector grows as needed");
     batch.count += 1;
+    batch.produced.add(message);
     Slot::Message {
         batch: at,
         place: batch.count - 1,

@@ -6,7 +6,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use millrace_types::{Address, EXPIRY_LEVEL, NAMES_LEVEL, PATTERNS_LEVEL, Wall};
+use millrace_types::{
+    Address, EXPIRY_LEVEL, NAMES_LEVEL, PARTITIONS_LEGACY_MAX, PATTERNS_LEVEL, STREAMS_LEVEL, Wall,
+};
 use serde::{Deserialize, Serialize};
 
 use super::class::ShardClass;
@@ -14,6 +16,7 @@ use super::placed::Capacity;
 use super::references::Reference;
 use crate::codec::DecodeError;
 use crate::codec::fields::{Needs, Numbered, Parts, numbered};
+use crate::partitioner::Partitioner;
 use crate::spec::{Filter, PartitionSpec, QueueRules};
 
 /// A declared queue or topic.
@@ -49,7 +52,15 @@ impl Declared {
             level: NAMES_LEVEL,
             field: "a name that is no DNS label",
         });
-        Parts::of(self).needs().max(expiry).max(name)
+        let is_wide = matches!(
+            &self.spec,
+            DeclaredSpec::Topic(topic) if topic.partitions > PARTITIONS_LEGACY_MAX
+        );
+        let wide = is_wide.then_some(Needs {
+            level: STREAMS_LEVEL,
+            field: "a topic with more than 256 partitions",
+        });
+        Parts::of(self).needs().max(expiry).max(name).max(wide)
     }
 }
 
@@ -189,9 +200,12 @@ pub struct DeclaredTopic {
     pub class: ShardClass,
     /// What happens to the messages when the resource is removed.
     pub deletion: DeletionPolicy,
+    /// How a key chooses its partition.
+    #[serde(skip)]
+    pub partitioner: Partitioner,
 }
 
-numbered! { struct DeclaredTopic { 1: partition } }
+numbered! { struct DeclaredTopic { 1: partition, 90: partitioner since STREAMS_LEVEL } }
 
 /// What happens to the messages of a queue or topic when its resource is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

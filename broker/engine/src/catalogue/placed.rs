@@ -19,6 +19,7 @@ use super::history::History;
 use super::references::Reference;
 use super::starts::Starts;
 use crate::codec::fields::numbered;
+use crate::partitioner::Partitioner;
 use crate::rules::Ordering;
 
 /// A declared object and where it lives.
@@ -250,6 +251,10 @@ impl Placed {
             expires_at: self.expires_at(),
             wire: &self.wire,
             message_bytes_max: self.spec.message_bytes_max(),
+            partitioner: match &*self.spec {
+                DeclaredSpec::Topic(topic) => topic.partitioner,
+                DeclaredSpec::Queue(_) => Partitioner::default(),
+            },
             kind,
             origin: &self.origin,
             bindings: &self.bindings,
@@ -295,6 +300,8 @@ pub struct Object<'a> {
     pub wire: &'a Bytes,
     /// Upper bound of one encoded message.
     pub message_bytes_max: u32,
+    /// How a key chooses its partition in a topic.
+    pub partitioner: Partitioner,
     /// Whether this is a queue or a topic, and where it lives.
     pub kind: ObjectKind<'a>,
     /// Whether a resource or a client declared the object.

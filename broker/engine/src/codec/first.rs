@@ -241,6 +241,7 @@ impl From<ObjectSpec> for DeclaredSpec {
                 partition: topic.partition.into(),
                 class: ShardClass::default(),
                 deletion: topic.deletion,
+                partitioner: Default::default(),
             }),
         }
     }

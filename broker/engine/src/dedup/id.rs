@@ -27,6 +27,12 @@ impl DedupId {
             floor,
         }
     }
+
+    /// The key of an ordered producer's id.
+    #[must_use]
+    pub fn key_of_producer(producer: &[u8]) -> DedupKey {
+        key(PRODUCER, producer)
+    }
 }
 
 fn key(kind: &[u8], id: &[u8]) -> DedupKey {

@@ -2,9 +2,10 @@
 
 use millrace_types::{LogId, Refusal, Stamp};
 
+use super::ordered::PRODUCERS;
 use super::{Changes, Shard, own};
 use crate::ahead::Ahead;
-use crate::command::{BatchHeader, Command, Dedup, PurgeExtras};
+use crate::command::{BatchHeader, Command, Dedup, DedupId, PurgeExtras};
 use crate::dedup::DedupReach;
 use crate::limits::FORGOTTEN_MAX;
 use crate::log::{Log, PublishRequest};
@@ -19,6 +20,9 @@ impl Shard {
         dedup: Option<&Dedup>,
         changes: &mut Changes,
     ) -> Outcome {
+        if let Some(DedupId::Ordered(ordered)) = dedup.map(|dedup| &dedup.id) {
+            return self.publish_ordered(log, batch, *ordered, changes);
+        }
         let (stamp, before) = (self.stamp, self.dedup_ids_of(log));
         let publish = PublishRequest {
             batch,
@@ -71,6 +75,10 @@ impl Shard {
         let Command::Publish { log, batch, dedup } = command else {
             return false;
         };
+        if dedup.is_some_and(|dedup| dedup.id.is_ordered()) {
+            // The commands ahead decide which number is the next one.
+            return false;
+        }
         let publish = PublishRequest {
             batch,
             dedup: dedup.as_ref(),
@@ -91,6 +99,11 @@ impl Shard {
         {
             // Each log costs at least one, so that the loop ends even if nothing has expired in it.
             budget -= 1;
+            if log == PRODUCERS {
+                self.producers.forget(stamp.elapsed, &mut budget);
+                self.schedule_producers();
+                continue;
+            }
             let before = self.dedup_ids_of(log);
             if let Some(partition) = own(&mut self.partitions, log) {
                 partition.forget(stamp, &mut budget);
@@ -123,7 +136,7 @@ impl Shard {
     }
 
     /// A partition or queue.
-    fn log(&self, log: LogId) -> Option<&dyn Log> {
+    pub(super) fn log(&self, log: LogId) -> Option<&dyn Log> {
         let partition = self.partition(log).map(|it| it as &dyn Log);
         partition.or_else(|| Some(self.queue(log)?))
     }

@@ -6,6 +6,7 @@ use millrace_types::{LogId, Offset, Wall};
 
 use super::{Changes, Shard, own};
 use crate::outcome::Outcome;
+use crate::producers::OrderedProducers;
 
 /// After a restore, offsets and numbers of dead letters continue at the time of the restore in
 /// milliseconds, times this factor. No log gets more messages per millisecond in the long run, so a
@@ -17,6 +18,9 @@ impl Shard {
     /// partition, which is acceptable because restores are rare.
     pub(super) fn begin_anew(&mut self, at: Wall, changes: &mut Changes) {
         let next = at.as_millis().saturating_mul(NUMBERS_PER_MS);
+        // Producers have counted the messages that are lost, and have to go on from there.
+        self.producers = OrderedProducers::new();
+        self.schedule_producers();
         let partitions: Vec<LogId> = self.partitions.keys().copied().collect();
         for log in partitions {
             if let Some(partition) = own(&mut self.partitions, log) {

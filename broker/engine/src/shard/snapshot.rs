@@ -7,7 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::{LogId, LogIndex, RULES_LEVEL, SessionId, ShardId, Stamp};
+use millrace_types::{LogId, LogIndex, RULES_LEVEL, STREAMS_LEVEL, SessionId, ShardId, Stamp};
 use serde::{Deserialize, Serialize};
 
 use super::{Logs, Shard};
@@ -15,6 +15,7 @@ use crate::codec::fields::numbered;
 use crate::codec::{self, DecodeError};
 use crate::guard::ClockGuard;
 use crate::partition::Partition;
+use crate::producers::OrderedProducers;
 use crate::queue::{Arrivals, Queue};
 use crate::semantics::Semantics;
 
@@ -38,6 +39,8 @@ pub struct FrozenShard {
     pub(super) semantics: Semantics,
     #[serde(skip)]
     pub(super) guard: ClockGuard,
+    #[serde(skip)]
+    pub(super) producers: OrderedProducers,
 }
 
 numbered! { struct FrozenShard {
@@ -45,6 +48,7 @@ numbered! { struct FrozenShard {
     2: partitions,
     3: semantics since RULES_LEVEL,
     40: guard since RULES_LEVEL,
+    90: producers since STREAMS_LEVEL,
 } }
 
 impl FrozenShard {
@@ -79,6 +83,9 @@ impl FrozenShard {
         (shard.leaders, shard.detaching) = (self.leaders, self.detaching);
         shard.semantics = self.semantics;
         shard.departed = self.departed;
+        self.producers.check()?;
+        shard.producers = self.producers;
+        shard.schedule_producers();
         let mut partitions = self.partitions;
         for (log, partition) in partitions.iter_mut() {
             let partition = Arc::make_mut(partition);

@@ -145,6 +145,7 @@ impl Shard {
             detaching: self.detaching,
             queues: self.queues.clone(),
             partitions: self.partitions.clone(),
+            producers: self.producers.clone(),
             departed: self.departed.clone(),
             semantics: self.semantics,
         }

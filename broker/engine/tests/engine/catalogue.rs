@@ -149,6 +149,7 @@ pub(crate) fn topic(name: &str, partitions: u32) -> Declared {
         partition: partition_spec(),
         class: ShardClass::default(),
         deletion: DeletionPolicy::Orphan,
+        partitioner: Default::default(),
     };
     declared(name, DeclaredSpec::Topic(topic))
 }
@@ -157,6 +158,7 @@ fn declared(name: &str, spec: DeclaredSpec) -> Declared {
     // The golden files have the text of specs without rules, and of bindings without a start.
     let rules = format!(", rules: {:?}", QueueRules::default());
     let wire = format!("{name} {spec:?}").replace(&rules, "");
+    let wire = wire.replace(", partitioner: Fnv", "");
     Declared {
         address: address(name),
         uid: format!("uid of {name}"),

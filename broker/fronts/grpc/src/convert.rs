@@ -162,6 +162,8 @@ pub(crate) fn position(field: &str, from: Option<v1::Position>) -> Result<Positi
         At::Latest(_) => Position::Latest,
         At::Offset(offset) => Position::Offset(Offset::new(offset)),
         At::Time(time) => Position::Time(wall(field, time)?),
+        At::Produced(time) => Position::Produced(wall(field, time)?),
+        At::LastProduced(_) => Position::LastProduced,
     })
 }
 

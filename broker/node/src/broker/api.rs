@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_engine::command::{Dedup, Settle, Window};
+use millrace_engine::command::{Dedup, ProducedTimes, Settle, Window};
 use millrace_types::{Address, Count, Offset, SessionId, Wall};
 
 use super::pipeline::Pipeline;
@@ -27,6 +27,8 @@ pub struct Batch {
     /// The publisher's stream of batches to this shard, whose order is kept; `None` for a single
     /// batch.
     pub pipeline: Option<Pipeline>,
+    /// For a topic, from `STREAMS_LEVEL` on: the times that producers gave the messages.
+    pub produced: Option<ProducedTimes>,
 }
 
 /// How batches are published.
@@ -250,6 +252,11 @@ pub enum Position {
     Offset(Offset),
     /// The first message stored at this time or later.
     Time(Wall),
+    /// The first message produced at this time or later. A message without `produced_at` counts
+    /// with the time at which it was stored.
+    Produced(Wall),
+    /// The first of the messages that were produced last.
+    LastProduced,
 }
 
 /// Reads a partition.

@@ -1,21 +1,12 @@
-//! Maps keys to partitions. This mapping is part of the contract with clients: a key has the same
-//! partition on every broker and in every version, as long as the topic has as many partitions.
+//! Maps keys to the partitions of topics that declare no partitioner.
 
-/// Constants of 64-bit FNV-1a, which is public, easy to write in any language, and good for short
-/// keys.
-const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
-const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
+use millrace_engine::Partitioner;
 
 /// The partition of `key` among `partitions`: 64-bit FNV-1a of the key's bytes, modulo the number
 /// of partitions. 0 if there are no partitions.
 #[must_use]
 pub fn partition_for(key: impl AsRef<[u8]>, partitions: u32) -> u32 {
-    let hash = key.as_ref().iter().fold(FNV_OFFSET, |hash, byte| {
-        (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME)
-    });
-    hash.checked_rem(u64::from(partitions))
-        .and_then(|partition| u32::try_from(partition).ok())
-        .unwrap_or(0)
+    Partitioner::Fnv.partition(key.as_ref(), partitions)
 }
 
 #[cfg(test)]

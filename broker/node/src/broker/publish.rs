@@ -227,6 +227,7 @@ impl Broker {
         let batch_header = BatchHeader {
             count: batch.count,
             bytes: batch.records.len() as u64,
+            produced: batch.produced,
             // The shard adds the marks, because only it knows the queue's present rules and the
             // time.
             ..BatchHeader::default()
@@ -326,6 +327,7 @@ fn partition_of(id: &DedupId, partitions: u32) -> u32 {
         DedupId::Batch {
             producer, sequence, ..
         } => producer.spread().wrapping_add(*sequence),
+        DedupId::Ordered(batch) => batch.producer.spread(),
     };
     u32::try_from(place % u64::from(partitions)).unwrap_or(0)
 }

@@ -130,6 +130,8 @@ impl Broker {
                 });
                 Ok(found.await?.unwrap_or(extent.end))
             }
+            Position::Produced(time) => Box::pin(self.seek_produced(shard, log, time)).await,
+            Position::LastProduced => Box::pin(self.seek_last_produced(shard, log)).await,
         }
     }
 

@@ -430,6 +430,7 @@ impl Lane<'_> {
                 true => marks::collect(step.asked, self.ordering),
                 false => Marks::default(),
             },
+            produced: None,
         });
         let command = Command::Transfer {
             queue: self.queue,

@@ -447,7 +447,7 @@ pub(crate) fn topic(name: &str, partitions: u32) -> v1::TopologyObject {
         dedup_window: None,
         replication: None,
         durability: 0,
-        orphan_ttl: None,
+        ..v1::TopicSpec::default()
     };
     object(
         format!("topic/test/{name}"),

@@ -12,7 +12,7 @@ kind: Topic
 metadata:
   name: a
 spec:
-  partitions: 257
+  partitions: 1025
 ---
 # error: spec.partitions
 apiVersion: millrace.dev/v1alpha1

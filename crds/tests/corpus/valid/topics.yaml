@@ -9,7 +9,8 @@ kind: Topic
 metadata:
   name: wide
 spec:
-  partitions: 256
+  partitions: 1024
+  partitioner: Murmur2
   limits:
     maxMessageBytes: 16Mi
   dedup:

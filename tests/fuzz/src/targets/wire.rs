@@ -196,6 +196,7 @@ pub(crate) fn request_seeds() -> Vec<Vec<u8>> {
                 id: Bytes::from_static(b"fuzz"),
                 sequence: 3,
                 floor: 2,
+                order: None,
             }),
             age_ms: 9,
             ..v1::RecordBatch::default()

@@ -101,6 +101,7 @@ impl Client {
                     records: records.into(),
                     dedup: None,
                     pipeline: None,
+                    produced: None,
                 };
                 let sent = broker.publish_as(&address, vec![batch], Acknowledge::Synced);
                 let mut results = sent.await;

@@ -193,6 +193,7 @@ impl Client {
                     Dedup { id, age_ms }
                 }),
                 pipeline: None,
+                produced: None,
             }
         })
     }

@@ -215,6 +215,7 @@ async fn publish(broker: &Broker, work: Work, messages: u64, count: Count) -> Re
         records: records.into(),
         dedup: None,
         pipeline: None,
+        produced: None,
     };
     let address = address(work);
     let calls = stream::iter(0..messages / u64::from(count));

@@ -37,6 +37,7 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
         detaching: old.detaching,
         queues: logs(old.queues),
         partitions: logs(old.partitions),
+        producers: Default::default(),
         departed: old.departed,
         semantics: crate::Semantics::Legacy,
         guard: Default::default(),

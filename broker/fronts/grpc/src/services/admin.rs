@@ -1,11 +1,13 @@
-//! The `Admin` service: lists and describes queues and topics, declares some for clients, and shows
-//! quotas.
+//! The `Admin` service: lists and describes queues and topics, declares and changes some for
+//! clients, trims topics, and shows quotas.
+
+use std::collections::BTreeMap;
 
 use millrace_cluster::argument::{self, Bounded, invalid};
 use millrace_cluster::{Deletion, List, MESSAGES_MAX};
 use millrace_proto::v1;
 use millrace_proto::v1::admin_server::Admin;
-use millrace_types::{Address, Refusal};
+use millrace_types::{Address, Offset, Refusal};
 use tonic::{Request, Response, Status};
 
 use super::{Front, caller};
@@ -107,6 +109,63 @@ impl Admin for AdminService {
             namespaces: uses.map(facts::quotas).collect(),
         }))
     }
+
+    async fn change_topic(
+        &self,
+        request: Request<v1::ChangeTopicRequest>,
+    ) -> Result<Response<v1::ChangeTopicResponse>, Status> {
+        self.0.admit()?;
+        let caller = caller(&request);
+        let request = request.into_inner();
+        let address = argument::address(&request.address).map_err(status)?;
+        let change = |spec: &mut v1::TopicSpec| {
+            change(spec, &request);
+            Ok(())
+        };
+        let changed = self.0.cluster.change_topic(&caller, &address, change);
+        changed.await.map_err(status)?;
+        Ok(Response::new(v1::ChangeTopicResponse {}))
+    }
+
+    async fn trim(
+        &self,
+        request: Request<v1::TrimRequest>,
+    ) -> Result<Response<v1::TrimResponse>, Status> {
+        use v1::trim_request::Extent;
+        self.0.admit()?;
+        let caller = caller(&request);
+        let request = request.into_inner();
+        let address = argument::address(&request.address).map_err(status)?;
+        let before = match request.extent {
+            Some(Extent::Before(offset)) => Some(Offset::new(offset)),
+            Some(Extent::All(_)) => None,
+            None => return Err(status(invalid("before", "is missing, and so is all"))),
+        };
+        let cluster = &self.0.cluster;
+        let first = cluster.trim(&caller, &address, request.partition, before);
+        let first = first.await.map_err(status)?.get();
+        Ok(Response::new(v1::TrimResponse { first }))
+    }
+}
+
+/// Takes over the fields that a request sets.
+fn change(spec: &mut v1::TopicSpec, request: &v1::ChangeTopicRequest) {
+    spec.partitions = request.partitions.unwrap_or(spec.partitions);
+    spec.max_message_bytes = request.max_message_bytes.unwrap_or(spec.max_message_bytes);
+    spec.partitioner = request.partitioner.unwrap_or(spec.partitioner);
+    let retention = spec.retention.get_or_insert_default();
+    if let Some(age) = request.retention_age {
+        retention.age = Some(age).filter(|age| *age != prost_types::Duration::default());
+    }
+    retention.bytes = request.retention_bytes.unwrap_or(retention.bytes);
+    retention.messages = request.retention_messages.unwrap_or(retention.messages);
+    let kept = spec.labels.iter();
+    let kept = kept.filter(|label| !request.removed_labels.contains(&label.name));
+    let mut labels = BTreeMap::new();
+    for label in kept.chain(&request.labels) {
+        labels.insert(&label.name, label);
+    }
+    spec.labels = labels.into_values().cloned().collect();
 }
 
 fn list(request: v1::ListRequest) -> Result<List, Refusal> {

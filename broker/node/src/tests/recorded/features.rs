@@ -213,9 +213,10 @@ fn arguments(kinds: &mut Kinds, command: &Command) {
         }
         Command::Publish { batch, dedup, .. } => {
             marks(kinds, "Publish.marks", batch);
-            variants!(kinds, dedup.map(|dedup| dedup.id), 1: [
-                None, Some(DedupId::Message(_)), Some(DedupId::Batch { .. }),
-            ]);
+            variants!(kinds, dedup.map(|dedup| dedup.id),
+                1: [None, Some(DedupId::Message(_)), Some(DedupId::Batch { .. })],
+                4: [Some(DedupId::Ordered(_))],
+            );
         }
         Command::Transfer {
             batch: Some(batch), ..
@@ -247,7 +248,7 @@ fn arguments(kinds: &mut Kinds, command: &Command) {
 }
 
 fn marks(kinds: &mut Kinds, way: &'static str, batch: &BatchHeader) {
-    settings!(kinds, BatchHeader = batch, 1: [count, bytes], 3: [marks], 4: [details]);
+    settings!(kinds, BatchHeader = batch, 1: [count, bytes], 3: [marks], 4: [details, produced]);
     kinds.note(way, 3, 2, Some(marks));
     for at in 0..*count {
         settings!(kinds, Mark = marks.get(at), 3: [priority, due, expires, key]);
@@ -344,7 +345,9 @@ fn declared(kinds: &mut Kinds, declared: &Declared) {
     let queue = match spec {
         DeclaredSpec::Queue(queue) => queue,
         DeclaredSpec::Topic(topic) => {
-            settings!(kinds, DeclaredTopic = topic, 1: [partitions, partition, class, deletion]);
+            settings!(kinds, DeclaredTopic = topic,
+                1: [partitions, partition, class, deletion], 4: [partitioner],
+            );
             return;
         }
     };

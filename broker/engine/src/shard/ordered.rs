@@ -1,0 +1,58 @@
+//! Publishes of ordered producers, and the expiry of these producers.
+
+use millrace_types::LogId;
+
+use super::{Changes, Shard};
+use crate::command::{BatchHeader, OrderedBatch};
+use crate::outcome::Outcome;
+use crate::producers::OrderedAttempt;
+use crate::refusal;
+
+/// The entry of the ordered producers in `Shard::forgetting`. No log has this id. With an entry
+/// there, a shard without such producers spends nothing on them.
+pub(super) const PRODUCERS: LogId = LogId::new(u64::MAX - 1);
+
+impl Shard {
+    /// Number of ordered producers; each counts once for a queue or partition that knows it.
+    #[must_use]
+    pub fn ordered_producers(&self) -> usize {
+        self.producers.len()
+    }
+
+    #[inline(never)]
+    pub(super) fn publish_ordered(
+        &mut self,
+        log: LogId,
+        header: &BatchHeader,
+        batch: OrderedBatch,
+        changes: &mut Changes,
+    ) -> Outcome {
+        let Some(to) = self.log(log) else {
+            return Outcome::Refused(refusal::no_such_log(log));
+        };
+        let attempt = OrderedAttempt {
+            log,
+            batch,
+            count: header.count,
+            now: self.stamp.elapsed,
+        };
+        // Retries come first: a stored batch is acknowledged even if the log is full or frozen now.
+        match self.producers.look(to.seen().0, &attempt) {
+            Ok(Some(offsets)) => return Outcome::Repeated(offsets),
+            Err(refusal) => return Outcome::Refused(refusal),
+            Ok(None) => {}
+        }
+        let outcome = self.publish(log, header, None, changes);
+        if let Outcome::Appended(offsets) = &outcome {
+            self.producers.note(&attempt, offsets.start);
+            self.schedule_producers();
+        }
+        outcome
+    }
+
+    /// Updates the time at which the next ordered producer leaves the memory.
+    pub(super) fn schedule_producers(&mut self) {
+        self.forgetting
+            .set(PRODUCERS, self.producers.next_deadline());
+    }
+}
