@@ -1,5 +1,5 @@
 //! Brings the brokers the access keys that users have put into labelled Secrets. Such a key stands
-//! for a ServiceAccount, for clients that sign their requests and cannot get a token.
+//! for a ServiceAccount, for clients that cannot get a token.
 //!
 //! Promises: a Secret can stand only for a ServiceAccount of its own namespace; a bad Secret costs
 //! no other one its key; no password leaves the operator; while the API server does not answer,
@@ -7,6 +7,7 @@
 
 mod notices;
 mod secret;
+mod verifiers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,9 +20,11 @@ use kube::api::ListParams;
 use kube::runtime::controller::Action;
 use kube::{Api, Client, ResourceExt as _};
 use millrace_crds::BrokerCluster;
+use millrace_crds::listeners::ListenerKind;
 
 pub(crate) use notices::Notices;
 pub(crate) use secret::{SigningKeys, reduce};
+pub(crate) use verifiers::Verifiers;
 
 use self::secret::{KeyRules, Unusable, cluster_of};
 use crate::cluster::observe::{pods, token};
@@ -61,7 +64,11 @@ pub(crate) async fn reconcile(
         return Ok(Action::requeue(SOON));
     };
     let rules = KeyRules { has_port, accounts };
-    let verdicts = rules.judge(secrets, Timestamp::now());
+    let mut verdicts = rules.judge(secrets, Timestamp::now());
+    if cluster.spec.listeners.any(ListenerKind::is_for_kafka) {
+        let all = &ctx.stores.access_keys;
+        ctx.verifiers.add_to(&mut verdicts, all).await;
+    }
     let keys = verdicts.iter().filter_map(|(_, key)| key.as_ref().ok());
     let keys: Vec<SigningKeys> = keys.cloned().collect();
     let is_delivered = !has_port || deliver(&ctx, &key, &keys).await?;

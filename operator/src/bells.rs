@@ -11,6 +11,7 @@ use millrace_crds::{AllowedFrom, BrokerCluster, Queue, Topic};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
+use crate::cluster::client_objects::lists_tenants;
 use crate::context::{Guarded, Stores, aims_at};
 use crate::names::ClusterKey;
 use crate::topology::declared::address_of;
@@ -30,6 +31,7 @@ pub(crate) struct Bells {
     topologies: Ring<BrokerCluster>,
     figures: Ring<BrokerCluster>,
     access_keys: Ring<BrokerCluster>,
+    ca_copies: Ring<BrokerCluster>,
     queues: Ring<Queue>,
     topics: Ring<Topic>,
     /// Notified when a BrokerCluster was deleted.
@@ -42,6 +44,7 @@ pub(crate) struct Listeners {
     pub(crate) topologies: Rung<BrokerCluster>,
     pub(crate) figures: Rung<BrokerCluster>,
     pub(crate) access_keys: Rung<BrokerCluster>,
+    pub(crate) ca_copies: Rung<BrokerCluster>,
     pub(crate) queues: Rung<Queue>,
     pub(crate) topics: Rung<Topic>,
 }
@@ -52,6 +55,7 @@ pub(crate) fn bells() -> (Bells, Listeners) {
     let (topologies, topologies_rung) = unbounded_channel();
     let (figures, figures_rung) = unbounded_channel();
     let (access_keys, access_keys_rung) = unbounded_channel();
+    let (ca_copies, ca_copies_rung) = unbounded_channel();
     let (queues, queues_rung) = unbounded_channel();
     let (topics, topics_rung) = unbounded_channel();
     let bells = Bells {
@@ -59,6 +63,7 @@ pub(crate) fn bells() -> (Bells, Listeners) {
         topologies,
         figures,
         access_keys,
+        ca_copies,
         queues,
         topics,
         cluster_gone: Arc::default(),
@@ -68,6 +73,7 @@ pub(crate) fn bells() -> (Bells, Listeners) {
         topologies: topologies_rung,
         figures: figures_rung,
         access_keys: access_keys_rung,
+        ca_copies: ca_copies_rung,
         queues: queues_rung,
         topics: topics_rung,
     };
@@ -81,6 +87,7 @@ impl Bells {
         ring(&self.clusters, key.object_ref());
         ring(&self.figures, key.object_ref());
         ring(&self.access_keys, key.object_ref());
+        ring(&self.ca_copies, key.object_ref());
         self.topologies_of(&key.namespace, stores);
         self.resources_of(&key.namespace, stores);
     }
@@ -112,6 +119,11 @@ impl Bells {
     pub(crate) fn namespace_changed(&self, namespace: &str, stores: &Stores) {
         self.topologies_of(namespace, stores);
         ring_all(&self.access_keys, &stores.clusters, is_open);
+        ring_all(&self.ca_copies, &stores.clusters, is_open);
+        ring_all(&self.clusters, &stores.clusters, |cluster| {
+            let readable = cluster.0.as_ref();
+            readable.is_ok_and(|it| lists_tenants(&it.spec))
+        });
         let here = |it: Option<&str>| it == Some(namespace);
         ring_all(&self.queues, &stores.queues, |it| {
             here(it.meta().namespace.as_deref())

@@ -8,6 +8,7 @@ pub mod build;
 pub mod certificates;
 mod claim;
 mod client_authorities;
+pub(crate) mod client_objects;
 mod dereference;
 pub mod desired;
 pub mod disks;

@@ -1,6 +1,6 @@
 //! State that all reconciliations share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use k8s_openapi::api::core::v1::Secret;
@@ -10,7 +10,7 @@ use kube::{Client, Resource as _};
 use millrace_crds::{BrokerCluster, Queue, Topic};
 
 use crate::access::Access;
-use crate::access_keys::Notices;
+use crate::access_keys::{Notices, Verifiers};
 use crate::backoff::Backoffs;
 use crate::bells::Bells;
 use crate::brokers::Brokers;
@@ -43,6 +43,18 @@ pub(crate) struct Stores {
 }
 
 impl Stores {
+    /// The known namespaces that may use a cluster, without its own one.
+    pub(crate) fn tenants(&self, cluster: &BrokerCluster) -> BTreeSet<String> {
+        let own = cluster.meta().namespace.as_deref().unwrap_or_default();
+        let allowed = &cluster.spec.tenancy.allowed_namespaces;
+        let mut names = match &self.scope {
+            Scope::All => self.namespaces.names(),
+            Scope::Only(names) => names.clone(),
+        };
+        names.retain(|it| it != own && self.namespaces.consent(allowed, own, it) == Consent::Given);
+        names
+    }
+
     /// The clusters in `namespace`, with their consent to resources from the namespace `home`.
     pub(crate) fn candidates(&self, namespace: &str, home: &str) -> Vec<Choice> {
         let of_namespace = |cluster: &Guarded<BrokerCluster>| {
@@ -131,6 +143,8 @@ pub(crate) struct Context {
     pub(crate) access: Access,
     /// The events that Secrets with access keys have got.
     pub(crate) notices: Notices,
+    /// The verifiers for SCRAM that were derived from those Secrets.
+    pub(crate) verifiers: Verifiers,
     pub(crate) reports: Arc<Reports>,
     /// Claims that the API server refused to expand.
     pub(crate) refusals: Refusals,

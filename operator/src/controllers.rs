@@ -28,7 +28,7 @@ use crate::metrics::Metrics;
 use crate::names::ClusterKey;
 use crate::scope::Scope;
 use crate::watches::{Watches, stores};
-use crate::{access_keys, cluster, figures, resource, topology};
+use crate::{access_keys, ca_copies, cluster, figures, resource, topology};
 
 /// Upper bound of parallel reconciliations in one controller, because other clients share the API
 /// server.
@@ -85,6 +85,7 @@ pub(crate) async fn run(
         stores,
         bells,
         notices: Default::default(),
+        verifiers: Default::default(),
         reports,
         refusals: Default::default(),
         samples,
@@ -149,6 +150,12 @@ fn start(
             rung: listeners.access_keys,
         }
         .run(ctx, stop, access_keys::reconcile),
+        Controller {
+            name: "ca_copies",
+            store: stores.clusters.clone(),
+            rung: listeners.ca_copies,
+        }
+        .run(ctx, stop, ca_copies::reconcile),
         Controller {
             name: "queue",
             store: stores.queues.clone(),

@@ -187,6 +187,7 @@ pub(crate) fn context(api: &Api, control_port: u16, queues: &[Value]) -> (Contex
         stores,
         bells,
         notices: Default::default(),
+        verifiers: Default::default(),
         reports: Default::default(),
         refusals: Default::default(),
         samples: Default::default(),

@@ -38,6 +38,9 @@ pub const CREDENTIALS: &str = "millrace.dev/credentials";
 /// Annotation that users set on such a Secret: the ServiceAccount of the Secret's namespace that
 /// the key stands for.
 pub const SERVICE_ACCOUNT: &str = "millrace.dev/service-account";
+/// Annotation of the copies of a cluster's `ca.crt` in other namespaces: `NAMESPACE/NAME` of the
+/// cluster.
+pub const CA_OF: &str = "millrace.dev/ca-of";
 /// Annotation that kubectl sets on pod templates: when `kubectl rollout restart` was called.
 pub const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 /// Label that Kubernetes sets on namespaces: their name.

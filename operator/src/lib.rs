@@ -7,6 +7,7 @@ mod api_server;
 mod backoff;
 mod bells;
 mod brokers;
+mod ca_copies;
 pub mod cluster;
 pub mod condition;
 mod context;

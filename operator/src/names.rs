@@ -117,6 +117,12 @@ impl ClusterKey {
         format!("{}-ca", self.name)
     }
 
+    /// Name of the copies of that ConfigMap in other namespaces. No cluster's name has a dot.
+    #[must_use]
+    pub fn authorities_copy(&self) -> String {
+        format!("{}.{}", self.namespace, self.authorities())
+    }
+
     /// Name of the NetworkPolicy of the broker pods.
     #[must_use]
     pub fn network_policy(&self) -> String {
@@ -207,11 +213,13 @@ impl ClusterKey {
     /// Address for clients inside the Kubernetes cluster, with port.
     #[must_use]
     pub fn client_address(&self) -> String {
-        format!(
-            "{}.{}.svc:{CLIENT_PORT}",
-            self.client_service(),
-            self.namespace
-        )
+        format!("{}:{CLIENT_PORT}", self.client_host())
+    }
+
+    /// DNS name of the Service for clients.
+    #[must_use]
+    pub fn client_host(&self) -> String {
+        format!("{}.{}.svc", self.client_service(), self.namespace)
     }
 }
 

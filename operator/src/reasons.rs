@@ -192,6 +192,10 @@ reasons! {
          and read.",
         "Set `spec.auth.mode`, as [access](access.md#from-open-to-enforce) describes. `Open` there \
          takes the warning away.";
+    CERTIFICATE_MISSING = "CertificateMissing", [WARNING],
+        "A listener requires TLS, and with `spec.tls.nodes: None` the brokers get no certificate.",
+        "Set `spec.tls.secretName`, remove `spec.tls.nodes`, or set the listener's `tls` to \
+         `Optional`.";
     LISTENER_MISSING = "ListenerMissing", [WARNING],
         "Brokers of an earlier version lack a port or a setting that `spec.listeners` asks for.",
         "Upgrade `spec.image`.";

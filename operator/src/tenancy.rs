@@ -1,10 +1,11 @@
 //! Decides which namespaces may use a cluster, by `spec.tenancy.allowedNamespaces`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{PoisonError, RwLock};
 
 use kube::core::{Expression, Selector, SelectorExt as _};
 use millrace_crds::{AllowedFrom, AllowedNamespaces, LabelExpression, LabelOperator};
+use tokio::sync::watch;
 
 /// Labels of a namespace.
 type Labels = BTreeMap<String, String>;
@@ -66,6 +67,8 @@ fn expression(wanted: &LabelExpression) -> Expression {
 #[derive(Debug, Default)]
 pub(crate) struct Namespaces {
     labels: RwLock<BTreeMap<String, Labels>>,
+    /// True once the labels of all namespaces were asked for.
+    are_read: watch::Sender<bool>,
 }
 
 impl Namespaces {
@@ -81,6 +84,24 @@ impl Namespaces {
             None => labels.remove(namespace),
         };
         true
+    }
+
+    /// Notes that the labels of all namespaces were asked for.
+    pub(crate) fn note_read(&self) {
+        self.are_read.send_replace(true);
+    }
+
+    /// Waits for the first [`Namespaces::note_read`].
+    pub(crate) async fn read(&self) {
+        let mut are_read = self.are_read.subscribe();
+        // The sender is a field of `self`, so the channel is open.
+        drop(are_read.wait_for(|are_read| *are_read).await);
+    }
+
+    /// The namespaces whose labels are known.
+    pub(crate) fn names(&self) -> BTreeSet<String> {
+        let labels = self.labels.read().unwrap_or_else(PoisonError::into_inner);
+        labels.keys().cloned().collect()
     }
 
     /// Like [`consent`], with the stored labels of the namespace `other`.

@@ -42,6 +42,6 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [millrace.dev]
-  resources: [queues/messages, topics/messages]
-  verbs: [publish, consume, browse, manage]
+  resources: [queues/messages, topics/messages, groups/members]
+  verbs: [publish, consume, browse, declare, manage]
 {{- end }}

@@ -70,6 +70,7 @@ fn every_example_is_accepted_without_a_warning_and_compiles() {
                 "queue/default/workspace",
             ],
         ),
+        ("kafka-and-rabbitmq.yaml", &[]),
         ("queue.yaml", &["queue/default/invoices"]),
         ("shared-cluster.yaml", &["queue/default/orders"]),
         ("single-node.yaml", &[]),

@@ -2,7 +2,7 @@
 //! tokens if one is missing.
 //!
 //! For each broker, there is always a call that waits until the broker has a question. The API
-//! server decides, and every broker of the cluster learns every decision.
+//! server decides, and every broker of the cluster learns every decision that it can read.
 //!
 //! Promises: the API server gets equal questions only once at a time; a question that it does not
 //! answer is not decided; the number of questions and decisions in memory is bounded.
@@ -73,13 +73,17 @@ struct Line {
     unsent: Vec<Ruling>,
     /// Questions whose decisions a running call brings to the broker; empty if there is no call.
     being_sent: Vec<RightQuestion>,
+    /// True once the broker has asked about the verb `declare` or about groups.
+    knows_declare_and_groups: bool,
     /// Checks the ServiceAccounts of the broker's clients as long as the line exists.
     _accounts: AbortOnDropHandle<()>,
 }
 
 impl Line {
-    /// Removes questions whose decisions are on their way to the broker already.
-    fn without_decided(&self, mut needs: BrokerNeeds) -> BrokerNeeds {
+    /// Removes questions whose decisions are on their way to the broker already, and notes which
+    /// decisions the broker can read.
+    fn without_decided(&mut self, mut needs: BrokerNeeds) -> BrokerNeeds {
+        self.knows_declare_and_groups |= !needs.questions.iter().all(|it| it.suits_every_broker());
         let unsent = self.unsent.iter().map(|ruling| &ruling.question);
         let decided: HashSet<&RightQuestion> = unsent.chain(&self.being_sent).collect();
         needs.questions.retain(|asked| !decided.contains(asked));
@@ -177,6 +181,7 @@ impl Desk {
                 token: None,
                 unsent: Vec::new(),
                 being_sent: Vec::new(),
+                knows_declare_and_groups: false,
             };
             self.lines.insert(*at, line);
             self.ask(*at, Duration::ZERO);
@@ -253,7 +258,9 @@ impl Desk {
         }
         let addresses: Vec<IpAddr> = self.lines.keys().copied().collect();
         for at in addresses {
-            if let Some(line) = self.lines.get_mut(&at) {
+            if let Some(line) = self.lines.get_mut(&at)
+                && (line.knows_declare_and_groups || question.suits_every_broker())
+            {
                 line.unsent.push(ruling.clone());
             }
             self.tell(at);

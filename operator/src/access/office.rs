@@ -17,10 +17,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::ruling::{RightQuestion, Ruling};
 use crate::scope::Scope;
 
-/// Subresource of queues and topics that stands for their messages. With it, the right to change a
-/// Queue in Kubernetes does not include the right to read its messages.
-const MESSAGES: &str = "messages";
-
 /// Upper bound of questions that the API server is asked at the same time, for all clusters. The
 /// operator must still be able to renew its Lease while thousands of clients connect.
 const REVIEWS_MAX: usize = 16;
@@ -172,7 +168,7 @@ fn request(question: &RightQuestion) -> LocalSubjectAccessReview {
             resource_attributes: Some(ResourceAttributes {
                 group: some(millrace_crds::GROUP),
                 resource: some(&question.resource),
-                subresource: some(MESSAGES),
+                subresource: some(question.subresource()),
                 verb: some(&question.verb),
                 namespace: some(&question.namespace),
                 name: some(&question.name),

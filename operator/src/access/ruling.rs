@@ -1,6 +1,6 @@
 //! Questions of brokers about rights, and the decisions.
 
-/// Whether a user may do something with the messages of a queue or topic.
+/// Whether a user may do something with the messages of a queue or topic, or with a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct RightQuestion {
     /// Name of the user, such as `system:serviceaccount:shop:billing`.
@@ -27,10 +27,24 @@ pub(crate) struct BrokerNeeds {
 }
 
 impl RightQuestion {
-    /// The verbs: what a user can do with messages.
-    const VERBS: [&str; 4] = ["publish", "consume", "browse", "manage"];
-    /// The resources: the kinds of objects that have messages.
-    const RESOURCES: [&str; 2] = ["queues", "topics"];
+    /// The verbs: what a user can do.
+    const VERBS: [&str; 5] = ["publish", "consume", "browse", "manage", "declare"];
+    /// The resources: the kinds of objects that rights are about.
+    const RESOURCES: [&str; 3] = ["queues", "topics", "groups"];
+
+    /// The subresource in rules of RBAC. With it, the right to change a Queue in Kubernetes does
+    /// not include the right to read its messages.
+    pub(crate) fn subresource(&self) -> &'static str {
+        match self.resource.as_str() {
+            "groups" => "members",
+            _ => "messages",
+        }
+    }
+
+    /// False if a broker before 0.3.0 refuses the decision, and all others of the same call.
+    pub(crate) fn suits_every_broker(&self) -> bool {
+        self.verb != "declare" && self.resource != "groups"
+    }
 
     /// Whether this operator passes the question on to the API server. Others are refused, so that
     /// a broker cannot explore any further rights in the Kubernetes cluster.

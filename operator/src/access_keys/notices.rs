@@ -46,7 +46,7 @@ impl Default for Notices {
 
 impl Notices {
     /// Whether the operator may not have read the labels of all namespaces yet.
-    pub(super) fn has_just_started(&self) -> bool {
+    pub(crate) fn has_just_started(&self) -> bool {
         self.started.elapsed() < START
     }
 

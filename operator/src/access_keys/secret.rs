@@ -8,6 +8,7 @@ use hmac::{Hmac, Mac as _};
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
+use millrace_crds::scram::ScramVerifier;
 use sha2::Sha256;
 
 use crate::labels::{CREDENTIALS, SERVICE_ACCOUNT};
@@ -38,6 +39,8 @@ pub(crate) struct SigningKeys {
     pub(crate) service_account: String,
     /// Days as `YYYYMMDD`, with a key that verifies signatures of that day.
     pub(crate) days: Vec<(String, [u8; 32])>,
+    /// Verifiers for SCRAM; none in a cluster without a listener that offers it.
+    pub(crate) scram: Vec<ScramVerifier>,
 }
 
 /// Why a Secret is no access key. No text has anything of the Secret's data.
@@ -45,7 +48,7 @@ pub(crate) struct SigningKeys {
 pub(super) enum Unusable {
     #[error("the cluster's spec.tenancy.allowedNamespaces does not allow this namespace")]
     Namespace,
-    #[error("the cluster has no port for access keys: set its spec.listeners.sqs")]
+    #[error("the cluster has no port for access keys: set one of its spec.listeners")]
     NoPort,
     #[error("the annotation {SERVICE_ACCOUNT} is missing: it names the ServiceAccount")]
     Unnamed,
@@ -67,7 +70,7 @@ pub(super) type KeyVerdict = (Arc<Secret>, Result<SigningKeys, Unusable>);
 
 /// What decides about the Secrets of one cluster.
 pub(super) struct KeyRules {
-    /// Whether the cluster has a port whose clients sign requests.
+    /// Whether the cluster has a port whose clients use access keys.
     pub(super) has_port: bool,
     /// Names of the ServiceAccounts, by the namespaces that may use the cluster.
     pub(super) accounts: BTreeMap<String, BTreeSet<String>>,
@@ -107,15 +110,14 @@ impl KeyRules {
         if !accounts.contains(account) {
             return Err(Unusable::NoAccount);
         }
-        let current = password(secret, PASSWORD_KEY)?.ok_or(Unusable::Password(PASSWORD_KEY))?;
-        let passwords = [Some(current), password(secret, PREVIOUS_PASSWORD_KEY)?];
-        let passwords = passwords.into_iter().flatten();
+        let passwords = passwords(secret)?.into_iter();
         let days = passwords.flat_map(|password| DAYS.map(move |day| day_key(password, now, day)));
         Ok(SigningKeys {
             id: format!("{namespace}.{}", secret.name_any()),
             namespace,
             service_account: account.clone(),
             days: days.collect(),
+            scram: Vec::new(),
         })
     }
 }
@@ -145,6 +147,13 @@ pub(crate) fn reduce(secret: &mut Secret) {
         value.0.truncate(KEPT_BYTES_MAX);
         value.0.shrink_to_fit();
     }
+}
+
+/// The password of a Secret, and the previous one if there is one.
+pub(super) fn passwords(secret: &Secret) -> Result<Vec<&[u8]>, Unusable> {
+    let current = password(secret, PASSWORD_KEY)?.ok_or(Unusable::Password(PASSWORD_KEY))?;
+    let previous = password(secret, PREVIOUS_PASSWORD_KEY)?;
+    Ok([current].into_iter().chain(previous).collect())
 }
 
 /// The password under a key of the Secret, without the line feed that files end with; `None` if it

@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use kube::runtime::reflector::store::Writer;
 use kube::runtime::watcher::Event;
 use millrace_crds::FoundingStatus;
+use millrace_crds::scram::ScramVerifier;
 use serde_json::{Value, json};
 
 use super::secret::{KEYS_MAX, NAMESPACE_KEYS_MAX};
@@ -147,9 +148,9 @@ fn at_a_limit_the_newest_secrets_are_refused() {
     assert_eq!(refused.collect::<Vec<_>>(), expected);
 }
 
-/// Brokers that remember the ids of the keys in each call.
+/// Brokers that remember the keys in each call.
 #[derive(Default)]
-struct KeyTakers(Mutex<Vec<Vec<String>>>);
+struct KeyTakers(Mutex<Vec<Vec<SigningKeys>>>);
 
 #[tonic::async_trait]
 impl Brokers for KeyTakers {
@@ -159,8 +160,7 @@ impl Brokers for KeyTakers {
         _: &Token,
         keys: &[SigningKeys],
     ) -> Result<(), Unanswered> {
-        let ids = keys.iter().map(|key| key.id.clone()).collect();
-        self.0.lock().unwrap().push(ids);
+        self.0.lock().unwrap().push(keys.to_vec());
         Ok(())
     }
 
@@ -255,7 +255,8 @@ impl KeyedCluster {
     }
 
     fn delivered(&self) -> Vec<Vec<String>> {
-        self.brokers.0.lock().unwrap().clone()
+        let ids = |keys: &Vec<SigningKeys>| keys.iter().map(|key| key.id.clone()).collect();
+        self.brokers.0.lock().unwrap().iter().map(ids).collect()
     }
 
     /// Each event as `SECRET REASON`.
@@ -292,6 +293,27 @@ async fn a_bad_secret_gets_one_event_and_costs_no_other_its_key() {
         "foreign AccessKeyUnusable",
     ];
     assert_eq!(it.events(), events);
+}
+
+#[tokio::test]
+async fn every_listener_gets_the_keys_and_those_for_kafka_get_verifiers_of_the_passwords() {
+    const OLD: &str = "twenty-characters-00";
+    let mut it = KeyedCluster::new();
+    for (listener, previous, expected) in [
+        ("amqp", OLD, &[][..]),
+        ("kafka", OLD, &[PASSWORD, OLD]),
+        ("kafka", "", &[PASSWORD]),
+    ] {
+        it.cluster["spec"]["listeners"] = json!({ listener: { "port": 1 } });
+        it.has(&with_data("previous-password", previous));
+
+        it.reconcile().await.unwrap();
+
+        let keys = it.brokers.0.lock().unwrap().pop().unwrap();
+        let verifiers = |it: &&str| ScramVerifier::all("shop.key", it.as_bytes());
+        let expected: Vec<_> = expected.iter().flat_map(verifiers).collect();
+        assert!(keys[0].scram == expected, "{listener} {previous}");
+    }
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use k8s_openapi::jiff::Timestamp;
 use millrace_crds::FoundingStatus;
 use millrace_crds::access::Issuer;
+use millrace_crds::scram::ScramVerifier;
 use millrace_proto::membership::v1::identify_response::State;
 use millrace_proto::membership::v1::membership_client::MembershipClient;
 use millrace_proto::membership::v1::{
@@ -253,6 +254,7 @@ impl Brokers for Wire {
             decisions: rulings.iter().map(decision).collect(),
             wait: prost_types::Duration::try_from(wait).ok(),
             issuers: Vec::new(),
+            knows_declare_and_groups: true,
         };
         let channel = self.channel_for(at, token, CALL_TIMEOUT + wait).await?;
         let mut client = AccessClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
@@ -307,6 +309,7 @@ impl Brokers for Wire {
         };
         let request = DecideRequest {
             issuers: issuers.iter().map(issuer).collect(),
+            knows_declare_and_groups: true,
             ..DecideRequest::default()
         };
         let mut client = AccessClient::new(self.channel(at, token).await?);
@@ -324,11 +327,17 @@ impl Brokers for Wire {
             date: date.clone(),
             key: key.to_vec().into(),
         };
+        let scram = |verifier: &ScramVerifier| v1::ScramKeys {
+            mechanism: verifier.hash.mechanism().to_owned(),
+            stored_key: verifier.stored_key.clone().into(),
+            server_key: verifier.server_key.clone().into(),
+        };
         let key = |key: &SigningKeys| v1::ServiceAccountKey {
             id: key.id.clone(),
             namespace: key.namespace.clone(),
             service_account: key.service_account.clone(),
             days: key.days.iter().map(day).collect(),
+            scram: key.scram.iter().map(scram).collect(),
         };
         let keys = keys.iter().map(key).collect();
         let request = authorized(v1::SetAccessKeysRequest { keys }, token)?;

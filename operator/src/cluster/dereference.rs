@@ -1,6 +1,8 @@
 //! Reads the objects that record a cluster's identity: its claims and its StatefulSet, or the pods
 //! that a deleted StatefulSet left. Only reads; `validate` compares the ids.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodSpec};
 use kube::api::ListParams;
@@ -57,6 +59,7 @@ pub(super) async fn dereference(
         default_image: default_image.to_owned(),
         keys: TokenKeys::default(),
         client_authorities: client_authorities::read(client, &key, cluster).await?,
+        tenants: BTreeSet::new(),
     })
 }
 

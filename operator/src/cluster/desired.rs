@@ -118,6 +118,8 @@ pub struct Desired {
     pub listeners: Listeners,
     /// Name of the Secret with certificate and key for the client port; `None` disables TLS.
     pub tls_secret: Option<String>,
+    /// Names and IP addresses outside the Kubernetes cluster at which clients reach the brokers.
+    pub extra_hosts: Vec<String>,
     /// Whether the brokers have certificates of the cluster's own authority.
     pub node_certificates: NodeCertificates,
     /// Limits for connections to the brokers.
@@ -169,6 +171,16 @@ pub struct Desired {
 }
 
 impl Desired {
+    /// The names and IP addresses in the certificate of the broker in a pod.
+    #[must_use]
+    pub fn certificate_names(&self, pod: &str) -> Vec<String> {
+        let mut names = self.key.certificate_names(pod);
+        let extra = self.extra_hosts.iter().filter(|it| !names.contains(it));
+        let extra: Vec<String> = extra.cloned().collect();
+        names.extend(extra);
+        names
+    }
+
     /// Returns a copy with another number of brokers.
     #[must_use]
     pub fn with_replicas(&self, replicas: u32) -> Self {

@@ -34,6 +34,8 @@ pub struct References {
     pub keys: TokenKeys,
     /// Certificates of the authorities for clients, in the order of `spec.auth.certificates`.
     pub client_authorities: Vec<Vec<Certificate>>,
+    /// The other namespaces that the cluster admits, if one of its settings lists them.
+    pub tenants: std::collections::BTreeSet<String>,
 }
 
 /// The keys of the API server for tokens of ServiceAccounts.

@@ -1,9 +1,15 @@
-//! Checks the ports of a cluster, and warns where its listeners or its NetworkPolicy do less than
-//! their fields say. Pure.
+//! Checks the ports of a cluster, says where clients reach them, and warns where its listeners or
+//! its NetworkPolicy do less than their fields say. Pure.
 
 use std::collections::BTreeSet;
+use std::net::Ipv6Addr;
 
-use millrace_crds::{Listeners, NetworkMode, ServiceType, TrafficPolicy};
+use millrace_crds::access::Mode;
+use millrace_crds::listeners::{Addressing, ListenerKind, TlsMode};
+use millrace_crds::{
+    BrokerClusterSpec, Listener, ListenerStatus, Listeners, NetworkMode, NodeCertificates,
+    ServiceType, TrafficPolicy,
+};
 
 use super::desired::Desired;
 use super::facts::Observed;
@@ -15,10 +21,11 @@ const SETTINGS_SINCE: &str = "0.3.0";
 /// Reason and message for the condition `Warning`.
 type Warning = (&'static str, String);
 
-/// Checks that each port of the Service has a number of its own.
+/// Checks that each port of the Service has a number of its own, and that a listener behind one
+/// address knows it.
 ///
 /// # Errors
-/// A text that names the port.
+/// A text that names the listener.
 pub(super) fn checked(listeners: &Listeners) -> Result<Listeners, String> {
     let mut taken = BTreeSet::from([names::CLIENT_PORT]);
     for (kind, listener) in &listeners.0 {
@@ -26,14 +33,58 @@ pub(super) fn checked(listeners: &Listeners) -> Result<Listeners, String> {
         if let Some(port) = ports.find(|port| !taken.insert(*port)) {
             return Err(format!("{} has the port {port}, which is taken", kind.name));
         }
+        let is_host = |host: &String| !host.contains(':') || host.parse::<Ipv6Addr>().is_ok();
+        let host = listener.advertised_host.as_ref();
+        if kind.addressing == Addressing::Single && !host.is_some_and(is_host) {
+            let name = kind.name;
+            return Err(format!(
+                "{name} needs advertisedHost: a DNS name or an IP address"
+            ));
+        }
     }
     Ok(listeners.clone())
+}
+
+/// `HOST:PORT` of a listener behind one address; `None` for others.
+pub(super) fn single_address(kind: &ListenerKind, listener: &Listener) -> Option<String> {
+    let host = listener.advertised_host.as_ref();
+    let host = host.filter(|_| kind.addressing == Addressing::Single)?;
+    let port = listener.advertised_port.unwrap_or(listener.port);
+    Some(match host.contains(':') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    })
+}
+
+/// The hosts outside the Kubernetes cluster that a spec names, each once.
+pub(super) fn extra_hosts(spec: &BrokerClusterSpec) -> Vec<String> {
+    let named = spec.tls.iter().flat_map(|tls| &tls.extra_hosts);
+    let listeners = spec.listeners.0.iter();
+    let advertised = listeners.filter_map(|(_, it)| it.advertised_host.as_ref());
+    let hosts: BTreeSet<&String> = named.chain(advertised).collect();
+    hosts.into_iter().cloned().collect()
+}
+
+/// Where clients reach each listener.
+pub(super) fn statuses(desired: &Desired) -> Vec<ListenerStatus> {
+    let status = |(kind, listener): &(&ListenerKind, Listener)| ListenerStatus {
+        name: kind.name.to_owned(),
+        endpoint: single_address(kind, listener)
+            .unwrap_or_else(|| format!("{}:{}", desired.key.client_host(), listener.port)),
+        tls_required: match listener.tls.unwrap_or(kind.tls) {
+            TlsMode::Optional => false,
+            TlsMode::Required => true,
+            TlsMode::RequiredInEnforce => desired.admission.effective() == Mode::Enforce,
+        },
+    };
+    desired.listeners.0.iter().map(status).collect()
 }
 
 /// `observed` is `None` if the cluster's objects could not be read.
 pub(super) fn warnings(desired: &Desired, observed: Option<&Observed>) -> Vec<Warning> {
     let missing = observed.and_then(|observed| missing(desired, observed));
-    let all = missing.into_iter().chain(of_policy(desired));
+    let all = missing.into_iter().chain(of_certificates(desired));
+    let all = all.chain(of_policy(desired));
     all.chain(of_source_addresses(desired)).collect()
 }
 
@@ -66,6 +117,22 @@ fn is_before(version: &str, other: &str) -> bool {
         text.split('.').map(|part| part.parse().ok()).collect()
     };
     numbers(version).is_some_and(|version| Some(version) < numbers(other))
+}
+
+/// The first listener that requires TLS in a cluster without certificates.
+fn of_certificates(desired: &Desired) -> Option<Warning> {
+    if desired.tls_secret.is_some() || desired.node_certificates != NodeCertificates::None {
+        return None;
+    }
+    let name = statuses(desired)
+        .into_iter()
+        .find(|it| it.tls_required)?
+        .name;
+    let message = format!(
+        "spec.listeners.{name} requires TLS, and the operator gives the brokers no certificate: set \
+         spec.tls.secretName, or spec.listeners.{name}.tls to Optional"
+    );
+    Some((reasons::CERTIFICATE_MISSING, message))
 }
 
 fn of_policy(desired: &Desired) -> Option<Warning> {

@@ -13,6 +13,7 @@ use millrace_crds::{BrokerCluster, BrokerClusterStatus};
 use serde_json::json;
 
 use super::apply::{ApplyError, apply};
+use super::client_objects::lists_tenants;
 use super::dereference::{DereferenceError, dereference};
 use super::desired::Desired;
 use super::facts::Observed;
@@ -36,6 +37,8 @@ const RESYNC: Duration = Duration::from_secs(300);
 const SOON: Duration = Duration::from_secs(5);
 /// Wait while shards get their replicas: brokers do not notify the operator when they have them.
 const UNSTABLE: Duration = Duration::from_secs(10);
+/// Time in which an operator that has just started reads the labels of namespaces.
+const LABELS_READ: Duration = Duration::from_secs(20);
 
 /// Why a reconciliation failed.
 #[derive(Debug, thiserror::Error)]
@@ -213,6 +216,13 @@ async fn steps(
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
     let keys = ctx.access.keys(&ctx.client, &key).await;
     references.keys = keys.map_err(ReconcileError::Observe)?;
+    if lists_tenants(&cluster.spec) {
+        if ctx.notices.has_just_started() {
+            // An incomplete list would take the quotas of some namespaces away for a while.
+            let _either = tokio::time::timeout(LABELS_READ, ctx.stores.namespaces.read()).await;
+        }
+        references.tenants = ctx.stores.tenants(cluster);
+    }
     let has_claims = references
         .claims
         .iter()

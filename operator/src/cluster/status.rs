@@ -87,6 +87,7 @@ pub fn status(inputs: Inputs<'_>, now: Timestamp) -> BrokerClusterStatus {
         status.image = Some(desired.image.name.clone());
         status.auth_mode = Some(desired.admission.mode);
         status.endpoint = Some(desired.key.client_address());
+        status.listeners = super::listeners::statuses(desired);
         status.control_secret = Some(desired.key.control_secret());
         // Until then, the brokers have to be told that encryption is not required any more.
         let is_lifted = |observed| !is_in_force(desired, observed);

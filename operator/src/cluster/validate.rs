@@ -9,11 +9,12 @@ use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements, Tol
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::{Resource, ResourceExt};
 use millrace_crds::{
-    Amounts, AutoExpand, BrokerCluster, BrokerClusterSpec, BrokerClusterStatus, ClientObjects, Cpu,
+    Amounts, AutoExpand, BrokerCluster, BrokerClusterSpec, BrokerClusterStatus, Cpu,
     ImagePullPolicy, Quotas, Resources, Size, Storage, TolerationEffect, TolerationOperator,
 };
 
 use super::admission::{access_file, admission};
+use super::client_objects;
 use super::desired::{ClusterId, Desired, Disk, Expansion, Image, NODES_MAX};
 use super::facts::{References, Running};
 use super::windows::Windows;
@@ -86,7 +87,7 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
     let admission = admission(cluster, (&key, &references), running);
     check_quotas(spec)?;
     let access = access_file(&key, spec, &admission, &references);
-    let mut live_settings = live_settings(spec, &key.namespace);
+    let mut live_settings = live_settings(spec, &key.namespace, &references);
     live_settings.insert(names::ACCESS_FILE.to_owned(), access);
     Ok(Desired {
         generation: cluster.metadata.generation.unwrap_or_default(),
@@ -116,6 +117,7 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
         listeners: super::listeners::checked(&spec.listeners)
             .map_err(|problem| field("spec.listeners", problem))?,
         tls_secret: tls.and_then(|tls| tls.secret_name.clone()),
+        extra_hosts: super::listeners::extra_hosts(spec),
         node_certificates: tls.and_then(|tls| tls.nodes).unwrap_or_default(),
         network: spec.network_policy.clone(),
         operator_namespace: status.and_then(operator_namespace),
@@ -250,7 +252,11 @@ fn check_quotas(spec: &BrokerClusterSpec) -> Result<(), Invalid> {
     }
 }
 
-fn live_settings(spec: &BrokerClusterSpec, namespace: &str) -> BTreeMap<String, String> {
+fn live_settings(
+    spec: &BrokerClusterSpec,
+    namespace: &str,
+    references: &References,
+) -> BTreeMap<String, String> {
     let level = spec.update.max_feature_level;
     let level = level.map_or_else(String::new, |level| level.to_string());
     let mut settings = BTreeMap::from([
@@ -259,22 +265,10 @@ fn live_settings(spec: &BrokerClusterSpec, namespace: &str) -> BTreeMap<String, 
     ]);
     // An additional settings file would change the pod template, so it exists only in clusters that
     // need it.
-    if let Some(objects) = &spec.tenancy.client_objects {
-        let quotas = client_quotas(objects, namespace);
+    if let Some(quotas) = client_objects::quotas(spec, namespace, &references.tenants) {
         settings.insert(CLIENT_OBJECTS_FILE.to_owned(), quotas);
     }
     settings
-}
-
-/// The quotas in the form of the brokers' option `--client-objects`.
-fn client_quotas(objects: &ClientObjects, namespace: &str) -> String {
-    let own = [namespace.to_owned()];
-    let namespaces = match objects.namespaces.is_empty() {
-        true => &own[..],
-        false => &objects.namespaces,
-    };
-    let quotas = namespaces.iter().map(|it| format!("{it}={}", objects.max));
-    quotas.collect::<Vec<_>>().join(",")
 }
 
 fn replicas(spec: &BrokerClusterSpec) -> Result<u32, Invalid> {

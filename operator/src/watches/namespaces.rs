@@ -53,6 +53,7 @@ async fn watch(watches: &Watches) {
                     set(watches, gone, None);
                 }
                 known.clone_from(&listed);
+                watches.stores.namespaces.note_read();
             }
             watcher::Event::Apply(namespace) => {
                 known.insert(namespace.name_any());
@@ -82,6 +83,7 @@ async fn read(watches: &Watches, names: &BTreeSet<String>) {
                     }
                 }
             }
+            watches.stores.namespaces.note_read();
         }
         tokio::time::sleep(EVERY).await;
     }

@@ -186,7 +186,7 @@ impl Model {
         *trusted = authorities.iter().map(Certificate::fingerprint).collect();
         if let Some(node_id) = node_id {
             let broker = BrokerIdentity {
-                names: self.desired.key.certificate_names(pod),
+                names: self.desired.certificate_names(pod),
                 cluster_id: "id".to_owned(),
                 node_id,
             };
@@ -306,6 +306,28 @@ fn clusters_whose_brokers_can_have_no_certificate_or_should_have_none_are_left_a
 
     let off = Model::with(&json!({ "nodes": "None" }));
     assert_eq!(off.plan(), Plan::default());
+}
+
+#[test]
+fn a_new_name_from_outside_gets_into_every_certificate_once() {
+    let mut model = Model::settled();
+    let hosts = ["queues.example", "192.0.2.7", "2001:db8::7"];
+    let has_all = |model: &Model| {
+        let has = |certificate: &Certificate| hosts.iter().all(|it| certificate.has_host(it));
+        model
+            .in_use()
+            .iter()
+            .all(|(certificate, _)| has(certificate))
+    };
+    assert!(!has_all(&model));
+
+    model.desired = Model::with(&json!({ "extraHosts": hosts })).desired;
+
+    assert_eq!(model.settle(usize::MAX).len(), 3);
+    assert!(has_all(&model));
+    let (first, _) = model.in_use()[0];
+    assert!(first.has_host("orders-0.orders-nodes.shop.svc"));
+    assert!(!first.has_host("example"));
 }
 
 #[test]

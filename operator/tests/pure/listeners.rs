@@ -1,10 +1,11 @@
 //! Ports for clients of protocols other than gRPC.
 
 use k8s_openapi::jiff::Timestamp;
-use millrace_crds::Listener;
-use millrace_crds::listeners::{ListenerKind, TlsMode};
+use millrace_crds::listeners::{Addressing, ListenerKind, TlsMode};
+use millrace_crds::{BrokerClusterStatus, Listener};
 use millrace_operator::cluster::build::{objects, template_hash};
 use millrace_operator::cluster::desired::Desired;
+use millrace_operator::cluster::facts::References;
 use millrace_operator::cluster::object::Kind;
 use millrace_operator::cluster::plan::Plan;
 use millrace_operator::cluster::status::{Inputs, Outcome, status};
@@ -66,6 +67,12 @@ fn the_service_has_the_port_that_is_declared() {
 
 /// The reason of the condition `Warning` while the broker has this version.
 pub(crate) fn warning_of(desired: &Desired, version: &str) -> Option<String> {
+    let status = status_of(desired, version);
+    let found = condition::find(&status.conditions, reasons::condition::WARNING);
+    found.map(|found| found.reason.clone())
+}
+
+fn status_of(desired: &Desired, version: &str) -> BrokerClusterStatus {
     let mut observed = converged(desired);
     let nodes = &mut observed.view.as_mut().unwrap().nodes;
     nodes.get_mut(&node(0)).unwrap().version = version.to_owned();
@@ -77,9 +84,7 @@ pub(crate) fn warning_of(desired: &Desired, version: &str) -> Option<String> {
         outcome: &Outcome::done(&Plan::default()),
         report: None,
     };
-    let status = status(inputs, Timestamp::UNIX_EPOCH);
-    let found = condition::find(&status.conditions, reasons::condition::WARNING);
-    found.map(|found| found.reason.clone())
+    status(inputs, Timestamp::UNIX_EPOCH)
 }
 
 #[test]
@@ -92,6 +97,8 @@ fn a_row_of_the_table_is_all_that_pods_services_and_policy_need() {
         alpn: &[],
         scheme: "line",
         tls: TlsMode::RequiredInEnforce,
+        addressing: Addressing::AnyNode,
+        clients_declare: false,
         since: "0.3.0",
     };
     let spec = json!({ "networkPolicy": { "mode": "Managed" } });
@@ -101,6 +108,9 @@ fn a_row_of_the_table_is_all_that_pods_services_and_policy_need() {
         tls_port: Some(80),
         tls: Some(TlsMode::Required),
         max_connections: Some(9),
+        create_topics: None,
+        advertised_host: None,
+        advertised_port: None,
     };
     desired.listeners.0.push((&LINE, listener));
 
@@ -159,4 +169,106 @@ fn brokers_without_the_port_are_told_in_a_warning() {
     let required = json!({ "sqs": { "port": 9324, "tls": "Required" } });
     assert_eq!(warning(required.clone(), "0.2.0"), missing);
     assert_eq!(warning(required, "0.10.0"), None);
+}
+
+/// The value of a variable in the broker's container.
+fn variable(desired: &Desired, name: &str) -> Option<String> {
+    let set = objects(desired)
+        .into_iter()
+        .find(|it| it.kind == Kind::StatefulSet);
+    let set = set.unwrap().body;
+    let variables = set["spec"]["template"]["spec"]["containers"][0]["env"].as_array();
+    let found = variables.unwrap().iter().find(|it| it["name"] == name)?;
+    Some(found["value"].as_str().unwrap().to_owned())
+}
+
+#[test]
+fn clients_of_kafka_learn_the_name_of_each_pod_or_the_one_address_outside() {
+    let desired = listening(json!({
+        "sqs": { "port": 9324 },
+        "kafka": { "port": 19092, "createTopics": false },
+        "kafkasingle": { "port": 9094, "advertisedHost": "2001:db8::7", "advertisedPort": 443 },
+    }));
+
+    for (name, value) in [
+        (
+            "KAFKA_ADVERTISE",
+            Some("$(POD_NAME).orders-nodes.shop.svc:9092"),
+        ),
+        ("KAFKA_CREATE_TOPICS", Some("false")),
+        ("KAFKASINGLE_ADVERTISE", Some("[2001:db8::7]:443")),
+        ("KAFKASINGLE_CREATE_TOPICS", None),
+        ("SQS_ADVERTISE", None),
+    ] {
+        let found = variable(&desired, &format!("MILLRACE_{name}"));
+        assert_eq!(found.as_deref(), value, "{name}");
+    }
+    let names = desired.certificate_names("orders-1");
+    for name in ["orders-1.orders-nodes.shop.svc", "2001:db8::7"] {
+        assert!(names.iter().any(|it| it == name), "{names:?}");
+    }
+    let spec = json!({ "listeners": { "kafkasingle": { "port": 9094 } } });
+    let refused = crate::support::try_validated(&with_spec(spec), claimless()).unwrap_err();
+    assert!(refused.to_string().contains("needs advertisedHost"));
+}
+
+#[test]
+fn status_says_where_each_listener_is_and_warns_if_its_tls_cannot_work() {
+    let enforcing = |tls: Value| {
+        let listeners = json!({
+            "sqs": { "port": 80 },
+            "kafkasingle": { "port": 9094, "advertisedHost": "kafka.example" },
+            "amqp": { "port": 5672 },
+        });
+        let spec = json!({ "auth": { "mode": "Enforce" }, "listeners": listeners, "tls": tls });
+        validated(&with_spec(spec), claimless())
+    };
+
+    let listeners = status_of(&enforcing(json!({})), "0.3.0").listeners;
+    let expected = json!([
+        { "name": "sqs", "endpoint": "orders.shop.svc:80", "tlsRequired": false },
+        { "name": "kafkasingle", "endpoint": "kafka.example:9094", "tlsRequired": true },
+        { "name": "amqp", "endpoint": "orders.shop.svc:5672", "tlsRequired": true },
+    ]);
+    assert_eq!(json!(listeners), expected);
+    for (tls, warning) in [
+        (json!({}), None),
+        (json!({ "nodes": "None", "secretName": "own" }), None),
+        (
+            json!({ "nodes": "None" }),
+            Some(reasons::CERTIFICATE_MISSING),
+        ),
+    ] {
+        assert_eq!(warning_of(&enforcing(tls), "0.3.0").as_deref(), warning);
+    }
+}
+
+#[test]
+fn a_listener_for_kafka_or_amqp_lets_the_admitted_namespaces_declare_unless_the_spec_says_more() {
+    let selector = json!({ "from": "Selector", "selector": { "matchLabels": { "a": "b" } } });
+    let all = json!({ "from": "All" });
+    for (listener, tenancy, expected) in [
+        ("sqs", json!({ "allowedNamespaces": all }), None),
+        ("amqp", json!({}), Some("shop=10000")),
+        ("kafka", json!({ "allowedNamespaces": all }), Some("10000")),
+        (
+            "kafka",
+            json!({ "allowedNamespaces": selector }),
+            Some("shop=10000,team=10000"),
+        ),
+        (
+            "kafka",
+            json!({ "allowedNamespaces": all, "clientObjects": { "max": 0 } }),
+            Some("shop=0"),
+        ),
+    ] {
+        let spec = json!({ "listeners": { listener: { "port": 1 } }, "tenancy": tenancy });
+        let references = References {
+            tenants: ["team".to_owned()].into(),
+            ..claimless()
+        };
+        let settings = validated(&with_spec(spec), references).live_settings;
+        let quotas = settings.get("client_objects").map(String::as_str);
+        assert_eq!(quotas, expected, "{listener} {tenancy}");
+    }
 }

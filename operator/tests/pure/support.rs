@@ -45,6 +45,7 @@ pub(crate) fn claimless() -> References {
         default_image: DEFAULT_IMAGE.to_owned(),
         keys: TokenKeys::default(),
         client_authorities: Vec::new(),
+        tenants: [].into(),
     }
 }
 

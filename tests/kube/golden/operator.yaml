@@ -100,8 +100,8 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [millrace.dev]
-  resources: [queues/messages, topics/messages]
-  verbs: [publish, consume, browse, manage]
+  resources: [queues/messages, topics/messages, groups/members]
+  verbs: [publish, consume, browse, declare, manage]
 ---
 # Source: millrace/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1

@@ -84,3 +84,13 @@ spec:
     sqs: { port: 80, tlsPort: 443, tls: RequiredInEnforce, maxConnections: 10000 }
   service: { type: NodePort, externalTrafficPolicy: Local, appProtocol: tcp }
   networkPolicy: { mode: Managed, operatorNamespace: OperatorPods, mesh: IstioAmbient }
+---
+apiVersion: millrace.dev/v1alpha1
+kind: BrokerCluster
+metadata: { name: reached-from-outside }
+spec:
+  listeners:
+    kafka: { port: 9092, createTopics: false }
+    kafkasingle: { port: 9094, advertisedHost: "2001:db8::7", advertisedPort: 443 }
+  tls: { extraHosts: [queues.example, 192.0.2.7] }
+  tenancy: { clientObjects: { max: 0 } }

@@ -191,6 +191,31 @@ async fn equal_questions_are_asked_once_and_every_broker_learns_the_decision() {
 }
 
 #[tokio::test]
+async fn only_a_broker_that_has_asked_about_groups_learns_such_decisions() {
+    let (api, brokers) = (api(true), Arc::new(Curious::default()));
+    let group = RightQuestion {
+        resource: "groups".to_owned(),
+        ..may("declare", "shop")
+    };
+    brokers.asks(broker(1), &group);
+    let _desk = desk(&api, &brokers, Scope::All);
+    brokers.decided(1).await;
+
+    let publish = may("publish", "shop");
+    brokers.asks(broker(2), &publish);
+    let decided = brokers.decided(3).await;
+
+    let to_second = decided.iter().filter(|(at, ..)| *at == broker(2));
+    assert_eq!(to_second.map(|it| &it.1).collect::<Vec<_>>(), [&publish]);
+    let right = json!({
+        "group": "millrace.dev", "resource": "groups", "subresource": "members",
+        "verb": "declare", "namespace": "shop",
+    });
+    let asked = api.asked(&Method::POST);
+    assert_eq!(asked[0].body["spec"]["resourceAttributes"], right);
+}
+
+#[tokio::test]
 async fn a_question_is_not_asked_again_while_its_decision_is_on_the_way() {
     let brokers = Curious {
         slow: Some(broker(2)),

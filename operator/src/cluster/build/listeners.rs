@@ -2,10 +2,11 @@
 //! gets only what it asks for, so that a new row restarts no broker.
 
 use k8s_openapi::api::core::v1::{ContainerPort, EnvVar, ServicePort};
-use millrace_crds::listeners::ListenerOption;
+use millrace_crds::listeners::{Addressing, ListenerOption};
 
 use super::{pod, services};
 use crate::cluster::desired::Desired;
+use crate::cluster::listeners::single_address;
 
 /// Environment variables of a broker for its ports. Variables rather than arguments, because a
 /// broker image older than this operator ignores unknown variables.
@@ -13,6 +14,16 @@ pub(super) fn variables(desired: &Desired) -> Vec<EnvVar> {
     let mut variables = Vec::new();
     for (kind, listener) in &desired.listeners.0 {
         let connections = listener.max_connections.map(|most| most.to_string());
+        let advertised = match kind.addressing {
+            Addressing::AnyNode => None,
+            // A name, because the address of a pod changes when it restarts.
+            Addressing::EachNode => {
+                let host = desired.key.pod_host(&pod::own_name());
+                Some(format!("{host}:{}", kind.port))
+            }
+            Addressing::Single => single_address(kind, listener),
+        };
+        let create_topics = listener.create_topics.map(|it| it.to_string());
         for (option, value) in [
             (
                 ListenerOption::Listen,
@@ -27,6 +38,8 @@ pub(super) fn variables(desired: &Desired) -> Vec<EnvVar> {
                 listener.tls.map(|it| it.word().to_owned()),
             ),
             (ListenerOption::MaxConnections, connections),
+            (ListenerOption::Advertise, advertised),
+            (ListenerOption::CreateTopics, create_topics),
         ] {
             variables.extend(value.map(|value| pod::variable(&kind.variable(option), value)));
         }

@@ -203,9 +203,13 @@ fn mounts(desired: &Desired) -> Vec<VolumeMount> {
     mounts
 }
 
+/// Stands for the pod's name in arguments and variables.
+pub(super) fn own_name() -> String {
+    format!("$({POD_NAME_VARIABLE})")
+}
+
 fn arguments(desired: &Desired) -> Vec<String> {
     let key = &desired.key;
-    let own_name = format!("$({POD_NAME_VARIABLE})");
     vec![
         "serve".to_owned(),
         format!("--data-dir={DATA_PATH}"),
@@ -215,7 +219,7 @@ fn arguments(desired: &Desired) -> Vec<String> {
         format!("--control-token-file={CONTROL_PATH}/{}", names::TOKEN_KEY),
         format!("--cluster-id={}", desired.cluster_id.as_str()),
         format!("--peer-listen=0.0.0.0:{}", names::PEER_PORT),
-        format!("--peer-advertise={}", key.peer_address(&own_name)),
+        format!("--peer-advertise={}", key.peer_address(&own_name())),
         format!("--join={}:{}", key.nodes_host(), names::PEER_PORT),
     ]
 }

@@ -143,7 +143,7 @@ async fn certify(
                 Unanswered("the authority has changed in the meantime".to_owned())
             })?;
             let broker = BrokerIdentity {
-                names: desired.key.certificate_names(name),
+                names: desired.certificate_names(name),
                 cluster_id: desired.cluster_id.as_str().to_owned(),
                 node_id: node_id.to_owned(),
             };

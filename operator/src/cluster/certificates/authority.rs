@@ -50,7 +50,7 @@ pub enum SignError {
 /// The broker that a certificate is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerIdentity {
-    /// DNS names at which the broker is reached.
+    /// DNS names and IP addresses at which the broker is reached.
     pub names: Vec<String>,
     /// Id of the cluster.
     pub cluster_id: String,

@@ -1,19 +1,27 @@
 //! Reads certificates, and converts them from and to PEM.
 
 use std::fmt;
+use std::net::IpAddr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
 
-use super::der::{Element, Elements, GENERALIZED_TIME, INTEGER, SEQUENCE, UTC_TIME, VERSION};
+use super::der::{
+    DNS_NAME, EXTENSIONS, Element, Elements, GENERALIZED_TIME, INTEGER, IP_ADDRESS, SEQUENCE,
+    UTC_TIME, VERSION,
+};
 use crate::hash;
 
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
 /// Characters in a line of PEM.
 const LINE: usize = 64;
+/// Beginning of the extension with the alternative names: its object identifier, 2.5.29.17.
+const ALTERNATIVE_NAMES: [u8; 5] = [0x06, 0x03, 0x55, 0x1d, 0x11];
+/// Tag of the value of an extension.
+const OCTET_STRING: u8 = 0x04;
 
 /// A certificate, with the fields that the operator decides by. Nothing in it is verified.
 #[derive(Clone, PartialEq, Eq)]
@@ -100,6 +108,28 @@ impl Certificate {
     #[must_use]
     pub fn is_signed_by(&self, authority: &Self) -> bool {
         self.issuer == authority.subject
+    }
+
+    /// True if a DNS name or an IP address is one of the alternative names.
+    #[must_use]
+    pub fn has_host(&self, host: &str) -> bool {
+        let (tag, content) = match host.parse() {
+            Ok(IpAddr::V4(address)) => (IP_ADDRESS, address.octets().to_vec()),
+            Ok(IpAddr::V6(address)) => (IP_ADDRESS, address.octets().to_vec()),
+            Err(_) => (DNS_NAME, host.as_bytes().to_vec()),
+        };
+        let is_host = |name: &Element<'_>| name.tag == tag && name.content == content;
+        let names = self.alternative_names();
+        names.is_some_and(|mut names| names.find(is_host).is_some())
+    }
+
+    fn alternative_names(&self) -> Option<Elements<'_>> {
+        let mut fields = Elements(&self.der).enter()?.enter()?;
+        let extensions = fields.find(|it| it.tag == EXTENSIONS)?;
+        let mut extensions = Elements(extensions.content).enter()?;
+        let names = extensions.find(|it| it.content.starts_with(&ALTERNATIVE_NAMES))?;
+        let value = Elements(names.content).find(|it| it.tag == OCTET_STRING)?;
+        Elements(value.content).enter()
     }
 
     /// Whether the owner's name ends with this text.

@@ -13,6 +13,12 @@ pub(super) const UTC_TIME: u8 = 0x17;
 pub(super) const GENERALIZED_TIME: u8 = 0x18;
 /// Tag of the version in a certificate.
 pub(super) const VERSION: u8 = 0xa0;
+/// Tag of the extensions in a certificate.
+pub(super) const EXTENSIONS: u8 = 0xa3;
+/// Tag of a DNS name among the alternative names.
+pub(super) const DNS_NAME: u8 = 0x82;
+/// Tag of an IP address among the alternative names.
+pub(super) const IP_ADDRESS: u8 = 0x87;
 
 /// Upper bound of the bytes in which a length is written: nothing read here has 16 MiB.
 const LENGTH_BYTES_MAX: usize = 3;
@@ -55,6 +61,11 @@ impl<'a> Elements<'a> {
             content,
             whole,
         })
+    }
+
+    /// Reads up to the next element that fits.
+    pub(super) fn find(&mut self, fits: impl Fn(&Element<'a>) -> bool) -> Option<Element<'a>> {
+        std::iter::from_fn(|| self.next()).find(fits)
     }
 
     /// Reads the next element, which must have this tag.

@@ -143,7 +143,12 @@ fn certify(
             let is_of_another = trusted
                 .first()
                 .is_some_and(|it| !certificate.is_signed_by(it));
-            ends_soon(certificate, observed.now) || (!is_begun && (is_old || is_of_another))
+            let lacks_host = !desired
+                .extra_hosts
+                .iter()
+                .all(|it| certificate.has_host(it));
+            ends_soon(certificate, observed.now)
+                || (!is_begun && (is_old || is_of_another || lacks_host))
         });
         let is_signed = may_sign && is_due;
         let trusts_others = certificate.is_some() && *reported != fingerprints;

@@ -250,6 +250,7 @@ fn three_pods(status: &serde_json::Value) -> FakeApi {
         default_image: "millrace:1".to_owned(),
         keys: TokenKeys::default(),
         client_authorities: Vec::new(),
+        tenants: [].into(),
     };
     let desired = validate(&parsed, references).unwrap();
     for object in build::objects(&desired) {

@@ -6,6 +6,7 @@ may not read its messages by that. Kept like the definitions, because clients us
   "millrace-publisher" (list "publish")
   "millrace-consumer" (list "consume" "browse")
   "millrace-browser" (list "browse")
+  "millrace-declarer" (list "browse" "declare")
   "millrace-manager" (list "browse" "manage") }}
 {{- range $name, $verbs := $verbs }}
 ---
@@ -19,6 +20,6 @@ metadata:
     {{- include "crds.labels" $ | nindent 4 }}
 rules:
 - apiGroups: [millrace.dev]
-  resources: [queues/messages, topics/messages]
+  resources: [queues/messages, topics/messages, groups/members]
   verbs: {{ toJson $verbs }}
 {{- end }}
