@@ -1,0 +1,105 @@
+//! Writes stored messages as one batch for a Kafka consumer, without compression.
+
+use bytes::{BufMut as _, Bytes};
+use millrace_proto::v1;
+use millrace_types::{Offset, Wall};
+use prost::Message as _;
+
+use crate::batch::{CHECKED_FROM, FORMAT, HEADER_BYTES, UNCOUNTED_BYTES};
+use crate::message;
+use crate::record::Record;
+use crate::wire::put_nullable;
+
+/// A batch that is being written. It has no producer, and its leader epoch is -1.
+#[derive(Debug)]
+pub struct BatchWriter {
+    /// Room for the header, then the records.
+    bytes: Vec<u8>,
+    /// The last record, before its length is known.
+    record: Vec<u8>,
+    base_offset: Offset,
+    base_timestamp: i64,
+    max_timestamp: i64,
+    last_offset_delta: i32,
+    count: u32,
+}
+
+impl Default for BatchWriter {
+    fn default() -> Self {
+        Self {
+            bytes: vec![0; HEADER_BYTES],
+            record: Vec::new(),
+            base_offset: Offset::default(),
+            base_timestamp: 0,
+            max_timestamp: i64::MIN,
+            last_offset_delta: 0,
+            count: 0,
+        }
+    }
+}
+
+impl BatchWriter {
+    /// Adds an encoded message, whose offset is above all earlier ones. Returns false, and adds
+    /// nothing, if the batch would have more than `bytes_max` or span more than 2^31 offsets.
+    ///
+    /// # Errors
+    /// If the bytes are no message.
+    pub fn push(
+        &mut self,
+        offset: Offset,
+        stored_at: Wall,
+        message: Bytes,
+        bytes_max: usize,
+    ) -> Result<bool, prost::DecodeError> {
+        let record = message::to_record(v1::Message::decode(message)?, stored_at);
+        Ok(self.push_record(offset, &record, bytes_max))
+    }
+
+    pub(crate) fn push_record(&mut self, offset: Offset, record: &Record, limit: usize) -> bool {
+        if self.count == 0 {
+            (self.base_offset, self.base_timestamp) = (offset, record.timestamp);
+        }
+        let Ok(offset_delta) = i32::try_from(self.base_offset.until(offset)) else {
+            return false;
+        };
+        self.record.clear();
+        record.put(&mut self.record, self.base_timestamp, offset_delta);
+        let before = self.bytes.len();
+        put_nullable(&mut self.bytes, Some(&self.record));
+        if self.bytes.len() > limit {
+            self.bytes.truncate(before);
+            return false;
+        }
+        self.max_timestamp = self.max_timestamp.max(record.timestamp);
+        self.last_offset_delta = offset_delta;
+        self.count += 1;
+        true
+    }
+
+    /// The batch; no bytes if it has no record.
+    #[must_use]
+    pub fn finish(mut self) -> Vec<u8> {
+        if self.count == 0 {
+            return Vec::new();
+        }
+        let length = u32::try_from(self.bytes.len() - UNCOUNTED_BYTES).unwrap_or(u32::MAX);
+        let mut checked = &mut self.bytes[CHECKED_FROM..];
+        let (attributes, producer_id, producer_epoch, sequence) = (0, -1, -1, -1);
+        checked.put_i16(attributes);
+        checked.put_i32(self.last_offset_delta);
+        checked.put_i64(self.base_timestamp);
+        checked.put_i64(self.max_timestamp);
+        checked.put_i64(producer_id);
+        checked.put_i16(producer_epoch);
+        checked.put_i32(sequence);
+        checked.put_u32(self.count);
+        let (checksum, leader_epoch) = (crc32c::crc32c(&self.bytes[CHECKED_FROM..]), -1);
+        let mut unchecked = &mut self.bytes[..CHECKED_FROM];
+        unchecked.put_u64(self.base_offset.get());
+        unchecked.put_u32(length);
+        unchecked.put_i32(leader_epoch);
+        unchecked.put_i8(FORMAT);
+        unchecked.put_u32(checksum);
+        self.bytes
+    }
+}
