@@ -19,6 +19,7 @@ mod failed;
 #[cfg(feature = "test-util")]
 #[doc(hidden)]
 pub mod fuzz;
+mod layout;
 mod leader;
 mod login;
 mod lookup;
@@ -50,6 +51,7 @@ pub use content::check_message;
 pub use declare::{BindReport, ClientQuotas, QuotasError};
 pub use door::Lapse;
 pub use failed::{DETAIL_TYPE_URL, detail, refusal_in};
+pub use layout::{Layout, NodeDirectory};
 pub use leader::LeaderWait;
 pub use login::{LoggedIn, Login};
 pub use lookup::{QueueDeclaration, QueueSearch};

@@ -1,5 +1,23 @@
 //! The Kafka front: the protocol of Apache Kafka, with topics of this cluster.
+//!
+//! The library `kafka-protocol` only encodes responses. It reserves memory for any length that an
+//! array claims, so requests are read with [`reader::Reader`]. The table in `apis.rs` has a row for
+//! each API that is served.
 
+mod admin;
+mod apis;
+mod brokers;
+mod call;
+mod connection;
+mod errors;
+mod fetch;
+mod frame;
+mod list_offsets;
+mod metadata;
+mod produce;
+mod reader;
+mod sasl;
 mod server;
+mod topic_id;
 
 pub use server::MOUNT;

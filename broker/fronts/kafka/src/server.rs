@@ -1,18 +1,25 @@
 //! Mounts the front.
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
-use millrace_front::{Front, Listener, Mount};
+use millrace_front::{Front, Listener, Mount, Services};
+
+use crate::connection;
 
 /// Makes the front for the listeners of the protocol.
 pub const MOUNT: Mount = Mount {
     protocol: "kafka",
-    front: |_| Box::new(KafkaFront),
+    front: |services: &Services| Box::new(KafkaFront(services.clone())),
 };
 
-struct KafkaFront;
+struct KafkaFront(Services);
 
 impl Front for KafkaFront {
     fn serve(&self, listener: Listener) -> BoxFuture<'static, Result<(), String>> {
-        listener.serve_each(|_| async { Ok(()) })
+        let (services, settings) = (self.0.clone(), Arc::clone(listener.settings()));
+        listener.serve_each(move |connection| {
+            connection::serve(connection, services.clone(), Arc::clone(&settings))
+        })
     }
 }

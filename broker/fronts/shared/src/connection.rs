@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -62,6 +63,17 @@ impl Connection {
     #[must_use]
     pub const fn link(&self) -> &Link {
         &self.link
+    }
+
+    /// The address at which the client has reached this node.
+    ///
+    /// # Errors
+    /// Those of the socket.
+    pub fn local_address(&self) -> io::Result<SocketAddr> {
+        match &self.socket {
+            Either::Left(socket) => socket.local_addr(),
+            Either::Right(stream) => stream.get_ref().0.local_addr(),
+        }
     }
 
     /// For ports whose callers prove themselves by the control token, not in the cluster API.

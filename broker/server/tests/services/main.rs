@@ -21,6 +21,7 @@ mod encryption;
 mod errors;
 mod failure_policy;
 mod garbage;
+mod kafka;
 mod leader_wait;
 mod lifecycle;
 mod line_front;

@@ -1,0 +1,100 @@
+//! The table of the APIs that are served. ApiVersions advertises exactly this table: with an API
+//! that is advertised and not served, clients try for ever.
+
+use std::io;
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
+
+use crate::call::Call;
+use crate::reader::Reader;
+use crate::{fetch, frame, list_offsets, metadata, produce};
+
+/// Reads a request, and encodes its response for a correlation id.
+type Answering = for<'a> fn(&'a Call, &'a mut Reader, i32) -> BoxFuture<'a, io::Result<Bytes>>;
+
+/// A row of the table.
+#[derive(Debug)]
+pub(crate) struct Api {
+    pub(crate) key: ApiKey,
+    pub(crate) versions: RangeInclusive<i16>,
+    pub(crate) handler: Handler,
+}
+
+/// All but `Plain` need the state of their connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Handler {
+    ApiVersions,
+    SaslHandshake,
+    SaslAuthenticate,
+    Produce,
+    /// Runs after all earlier requests are answered, and is dropped if the client closes.
+    Plain(Answering),
+}
+
+/// A row for an `async fn(&Call, &mut Reader) -> Result<Response, Malformed>`, or for the variant
+/// of [`Handler`] that has the name of the API.
+macro_rules! api {
+    ($key:ident, $versions:expr) => {
+        Api {
+            key: ApiKey::$key,
+            versions: $versions,
+            handler: Handler::$key,
+        }
+    };
+    ($key:ident, $versions:expr, $handler:path) => {
+        Api {
+            key: ApiKey::$key,
+            versions: $versions,
+            handler: Handler::Plain(|call, body, correlation_id| {
+                Box::pin(async move {
+                    let response = $handler(call, body).await?;
+                    frame::encode(correlation_id, call.version, &response)
+                })
+            }),
+        }
+    };
+}
+
+static APIS: &[Api] = &[
+    api!(ApiVersions, 0..=4),
+    api!(SaslHandshake, 0..=1),
+    api!(SaslAuthenticate, 0..=2),
+    // Versions 0 to 2 are refused. Older librdkafka compresses only if they are advertised.
+    api!(Produce, 0..=12),
+    api!(InitProducerId, 0..=5, produce::init_producer_id),
+    api!(Fetch, 4..=12, fetch::fetch),
+    api!(ListOffsets, 1..=6, list_offsets::list_offsets),
+    api!(Metadata, 0..=12, metadata::metadata),
+    api!(DescribeCluster, 0..=2, metadata::describe_cluster),
+    api!(CreateTopics, 2..=7, crate::admin::create_topics),
+];
+
+/// The row of a request. ApiVersions has one in every version, so that it can name the right ones.
+pub(crate) fn find(key: i16, version: i16) -> Option<&'static Api> {
+    let api = APIS.iter().find(|api| api.key as i16 == key)?;
+    (api.key == ApiKey::ApiVersions || api.versions.contains(&version)).then_some(api)
+}
+
+/// The encoded response to ApiVersions. A version that is too new is refused in version 0.
+pub(crate) fn versions(own: &Api, correlation_id: i32, version: i16) -> io::Result<Bytes> {
+    let row = |api: &Api| {
+        ApiVersion::default()
+            .with_api_key(api.key as i16)
+            .with_min_version(*api.versions.start())
+            .with_max_version(*api.versions.end())
+    };
+    let response = ApiVersionsResponse::default();
+    if own.versions.contains(&version) {
+        let response = response.with_api_keys(APIS.iter().map(row).collect());
+        return frame::encode(correlation_id, version, &response);
+    }
+    let response = response
+        .with_error_code(ResponseError::UnsupportedVersion.code())
+        .with_api_keys(vec![row(own)]);
+    frame::encode(correlation_id, 0, &response)
+}

@@ -1,0 +1,308 @@
+//! Serves one connection. Responses leave in the order of the requests.
+//!
+//! Produce requests overlap: the next one is read while earlier ones wait for the disk. Any other
+//! request begins after all earlier ones are answered, as in Kafka.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut as _, Bytes};
+use futures::future::BoxFuture;
+use kafka_protocol::messages::ApiKey;
+use kafka_protocol::protocol::StrBytes;
+use millrace_front::{Connection, Link, ListenerSettings, Purpose, Reservation, Services};
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, ReadHalf, WriteHalf,
+};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::apis::{self, Api, Handler};
+use crate::call::Call;
+use crate::frame::{self, Request};
+use crate::produce::{self, Appender};
+use crate::reader::{Encoding, Malformed, Reader};
+use crate::sasl::Session;
+
+/// Upper bound for the Produce requests of a connection that are not answered yet.
+const IN_FLIGHT_MAX: u32 = 64;
+/// Upper bound for a Produce request: twice the largest message.
+const PRODUCE_BYTES_MAX: usize = 32 << 20;
+/// Upper bound for other requests. The assignments of a large group fit.
+const REQUEST_BYTES_MAX: usize = 8 << 20;
+/// Upper bound for the requests that need no login. The longest token fits.
+const GREETING_BYTES_MAX: usize = 64 << 10;
+/// Time after which a connection without requests is closed, as in Kafka. Java closes its own after
+/// nine minutes.
+const IDLE_MAX: Duration = Duration::from_secs(600);
+/// Time in which a new connection has to log in where rights are enforced.
+const LOGIN_WITHIN: Duration = Duration::from_secs(30);
+/// Time for which a client may read nothing of a response.
+const STALL_MAX: Duration = Duration::from_secs(60);
+/// Time that a client gets to read the last responses. Closing a socket with unread requests resets
+/// the connection, which can discard them.
+const LINGER: Duration = Duration::from_secs(1);
+const BUFFER_BYTES: usize = 4 << 10;
+/// Size of the API key and the version, with which a request begins.
+const KEY_BYTES: usize = 4;
+
+/// Resolves to an encoded response; to no bytes if the request has none.
+pub(crate) type Response = BoxFuture<'static, io::Result<Bytes>>;
+
+/// A response with its place among the requests in flight.
+type Queued = (Response, OwnedSemaphorePermit);
+
+/// The reading half of a connection.
+struct Requests {
+    socket: BufReader<ReadHalf<Connection>>,
+    link: Link,
+    services: Services,
+    settings: Arc<ListenerSettings>,
+    reached_at: SocketAddr,
+    session: Session,
+    appender: Appender,
+    places: Arc<Semaphore>,
+}
+
+/// The first bytes of a frame, which decide how the rest is read.
+enum Head {
+    /// Bytes of SASL without a header, after version 0 of the handshake.
+    Token { length: usize },
+    Request {
+        api: &'static Api,
+        version: i16,
+        length: usize,
+    },
+}
+
+pub(crate) async fn serve(
+    connection: Connection,
+    services: Services,
+    settings: Arc<ListenerSettings>,
+) -> io::Result<()> {
+    let (link, reached_at) = (connection.link().clone(), connection.local_address()?);
+    let (read, mut write) = tokio::io::split(connection);
+    let mut requests = Requests {
+        socket: BufReader::with_capacity(BUFFER_BYTES, read),
+        session: Session::begin(&services.cluster, &link).await,
+        appender: Appender::new(&services.budget),
+        link: link.clone(),
+        services,
+        settings,
+        reached_at,
+        places: Arc::new(Semaphore::new(IN_FLIGHT_MAX as usize)),
+    };
+    let (queue, queued) = mpsc::channel(IN_FLIGHT_MAX as usize);
+    // Whatever ends the reading, the requests before it are answered.
+    let reading = async { Ok::<_, io::Error>(requests.read_all(queue).await) };
+    let (read, ()) = tokio::try_join!(reading, write_all(&mut write, &link, queued))?;
+    let linger = async {
+        write.shutdown().await?;
+        while let unread @ 1.. = requests.socket.fill_buf().await?.len() {
+            requests.socket.consume(unread);
+            link.consumed_all();
+        }
+        Ok::<(), io::Error>(())
+    };
+    drop(timeout(LINGER, linger).await);
+    read
+}
+
+async fn write_all(
+    socket: &mut WriteHalf<Connection>,
+    link: &Link,
+    mut queued: mpsc::Receiver<Queued>,
+) -> io::Result<()> {
+    while let Some((response, _place)) = queued.recv().await {
+        let mut rest = response.await?;
+        let _memory = link.unread().map(|it| it.enter(rest.len() as u64));
+        while !rest.is_empty() {
+            if timeout(STALL_MAX, socket.write_buf(&mut rest)).await?? == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+        }
+        timeout(STALL_MAX, socket.flush()).await??;
+    }
+    Ok(())
+}
+
+impl Requests {
+    async fn read_all(&mut self, queue: mpsc::Sender<Queued>) -> io::Result<()> {
+        let link = self.link.clone();
+        let mut draining = pin!(link.draining());
+        let login_until = Instant::now() + LOGIN_WITHIN;
+        while !self.session.has_failed() {
+            let until = match self.session.identity().is_none() && link.is_unauthenticated() {
+                true => login_until,
+                false => Instant::now() + IDLE_MAX,
+            };
+            let is_token = self.session.expects_token();
+            let head = tokio::select! {
+                biased;
+                () = &mut draining => return Ok(()),
+                refusal = self.session.ended() => return Err(io::Error::other(refusal)),
+                () = sleep_until(until) => return Err(io::ErrorKind::TimedOut.into()),
+                head = Head::read(&mut self.socket, is_token) => head?,
+            };
+            let queued = match head {
+                None => return Ok(()),
+                Some(Head::Token { length }) => self.token(length).await?,
+                Some(Head::Request {
+                    api,
+                    version,
+                    length,
+                }) => self.request(api, version, length).await?,
+            };
+            // The receiver lives as long as this future.
+            queue.send(queued).await.ok();
+        }
+        Ok(())
+    }
+
+    async fn token(&mut self, length: usize) -> io::Result<Queued> {
+        let (token, _memory) = self
+            .body(length, GREETING_BYTES_MAX, Purpose::Other)
+            .await?;
+        let place = self.place(IN_FLIGHT_MAX).await?;
+        let step = self
+            .session
+            .step(&self.services.cluster, &self.link, &token);
+        // Without a header, there is no way to tell the reason.
+        let challenge = step.await.map_err(io::Error::other)?;
+        self.appender.forget_caller();
+        let mut framed = Vec::new();
+        framed.put_u32(u32::try_from(challenge.len()).map_err(io::Error::other)?);
+        framed.put_slice(&challenge);
+        Ok((ready(framed.into()), place))
+    }
+
+    async fn request(&mut self, api: &Api, version: i16, length: usize) -> io::Result<Queued> {
+        let (bytes_max, purpose, places) = match api.handler {
+            Handler::Produce => (PRODUCE_BYTES_MAX, Purpose::Publish, 1),
+            Handler::Plain(_) => (REQUEST_BYTES_MAX, Purpose::Other, IN_FLIGHT_MAX),
+            _ => (GREETING_BYTES_MAX, Purpose::Other, IN_FLIGHT_MAX),
+        };
+        if matches!(api.handler, Handler::Produce | Handler::Plain(_)) {
+            let admitted = self.session.admit(&self.services.cluster, &self.link);
+            admitted.await.map_err(io::Error::other)?;
+        }
+        let place = self.place(places).await?;
+        let (bytes, memory) = self.body(length, bytes_max, purpose).await?;
+        self.link.greeted();
+        if api.key == ApiKey::ApiVersions && !api.versions.contains(&version) {
+            // The header of an unknown version may have changed behind the correlation id.
+            let id = Reader::new(bytes, Encoding::Fixed).i32()?;
+            return Ok((ready(apis::versions(api, id, version)?), place));
+        }
+        let mut request = Request::parse(api.key, version, bytes)?;
+        if self.link.count_request() {
+            self.link.name_client(request.client_id.as_bytes());
+        }
+        let (id, body) = (request.correlation_id, &mut request.body);
+        let (cluster, link) = (&self.services.cluster, &self.link);
+        let response = match api.handler {
+            Handler::ApiVersions => ready(apis::versions(api, id, version)?),
+            Handler::SaslHandshake => {
+                let response = self.session.handshake(version, body)?;
+                ready(frame::encode(id, version, &response)?)
+            }
+            Handler::SaslAuthenticate => {
+                let response = self.session.authenticate(cluster, link, body).await?;
+                self.appender.forget_caller();
+                ready(frame::encode(id, version, &response)?)
+            }
+            Handler::Produce => {
+                let call = self.call(version, &request.client_id)?;
+                produce::produce(call, &mut self.appender, request, memory).await?
+            }
+            Handler::Plain(answer) => {
+                let call = self.call(version, &request.client_id)?;
+                tokio::select! {
+                    biased;
+                    response = answer(&call, body, id) => ready(response?),
+                    error = closed(&mut self.socket) => return Err(error),
+                }
+            }
+        };
+        Ok((response, place))
+    }
+
+    async fn place(&mut self, places: u32) -> io::Result<OwnedSemaphorePermit> {
+        let place = Arc::clone(&self.places).acquire_many_owned(places);
+        place.await.map_err(io::Error::other)
+    }
+
+    async fn body(
+        &mut self,
+        length: usize,
+        bytes_max: usize,
+        purpose: Purpose,
+    ) -> io::Result<(Bytes, Option<Reservation>)> {
+        if length > bytes_max {
+            let text = format!("a request has {length} bytes; want at most {bytes_max}");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
+        let read = self.link.read_request(&mut self.socket, length, purpose);
+        read.await
+    }
+
+    fn call(&self, version: i16, client_id: &str) -> io::Result<Call> {
+        let identity = self.session.identity();
+        let identity = identity.ok_or(io::ErrorKind::PermissionDenied)?;
+        Ok(Call {
+            cluster: self.services.cluster.clone(),
+            caller: identity.caller.clone(),
+            version,
+            // A slice would keep the request in memory until it is answered.
+            client_id: StrBytes::from_string(client_id.to_owned()),
+            link: self.link.clone(),
+            settings: Arc::clone(&self.settings),
+            own_namespace: identity.namespace.clone(),
+            reached_at: self.reached_at,
+        })
+    }
+}
+
+impl Head {
+    /// Returns `None` if the client has closed the connection between two requests.
+    async fn read(
+        socket: &mut BufReader<ReadHalf<Connection>>,
+        is_token: bool,
+    ) -> io::Result<Option<Self>> {
+        if socket.fill_buf().await?.is_empty() {
+            return Ok(None);
+        }
+        let length = socket.read_u32().await? as usize;
+        if is_token {
+            return Ok(Some(Self::Token { length }));
+        }
+        let length = length.checked_sub(KEY_BYTES);
+        let length = length.ok_or(Malformed("it has no header"))?;
+        let (key, version) = (socket.read_i16().await?, socket.read_i16().await?);
+        let api = apis::find(key, version).ok_or_else(|| {
+            let text = format!("version {version} of the API with the key {key} is not served");
+            io::Error::new(io::ErrorKind::Unsupported, text)
+        })?;
+        Ok(Some(Self::Request {
+            api,
+            version,
+            length,
+        }))
+    }
+}
+
+fn ready(response: Bytes) -> Response {
+    Box::pin(std::future::ready(Ok(response)))
+}
+
+/// Resolves if the client closes the connection before it sends another request.
+async fn closed(socket: &mut BufReader<ReadHalf<Connection>>) -> io::Error {
+    match socket.fill_buf().await.map(<[u8]>::is_empty) {
+        Ok(true) => io::ErrorKind::UnexpectedEof.into(),
+        Ok(false) => std::future::pending().await,
+        Err(error) => error,
+    }
+}

@@ -1,0 +1,168 @@
+//! One partition of a Fetch request: how far it is read, and the batches for the response.
+
+use std::ops::Range;
+
+use kafka_protocol::messages::fetch_response::PartitionData;
+use millrace_cluster::{Layout, Position, Read, ReadAnswer};
+use millrace_records::BatchWriter;
+use millrace_types::{Address, BATCH_MESSAGES_MAX, ErrorCode, Offset, Refusal};
+
+use super::request::FetchPosition;
+use super::unreadable;
+use crate::call::Call;
+use crate::errors::read_error;
+
+/// The room for one read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Allowance {
+    pub(super) bytes: usize,
+    /// True if the response is empty so far. Its first record may exceed every limit.
+    pub(super) is_first: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct PartitionCursor {
+    wanted: FetchPosition,
+    source: Result<(Address, u32), Refusal>,
+    next: Offset,
+    available: Range<Offset>,
+    batches: Vec<u8>,
+    /// True if the next record did not fit.
+    is_full: bool,
+}
+
+impl PartitionCursor {
+    pub(super) fn new(
+        call: &Call,
+        layout: Result<&Layout, &Refusal>,
+        wanted: &FetchPosition,
+    ) -> Self {
+        let source = layout.map_err(Refusal::clone).and_then(|layout| {
+            let partition = call.served_partition(layout, wanted.index)?;
+            match wanted.offset {
+                0.. => Ok((layout.address.clone(), partition)),
+                _ => Err(Refusal::new(ErrorCode::OffsetOutOfRange, "it is negative")),
+            }
+        });
+        Self {
+            wanted: *wanted,
+            source,
+            next: Offset::new(wanted.offset.cast_unsigned()),
+            available: Offset::default()..Offset::default(),
+            batches: Vec::new(),
+            is_full: false,
+        }
+    }
+
+    /// Bytes that the client takes from this partition beyond what was read.
+    pub(super) const fn room(&self) -> usize {
+        self.wanted.bytes_max.saturating_sub(self.batches.len())
+    }
+
+    /// True if waiting adds nothing.
+    pub(super) const fn is_done(&self) -> bool {
+        self.is_full || self.source.is_err()
+    }
+
+    pub(super) fn fail(&mut self, refusal: Refusal) {
+        self.source = Err(refusal);
+    }
+
+    /// Resolves when the partition may have more; `None` if it is done.
+    pub(super) fn grown<'a>(
+        &self,
+        call: &'a Call,
+    ) -> Option<impl Future<Output = Result<(), Refusal>> + Send + use<'a>> {
+        let (address, partition) = self.source.as_ref().ok().filter(|_| !self.is_full)?.clone();
+        let (cluster, caller, next) = (&call.cluster, &call.caller, self.next);
+        Some(async move {
+            cluster
+                .wait_for_more(caller, &address, partition, next)
+                .await
+        })
+    }
+
+    /// Reads on, and returns the number of bytes that this has added.
+    pub(super) async fn read(&mut self, call: &Call, allowance: Allowance) -> usize {
+        let (Ok((address, partition)), false) = (&self.source, self.is_full) else {
+            return 0;
+        };
+        // Even without room, a read finds the end of the partition for the response.
+        let read = Read {
+            address: address.clone(),
+            partition: *partition,
+            from: Position::Offset(self.next),
+            messages_max: BATCH_MESSAGES_MAX,
+            bytes_max: allowance.bytes.max(1) as u64,
+        };
+        let answer = read_from(call, read, self.next).await;
+        let added = answer.and_then(|answer| self.add(answer, allowance));
+        added.unwrap_or_else(|refusal| {
+            self.fail(refusal);
+            0
+        })
+    }
+
+    fn add(&mut self, answer: ReadAnswer, allowance: Allowance) -> Result<usize, Refusal> {
+        self.available = answer.available;
+        let mut writer = BatchWriter::default();
+        for (index, record) in answer.records.into_iter().enumerate() {
+            let bytes_max = match allowance.is_first && index == 0 {
+                true => usize::MAX,
+                false => allowance.bytes,
+            };
+            let fits = writer.push(record.offset, record.stored_at, record.message, bytes_max);
+            if !fits.map_err(|error| unreadable(&error))? {
+                self.is_full = true;
+                break;
+            }
+            self.next = record.offset.plus(1);
+        }
+        let mut batch = writer.finish();
+        let added = batch.len();
+        match self.batches.is_empty() {
+            true => self.batches = batch,
+            false => self.batches.append(&mut batch),
+        }
+        Ok(added)
+    }
+
+    /// Records go before an error that came after them. The next request meets that error again.
+    pub(super) fn finish(self, call: &Call) -> PartitionData {
+        let data = PartitionData::default().with_partition_index(self.wanted.index);
+        if let (Err(refusal), true) = (&self.source, self.batches.is_empty()) {
+            call.count(refusal);
+            let error = read_error(refusal).code();
+            return data.with_error_code(error).with_high_watermark(-1);
+        }
+        // A consumer inside the offsets that a restore has skipped is at the end, too.
+        let end = self.available.end.max(self.next).get().cast_signed();
+        data.with_high_watermark(end)
+            .with_last_stable_offset(end)
+            .with_log_start_offset(self.available.start.get().cast_signed())
+            .with_records(Some(self.batches.into()))
+    }
+}
+
+/// Reads from an offset that retention has not removed. Offsets that a restore has skipped are
+/// passed: with an error, a consumer would jump to the end and miss what came after the restore.
+async fn read_from(call: &Call, read: Read, from: Offset) -> Result<ReadAnswer, Refusal> {
+    let mut answer = call.cluster.read_on(&call.caller, read.clone()).await?;
+    if answer.available.start <= from {
+        return Ok(answer);
+    }
+    let (address, partition) = (read.address.clone(), read.partition);
+    // Only a read that passes no hole tells where the partition begins.
+    let end = Read {
+        from: Position::Latest,
+        messages_max: 1,
+        ..read
+    };
+    let start = call.cluster.read(&call.caller, end).await?.available.start;
+    if start > from {
+        let text = format!("{address}, {partition} begins at offset {start}, not at {from}");
+        return Err(Refusal::new(ErrorCode::OffsetOutOfRange, text));
+    }
+    answer.available.start = start;
+    Ok(answer)
+}

@@ -1,0 +1,118 @@
+//! ListOffsets: the first offset of a partition, its end, or the first offset from a time on.
+
+use futures::{StreamExt as _, stream};
+use kafka_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
+use kafka_protocol::messages::{ListOffsetsResponse, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use millrace_cluster::{Layout, Position, Read};
+use millrace_types::{ErrorCode, Refusal, Wall};
+
+use crate::brokers::Brokers;
+use crate::call::{Call, partition};
+use crate::errors::read_error;
+use crate::reader::{Malformed, Reader};
+
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+/// Number of partitions that are asked together, so that they share a round to the followers.
+const ASKED_AT_ONCE: usize = 16;
+
+/// A partition, and a time or one of the numbers that stand for a position.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OffsetQuery {
+    index: i32,
+    timestamp: i64,
+}
+
+pub(crate) fn read_request(
+    version: i16,
+    body: &mut Reader,
+) -> Result<Vec<(StrBytes, Vec<OffsetQuery>)>, Malformed> {
+    let _replica_id = body.i32()?;
+    let _isolation_level = (version >= 2).then(|| body.i8()).transpose()?;
+    body.array(|topic| {
+        let name = topic.string()?;
+        let queries = topic.array(|query| {
+            let index = query.i32()?;
+            let _leader_epoch = (version >= 4).then(|| query.i32()).transpose()?;
+            let timestamp = query.i64()?;
+            query.tags()?;
+            Ok(OffsetQuery { index, timestamp })
+        })?;
+        topic.tags()?;
+        Ok((name, queries))
+    })
+}
+
+pub(crate) async fn list_offsets(
+    call: &Call,
+    body: &mut Reader,
+) -> Result<ListOffsetsResponse, Malformed> {
+    let topics = read_request(call.version, body)?;
+    let brokers = call.brokers().await;
+    let mut response = ListOffsetsResponse::default();
+    for (name, queries) in topics {
+        let target = match &brokers {
+            Ok(brokers) => call.readable(&name).await.map(|layout| (brokers, layout)),
+            Err(refusal) => Err(refusal.clone()),
+        };
+        let target = &target;
+        let answers = stream::iter(queries).map(|query| async move {
+            let found = match target {
+                Ok((brokers, layout)) => find(call, brokers, layout, query).await,
+                Err(refusal) => Err(refusal.clone()),
+            };
+            let found = found.unwrap_or_else(|refusal| {
+                call.count(&refusal);
+                ListOffsetsPartitionResponse::default().with_error_code(read_error(&refusal).code())
+            });
+            found.with_partition_index(query.index)
+        });
+        let answers = answers.buffered(ASKED_AT_ONCE).collect().await;
+        let topic = ListOffsetsTopicResponse::default().with_name(TopicName(name));
+        response.topics.push(topic.with_partitions(answers));
+    }
+    Ok(response)
+}
+
+async fn find(
+    call: &Call,
+    brokers: &Brokers,
+    layout: &Layout,
+    query: OffsetQuery,
+) -> Result<ListOffsetsPartitionResponse, Refusal> {
+    let (partition, shard) = partition(layout, query.index)?;
+    if !brokers.serves(shard) {
+        let text = format!("this node does not lead {}, {partition}", layout.address);
+        return Err(Refusal::new(ErrorCode::NotLeader, text));
+    }
+    let from = match query.timestamp {
+        // This position makes the leader confirm that the range in its answer is current.
+        LATEST | EARLIEST => Position::Latest,
+        time => Position::Time(Wall::from_millis(time.try_into().unwrap_or(0))),
+    };
+    let read = Read {
+        address: layout.address.clone(),
+        partition,
+        from,
+        messages_max: 1,
+        bytes_max: 1,
+    };
+    let answer = call.cluster.read(&call.caller, read).await?;
+    let found = ListOffsetsPartitionResponse::default();
+    Ok(match (query.timestamp, answer.records.first()) {
+        // After a restore the next offset lies far beyond this one. A consumer that reads to the
+        // end would never reach that.
+        (LATEST, _) => found.with_offset(answer.available.end.get().cast_signed()),
+        (EARLIEST, _) => found.with_offset(answer.available.start.get().cast_signed()),
+        (_, Some(record)) => {
+            let time = millrace_records::timestamp(record.message.clone(), record.stored_at);
+            let time = time.map_err(|error| crate::fetch::unreadable(&error))?;
+            let offset = record.offset.get().cast_signed();
+            found.with_offset(offset).with_timestamp(time)
+        }
+        (_, None) => found,
+    })
+}

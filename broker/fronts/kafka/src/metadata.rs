@@ -1,0 +1,217 @@
+//! Metadata and DescribeCluster: the brokers, and the leaders of partitions. Leader epochs are -1,
+//! because clients read only what is committed. Each node calls itself the controller, since any
+//! node changes the catalogue.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::{BrokerId, DescribeClusterResponse, MetadataResponse, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use millrace_cluster::Layout;
+use millrace_types::{ErrorCode, Refusal};
+use uuid::Uuid;
+
+use crate::brokers::{BrokerEntry, Brokers};
+use crate::call::{Call, is_topic_name};
+use crate::errors::{text, topic_error};
+use crate::reader::{Malformed, Reader};
+use crate::{admin, topic_id};
+
+/// The `endpoint_type` of brokers. The other one is that of Kafka's controllers.
+const BROKERS: i8 = 1;
+
+/// A topic that a client asks for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum WantedTopic {
+    Name(StrBytes),
+    Id(Uuid),
+}
+
+/// The fields of a Metadata request.
+#[derive(Debug)]
+pub(crate) struct MetadataQuery {
+    /// Each topic once; `None` stands for all.
+    topics: Option<Vec<WantedTopic>>,
+    may_create: bool,
+}
+
+impl MetadataQuery {
+    pub(crate) fn read(version: i16, body: &mut Reader) -> Result<Self, Malformed> {
+        let topics = body.nullable_array(|topic| {
+            let id = (version >= 10).then(|| topic.uuid()).transpose()?;
+            let name = topic.nullable_string()?.unwrap_or_default();
+            topic.tags()?;
+            Ok(match id {
+                Some(id) if name.is_empty() && !id.is_nil() => WantedTopic::Id(id),
+                _ => WantedTopic::Name(name),
+            })
+        })?;
+        // Version 0 has no null, and asks for all topics with an empty list.
+        let mut topics = topics.filter(|topics| version > 0 || !topics.is_empty());
+        if let Some(topics) = &mut topics {
+            let mut seen = BTreeSet::new();
+            topics.retain(|topic| seen.insert(topic.clone()));
+        }
+        let may_create = version < 4 || body.bool()?;
+        Ok(Self { topics, may_create })
+    }
+}
+
+pub(crate) async fn metadata(
+    call: &Call,
+    body: &mut Reader,
+) -> Result<MetadataResponse, Malformed> {
+    let query = MetadataQuery::read(call.version, body)?;
+    let answered = answer(call, query).await;
+    // Clients keep what they know if a response names no broker, and ask again.
+    Ok(answered.unwrap_or_else(|refusal| {
+        call.count(&refusal);
+        MetadataResponse::default()
+    }))
+}
+
+pub(crate) async fn describe_cluster(
+    call: &Call,
+    body: &mut Reader,
+) -> Result<DescribeClusterResponse, Malformed> {
+    let response = DescribeClusterResponse::default();
+    let _include_authorized_operations = body.bool()?;
+    if call.version >= 1 && body.i8()? != BROKERS {
+        return Ok(response.with_error_code(ResponseError::MismatchedEndpointType.code()));
+    }
+    let broker = |entry: &BrokerEntry| {
+        DescribeClusterBroker::default()
+            .with_broker_id(BrokerId(entry.id))
+            .with_host(entry.host.clone())
+            .with_port(entry.port)
+    };
+    Ok(match call.brokers().await {
+        Ok(brokers) => response
+            .with_cluster_id(StrBytes::from_string(brokers.cluster_id().to_owned()))
+            .with_controller_id(controller(&brokers))
+            .with_brokers(brokers.all().iter().map(broker).collect()),
+        Err(refusal) => response
+            .with_error_code(call.refused(&refusal))
+            .with_error_message(text(&refusal)),
+    })
+}
+
+async fn answer(call: &Call, query: MetadataQuery) -> Result<MetadataResponse, Refusal> {
+    let brokers = call.brokers().await?;
+    let named = |layout: &Layout| found(&brokers, call.name_of(&layout.address), layout);
+    let mut topics = Vec::new();
+    let mut by_id: Option<BTreeMap<Uuid, Layout>> = None;
+    if query.topics.is_none() {
+        topics.extend(listed(call).await?.iter().map(named));
+    }
+    for wanted in query.topics.unwrap_or_default() {
+        topics.push(match wanted {
+            WantedTopic::Name(name) => match by_name(call, &name, query.may_create).await {
+                Ok(layout) => found(&brokers, TopicName(name), &layout),
+                Err(refusal) => refused(call, TopicName(name), &refusal),
+            },
+            WantedTopic::Id(id) => {
+                if by_id.is_none() {
+                    let all = listed(call).await?.into_iter();
+                    by_id = Some(all.map(|it| (id_of(&brokers, &it), it)).collect());
+                }
+                let layout = by_id.as_ref().and_then(|all| all.get(&id));
+                layout.map_or_else(|| unknown_id(call, id), named)
+            }
+        });
+    }
+    let broker = |entry: &BrokerEntry| {
+        MetadataResponseBroker::default()
+            .with_node_id(BrokerId(entry.id))
+            .with_host(entry.host.clone())
+            .with_port(entry.port)
+    };
+    Ok(MetadataResponse::default()
+        .with_brokers(brokers.all().iter().map(broker).collect())
+        .with_cluster_id(Some(StrBytes::from_string(brokers.cluster_id().to_owned())))
+        .with_controller_id(controller(&brokers))
+        .with_topics(topics))
+}
+
+async fn listed(call: &Call) -> Result<Vec<Layout>, Refusal> {
+    let all = call.cluster.topic_layouts(&call.caller, call.namespace());
+    let mut all = all.await?;
+    all.retain(|layout| is_topic_name(layout.address.name()));
+    Ok(all)
+}
+
+async fn by_name(call: &Call, name: &str, may_create: bool) -> Result<Layout, Refusal> {
+    let missing = match call.topic_or_queue(name).await {
+        Err(refusal) if may_create && refusal.code == ErrorCode::NoSuchTopic => refusal,
+        found => return found,
+    };
+    let address = call.address(name)?;
+    let topic = admin::topic_object(&address, None);
+    match call.cluster.declare(&call.caller, vec![topic]).await {
+        Err(refusal)
+            if matches!(
+                refusal.code,
+                ErrorCode::NotAllowed | ErrorCode::LimitReached
+            ) =>
+        {
+            call.count(&refusal);
+            Err(missing)
+        }
+        // Another client may have created the topic meanwhile, with other settings.
+        Err(refusal) if refusal.code != ErrorCode::DeclaredDifferently => Err(refusal),
+        _ => call.cluster.layout(&call.caller, &address).await,
+    }
+}
+
+fn found(brokers: &Brokers, name: TopicName, layout: &Layout) -> MetadataResponseTopic {
+    let partitions = (0..).zip(&layout.partitions).map(|(index, (shard, _))| {
+        let replicas = brokers.replicas_of(*shard).into_iter().map(BrokerId);
+        let replicas: Vec<BrokerId> = replicas.collect();
+        let (leader, error) = match brokers.leader_of(*shard) {
+            Some(leader) => (leader.id, 0),
+            None => (-1, ResponseError::LeaderNotAvailable.code()),
+        };
+        MetadataResponsePartition::default()
+            .with_partition_index(index)
+            .with_error_code(error)
+            .with_leader_id(BrokerId(leader))
+            .with_isr_nodes(replicas.clone())
+            .with_replica_nodes(replicas)
+    });
+    MetadataResponseTopic::default()
+        .with_name(Some(name))
+        .with_topic_id(id_of(brokers, layout))
+        .with_partitions(partitions.collect())
+}
+
+fn refused(call: &Call, name: TopicName, refusal: &Refusal) -> MetadataResponseTopic {
+    call.count(refusal);
+    let error = match topic_error(refusal) {
+        ResponseError::UnknownTopicOrPartition => ResponseError::UnknownTopicOrPartition,
+        error if error.is_retriable() => ResponseError::LeaderNotAvailable,
+        error => error,
+    };
+    MetadataResponseTopic::default()
+        .with_name(Some(name))
+        .with_error_code(error.code())
+}
+
+fn unknown_id(call: &Call, id: Uuid) -> MetadataResponseTopic {
+    MetadataResponseTopic::default()
+        .with_name((call.version < 12).then(TopicName::default))
+        .with_topic_id(id)
+        .with_error_code(ResponseError::UnknownTopicId.code())
+}
+
+fn id_of(brokers: &Brokers, layout: &Layout) -> Uuid {
+    let first = layout.partitions.first();
+    first.map_or_else(Uuid::nil, |it| topic_id::of(brokers.cluster_id(), it.1))
+}
+
+fn controller(brokers: &Brokers) -> BrokerId {
+    BrokerId(brokers.own().map_or(-1, |own| own.id))
+}

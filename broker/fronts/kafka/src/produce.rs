@@ -1,0 +1,223 @@
+//! Produce and InitProducerId. Every batch is acknowledged when a majority has synced it, whatever
+//! `acks` asks for; with `acks=0` there is no response.
+
+mod appender;
+mod convert;
+mod order;
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+use kafka_protocol::messages::{InitProducerIdResponse, ProduceResponse, ProducerId, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use millrace_front::Reservation;
+use millrace_records::BatchError;
+use millrace_types::{ErrorCode, Offset, Refusal};
+use tokio::time::Instant;
+
+use crate::call::Call;
+use crate::connection::Response;
+use crate::errors::{text, topic_error};
+use crate::frame::{self, Request};
+use crate::reader::{Malformed, Reader};
+pub(crate) use appender::Appender;
+use appender::{Appended, Destination, Producing};
+
+/// The first version whose batches have format 2.
+const VERSION_MIN: i16 = 3;
+/// Bounds of the time for a request, whatever its client asks for.
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
+const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+/// Upper bound for the pause that a response asks for. The request has waited already, and a quota
+/// saves up for a second only.
+const THROTTLE_MAX: Duration = Duration::from_secs(1);
+
+/// The records for each partition of a topic, by the partition's index.
+type TopicRecords = (String, Vec<(i32, Bytes)>);
+
+/// The fields of a Produce request.
+#[derive(Debug)]
+pub(crate) struct ProduceQuery {
+    acks: i16,
+    timeout: Duration,
+    pub(crate) topics: Vec<TopicRecords>,
+}
+
+/// A refusal of a batch, with its code for Kafka.
+#[derive(Clone, Debug)]
+struct BatchFault {
+    error: ResponseError,
+    refusal: Refusal,
+}
+
+impl From<Refusal> for BatchFault {
+    fn from(refusal: Refusal) -> Self {
+        let error = topic_error(&refusal);
+        Self { error, refusal }
+    }
+}
+
+impl From<BatchError> for BatchFault {
+    fn from(cause: BatchError) -> Self {
+        let error = match cause {
+            BatchError::Checksum { .. } => ResponseError::CorruptMessage,
+            BatchError::Format(_) => ResponseError::UnsupportedForMessageFormat,
+            BatchError::Codec(_) => ResponseError::UnsupportedCompressionType,
+            BatchError::UnpackedSize { .. } | BatchError::RecordSize { .. } => {
+                return Refusal::new(ErrorCode::MessageTooLarge, cause.to_string()).into();
+            }
+            _ => ResponseError::InvalidRecord,
+        };
+        let refusal = Refusal::new(ErrorCode::InvalidArgument, cause.to_string());
+        Self { error, refusal }
+    }
+}
+
+impl ProduceQuery {
+    pub(crate) fn read(version: i16, body: &mut Reader) -> Result<Self, Malformed> {
+        if version < VERSION_MIN {
+            return Err(Malformed(
+                "Produce needs version 3, of Kafka 0.11, or later",
+            ));
+        }
+        // The batches of a transaction say so themselves, and are refused.
+        let _transactional_id = body.nullable_string()?;
+        let acks = body.i16()?;
+        let timeout = Duration::from_millis(body.i32()?.try_into().unwrap_or(0));
+        let topics = body.array(|topic| {
+            let name = topic.string()?.to_string();
+            let partitions = topic.array(|partition| {
+                let (index, records) = (partition.i32()?, partition.nullable_bytes()?);
+                partition.tags()?;
+                Ok((index, records.unwrap_or_default()))
+            })?;
+            topic.tags()?;
+            Ok((name, partitions))
+        })?;
+        Ok(Self {
+            acks,
+            timeout: timeout.clamp(TIMEOUT_MIN, TIMEOUT_MAX),
+            topics,
+        })
+    }
+}
+
+/// Sends all batches of a request on their way, and returns its future response. `memory` is that
+/// of the request.
+pub(crate) async fn produce(
+    call: Call,
+    appender: &mut Appender,
+    mut request: Request,
+    memory: Option<Reservation>,
+) -> Result<Response, Malformed> {
+    let query = ProduceQuery::read(call.version, &mut request.body)?;
+    let (acks, correlation_id) = (query.acks, request.correlation_id);
+    let until = Instant::now() + query.timeout;
+    let mut producing = Producing {
+        call: &call,
+        memory: memory.as_ref(),
+        until,
+        is_answered: acks != 0,
+        throttled: Duration::ZERO,
+    };
+    let mut topics = Vec::new();
+    for (name, partitions) in query.topics {
+        let layout = match acks {
+            -1..=1 => call.topic_or_queue(&name).await.map_err(BatchFault::from),
+            _ => Err(BatchFault {
+                error: ResponseError::InvalidRequiredAcks,
+                refusal: Refusal::new(ErrorCode::InvalidArgument, "acks must be -1, 0 or 1"),
+            }),
+        };
+        let mut sent = Vec::new();
+        for (index, records) in partitions {
+            let to = Destination {
+                name: &name,
+                layout: &layout,
+                index,
+            };
+            sent.push((index, appender.append(&mut producing, to, records).await));
+        }
+        topics.push((name, sent));
+    }
+    let throttled = producing.throttled.min(THROTTLE_MAX).as_millis();
+    let mut response = ProduceResponse::default();
+    response.throttle_time_ms = throttled.try_into().unwrap_or(0);
+    Ok(Box::pin(async move {
+        for (name, sent) in topics {
+            let topic = decided(&call, sent, until).await;
+            let name = TopicName(StrBytes::from_string(name));
+            response.responses.push(topic.with_name(name));
+        }
+        match acks {
+            0 => unanswered(&response),
+            _ => frame::encode(correlation_id, call.version, &response),
+        }
+    }))
+}
+
+/// Gives any producer a new id. The ids are random, so no node has to remember them.
+pub(crate) async fn init_producer_id(
+    call: &Call,
+    body: &mut Reader,
+) -> Result<InitProducerIdResponse, Malformed> {
+    let response = InitProducerIdResponse::default();
+    let error = match (body.nullable_string()?, getrandom::u64()) {
+        (None, Ok(bits)) => {
+            return Ok(response.with_producer_id(ProducerId((bits >> 1).cast_signed())));
+        }
+        (None, Err(_)) => ResponseError::CoordinatorNotAvailable,
+        // Clients stop at once after this code.
+        (Some(_), _) => {
+            let text = "a producer has a transactional id, and this broker has no transactions";
+            call.count(&Refusal::new(ErrorCode::InvalidArgument, text));
+            ResponseError::TransactionalIdAuthorizationFailed
+        }
+    };
+    Ok(response
+        .with_error_code(error.code())
+        .with_producer_epoch(-1))
+}
+
+async fn decided(
+    call: &Call,
+    sent: Vec<(i32, Result<Appended, BatchFault>)>,
+    until: Instant,
+) -> TopicProduceResponse {
+    let mut topic = TopicProduceResponse::default();
+    for (index, appended) in sent {
+        let stored: Result<Offset, BatchFault> = match appended {
+            Ok(appended) => appended.first_offset(until).await.map_err(BatchFault::from),
+            Err(fault) => Err(fault),
+        };
+        let partition = PartitionProduceResponse::default().with_index(index);
+        topic.partition_responses.push(match stored {
+            Ok(offset) => partition.with_base_offset(offset.get().cast_signed()),
+            Err(fault) => {
+                call.count(&fault.refusal);
+                partition
+                    .with_base_offset(-1)
+                    .with_error_code(fault.error.code())
+                    .with_error_message(text(&fault.refusal))
+            }
+        });
+    }
+    topic
+}
+
+/// Only a closed connection makes a producer with `acks=0` ask for Metadata again. Closing loses
+/// the requests that are under way, so no other refusal is worth it.
+fn unanswered(response: &ProduceResponse) -> io::Result<Bytes> {
+    let unknown = ResponseError::UnknownTopicOrPartition.code();
+    let topics = response.responses.iter();
+    let mut partitions = topics.flat_map(|topic| &topic.partition_responses);
+    match partitions.any(|partition| partition.error_code == unknown) {
+        true => Err(io::Error::other(
+            "a producer has named an unknown partition",
+        )),
+        false => Ok(Bytes::new()),
+    }
+}
