@@ -49,7 +49,7 @@ impl BrokerEntry {
 impl Brokers {
     pub(crate) fn new(call: &Call, directory: NodeDirectory) -> Result<Self, Refusal> {
         let (own, mut all): (i32, Vec<BrokerEntry>) = if call.is_single() {
-            let advertised: Option<&str> = None;
+            let advertised = call.settings.advertised.as_deref();
             let entry = advertised.and_then(|address| BrokerEntry::parse(SINGLE_ID, address));
             (SINGLE_ID, entry.into_iter().collect())
         } else {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
 use millrace_cluster::{Caller, Cluster, Layout};
-use millrace_front::{Link, ListenerSettings};
+use millrace_front::{Addressing, Link, ListenerSettings};
 use millrace_types::{Address, DIRECTORY_LEVEL, ErrorCode, Refusal, ShardId};
 
 use crate::brokers::Brokers;
@@ -93,7 +93,7 @@ impl Call {
 
     /// True if the listener shows the whole cluster as one broker.
     pub(crate) fn is_single(&self) -> bool {
-        false
+        self.settings.kind.addressing == Addressing::Single
     }
 
     pub(crate) async fn brokers(&self) -> Result<Brokers, Refusal> {

@@ -16,6 +16,7 @@ use crate::reader::{Malformed, Reader};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
+const MAX_TIMESTAMP: i64 = -3;
 /// Number of partitions that are asked together, so that they share a round to the followers.
 const ASKED_AT_ONCE: usize = 16;
 
@@ -91,7 +92,8 @@ async fn find(
     let from = match query.timestamp {
         // This position makes the leader confirm that the range in its answer is current.
         LATEST | EARLIEST => Position::Latest,
-        time => Position::Time(Wall::from_millis(time.try_into().unwrap_or(0))),
+        MAX_TIMESTAMP => Position::LastProduced,
+        time => Position::Produced(Wall::from_millis(time.try_into().unwrap_or(0))),
     };
     let read = Read {
         address: layout.address.clone(),

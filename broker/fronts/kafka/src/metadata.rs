@@ -145,6 +145,7 @@ async fn listed(call: &Call) -> Result<Vec<Layout>, Refusal> {
 }
 
 async fn by_name(call: &Call, name: &str, may_create: bool) -> Result<Layout, Refusal> {
+    let may_create = may_create && call.settings.creates_topics;
     let missing = match call.topic_or_queue(name).await {
         Err(refusal) if may_create && refusal.code == ErrorCode::NoSuchTopic => refusal,
         found => return found,

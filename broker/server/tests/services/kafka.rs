@@ -5,6 +5,8 @@ mod connection;
 mod fetch;
 mod login;
 mod metadata;
+mod nodes;
+mod order;
 mod produce;
 pub(crate) mod wire;
 

@@ -29,6 +29,7 @@ pub(crate) fn topic_object(address: &Address, partitions: Option<u32>) -> v1::To
     };
     let spec = v1::TopicSpec {
         partitions: partitions.unwrap_or(1),
+        partitioner: v1::Partitioner::Murmur2.into(),
         retention: Some(v1::topic_spec::Retention {
             age: Some(age),
             ..Default::default()

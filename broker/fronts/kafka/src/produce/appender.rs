@@ -148,7 +148,7 @@ impl Appender {
         }
         let (mut results, mut before) = (Vec::new(), 0);
         for mut part in parts {
-            part.batch.producer = batch.producer.and_then(|first| producer(first, before));
+            part.batch.producer = batch.producer.map(|first| producer(first, before));
             before += part.batch.count;
             let publish = Publish {
                 address: layout.address.clone(),
@@ -264,8 +264,16 @@ impl Flight {
 }
 
 /// The producer of the part that begins `before` records into its batch.
-fn producer(_first: ProducerSequence, _before: u32) -> Option<v1::Producer> {
-    None
+fn producer(first: ProducerSequence, before: u32) -> v1::Producer {
+    v1::Producer {
+        id: Bytes::copy_from_slice(&first.id.to_be_bytes()),
+        sequence: first.after(before).sequence.into(),
+        floor: 0,
+        order: Some(v1::ProducerOrder {
+            epoch: first.epoch.into(),
+            continues: before > 0,
+        }),
+    }
 }
 
 fn pause_for_quota(decided: &Decided, until: Instant) -> Option<Duration> {

@@ -42,7 +42,8 @@ async fn a_native_message_is_a_record_with_its_subject_as_a_header() {
         (Some("k".into()), Some("a".into()))
     );
     assert_eq!(record.headers[0], Some("eu.paid".into()));
-    for version in 1..=6 {
+    assert_eq!(offset_at(&mut wire, 7, -3).await, (0, 0, record.timestamp));
+    for version in 1..=7 {
         assert_eq!(offset_at(&mut wire, version, -1).await, (0, 1, -1));
         assert_eq!(offset_at(&mut wire, version, -2).await, (0, 0, -1));
         assert_eq!(

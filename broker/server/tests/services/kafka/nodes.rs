@@ -1,0 +1,89 @@
+//! Three nodes: clients are sent to the leader, unless their listener has a single address.
+
+use millrace_front::ListenerKind;
+use millrace_server::config::ListenerConfig;
+
+use super::metadata::about;
+use super::wire::{Wire, batch, fetch, produce, values};
+use super::{address, connect, listening};
+use crate::elsewhere::{declared, founders};
+use crate::support::{Node, eventually};
+
+async fn three() -> Vec<Node> {
+    let nodes = founders(|config| {
+        listening(config);
+        let mut single = ListenerConfig::local(ListenerKind::named("kafkasingle").unwrap());
+        single.settings.namespace = "test".into();
+        config.listeners.push(single);
+    });
+    declared(nodes.await).await
+}
+
+/// Port of the broker that a node names as the leader of partition 0.
+async fn leader_port(wire: &mut Wire) -> Option<i32> {
+    let response = wire.call(12, &about(&["events"])).await;
+    let leader = response.topics.first()?.partitions.first()?.leader_id;
+    let mut brokers = response.brokers.iter();
+    Some(brokers.find(|broker| broker.node_id == leader)?.port)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_leader_that_metadata_names_serves_a_partition() {
+    let nodes = three().await;
+    // Leaders can move while the nodes are asked.
+    eventually("one node serves, and all name it", || async {
+        let (mut codes, mut ports) = (Vec::new(), Vec::new());
+        for node in &nodes {
+            let mut wire = connect(node).await;
+            let produced = wire.produce("events", 0, batch(&["a"])).await.0;
+            codes.push((produced, wire.fetch("events", 0, 0).await.error_code));
+            ports.push(leader_port(&mut wire).await);
+        }
+        let Some(leader) = codes.iter().position(|codes| *codes == (0, 0)) else {
+            return false;
+        };
+        codes.remove(leader);
+        let port = address(&nodes[leader]).port().into();
+        codes == [(6, 6); 2] && ports == [Some(port); 3]
+    })
+    .await;
+
+    for node in &nodes {
+        let unanswered = produce("events", 1, batch(&["b"])).with_acks(0);
+        connect(node).await.send(12, &unanswered).await;
+    }
+    eventually("batches without a response are forwarded", || async {
+        let mut found = 0;
+        for node in &nodes {
+            found = found.max(
+                connect(node)
+                    .await
+                    .fetch("events", 1, 0)
+                    .await
+                    .high_watermark,
+            );
+        }
+        found == 3
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_node_serves_every_partition_at_a_single_address() {
+    let nodes = three().await;
+    for (offset, node) in (0..).zip(&nodes) {
+        let address = node.running().addresses().listeners["kafkasingle"];
+        let mut wire = Wire::connect(address).await;
+        assert_eq!(wire.call(12, &about(&[])).await.brokers.len(), 1);
+        assert_eq!(leader_port(&mut wire).await, Some(address.port().into()));
+        let value = offset.to_string();
+        eventually("the shard has a leader", || async {
+            let mut wire = Wire::connect(address).await;
+            wire.produce("events", 0, batch(&[&value])).await == (0, offset)
+        })
+        .await;
+        let request = fetch("events", &[(0, offset)]).with_max_wait_ms(10_000);
+        let response = wire.call(12, &request).await;
+        assert_eq!(values(&response.responses[0].partitions[0]), [value]);
+    }
+}
