@@ -10,7 +10,8 @@ use crate::{target, tell};
 /// Options of `millrace bind` and `millrace unbind`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Queue that gets the copies: queue/NAME or queue/NAMESPACE/NAME
+    /// Queue that gets the copies: queue/NAME or queue/NAMESPACE/NAME. An exchange can also give
+    /// them to a topic
     #[arg(value_name = "QUEUE")]
     queue: String,
     /// Topic in the namespace of the queue: topic/NAME or topic/NAMESPACE/NAME
@@ -23,7 +24,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     pub(crate) connection: Connection,
     /// Copy only messages whose subject matches this pattern: * stands for one word, # for any
-    /// number of words
+    /// number of words. For a direct exchange, the subject itself
     #[arg(long, value_name = "PATTERN", default_value = "#")]
     subject: String,
     /// Copy only messages with this header, such as region=eu, or region for any value; may be
@@ -71,7 +72,8 @@ fn condition(text: &str) -> Result<HeaderMatch, String> {
         return Err("not of the form NAME or NAME=VALUE".to_owned());
     }
     let name = name.to_owned();
-    Ok(HeaderMatch { name, value })
+    let typed = None;
+    Ok(HeaderMatch { name, value, typed })
 }
 
 fn start(text: &str) -> Result<Start, String> {
@@ -109,7 +111,10 @@ async fn change(args: Args, change: Change) -> Result<(), Failure> {
     let topic = target::address(&args.topic, namespace)?;
     if !matches!(
         (&queue, &topic),
-        (Address::Queue { .. }, Address::Topic { .. })
+        (
+            Address::Queue { .. } | Address::Topic { .. },
+            Address::Topic { .. }
+        )
     ) {
         let text = format_args!("{queue} and {topic} are not a queue and a topic");
         return Err(Failure::usage(text));

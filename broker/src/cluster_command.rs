@@ -9,7 +9,7 @@ use crate::connection::{Connection, ControlPort};
 use crate::exit::{EXIT_CODES, Failure};
 use crate::{
     bind, change, consume, declare, delete, describe, export, list, manage, nodes, peek, publish,
-    quotas, read, redrive, request, restore, trim,
+    quotas, read, redrive, request, restore, route, trim,
 };
 
 /// One of these commands, with its options.
@@ -78,6 +78,9 @@ enum ClusterVerb {
     /// Undo `bind`
     #[command(after_help = EXIT_CODES)]
     Unbind(bind::Args),
+    /// Show which queues would get a message that is published to an exchange
+    #[command(after_help = EXIT_CODES)]
+    Route(route::Args),
     /// Print the queues and topics that were created with `declare`, as YAML
     #[command(after_help = EXIT_CODES)]
     Export(export::Args),
@@ -233,6 +236,7 @@ impl ClusterCommand {
             ClusterVerb::Trim(args) => trim::run(args).await,
             ClusterVerb::Bind(args) => bind::bind(args).await,
             ClusterVerb::Unbind(args) => bind::unbind(args).await,
+            ClusterVerb::Route(args) => route::run(args).await,
             ClusterVerb::Export(args) => export::run(args).await,
             ClusterVerb::Nodes(args) => nodes::nodes(args).await,
             ClusterVerb::Shards(args) => nodes::shards(args).await,
@@ -258,6 +262,7 @@ impl ClusterCommand {
             ClusterVerb::Request(args) => clients(&mut args.connection, &mut args.target.namespace),
             ClusterVerb::Consume(args) => clients(&mut args.connection, &mut args.target.namespace),
             ClusterVerb::Read(args) => clients(&mut args.connection, &mut args.target.namespace),
+            ClusterVerb::Route(args) => clients(&mut args.connection, &mut args.target.namespace),
             ClusterVerb::Peek(args) => clients(&mut args.connection, &mut args.target.namespace),
             ClusterVerb::Redrive(args) => clients(&mut args.connection, &mut args.target.namespace),
             ClusterVerb::Purge(args) => {

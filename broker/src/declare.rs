@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use millrace_proto::v1::topology_object::Spec;
 use millrace_proto::v1::{
-    DeclareRequest, Partitioner, QueueLimits, QueueSpec, TopicSpec, TopologyObject, queue_spec,
-    topic_spec,
+    DeclareRequest, Exchange, Partitioner, QueueLimits, QueueSpec, TopicSpec, TopologyObject,
+    exchange, queue_spec, topic_spec,
 };
 use millrace_types::Address;
 
@@ -49,7 +49,7 @@ struct QueueSettings {
     /// Refuse new messages when the queue holds this many [default: no limit]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     max_messages: Option<u64>,
-    /// Queue for dead letters [default: queue/NAME/dead]
+    /// Queue or exchange for dead letters [default: queue/NAME/dead]
     #[arg(long, value_name = "ADDRESS")]
     dead_letter: Option<String>,
 }
@@ -67,6 +67,12 @@ struct TopicSettings {
     /// The hash by which a key chooses its partition [default: fnv]
     #[arg(long, value_enum)]
     partitioner: Option<KeyHash>,
+    /// Keep no messages, and pass each one on to the bound queues when it is published
+    #[arg(long, value_name = "TYPE", value_enum, conflicts_with_all = ["partitions", "partitioner", "retention"])]
+    exchange: Option<ExchangeType>,
+    /// Topic for the messages that no binding of the exchange matches [default: drop them]
+    #[arg(long, value_name = "ADDRESS", requires = "exchange")]
+    alternate: Option<String>,
 }
 
 /// The values of `--partitioner`.
@@ -89,6 +95,21 @@ impl KeyHash {
             Self::Crc32 => Partitioner::Crc32,
         })
     }
+}
+
+/// How an exchange compares the subjects of bindings.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum ExchangeType {
+    /// As patterns with wildcards
+    Topic,
+    /// As they are
+    Direct,
+    /// Not at all
+    Fanout,
+    /// Not at all; bindings select by headers
+    Headers,
+    /// They are weights, and each message goes to one queue
+    ConsistentHash,
 }
 
 /// Runs `millrace declare`.
@@ -129,8 +150,12 @@ impl Args {
     }
 
     fn queue_spec(&self) -> Result<QueueSpec, Failure> {
-        if self.topic.partitions.is_some() || self.topic.retention.is_some() {
-            let text = "--partitions and --retention are for topics: declare queues separately";
+        if self.topic.partitions.is_some()
+            || self.topic.retention.is_some()
+            || self.topic.exchange.is_some()
+        {
+            let text = "--partitions, --retention and --exchange are for topics: declare queues \
+                        separately";
             return Err(Failure::usage(text));
         }
         if self.topic.partitioner.is_some() {
@@ -158,9 +183,13 @@ impl Args {
         };
         let target = dead_letter.as_ref();
         let target = target.map(|text| target::address(text, self.namespace.as_deref()));
-        let dead_letter = target.transpose()?.map(|queue| queue_spec::DeadLetter {
-            queue: queue.to_string(),
-            ..queue_spec::DeadLetter::default()
+        let dead_letter = target.transpose()?.map(|target| {
+            let mut spec = queue_spec::DeadLetter::default();
+            match target.is_queue() {
+                true => spec.queue = target.to_string(),
+                false => spec.topic = target.to_string(),
+            }
+            spec
         });
         Ok(QueueSpec {
             delivery: Some(delivery),
@@ -189,8 +218,30 @@ impl Args {
             partitions: self.topic.partitions.unwrap_or(0),
             retention: Some(retention),
             partitioner: self.topic.partitioner.map_or(0, KeyHash::wire),
+            exchange: self.exchange()?,
             ..TopicSpec::default()
         })
+    }
+
+    fn exchange(&self) -> Result<Option<Exchange>, Failure> {
+        let kind = match self.topic.exchange {
+            None => return Ok(None),
+            Some(ExchangeType::Topic) => exchange::Type::Topic,
+            Some(ExchangeType::Direct) => exchange::Type::Direct,
+            Some(ExchangeType::Fanout) => exchange::Type::Fanout,
+            Some(ExchangeType::Headers) => exchange::Type::Headers,
+            Some(ExchangeType::ConsistentHash) => exchange::Type::ConsistentHash,
+        };
+        let alternate = self.topic.alternate.as_ref();
+        let alternate = alternate.map(|text| target::address(text, self.namespace.as_deref()));
+        Ok(Some(Exchange {
+            r#type: kind.into(),
+            alternate: alternate
+                .transpose()?
+                .map(|it| it.to_string())
+                .unwrap_or_default(),
+            ..Exchange::default()
+        }))
     }
 }
 

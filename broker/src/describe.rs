@@ -1,6 +1,7 @@
 //! `millrace describe`: shows the declaration and state of one queue or topic.
 
 mod bindings;
+mod exchange;
 pub(crate) mod spec;
 
 use std::fmt::Write as _;
@@ -118,6 +119,8 @@ fn stats(fields: &mut FieldTable, stats: Option<&Stats>) {
             fields.add("Oldest", age(stats.oldest));
             fields.add("Consumers", stats.consumers);
         }
+        // An exchange keeps nothing.
+        Some(Stats::Topic(stats)) if stats.partitions == 0 => {}
         Some(Stats::Topic(stats)) => {
             fields.add("Partitions", stats.partitions);
             fields.add("Messages", stats.messages);
@@ -220,7 +223,9 @@ fn queue(fields: &mut FieldTable, spec: &QueueSpec) {
     if let Some(limits) = &spec.limits {
         fields.add("Limits", limit_text(limits));
     }
-    if let Some(dead_letter) = &spec.dead_letter {
+    if let Some(route) = spec.dead_letter.as_ref().and_then(exchange::dead_route) {
+        fields.add("Dead letters", route);
+    } else if let Some(dead_letter) = &spec.dead_letter {
         let target = match dead_letter.queue.as_str() {
             "" => "its own",
             queue => queue,
@@ -243,6 +248,11 @@ fn queue(fields: &mut FieldTable, spec: &QueueSpec) {
 }
 
 fn topic(fields: &mut FieldTable, spec: &TopicSpec) {
+    if let Some(settings) = &spec.exchange {
+        exchange::settings(fields, settings);
+        fields.add("Max message bytes", size(spec.max_message_bytes));
+        return deletion(fields, spec.deletion_policy(), spec.orphan_ttl.as_ref());
+    }
     let mut parts = Vec::new();
     if let Some(retention) = &spec.retention {
         if retention.age.is_some() {
@@ -286,6 +296,7 @@ fn deletion(
 
 fn parts(fields: &mut FieldTable, described: &DescribeResponse) {
     bindings::add(fields, described);
+    exchange::bindings(fields, described);
     let rows = described.partitions.iter().map(|partition| {
         let offsets = partition.offsets.unwrap_or_default();
         vec![
@@ -428,6 +439,10 @@ fn value(described: &DescribeResponse) -> Value {
         })
     });
     value["bindings"] = bindings.collect();
+    if described.exchange_binding_count > 0 {
+        value["exchange_bindings"] = exchange::bindings_as_json(described);
+        value["exchange_binding_count"] = described.exchange_binding_count.into();
+    }
     value["binding_starts"] = bindings::starts(described);
     let warnings = described.warnings.iter();
     let warnings = warnings.map(|it| json!({"reason": it.reason, "message": it.message}));

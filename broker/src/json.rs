@@ -129,6 +129,15 @@ fn content(object: &mut Map<String, Value>, message: &Message) {
         let earlier = message.earlier_deaths.iter().map(self::death).collect();
         object.insert("earlier_deaths".into(), earlier);
     }
+    if !message.death_counts.is_empty() {
+        let counts = message.death_counts.iter().map(
+            |it| json!({"queue": it.queue, "reason": it.reason().as_str_name(), "count": it.count}),
+        );
+        object.insert("death_counts".into(), counts.collect());
+    }
+    if !message.published_to.is_empty() {
+        object.insert("published_to".into(), message.published_to.as_str().into());
+    }
 }
 
 fn death(death: &Death) -> Value {

@@ -27,6 +27,7 @@ mod read;
 mod redrive;
 mod request;
 mod restore;
+mod route;
 mod serve;
 mod stdout;
 mod table;

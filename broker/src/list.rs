@@ -187,6 +187,10 @@ fn bare_row(item: &Summary, columns: usize) -> Vec<String> {
 }
 
 fn topic_row(item: &Summary, stats: &TopicStats) -> Vec<String> {
+    if stats.partitions == 0 {
+        let cells = [&item.address, state(item), "<exchange>", "0", "0"];
+        return cells.map(str::to_owned).into();
+    }
     vec![
         item.address.clone(),
         state(item).to_owned(),

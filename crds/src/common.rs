@@ -42,7 +42,7 @@ pub struct ClusterRef {
     pub namespace: Option<String>,
 }
 
-/// A topic that a queue is bound to.
+/// A topic that gives or gets messages.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicRef {

@@ -51,7 +51,10 @@ pub use queue::{
 };
 pub use schema::{crds, to_yaml};
 pub use span::{ParseSpanError, Span};
-pub use topic::{Partitioner, Retention, Topic, TopicContent, TopicLimits, TopicSpec, TopicStatus};
+pub use topic::{
+    ExchangeType, Partitioner, Retention, Topic, TopicContent, TopicLimits, TopicSpec, TopicStatus,
+    TopicStorage,
+};
 pub use topology::{compiled, load};
 pub use values::values_schema;
 

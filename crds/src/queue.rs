@@ -318,11 +318,44 @@ pub struct Backoff {
         .message("are those of the queue's own dead-letter queue; not with queueRef")
         .field_path(".limits")
 )]
+#[x_kube(
+    validation = Rule::new("!has(self.topicRef) || !(has(self.queueRef) || has(self.limits))")
+        .message("goes without queueRef and limits")
+        .field_path(".topicRef")
+)]
+#[x_kube(
+    validation = Rule::new("!has(self.subject) || has(self.topicRef) || has(self.bySubject)")
+        .message("needs topicRef or bySubject")
+        .field_path(".subject")
+)]
+#[x_kube(
+    validation = Rule::new(
+        "!has(self.bySubject) || \
+         (self.bySubject && !(has(self.queueRef) || has(self.topicRef) || has(self.limits)))"
+    )
+        .message("can only be true, and goes without queueRef, topicRef and limits")
+        .field_path(".bySubject")
+)]
 pub struct DeadLetter {
     /// Another queue of the same cluster, which may be created later. Default: the queue's own
     /// dead-letter queue, `queue/NAMESPACE/NAME/dead`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue_ref: Option<QueueRef>,
+    /// An exchange that routes each dead letter, or a stored topic. It may be created later, and
+    /// dead letters wait until then. A letter that no binding matches is dropped, and so is one
+    /// that would return to a queue without a rejection on its way.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_ref: Option<TopicRef>,
+    /// In place of `topicRef`: each dead letter goes to the queue whose name is its subject, as
+    /// with the default exchange of RabbitMQ. Letters are dropped as with `topicRef`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by_subject: Option<bool>,
+    /// With `topicRef` or `bySubject`: the new subject of dead letters, at most 255 bytes. Default:
+    /// each keeps its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 255))]
+    #[x_kube(validation = Rule::new("size(bytes(self)) <= 255").message("at most 255 bytes"))]
+    pub subject: Option<String>,
     /// Limits of the queue's own dead-letter queue; not allowed with `queueRef`. While that queue
     /// is full, dead letters stay in the queue in which they failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]

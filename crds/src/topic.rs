@@ -12,11 +12,13 @@ use serde::{Deserialize, Serialize};
 use crate::common::{name, settled_cluster, ttl_of_orphans};
 use crate::rules::{between, bytes_between, bytes_from, unchangeable};
 use crate::status::{conditions, not_reconciled, unknown};
-use crate::{ClusterRef, Dedup, DeletionPolicy, Durability, Size, Span};
+use crate::{ClusterRef, Dedup, DeletionPolicy, Durability, Size, Span, TopicRef};
 
 mod content;
+mod exchange;
 
 pub use content::TopicContent;
+pub use exchange::{ExchangeType, TopicStorage};
 
 /// The desired state of a Topic.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -60,6 +62,9 @@ pub use content::TopicContent;
 #[x_kube(validation = unchangeable("name"))]
 #[x_kube(validation = unchangeable("replication"))]
 #[x_kube(validation = ttl_of_orphans())]
+#[x_kube(validation = unchangeable("storage"))]
+#[x_kube(validation = exchange::only_for_exchanges())]
+#[x_kube(validation = exchange::only_for_logs())]
 pub struct TopicSpec {
     /// The BrokerCluster that holds the topic. Default: the only one in the namespace. Cannot be
     /// changed, added or removed once that cluster exists; a wrong name can be corrected.
@@ -72,6 +77,28 @@ pub struct TopicSpec {
     #[schemars(length(min = 1, max = 255))]
     #[x_kube(validation = name())]
     pub name: Option<String>,
+    /// `Log`: the topic keeps its messages. `None`: it is an exchange, which keeps nothing and passes
+    /// each message on when it is published. Cannot be changed. Default: Log.
+    #[serde(default)]
+    pub storage: TopicStorage,
+    /// With `storage: None`: how the subject of a binding is compared with that of a message.
+    /// `Topic`: as a pattern. `Direct`: both have to be equal. `Fanout` and `Headers`: not at all.
+    /// `ConsistentHash`: it is a weight of 1 to 1000, and all messages with the same subject go to
+    /// one queue. Default: Topic.
+    #[serde(default, rename = "type", skip_serializing_if = "Option::is_none")]
+    pub type_: Option<ExchangeType>,
+    /// With `storage: None`: another topic, which gets the messages that no binding matches. It may
+    /// be created later. Default: such messages are dropped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alternate_ref: Option<TopicRef>,
+    /// With `storage: None`: whether clients are refused, so that only other exchanges and dead
+    /// letters send messages here. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub internal: Option<bool>,
+    /// With `storage: None`: whether the header `x-delay` of a published message, in milliseconds,
+    /// delays its delivery. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delayed: Option<bool>,
     /// Number of partitions. Messages are ordered within a partition, and all messages with the
     /// same key are in the same one. 1 to 1024, default 1; can only be raised.
     #[serde(default = "one")]

@@ -12,7 +12,7 @@ use crate::{
     Backoff, Binding, DEFAULT_NAMESPACE, DeadLetter, Dedup, DeletionPolicy, Delivery, Durability,
     ExpiryAction, Match, OnFailure, Ordering, Overflow, ParseSizeError, ParseSpanError,
     Partitioner, Paused, Queue, QueueLimits, QueueSpec, Report, Retention, Size, Span, Topic,
-    check,
+    TopicRef, TopicStorage, check,
 };
 
 /// A resource cannot be compiled. Cannot happen for a resource that the API server or
@@ -90,7 +90,15 @@ pub fn compile_queue(queue: &Queue) -> Result<v1::TopologyObject, CompileError> 
 pub fn compile_topic(topic: &Topic) -> Result<v1::TopologyObject, CompileError> {
     let identity = Identity::of(&topic.metadata, topic.spec.name.as_deref())?;
     let spec = &topic.spec;
+    let exchange = (spec.storage == TopicStorage::None).then(|| v1::Exchange {
+        r#type: v1::exchange::Type::from(spec.type_.unwrap_or_default()).into(),
+        alternate: identity.topic(spec.alternate_ref.as_ref()),
+        internal: spec.internal.unwrap_or_default(),
+        delayed: spec.delayed.unwrap_or_default(),
+        ..v1::Exchange::default()
+    });
     let spec = v1::TopicSpec {
+        exchange,
         partitions: spec.partitions,
         retention: Some(retention(&spec.retention)?),
         max_message_bytes: bytes(
@@ -108,6 +116,16 @@ pub fn compile_topic(topic: &Topic) -> Result<v1::TopologyObject, CompileError> 
             Some(Partitioner::Crc32) => v1::Partitioner::Crc32,
         }),
         labels: Vec::new(),
+    };
+    let spec = match spec.exchange {
+        None => spec,
+        Some(_) => v1::TopicSpec {
+            exchange: spec.exchange,
+            max_message_bytes: spec.max_message_bytes,
+            deletion_policy: spec.deletion_policy,
+            orphan_ttl: spec.orphan_ttl,
+            ..v1::TopicSpec::default()
+        },
     };
     Ok(identity.object(AddressKind::Topic, Spec::Topic(spec)))
 }
@@ -196,6 +214,11 @@ impl<'a> Identity<'a> {
         address(kind, self.namespace, name)
     }
 
+    /// The address of a topic; empty if there is no reference.
+    fn topic(&self, topic: Option<&TopicRef>) -> String {
+        topic.map_or_else(String::new, |it| self.address(AddressKind::Topic, &it.name))
+    }
+
     fn object(&self, kind: AddressKind, spec: Spec) -> v1::TopologyObject {
         let address = self.address(kind, self.name);
         let uid = self
@@ -235,6 +258,7 @@ fn binding(binding: &Binding, identity: &Identity<'_>) -> Result<v1::Binding, Co
     let headers = binding.headers.iter().map(|header| v1::HeaderMatch {
         name: header.name.clone(),
         value: header.value.clone(),
+        typed: None,
     });
     let match_ = match binding.match_ {
         Match::All => v1::binding::Match::All,
@@ -322,6 +346,9 @@ fn dead_letter(
     let queue = dead_letter.queue_ref.as_ref();
     let limits = dead_letter.limits.clone().unwrap_or_default();
     Ok(queue_spec::DeadLetter {
+        topic: identity.topic(dead_letter.topic_ref.as_ref()),
+        subject: dead_letter.subject.clone(),
+        by_subject: dead_letter.by_subject.unwrap_or_default(),
         queue: queue.map_or_else(String::new, |queue| {
             identity.address(AddressKind::Queue, &queue.name)
         }),

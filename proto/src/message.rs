@@ -9,6 +9,9 @@ impl Message {
     /// Longest key in bytes that the field `key` can hold. Longer ones are in `binary_key`.
     pub const TEXT_KEY_BYTES_MAX: usize = 256;
 
+    /// Upper bound of the entries in `death_counts`.
+    pub const DEATH_COUNTS_MAX: usize = 64;
+
     /// The key; `None` if the message has none.
     #[must_use]
     pub fn key_bytes(&self) -> Option<&[u8]> {
@@ -45,6 +48,8 @@ impl Message {
             ("binary_key", self.binary_key.is_some()),
             ("no_payload", self.no_payload),
             ("earlier_deaths", !self.earlier_deaths.is_empty()),
+            ("published_to", !self.published_to.is_empty()),
+            ("death_counts", !self.death_counts.is_empty()),
         ];
         let found = fields.into_iter().find(|(_, is_set)| *is_set);
         found.map(|(name, _)| name)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use millrace_proto::v1::{
     BindRequest, BindResponse, ChangeTopicRequest, DeclareRequest, DeclareResponse, DeleteRequest,
     DescribeRequest, DescribeResponse, ListRequest, ListResponse, LocateRequest, NamespaceQuotas,
-    QuotasRequest, Summary, TrimRequest, list_request::Kind,
+    QuotasRequest, RouteRequest, Summary, TrimRequest, list_request::Kind,
 };
 
 use tonic::Request;
@@ -224,6 +224,20 @@ impl Admin {
         };
         let answer = self.client.call(None, CHANGE_WAIT, ask).await?;
         Ok(answer.first)
+    }
+
+    /// The addresses of the queues and stored topics that would get a message which is published to
+    /// an exchange. Stores nothing.
+    ///
+    /// # Errors
+    /// `NO_SUCH_TOPIC`, `WRONG_KIND`, or another refusal of the server; when no server can be
+    /// reached.
+    pub async fn route(&self, request: RouteRequest) -> Result<Vec<String>, Error> {
+        let ask = |route: Route| {
+            let request = self.request(request.clone());
+            async move { route.admin().route(request).await }
+        };
+        Ok(self.client.call(None, Duration::ZERO, ask).await?.targets)
     }
 
     /// Shows the quotas of a namespace, or of all namespaces if `namespace` is empty, and what is

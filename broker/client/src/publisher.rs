@@ -97,7 +97,7 @@ pub struct Ack {
     /// Partition of the topic; 0 for a queue.
     pub partition: u32,
     /// Offset in the queue or partition. `None` if the message is not synced yet, so that its
-    /// offset can still change.
+    /// offset can still change, or if it went to an exchange.
     pub offset: Option<u64>,
     /// The guarantee that the message actually has.
     pub durability: Durability,

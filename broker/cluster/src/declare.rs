@@ -168,6 +168,10 @@ impl Cluster {
         removed: Vec<v1::QueueBinding>,
     ) -> Result<BindReport, Refusal> {
         check_count("bindings", made.len() + removed.len())?;
+        if self.are_to_exchanges(caller, &made, &removed).await? {
+            let bound = self.bind_encoded(caller, made, removed).await;
+            return bound.map(|()| BindReport::default());
+        }
         let decoded = |name: &str, bindings: Vec<v1::QueueBinding>| {
             let numbered = bindings.into_iter().enumerate();
             let decoded = numbered.map(|(n, one)| queue_binding(&format!("{name}[{n}]"), one));
@@ -227,7 +231,10 @@ impl Cluster {
             let view = self.broker().catalogue().borrow().clone();
             let is_stored = view.topology()?.refers(&object.address, reference);
             // A caller that may not know of the object is told that there is none.
-            let is_denied = matches!(refusal.code, ErrorCode::Forbidden | ErrorCode::NoSuchQueue);
+            let is_denied = matches!(
+                refusal.code,
+                ErrorCode::Forbidden | ErrorCode::NoSuchQueue | ErrorCode::NoSuchTopic
+            );
             if !is_stored || !is_denied {
                 return Err(refusal);
             }
@@ -251,7 +258,9 @@ impl Cluster {
     ) -> Result<(), Refusal> {
         let verbs: &[Verb] = match reference {
             Reference::Source(_) => &READING,
-            Reference::DeadLetters(_) => &[Verb::Publish, Verb::Manage],
+            Reference::DeadLetters(_) | Reference::DeadRoute(_) | Reference::Alternate(_) => {
+                &[Verb::Publish, Verb::Manage]
+            }
         };
         self.admit_by(caller, verbs, reference.address()).await?;
         Ok(())
@@ -261,7 +270,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `NOT_ALLOWED` if they may have none.
-    fn quota(&self, namespace: &str) -> Result<u32, Refusal> {
+    pub(crate) fn quota(&self, namespace: &str) -> Result<u32, Refusal> {
         match self.client_quotas().of(namespace) {
             0 => {
                 let text = format!(

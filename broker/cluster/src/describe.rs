@@ -59,7 +59,11 @@ impl Cluster {
         };
         let caller = &self.admit_by(caller, rights, address).await?;
         if !address.is_queue() {
-            return self.broker().describe(address).await;
+            let mut described = self.broker().describe(address).await?;
+            if described.wire.is_empty() {
+                described.wire = crate::exchanges::builtin_wire(address);
+            }
+            return Ok(described);
         }
         self.describe_queue(caller, address).await
     }

@@ -15,6 +15,7 @@ mod content;
 mod declare;
 mod describe;
 mod door;
+mod exchanges;
 mod failed;
 #[cfg(feature = "test-util")]
 #[doc(hidden)]
@@ -50,6 +51,9 @@ pub use consumer::{Consumer, LeaderChange};
 pub use content::check_message;
 pub use declare::{BindReport, ClientQuotas, QuotasError};
 pub use door::Lapse;
+pub use exchanges::{
+    ExchangeBind, ExchangeBindings, ExchangeDeclaration, ExchangeDeletion, ExchangeOwner,
+};
 pub use failed::{DETAIL_TYPE_URL, detail, refusal_in};
 pub use layout::{Layout, NodeDirectory};
 pub use leader::LeaderWait;
@@ -81,3 +85,4 @@ pub use millrace_node::{
     Resume, SettleResults, SettleTag, Summary, SummaryKind, Taken, TopicFacts, WAIT_MAX, Warning,
 };
 pub use millrace_node::{Exit, ExitCounts, PurgeOptions};
+pub use millrace_node::{Guarantee, Routed};

@@ -6,8 +6,11 @@ mod amount;
 mod dedup;
 mod durability;
 mod entries;
+mod fanout;
 mod partitioning;
 mod plan;
+mod routed;
+mod tally;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,8 +32,10 @@ use crate::wire;
 pub use amount::Amount;
 pub use durability::Acknowledge;
 pub use entries::Entries;
+pub(crate) use fanout::Copies;
 pub use partitioning::Partitioning;
 pub(crate) use plan::Plan;
+pub(crate) use routed::CopyResults;
 
 /// Result of one entry of a publish: a single message, or a batch that the client encoded.
 pub type Published = Result<Acknowledged, Refusal>;
@@ -64,6 +69,17 @@ pub(crate) struct Target {
     pub(crate) acknowledge: i32,
     /// Whether requests to other nodes have to say that keys do not choose the partition.
     pub(crate) ignore_keys: bool,
+}
+
+/// The batches of a publish, their destination, and the source of each entry's result.
+pub(crate) type Planned = (Plan, Target, Vec<OutgoingBatch>);
+
+/// A publish without batches for its own address.
+pub(crate) enum Unplanned {
+    /// The results of all entries.
+    Decided(Vec<Published>),
+    /// The address is that of an exchange.
+    Exchange(Box<Publish>),
 }
 
 /// Indices of the batches, grouped by shard and partition.
@@ -116,13 +132,27 @@ impl Cluster {
             }
         }
         let planned = self.plan(publish, Pace::of(caller)).await;
-        let (plan, mut target, mut batches) = match planned {
+        let (plan, target, batches) = match planned {
             Ok(planned) => planned,
-            Err(results) => return results,
+            Err(Unplanned::Decided(results)) => return results,
+            Err(Unplanned::Exchange(it)) => {
+                return Box::pin(self.publish_routed(caller, *it)).await;
+            }
         };
         if let Err(refusal) = self.charge(caller, &target.address, &batches).await {
             return vec![Err(refusal); count];
         }
+        self.store(caller, plan, target, batches).await
+    }
+
+    /// Sends the batches of a plan to their leaders, and returns one result for each entry.
+    async fn store(
+        &self,
+        caller: &Caller,
+        plan: Plan,
+        mut target: Target,
+        mut batches: Vec<OutgoingBatch>,
+    ) -> Vec<Published> {
         // The wait for a quota may have used a part of the caller's time.
         let pace = Pace::of(caller);
         target.options.patience = pace.patience;
@@ -147,13 +177,8 @@ impl Cluster {
         self.results(plan, answers)
     }
 
-    /// Turns the entries into batches. If there is nothing to send, returns the results of all
-    /// entries as the error.
-    pub(crate) async fn plan(
-        &self,
-        publish: Publish,
-        pace: Pace,
-    ) -> Result<(Plan, Target, Vec<OutgoingBatch>), Vec<Published>> {
+    /// Turns the entries into batches.
+    pub(crate) async fn plan(&self, publish: Publish, pace: Pace) -> Result<Planned, Unplanned> {
         let Publish {
             address,
             entries,
@@ -161,14 +186,22 @@ impl Cluster {
             acknowledge,
         } = publish;
         if let Err(refusal) = self.find(&address, partitioning.named()).await {
-            return Err(vec![Err(refusal); entries.len()]);
+            return Err(Unplanned::Decided(vec![Err(refusal); entries.len()]));
         }
         let view = self.broker().catalogue();
         let view = view.borrow().clone();
         let mut plan = Plan::new(&view, &address, &entries, partitioning);
         let batches = plan.take_batches();
         if batches.is_empty() {
-            return Err(plan.results(&Vec::new()));
+            if view.require(&address).is_ok_and(|it| it.is_exchange()) {
+                return Err(Unplanned::Exchange(Box::new(Publish {
+                    address,
+                    entries,
+                    partitioning,
+                    acknowledge,
+                })));
+            }
+            return Err(Unplanned::Decided(plan.results(&Vec::new())));
         }
         let options = PublishOptions {
             patience: pace.patience,

@@ -8,6 +8,7 @@
 
 mod answering;
 mod link;
+mod routing;
 
 use std::collections::{BTreeMap, btree_map};
 use std::fmt;
@@ -28,7 +29,8 @@ use crate::cluster::Cluster;
 use crate::door::Lapse;
 use crate::leader::{Attempts, Executor};
 use crate::publish::{
-    Answers, OutgoingBatch, Pace, Publish, Published, Target, aim, set, unanswered, wire_batch,
+    Answers, OutgoingBatch, Pace, Plan, Publish, Published, Target, Unplanned, aim, set,
+    unanswered, wire_batch,
 };
 use crate::remote::Remote;
 use answering::Turns;
@@ -176,7 +178,8 @@ impl Publisher {
         }
         let (plan, target, mut entries) = match cluster.plan(publish, Pace::PATIENT).await {
             Ok(planned) => planned,
-            Err(results) => {
+            Err(Unplanned::Exchange(publish)) => return Box::pin(self.send_routed(*publish)).await,
+            Err(Unplanned::Decided(results)) => {
                 let decided = Decided {
                     results,
                     broken: None,
@@ -190,6 +193,11 @@ impl Publisher {
         }
         let mut answers: Answers = vec![None; entries.len()];
         let sent = self.dispatch(&target, &mut entries, &mut answers).await;
+        self.decision(plan, sent, answers)
+    }
+
+    /// The future result of batches that were dispatched.
+    fn decision(&self, plan: Plan, sent: Sent, mut answers: Answers) -> Decision {
         let publisher = self.clone();
         Box::pin(async move {
             let broken = collect(sent, &mut answers).await;

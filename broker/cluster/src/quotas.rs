@@ -235,6 +235,23 @@ impl Cluster {
         address: &Address,
         batches: &[OutgoingBatch],
     ) -> Result<(), Refusal> {
+        if !self.quotas().are_enforced() {
+            return Ok(());
+        }
+        let amount = Amount::of_checked(batches);
+        self.charge_amount(caller, address, amount).await
+    }
+
+    /// Like `charge_frame`, for messages that are not batches yet.
+    ///
+    /// # Errors
+    /// `QUOTA_EXCEEDED`.
+    pub(crate) async fn charge_amount(
+        &self,
+        caller: &Caller,
+        address: &Address,
+        whole: Amount,
+    ) -> Result<(), Refusal> {
         let (quotas, namespace) = (self.quotas(), address.namespace());
         if !quotas.are_enforced() || caller.is_of_node() {
             return Ok(());
@@ -246,7 +263,6 @@ impl Cluster {
             }
             _ => unpaid,
         };
-        let whole = Amount::of_checked(batches);
         let messages = part(whole.messages);
         let first = Amount { messages, ..whole };
         quotas.charge(namespace, first, patience(caller)).await?;

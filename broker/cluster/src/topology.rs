@@ -5,6 +5,7 @@
 //! that the resource is still the same one.
 
 mod bindings;
+pub(crate) mod exchanges;
 
 use std::time::Duration;
 
@@ -70,6 +71,12 @@ fn removed(removal: v1::Removal) -> Result<Removed, Refusal> {
 pub fn declared(object: &v1::TopologyObject) -> Result<Declared, Refusal> {
     let address = declarable(&object.address)?;
     let checked = identity(object).and_then(|()| checked(&address, object));
+    let checked = checked.and_then(|declared| match &declared.spec {
+        DeclaredSpec::Exchange(exchange) if exchange.auto_delete => {
+            Err(invalid("topic.exchange.auto_delete", "is only for clients"))
+        }
+        _ => Ok(declared),
+    });
     checked.map_err(|refusal| of(&object.address, refusal))
 }
 
@@ -102,7 +109,10 @@ fn checked(address: &Address, object: &v1::TopologyObject) -> Result<Declared, R
         (Some(Spec::Queue(spec)), Address::Queue { .. }) => {
             DeclaredSpec::Queue(queue(address, spec)?)
         }
-        (Some(Spec::Topic(spec)), Address::Topic { .. }) => DeclaredSpec::Topic(topic(spec)?),
+        (Some(Spec::Topic(spec)), Address::Topic { .. }) => match &spec.exchange {
+            Some(exchange) => DeclaredSpec::Exchange(exchanges::exchange(spec, exchange)?),
+            None => DeclaredSpec::Topic(topic(spec)?),
+        },
         (Some(_), _) => return Err(invalid("spec", "is of another kind than the address")),
         (None, _) => return Err(invalid("spec", "is missing")),
     };
@@ -216,7 +226,9 @@ fn dead_letter(
     let given = spec
         .and_then(|spec| spec.limits.as_ref())
         .unwrap_or(&unlimited);
+    let route = spec.map(|spec| exchanges::dead_route(address, spec));
     Ok(DeclaredDeadLetter {
+        route: route.transpose()?.flatten(),
         queue,
         limits: DeclaredLimits {
             // The dead-letter queue has to accept every message that its queue accepted.
@@ -403,6 +415,7 @@ mod tests {
                 headers: vec![v1::HeaderMatch {
                     name: "region".into(),
                     value: Some("eu".into()),
+                    typed: None,
                 }],
                 r#match: v1::binding::Match::Any.into(),
                 ..v1::Binding::default()
@@ -509,7 +522,7 @@ mod tests {
             ("queue.dead_letter.queue", |o| {
                 queue_of(o).dead_letter = Some(v1::queue_spec::DeadLetter {
                     queue: "queue/a/orders".into(),
-                    limits: None,
+                    ..Default::default()
                 });
             }),
         ];

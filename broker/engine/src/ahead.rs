@@ -70,6 +70,7 @@ impl Ahead {
             | Command::Tick
             | Command::Configured { .. }
             | Command::ConfirmDead { .. }
+            | Command::ConfirmRouted { .. }
             | Command::OpenSession { .. }
             | Command::AttachSession { .. }
             | Command::DetachSession { .. }

@@ -11,6 +11,7 @@ mod class;
 mod clients;
 mod compile;
 mod declared;
+mod exchanges;
 mod history;
 mod index;
 mod objects;
@@ -33,8 +34,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use millrace_types::{
-    Address, CLIENT_OBJECTS_LEVEL, DIRECTORY_LEVEL, ErrorCode, LogId, LogIndex, RESTORE_LEVEL,
-    RULES_LEVEL, Refusal, ShardId, Stamp, Wall,
+    Address, CLIENT_OBJECTS_LEVEL, DIRECTORY_LEVEL, EXCHANGES_LEVEL, ErrorCode, LogId, LogIndex,
+    RESTORE_LEVEL, RULES_LEVEL, Refusal, ShardId, Stamp, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -53,9 +54,10 @@ pub use check::size as check_size;
 pub use class::{CLASS_SHARDS_MAX, ShardClass};
 pub use clients::{DeletionStep, Origin, QueueBinding, check_size as check_bindings, of_resource};
 pub use declared::{
-    BindingStart, Declared, DeclaredBinding, DeclaredDeadLetter, DeclaredLimits, DeclaredQueue,
-    DeclaredSpec, DeclaredTopic, DeletionPolicy, Removed,
+    BindingStart, DeadRoute, Declared, DeclaredBinding, DeclaredDeadLetter, DeclaredLimits,
+    DeclaredQueue, DeclaredSpec, DeclaredTopic, DeletionPolicy, Removed,
 };
+pub use exchanges::{EXCHANGE_BINDINGS_MAX, ExchangeCommand, NAMESPACE_BINDINGS_MAX, not_stored};
 pub use history::REMOVED_BINDINGS_MAX;
 pub use placed::{Capacity, Object, ObjectKind};
 pub use problem::{DEAD_LETTER_HOPS_MAX, Problem, ProblemKind};
@@ -163,6 +165,12 @@ pub enum CatalogueCommand {
         #[serde(skip)]
         digest: FileDigest,
     },
+    /// Changes exchanges or their bindings for a client.
+    Exchange {
+        /// The change; every broker of the cluster has to know it.
+        #[serde(skip)]
+        exchange: Option<ExchangeCommand>,
+    },
 }
 
 numbered! { enum CatalogueCommand {
@@ -172,6 +180,7 @@ numbered! { enum CatalogueCommand {
     Bind { 1: made },
     Redeclare { 1: object },
     FileApplied { 40: digest since RULES_LEVEL },
+    Exchange { 110: exchange since EXCHANGES_LEVEL },
 } }
 with_fields!(CatalogueCommand);
 
@@ -272,6 +281,10 @@ impl Catalogue {
             CatalogueCommand::Delete { addresses, step } => self.delete(addresses, *step, now),
             CatalogueCommand::Bind { made, removed } => self.bind(made, removed, now),
             CatalogueCommand::Redeclare { object, before } => self.redeclare(object, before, now),
+            CatalogueCommand::Exchange { exchange } => match exchange {
+                Some(command) => self.change_exchanges(command, now),
+                None => Ok(false),
+            },
             CatalogueCommand::ShardConfigured { shard, revision } => {
                 self.shard_configured(*shard, *revision)
             }

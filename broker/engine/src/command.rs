@@ -13,8 +13,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, Count, LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL, SESSION_LEASE_LEVEL,
-    STREAMS_LEVEL, SUSPECTS_LEVEL, SessionId, Stamp, Wall,
+    Address, Count, EXCHANGES_LEVEL, LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL,
+    SESSION_LEASE_LEVEL, STREAMS_LEVEL, SUSPECTS_LEVEL, SessionId, Stamp, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -338,6 +338,16 @@ pub enum Command {
         #[serde(skip)]
         period: Option<u64>,
     },
+    /// As `ConfirmDead`, for routed dead letters of which some had no target.
+    ConfirmRouted {
+        /// The queue in which the messages died.
+        queue: LogId,
+        /// One past the outbox number of the last dead letter that is done.
+        number: u64,
+        /// The numbers of the letters without a target, in order. They count as dropped.
+        #[serde(skip)]
+        dropped: Vec<u64>,
+    },
 }
 
 numbered! { enum Command {
@@ -360,6 +370,7 @@ numbered! { enum Command {
     Upgrade { 1: semantics since RULES_LEVEL },
     Purge { 1: also since RULES_LEVEL },
     FinishPeriod { 40: period since RULES_LEVEL },
+    ConfirmRouted { 110: dropped since EXCHANGES_LEVEL },
 } }
 with_fields!(Command);
 

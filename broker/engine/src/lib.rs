@@ -14,6 +14,7 @@ mod chunks;
 mod codec;
 pub mod command;
 mod dedup;
+pub mod exchange;
 mod guard;
 mod limits;
 mod log;

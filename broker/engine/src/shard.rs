@@ -161,6 +161,7 @@ impl Shard {
             Command::FinishPeriod { .. } => self.finish_period(command, changes),
             Command::AcceptDead { .. }
             | Command::ConfirmDead { .. }
+            | Command::ConfirmRouted { .. }
             | Command::RecallDead { .. }
             | Command::RedirectDead { .. }
             | Command::ForgetDead { .. } => self.move_dead(command, changes),
@@ -255,8 +256,13 @@ impl Shard {
                 q.accept_dead(*source, *number, batch, stamp, changes)
             }),
             Command::ConfirmDead { queue, number } => {
-                self.on_queue(*queue, changes, |q, _| q.confirm_dead(*number))
+                self.on_queue(*queue, changes, |q, _| q.confirm_dead(*number, &[]))
             }
+            Command::ConfirmRouted {
+                queue,
+                number,
+                dropped,
+            } => self.on_queue(*queue, changes, |q, _| q.confirm_dead(*number, dropped)),
             Command::RecallDead {
                 queue,
                 source,

@@ -79,14 +79,20 @@ pub enum DeadLetters {
     Waiting,
     /// Dead letters go to this queue.
     To(LogId),
+    /// The leader routes each dead letter as the catalogue says.
+    Routed,
 }
 
 impl DeadLetters {
+    /// Stands for the target of routed dead letters. No log has this id.
+    pub const ROUTED: LogId = LogId::new(u64::MAX >> 1);
+
     /// The dead-letter queue, if dead letters can be sent now.
     #[must_use]
     pub const fn target(self) -> Option<LogId> {
         match self {
             Self::To(log) => Some(log),
+            Self::Routed => Some(Self::ROUTED),
             Self::Dropped | Self::Waiting => None,
         }
     }

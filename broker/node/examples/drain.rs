@@ -71,6 +71,7 @@ async fn declare(broker: &Broker, address: &Address) -> Outcome<()> {
         limits: limits.clone(),
         dedup_ms: 120_000,
         dead_letter: DeclaredDeadLetter {
+            route: None,
             queue: None,
             limits,
         },

@@ -159,6 +159,7 @@ async fn declare(broker: &Broker) -> Outcome<()> {
             limits: limits.clone(),
             dedup_ms: 120_000,
             dead_letter: DeclaredDeadLetter {
+                route: None,
                 queue: None,
                 limits: limits.clone(),
             },

@@ -177,6 +177,7 @@ fn queue(namespace: &str, name: &str) -> Declared {
             limits: limits.clone(),
             dedup_ms: 120_000,
             dead_letter: DeclaredDeadLetter {
+                route: None,
                 queue: None,
                 limits,
             },

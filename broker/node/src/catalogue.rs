@@ -2,9 +2,11 @@
 //! changes the data shards have to apply.
 
 pub(crate) mod configuring;
+pub(crate) mod leases;
 pub(crate) mod logs;
 pub(crate) mod placement;
 mod queue_addresses;
+pub(crate) mod routing;
 pub(crate) mod view;
 
 use std::sync::Arc;
@@ -12,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use tokio::sync::{Notify, watch};
 
+use leases::ViewLeases;
 use logs::Logs;
 use placement::learning::PeerRoster;
 use queue_addresses::QueueAddresses;
@@ -20,6 +23,7 @@ use view::CatalogueView;
 /// The catalogue as this node knows it, and what this node reports to it.
 pub(crate) struct LocalCatalogue {
     pub(crate) view: watch::Sender<Arc<CatalogueView>>,
+    pub(crate) leases: ViewLeases,
     pub(crate) logs: Logs,
     pub(crate) queue_addresses: QueueAddresses,
     /// The latest roster that other nodes have sent to this one.
@@ -39,6 +43,7 @@ impl LocalCatalogue {
     pub(crate) fn new(view: CatalogueView, feature_level_max: u32) -> Self {
         Self {
             view: watch::Sender::new(Arc::new(view)),
+            leases: ViewLeases::default(),
             logs: Logs::default(),
             queue_addresses: QueueAddresses::default(),
             heard: PeerRoster::default(),

@@ -38,9 +38,9 @@ mod worker;
 mod tests;
 
 pub use broker::api::{
-    Acknowledge, Acknowledged, Batch, Credit, Delivered, OpenConsumer, Peek, PeekAnswer, Peeked,
-    PeekedState, Position, PublishOptions, Read, ReadAnswer, Receive, Record, Resume, SettleTag,
-    Taken,
+    Acknowledge, Acknowledged, Batch, Credit, Delivered, Guarantee, OpenConsumer, Peek, PeekAnswer,
+    Peeked, PeekedState, Position, PublishOptions, Read, ReadAnswer, Receive, Record, Resume,
+    Routed, SettleTag, Taken,
 };
 pub use broker::facts::{
     Admission, BindingFacts, ConsumerFacts, DeclaredBy, Description, DiskFacts, JournalFacts, List,
@@ -57,6 +57,7 @@ pub use broker::{
     PublishFuture, Registered, Registration, Route, ShardLeader, TopologyDelta, Wanted,
 };
 pub use catalogue::placement::standing::{Blocker, BlockerReason, MemberStanding, ShardStanding};
+pub use catalogue::routing::header_value;
 pub use catalogue::view::{Capacity, CatalogueView, Object, ObjectKind};
 pub use consumer::handover::Handover;
 pub use consumer::{Consumer, ConsumerEvent, ConsumerEvents, SettleResults};

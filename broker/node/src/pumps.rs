@@ -4,6 +4,7 @@
 //! started again.
 
 mod dead;
+mod death_counts;
 mod forget;
 mod message;
 mod transfer;

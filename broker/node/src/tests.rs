@@ -349,6 +349,7 @@ pub(crate) fn queue_with(at: &str, change: impl FnOnce(&mut DeclaredQueue)) -> D
         limits: limits.clone(),
         dedup_ms: 120_000,
         dead_letter: DeclaredDeadLetter {
+            route: None,
             queue: None,
             limits,
         },

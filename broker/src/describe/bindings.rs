@@ -39,16 +39,28 @@ fn by_clients(described: &DescribeResponse) -> &[Binding] {
     summary.map_or(&[], |summary| &summary.client_bindings)
 }
 
-fn row(binding: &Binding) -> Vec<String> {
-    let conditions = binding.headers.iter().map(|header| match &header.value {
-        Some(value) => format!("{}={value}", header.name),
-        None => header.name.clone(),
+/// The conditions of a binding on headers, in one line.
+pub(super) fn conditions(binding: &Binding) -> String {
+    let conditions = binding.headers.iter().map(|header| {
+        let typed = header.typed.as_ref().and_then(|it| it.value.as_ref());
+        match (&header.value, typed) {
+            (Some(value), _) => format!("{}={value}", header.name),
+            (None, Some(typed)) => format!("{}={typed:?}", header.name),
+            (None, None) => header.name.clone(),
+        }
     });
-    let joint = match binding.r#match() {
-        binding::Match::Any => " or ",
-        binding::Match::All | binding::Match::Unspecified => " and ",
+    let (joint, note) = match binding.r#match() {
+        binding::Match::Any => (" or ", ""),
+        binding::Match::All | binding::Match::Unspecified => (" and ", ""),
+        binding::Match::AnyButX => (" or ", " (without x-*)"),
+        binding::Match::AllButX => (" and ", " (without x-*)"),
+        binding::Match::NotCompared => (", ", " (not compared)"),
     };
-    let conditions = conditions.collect::<Vec<_>>().join(joint);
+    conditions.collect::<Vec<_>>().join(joint) + note
+}
+
+fn row(binding: &Binding) -> Vec<String> {
+    let conditions = conditions(binding);
     vec![
         binding.topic.clone(),
         binding.pattern.clone(),

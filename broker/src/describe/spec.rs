@@ -7,6 +7,7 @@ use millrace_crds::{
     Backoff, Binding, DeadLetter, DeadLetterLimits, Dedup, DeletionPolicy, Delivery, Durability,
     Expiry, ExpiryAction, HeaderMatch, Match, OnFailure, Ordering, Overflow, Partitioner, Paused,
     QueueLimits, QueueRef, QueueSpec, Retention, Size, Span, TopicLimits, TopicRef, TopicSpec,
+    TopicStorage,
 };
 use millrace_proto::v1;
 use millrace_proto::v1::{queue_rules, queue_spec};
@@ -80,15 +81,21 @@ pub(super) const fn paused(wire: v1::Paused) -> Paused {
 /// Converts the declaration of a topic.
 pub(crate) fn topic(wire: &v1::TopicSpec) -> TopicSpec {
     let retention = wire.retention.unwrap_or_default();
+    let exchange = wire.exchange.as_ref();
     TopicSpec {
         cluster_ref: None,
         name: None,
-        partitions: wire.partitions,
         partitioner: match wire.partitioner() {
             v1::Partitioner::Fnv => None,
             v1::Partitioner::Murmur2 => Some(Partitioner::Murmur2),
             v1::Partitioner::Crc32 => Some(Partitioner::Crc32),
         },
+        storage: exchange.map_or(TopicStorage::Log, |_| TopicStorage::None),
+        type_: exchange.map(|it| it.r#type().into()),
+        alternate_ref: exchange.and_then(|it| topic_ref(&it.alternate)),
+        internal: exchange.and_then(|it| it.internal.then_some(true)),
+        delayed: exchange.and_then(|it| it.delayed.then_some(true)),
+        partitions: wire.partitions.max(1),
         retention: Retention {
             age: span(retention.age),
             bytes: size(retention.bytes),
@@ -151,7 +158,8 @@ fn binding(wire: &v1::Binding) -> Binding {
         headers: wire.headers.iter().map(header).collect(),
         match_: match wire.r#match() {
             v1::binding::Match::Any => Match::Any,
-            v1::binding::Match::All | v1::binding::Match::Unspecified => Match::All,
+            // The other values occur only in the bindings that clients make to exchanges.
+            _ => Match::All,
         },
         start: match wire.start() {
             v1::binding::Start::Earliest => None,
@@ -159,6 +167,12 @@ fn binding(wire: &v1::Binding) -> Binding {
             v1::binding::Start::At => wire.start_at.map(|at| at.to_string()),
         },
     }
+}
+
+fn topic_ref(address: &str) -> Option<TopicRef> {
+    (!address.is_empty()).then(|| TopicRef {
+        name: name(address),
+    })
 }
 
 /// The name in an address, as resources have it. The namespace can be left out, because both
@@ -201,6 +215,9 @@ fn dead_letter(wire: &queue_spec::DeadLetter) -> DeadLetter {
         queue_ref: (!wire.queue.is_empty()).then(|| QueueRef {
             name: name(&wire.queue),
         }),
+        topic_ref: topic_ref(&wire.topic),
+        by_subject: wire.by_subject.then_some(true),
+        subject: wire.subject.clone(),
         limits: Some(limits).filter(|limits| *limits != DeadLetterLimits::default()),
     }
 }
@@ -263,6 +280,16 @@ apiVersion: millrace.dev/v1alpha1
 kind: Topic
 metadata: {name: t}
 spec: {partitions: 2, retention: {age: 1h30m, bytes: 3Gi, messages: 5}, deletionPolicy: Delete}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata: {name: x}
+spec: {storage: None, type: Direct, alternateRef: {name: t}, internal: true, delayed: true}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: routed}
+spec: {deadLetter: {topicRef: {name: x}, subject: again}}
 ";
 
     #[test]

@@ -9,7 +9,7 @@ use serde_json::Error;
 use super::raw::Raw;
 
 /// Fields that describe the message's position and history. They are ignored.
-const ABOUT: [&str; 11] = [
+const ABOUT: [&str; 13] = [
     "offset",
     "partition",
     "state",
@@ -20,6 +20,8 @@ const ABOUT: [&str; 11] = [
     "stored_at",
     "death",
     "earlier_deaths",
+    "death_counts",
+    "published_to",
     "dedup_id",
 ];
 /// Number of significant digits that a decimal always keeps.

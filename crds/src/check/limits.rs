@@ -59,6 +59,7 @@ pub(super) fn exceeded(accepted: &[(Document, Value)]) -> Vec<Problem> {
 fn logs_of(object: &Value) -> usize {
     match object["kind"].as_str() {
         Some("Queue") => QUEUE_LOGS,
+        Some("Topic") if object["spec"]["storage"] == "None" => 0,
         Some("Topic") => object["spec"]["partitions"]
             .as_u64()
             .and_then(|partitions| usize::try_from(partitions).ok())

@@ -15,6 +15,14 @@ use crate::path::Path;
 const CIRCLE_MAX: usize = 32;
 /// Longest chain of dead-letter queues that brokers follow, including the implicit one at its end.
 const CHAIN_MAX: usize = 16;
+/// The exchanges that every namespace has without a resource.
+const BUILT_IN: [&str; 5] = [
+    "amq.direct",
+    "amq.fanout",
+    "amq.topic",
+    "amq.headers",
+    "amq.match",
+];
 
 /// Kind and namespace of a resource, and the name by which clients and other resources refer to it.
 pub(super) type Name = (String, String, String);
@@ -68,7 +76,8 @@ fn missing(object: &Value, names: &BTreeSet<Name>) -> Vec<Violation> {
         let wanted = reference["name"].as_str()?;
         let name = (kind.to_owned(), namespace.clone(), wanted.to_owned());
         let message = format!("there is no {kind} {wanted} in the text");
-        (!names.contains(&name)).then_some(message)
+        let is_built_in = kind == "Topic" && BUILT_IN.contains(&wanted);
+        (!is_built_in && !names.contains(&name)).then_some(message)
     };
     let mut found = Vec::new();
     let bindings = object["spec"]["bindings"].as_array();
@@ -76,6 +85,12 @@ fn missing(object: &Value, names: &BTreeSet<Name>) -> Vec<Violation> {
         let at = spec.field("bindings").item(i).field("topic").field("name");
         found.extend(absent("Topic", &binding["topic"]).map(|m| Violation::invalid(at, m)));
     }
+    let topic = &object["spec"]["deadLetter"]["topicRef"];
+    let at = spec.field("deadLetter").field("topicRef").field("name");
+    found.extend(absent("Topic", topic).map(|m| Violation::invalid(at, m)));
+    let at = spec.field("alternateRef").field("name");
+    let alternate = absent("Topic", &object["spec"]["alternateRef"]);
+    found.extend(alternate.map(|m| Violation::invalid(at, m)));
     let queue = &object["spec"]["deadLetter"]["queueRef"];
     let at = spec.field("deadLetter").field("queueRef").field("name");
     found.extend(absent("Queue", queue).map(|m| Violation::invalid(at, m)));

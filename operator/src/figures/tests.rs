@@ -58,6 +58,13 @@ impl Admin for Holding {
         Err(Status::unimplemented("not faked"))
     }
 
+    async fn route(
+        &self,
+        _: Request<millrace_proto::v1::RouteRequest>,
+    ) -> Result<Response<millrace_proto::v1::RouteResponse>, Status> {
+        Err(Status::unimplemented("not faked"))
+    }
+
     async fn quotas(&self, _: Request<QuotasRequest>) -> Result<Response<QuotasResponse>, Status> {
         Err(Status::unimplemented("not faked"))
     }

@@ -867,6 +867,14 @@ pub struct Message {
     /// The deaths before `death`, the latest first, at most 15. Set by the broker; refused in a publish.
     #[prost(message, repeated, tag = "23")]
     pub earlier_deaths: ::prost::alloc::vec::Vec<Death>,
+    /// Address of the exchange that routed the message last. An exchange sets it, and nothing verifies it
+    /// in other publishes.
+    #[prost(string, tag = "24")]
+    pub published_to: ::prost::alloc::string::String,
+    /// The deaths of the message by queue and reason, the latest first, at most 64. Set by the broker from
+    /// feature level 4 on. The counts of a message that is published with them go on.
+    #[prost(message, repeated, tag = "25")]
+    pub death_counts: ::prost::alloc::vec::Vec<DeathCount>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Header {
@@ -1003,6 +1011,34 @@ pub mod death {
             }
         }
     }
+}
+/// How often a message has died in one queue for one reason.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeathCount {
+    /// `queue/NAMESPACE/NAME`.
+    #[prost(string, tag = "1")]
+    pub queue: ::prost::alloc::string::String,
+    #[prost(enumeration = "death::Reason", tag = "2")]
+    pub reason: i32,
+    #[prost(uint64, tag = "3")]
+    pub count: u64,
+    /// The first of these deaths: its time, and what the message had before it.
+    #[prost(message, optional, tag = "4")]
+    pub died_at: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(string, tag = "5")]
+    pub published_to: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub subject: ::prost::alloc::string::String,
+    /// Unset if the message was a dead letter, whose time to live is void.
+    #[prost(message, optional, tag = "7")]
+    pub ttl: ::core::option::Option<::prost_types::Duration>,
+    /// The first of all deaths of the message is one of these.
+    #[prost(bool, tag = "8")]
+    pub first: bool,
+    /// A client has rejected, published or redriven the message at or after the last of these deaths. The
+    /// message may then return to the queue as a dead letter.
+    #[prost(bool, tag = "9")]
+    pub handled: bool,
 }
 /// Many messages as one opaque unit: the broker checks it, stores it and hands it out without
 /// encoding it anew.
@@ -1180,6 +1216,19 @@ pub mod queue_spec {
         /// Limits of the implicit dead-letter queue.
         #[prost(message, optional, tag = "2")]
         pub limits: ::core::option::Option<super::QueueLimits>,
+        /// Address of an exchange or stored topic of the same namespace that routes the dead letters, in
+        /// place of `queue`. They wait until it is declared. A letter without a route is dropped, and so
+        /// is one that would return to a queue without a rejection on its way. This field and the next
+        /// two need feature level 4.
+        #[prost(string, tag = "6")]
+        pub topic: ::prost::alloc::string::String,
+        /// With `topic` or `by_subject`: the new subject of dead letters; unset: each keeps its own.
+        #[prost(string, optional, tag = "7")]
+        pub subject: ::core::option::Option<::prost::alloc::string::String>,
+        /// In place of `queue` and `topic`: each dead letter goes to the queue of this namespace whose name
+        /// is its subject, as with the default exchange of AMQP. It is dropped as with `topic`.
+        #[prost(bool, tag = "8")]
+        pub by_subject: bool,
     }
 }
 /// A name with a value. Names are unique and in order.
@@ -1319,7 +1368,8 @@ pub struct Binding {
     /// `topic/NAMESPACE/NAME`.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
-    /// Subject pattern: `*` one word, `#` any number of words, also none.
+    /// Subject pattern: `*` one word, `#` any number of words, also none. The type of an exchange gives
+    /// it another meaning.
     #[prost(string, tag = "2")]
     pub pattern: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "3")]
@@ -1393,6 +1443,12 @@ pub mod binding {
         Unspecified = 0,
         All = 1,
         Any = 2,
+        /// The others are only for the bindings that clients make to exchanges. As `ALL` and `ANY`, without
+        /// the conditions whose names begin with `x-`.
+        AllButX = 3,
+        AnyButX = 4,
+        /// The conditions only tell the binding from others.
+        NotCompared = 5,
     }
     impl Match {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1404,6 +1460,9 @@ pub mod binding {
                 Self::Unspecified => "MATCH_UNSPECIFIED",
                 Self::All => "ALL",
                 Self::Any => "ANY",
+                Self::AllButX => "ALL_BUT_X",
+                Self::AnyButX => "ANY_BUT_X",
+                Self::NotCompared => "NOT_COMPARED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1412,18 +1471,25 @@ pub mod binding {
                 "MATCH_UNSPECIFIED" => Some(Self::Unspecified),
                 "ALL" => Some(Self::All),
                 "ANY" => Some(Self::Any),
+                "ALL_BUT_X" => Some(Self::AllButX),
+                "ANY_BUT_X" => Some(Self::AnyButX),
+                "NOT_COMPARED" => Some(Self::NotCompared),
                 _ => None,
             }
         }
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HeaderMatch {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     /// Unset: the header only has to be there.
     #[prost(string, optional, tag = "2")]
     pub value: ::core::option::Option<::prost::alloc::string::String>,
+    /// In place of `value`, for the bindings that clients make to exchanges: the header has to have this
+    /// value with this type. The name is empty.
+    #[prost(message, optional, tag = "3")]
+    pub typed: ::core::option::Option<Header>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopicSpec {
@@ -1457,6 +1523,10 @@ pub struct TopicSpec {
     /// As of a queue. The settings of Kafka's clients that Millrace has no field for are kept here.
     #[prost(message, repeated, tag = "11")]
     pub labels: ::prost::alloc::vec::Vec<Label>,
+    /// Makes the topic an exchange, which keeps nothing. Of the other fields, it has only
+    /// `max_message_bytes`, `deletion_policy` and `orphan_ttl`. Needs feature level 4.
+    #[prost(message, optional, tag = "20")]
+    pub exchange: ::core::option::Option<Exchange>,
 }
 /// Nested message and enum types in `TopicSpec`.
 pub mod topic_spec {
@@ -1469,6 +1539,83 @@ pub mod topic_spec {
         pub bytes: u64,
         #[prost(uint64, tag = "3")]
         pub messages: u64,
+    }
+}
+/// A topic that routes each message when it is published, to the destinations of the bindings that
+/// match. Each namespace has `amq.direct`, `amq.fanout`, `amq.topic`, `amq.headers` and `amq.match`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Exchange {
+    #[prost(enumeration = "exchange::Type", tag = "1")]
+    pub r#type: i32,
+    /// Address of the exchange or stored topic of the same namespace that gets the messages which no
+    /// binding matches.
+    #[prost(string, tag = "2")]
+    pub alternate: ::prost::alloc::string::String,
+    /// Clients cannot publish here.
+    #[prost(bool, tag = "3")]
+    pub internal: bool,
+    /// Only for clients: the exchange is deleted when its last binding is removed.
+    #[prost(bool, tag = "4")]
+    pub auto_delete: bool,
+    /// The header `x-delay`, in milliseconds, sets `deliver_at` of a message that is published here.
+    #[prost(bool, tag = "5")]
+    pub delayed: bool,
+    /// What the front of another protocol keeps with the exchange; at most 4 KiB.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub client_data: ::prost::bytes::Bytes,
+}
+/// Nested message and enum types in `Exchange`.
+pub mod exchange {
+    /// How the pattern of a binding is compared with the subject of a message.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Type {
+        /// With wildcards.
+        Topic = 0,
+        /// Both have to be equal.
+        Direct = 1,
+        /// Not at all.
+        Fanout = 2,
+        /// Not at all. The arguments of AMQP bindings are conditions on headers.
+        Headers = 3,
+        /// The pattern is a weight of 1 to 1000, and each subject has one destination.
+        ConsistentHash = 4,
+    }
+    impl Type {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Topic => "TOPIC",
+                Self::Direct => "DIRECT",
+                Self::Fanout => "FANOUT",
+                Self::Headers => "HEADERS",
+                Self::ConsistentHash => "CONSISTENT_HASH",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "TOPIC" => Some(Self::Topic),
+                "DIRECT" => Some(Self::Direct),
+                "FANOUT" => Some(Self::Fanout),
+                "HEADERS" => Some(Self::Headers),
+                "CONSISTENT_HASH" => Some(Self::ConsistentHash),
+                _ => None,
+            }
+        }
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1741,12 +1888,27 @@ pub struct BindRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QueueBinding {
-    /// Address of a queue.
+    /// Address of a queue. In a binding to an exchange, it can also be that of any topic.
     #[prost(string, tag = "1")]
     pub queue: ::prost::alloc::string::String,
-    /// Its topic is in the namespace of the queue. An empty pattern stands for `#`.
+    /// Its topic is in the namespace of the queue. For a stored topic, an empty pattern stands for `#`.
     #[prost(message, optional, tag = "2")]
     pub binding: ::core::option::Option<Binding>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RouteRequest {
+    /// Address of an exchange.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// Only its subject and headers count.
+    #[prost(message, optional, tag = "2")]
+    pub message: ::core::option::Option<Message>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RouteResponse {
+    /// In order of their addresses.
+    #[prost(string, repeated, tag = "1")]
+    pub targets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BindResponse {
@@ -1960,6 +2122,7 @@ pub struct RemovedMessages {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopicStats {
+    /// 0 for an exchange.
     #[prost(uint32, tag = "1")]
     pub partitions: u32,
     #[prost(uint64, tag = "2")]
@@ -1993,6 +2156,13 @@ pub struct DescribeResponse {
     pub declared_bindings: ::prost::alloc::vec::Vec<Binding>,
     #[prost(message, repeated, tag = "41")]
     pub warnings: ::prost::alloc::vec::Vec<Warning>,
+    /// Of an exchange, its bindings. Of a queue or stored topic, those to exchanges that clients have made
+    /// for it. At most 1000, and 1 MiB.
+    #[prost(message, repeated, tag = "110")]
+    pub exchange_bindings: ::prost::alloc::vec::Vec<QueueBinding>,
+    /// Their number, with those that are left out.
+    #[prost(uint64, tag = "111")]
+    pub exchange_binding_count: u64,
 }
 /// What a queue does at the moment, besides its figures.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2447,6 +2617,7 @@ pub mod admin_client {
             self.inner.unary(req, path, codec).await
         }
         /// Makes and removes bindings of queues to topics, also of queues that clients have not declared.
+        /// One call has only bindings to stored topics, or only bindings to exchanges.
         pub async fn bind(
             &mut self,
             request: impl tonic::IntoRequest<super::BindRequest>,
@@ -2463,6 +2634,26 @@ pub mod admin_client {
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Admin/Bind");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Admin", "Bind"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Says which queues and stored topics would get a message that is published to an exchange. Stores
+        /// nothing.
+        pub async fn route(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RouteRequest>,
+        ) -> std::result::Result<tonic::Response<super::RouteResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Admin/Route");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Admin", "Route"));
             self.inner.unary(req, path, codec).await
         }
         /// Shows the quotas of namespaces and what is used of them. Namespaces in which the caller may not
@@ -2568,10 +2759,17 @@ pub mod admin_server {
             request: tonic::Request<super::DeleteRequest>,
         ) -> std::result::Result<tonic::Response<super::DeleteResponse>, tonic::Status>;
         /// Makes and removes bindings of queues to topics, also of queues that clients have not declared.
+        /// One call has only bindings to stored topics, or only bindings to exchanges.
         async fn bind(
             &self,
             request: tonic::Request<super::BindRequest>,
         ) -> std::result::Result<tonic::Response<super::BindResponse>, tonic::Status>;
+        /// Says which queues and stored topics would get a message that is published to an exchange. Stores
+        /// nothing.
+        async fn route(
+            &self,
+            request: tonic::Request<super::RouteRequest>,
+        ) -> std::result::Result<tonic::Response<super::RouteResponse>, tonic::Status>;
         /// Shows the quotas of namespaces and what is used of them. Namespaces in which the caller may not
         /// browse are left out.
         async fn quotas(
@@ -2871,6 +3069,49 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = BindSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Admin/Route" => {
+                    #[allow(non_camel_case_types)]
+                    struct RouteSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::RouteRequest>
+                    for RouteSvc<T> {
+                        type Response = super::RouteResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RouteRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::route(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RouteSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -3867,6 +4108,10 @@ pub struct PublishRequest {
     /// version 0.1.0 ignore it.
     #[prost(bool, tag = "11")]
     pub ignore_keys: bool,
+    /// For exchanges: a message that nothing would get is refused with UNROUTABLE, and so is a batch
+    /// with such a message. Otherwise it is acknowledged and dropped.
+    #[prost(bool, tag = "12")]
+    pub require_route: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PublishResponse {
@@ -3908,6 +4153,10 @@ pub struct Acknowledgement {
     /// there are 3 replicas, and one disk if there is 1.
     #[prost(uint32, tag = "5")]
     pub replicas: u32,
+    /// Only for exchanges: the number of copies that queues and stored topics took. There are no
+    /// `offsets` then, and the other fields describe the least durable copy.
+    #[prost(uint32, optional, tag = "6")]
+    pub routed: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PublishFrame {
@@ -3929,6 +4178,9 @@ pub struct PublishFrame {
     /// As in `PublishRequest`.
     #[prost(bool, tag = "11")]
     pub ignore_keys: bool,
+    /// As in `PublishRequest`.
+    #[prost(bool, tag = "12")]
+    pub require_route: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PublishReply {

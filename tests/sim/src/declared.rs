@@ -141,6 +141,7 @@ fn queue(shape: &QueueShape, all: &[Shape]) -> DeclaredQueue {
         limits: limits(shape.messages_max),
         dedup_ms: 120_000,
         dead_letter: DeclaredDeadLetter {
+            route: None,
             queue: shape.dead_letter.map(|place| address(place, &all[place])),
             limits: limits(None),
         },

@@ -531,6 +531,7 @@ fn acknowledged(batch: &Batch, ack: &Acknowledgement) -> Verdict {
     match (ack.offsets, durability) {
         (Some(offsets), _) if length(offsets) == count => {}
         (None, Durability::Replicated | Durability::Received) => {}
+        (None, _) if ack.routed.is_some() => {}
         _ => {
             let text = "an acknowledgement does not cover its batch";
             return Verdict::Refused(Error::protocol(text));

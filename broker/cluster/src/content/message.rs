@@ -4,9 +4,11 @@ use std::fmt::Display;
 
 use millrace_proto::v1;
 use millrace_types::{
-    HEADERS_MAX, KEY_BYTES_MAX, MESSAGE_PRIORITY_MAX, PROPERTY_BYTES_MAX, Refusal,
-    SUBJECT_BYTES_MAX, TEXT_BYTES_MAX,
+    HEADERS_MAX, KEY_BYTES_MAX, MESSAGE_PRIORITY_MAX, NAME_BYTES_MAX, NAMESPACE_BYTES_MAX,
+    PROPERTY_BYTES_MAX, Refusal, SUBJECT_BYTES_MAX, TEXT_BYTES_MAX,
 };
+
+use prost::Message as _;
 
 use super::headers;
 use crate::argument::{invalid, length, over};
@@ -15,6 +17,8 @@ use crate::argument::{invalid, length, over};
 const SECONDS: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
 /// The longest duration that protobuf defines, about 10000 years, in seconds.
 const DURATION_SECONDS_MAX: i64 = 315_576_000_000;
+/// Longest address of an exchange: each byte of its name may be percent-encoded.
+const ADDRESS_BYTES_MAX: usize = "topic//".len() + NAMESPACE_BYTES_MAX + 3 * NAME_BYTES_MAX;
 const NANOS: std::ops::Range<i32> = 0..1_000_000_000;
 
 const _: () = assert!(KEY_BYTES_MAX == v1::Message::TEXT_KEY_BYTES_MAX);
@@ -42,6 +46,11 @@ pub(super) fn counted_bytes(message: &v1::Message) -> usize {
         + origin.map_or(0, |origin| origin.protocol.len() + origin.header.len())
         + texts.map(String::len).iter().sum::<usize>()
         + headers::counted_bytes(&message.headers)
+        + message
+            .death_counts
+            .iter()
+            .map(|it| it.encoded_len())
+            .sum::<usize>()
 }
 
 /// Checks everything but the size of a message. `field` is the name of the message.
@@ -96,6 +105,12 @@ fn newer_fields(field: &dyn Display, message: &v1::Message) -> Result<(), Refusa
         let name = format_args!("{field}.earlier_deaths");
         return Err(invalid(name, "are set by the broker alone"));
     }
+    let name = format_args!("{field}.published_to");
+    length(name, &message.published_to, ADDRESS_BYTES_MAX)?;
+    let (counts, max) = (message.death_counts.len(), v1::Message::DEATH_COUNTS_MAX);
+    if counts > max {
+        return Err(over(format_args!("{field}.death_counts"), max, counts));
+    }
     if message.binary_key.is_some() && !message.key.is_empty() {
         let name = format_args!("{field}.binary_key");
         return Err(invalid(name, "goes without `key`, not beside it"));
@@ -142,7 +157,6 @@ fn newer_fields(field: &dyn Display, message: &v1::Message) -> Result<(), Refusa
 #[cfg(test)]
 mod tests {
     use millrace_types::{ErrorCode, MESSAGE_FRAMING_BYTES_MAX};
-    use prost::Message as _;
 
     use super::super::tests::{field_of, header, rules};
     use super::super::{Rules, message};
@@ -235,7 +249,7 @@ mod tests {
             death: None,
             binary_key: None,
             no_payload: false,
-            earlier_deaths: Vec::new(),
+            ..v1::Message::default()
         }
     }
 

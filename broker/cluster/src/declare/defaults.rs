@@ -7,7 +7,7 @@ use millrace_proto::v1::{self, queue_spec};
 use millrace_types::{Address, DEDUP_MS_DEFAULT, ErrorCode, MESSAGE_BYTES_DEFAULT, Refusal};
 use prost::Message as _;
 
-use super::overlay::overlay;
+use super::overlay::{Difference, overlay};
 use crate::argument::invalid;
 
 /// The declaration with a default in each field that the client has not set.
@@ -25,6 +25,8 @@ pub(crate) fn complete(
     }
     let defaults = if address.is_queue() {
         Spec::Queue(queue())
+    } else if exchange_of(asked.spec.as_ref()).is_some() {
+        Spec::Topic(exchange())
     } else {
         Spec::Topic(topic())
     };
@@ -53,12 +55,20 @@ pub(crate) fn complete(
 /// `DECLARED_DIFFERENTLY` with the first field that differs, and both values.
 pub(crate) fn compare(asked: &v1::TopologyObject, existing: &Bytes) -> Result<(), Refusal> {
     let existing = v1::TopologyObject::decode(existing.clone()).map_err(unreadable)?;
+    let types = [&asked.spec, &existing.spec].map(|spec| exchange_of(spec.as_ref()));
     let (Some(asked_spec), Some(existing)) = (&asked.spec, &existing.spec) else {
         return Ok(());
     };
     let (kind, bytes) = encoded(asked_spec);
     let whole = overlay(kind, &encoded(existing).1, &bytes).map_err(unreadable)?;
-    let Some(difference) = whole.difference else {
+    // The default type is not encoded, so the overlay would miss it.
+    let [wants, has] = types.map(|it| it.map_or("unset", |it| it.r#type().as_str_name()));
+    let other_type = (types[0].is_some() && wants != has).then(|| Difference {
+        field: "exchange.type".to_owned(),
+        before: has.to_owned(),
+        after: wants.to_owned(),
+    });
+    let Some(difference) = other_type.or(whole.difference) else {
         return Ok(());
     };
     let address = &asked.address;
@@ -127,6 +137,22 @@ fn topic() -> v1::TopicSpec {
         deletion_policy: v1::DeletionPolicy::Orphan.into(),
         dedup_window: dedup_window(),
         ..v1::TopicSpec::default()
+    }
+}
+
+/// The declaration of a Topic resource with `storage: None`, without its `exchange`.
+fn exchange() -> v1::TopicSpec {
+    v1::TopicSpec {
+        max_message_bytes: MESSAGE_BYTES_DEFAULT.into(),
+        deletion_policy: v1::DeletionPolicy::Orphan.into(),
+        ..v1::TopicSpec::default()
+    }
+}
+
+const fn exchange_of(spec: Option<&Spec>) -> Option<&v1::Exchange> {
+    match spec {
+        Some(Spec::Topic(topic)) => topic.exchange.as_ref(),
+        Some(Spec::Queue(_)) | None => None,
     }
 }
 

@@ -80,7 +80,7 @@ impl Cluster {
     }
 
     /// Checks that a caller which binds a queue of a resource or topology file may add messages.
-    pub(super) async fn admit_filling(
+    pub(crate) async fn admit_filling(
         &self,
         caller: &Caller,
         queue: &Address,

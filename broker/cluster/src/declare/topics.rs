@@ -87,8 +87,12 @@ fn changed(
 ) -> Result<Declared, Refusal> {
     let mut object = v1::TopologyObject::decode(existing.clone()).map_err(unreadable)?;
     if let Some(Spec::Topic(spec)) = &mut object.spec {
-        let before = spec.partitions;
+        let (before, was_exchange) = (spec.partitions, spec.exchange.is_some());
         change(spec)?;
+        if was_exchange || spec.exchange.is_some() {
+            let text = "cannot be changed; delete the exchange and declare it again";
+            return Err(invalid("topic.exchange", text).with("address", object.address));
+        }
         if spec.partitions < before {
             let text = format!("cannot shrink from {before} to {}", spec.partitions);
             return Err(invalid("topic.partitions", text).with("address", object.address));

@@ -19,6 +19,7 @@ pub struct Entries {
     messages: Vec<v1::Message>,
     batches: Vec<v1::RecordBatch>,
     amount: Amount,
+    requires_route: bool,
 }
 
 impl Entries {
@@ -50,7 +51,17 @@ impl Entries {
             messages,
             batches,
             amount,
+            requires_route: false,
         })
+    }
+
+    /// Makes an exchange refuse entries with a message that no binding takes.
+    pub const fn require_route(&mut self) {
+        self.requires_route = true;
+    }
+
+    pub(super) const fn requires_route(&self) -> bool {
+        self.requires_route
     }
 
     /// The single messages; empty if the entries are batches.

@@ -7,6 +7,7 @@
 
 use std::ops::Range;
 
+use millrace_engine::catalogue::not_stored;
 use millrace_engine::command::{Dedup, DedupId, OrderedBatch, ProducedTimes};
 use millrace_engine::spec::Ordering;
 use millrace_engine::{Needs, Partitioner, priority_in_order};
@@ -147,6 +148,9 @@ fn target(
         return Err(Refusal::new(ErrorCode::WrongKind, text).with("address", address.to_string()));
     }
     let object = view.require(address)?;
+    if object.is_exchange() {
+        return Err(not_stored(address));
+    }
     let feature_level = view.roster().feature_level();
     if let Partitioning::All(_) = partitioning {
         let (level, field) = (MESSAGE_LEVEL, "ignore_keys");
@@ -338,6 +342,7 @@ fn of_message(batch: &Acknowledged, place: u32) -> Acknowledged {
         Taken::Repeated(all) => Taken::Repeated(one(all)),
         Taken::Replicated => Taken::Replicated,
         Taken::Received => Taken::Received,
+        Taken::Routed(routed) => Taken::Routed(*routed),
     };
     Acknowledged {
         taken,

@@ -98,6 +98,7 @@ pub fn encoded_binding(binding: &DeclaredBinding) -> v1::Binding {
     let headers = filter.headers.iter().map(|condition| v1::HeaderMatch {
         name: condition.name.clone(),
         value: condition.value.clone(),
+        typed: None,
     });
     let joint = match filter.any {
         true => v1::binding::Match::Any,
@@ -125,6 +126,10 @@ fn header(field: &str, condition: &v1::HeaderMatch) -> Result<HeaderCondition, R
     let name = format!("{field}.name");
     if condition.name.is_empty() {
         return Err(invalid(&name, "is missing"));
+    }
+    if condition.typed.is_some() {
+        let text = "is only for the bindings that clients make to exchanges";
+        return Err(invalid(format!("{field}.typed"), text));
     }
     length(name, &condition.name, HEADER_NAME_BYTES_MAX)?;
     if let Some(value) = &condition.value {

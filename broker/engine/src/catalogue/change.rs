@@ -33,6 +33,8 @@ pub(super) struct Transaction<'a> {
     /// The objects that the delta has changed, as they were before it, by address.
     before: Before,
     changed: bool,
+    /// Exchanges that have lost a binding.
+    unbound: Vec<Address>,
     /// Time of the entry.
     now: Wall,
 }
@@ -52,6 +54,7 @@ impl<'a> Transaction<'a> {
             catalogue,
             before: Before::new(),
             changed: false,
+            unbound: Vec::new(),
         }
     }
 
@@ -144,7 +147,15 @@ impl<'a> Transaction<'a> {
         if let Some(placed) = &placed {
             index.add(placed);
         }
+        let mut unbound = self.catalogue.rebind(address, old.as_deref());
+        self.unbound.append(&mut unbound);
         self.before.entry(address.clone()).or_insert(old);
+    }
+
+    /// Records that bindings of exchanges have changed, and which exchanges have lost one.
+    pub(super) fn rebound(&mut self, unbound: impl Iterator<Item = Address>) {
+        self.changed = true;
+        self.unbound.extend(unbound);
     }
 
     fn place(&mut self, spec: &DeclaredSpec, class: ShardClass, old: Option<&Placed>) -> Placement {
@@ -166,6 +177,7 @@ impl<'a> Transaction<'a> {
             (DeclaredSpec::Topic(topic), _) => {
                 self.spread(class, (Vec::new(), 0), topic.partitions)
             }
+            (DeclaredSpec::Exchange(_), _) => self.spread(class, (Vec::new(), 0), 0),
         }
     }
 
@@ -231,12 +243,17 @@ impl<'a> Transaction<'a> {
 
     /// Ends the delta. If it changed anything, the topology gets the next revision, and every log
     /// whose configuration changed is marked with that revision, so that its shard gets the change.
-    pub(super) fn finish(self) -> Changed {
+    pub(super) fn finish(mut self) -> Changed {
+        while let Some(exchange) = self.unbound.pop() {
+            if self.catalogue.topology.is_left_unused(&exchange) {
+                self.put(&exchange, None);
+            }
+        }
         let Self {
             catalogue,
             before,
             changed,
-            now: _,
+            ..
         } = self;
         let revision = catalogue.topology.revision.saturating_add(1);
         if changed {
@@ -358,7 +375,7 @@ fn outward(placed: Option<&Placed>) -> (Vec<LogId>, Option<Address>) {
     };
     let next = match &*placed.spec {
         DeclaredSpec::Queue(queue) => problem::dead_letter_target(&placed.address, queue),
-        DeclaredSpec::Topic(_) => None,
+        DeclaredSpec::Topic(_) | DeclaredSpec::Exchange(_) => None,
     };
     (placed.lanes().map(|lane| lane.log).collect(), next)
 }

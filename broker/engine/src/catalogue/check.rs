@@ -11,11 +11,11 @@ use millrace_types::{
 };
 
 use super::clients::Origin;
-use super::room;
 use super::{
     Catalogue, DELTA_BYTES_MAX, DELTA_OBJECTS_MAX, Declared, DeclaredLimits, DeclaredQueue,
     DeclaredSpec, DeletionPolicy, REPLICATION_MAX, Removed, ShardClass,
 };
+use super::{exchanges, room};
 use crate::refusal;
 use crate::routing::Matcher;
 
@@ -61,6 +61,8 @@ pub(super) fn objects(
             return Err(wrong(&one.address, "address", "is declared twice"));
         }
         declared(one)?;
+        exchanges::check_declared(one)?;
+        exchanges::check_kind(catalogue, one, gone)?;
         partitions_grow(catalogue, one, gone)?;
     }
     classes(catalogue, upserts)?;
@@ -163,6 +165,10 @@ fn declared(declared: &Declared) -> Result<(), Refusal> {
             within(address, "partitions", partitions, 1, PARTITIONS_MAX.into())?;
             message_bytes(address, spec.partition.message_bytes_max)
         }
+        (DeclaredSpec::Exchange(spec), Address::Topic { .. }) => {
+            message_bytes(address, spec.message_bytes_max)
+        }
+        (DeclaredSpec::Exchange(_), _) => Err(wrong(address, "spec", "is that of an exchange")),
         (DeclaredSpec::Queue(_), _) => Err(wrong(address, "spec", "is that of a queue")),
         (DeclaredSpec::Topic(_), _) => Err(wrong(address, "spec", "is that of a topic")),
     }

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::change::Transaction;
 use super::check;
+use super::exchanges;
 use super::placed::{Placed, PlacedState};
 use super::room::within;
 use super::starts::times;
@@ -120,7 +121,10 @@ impl Catalogue {
         let mut new: BTreeMap<&str, usize> = BTreeMap::new();
         for one in objects {
             match self.topology.objects.get(&one.address) {
-                None => *new.entry(one.address.namespace()).or_default() += 1,
+                None => {
+                    exchanges::check_name(&one.address)?;
+                    *new.entry(one.address.namespace()).or_default() += 1;
+                }
                 // An earlier deletion froze the object and ended before it removed it.
                 Some(old) if is_frozen(old) => {}
                 Some(_) => return Err(changed_meanwhile(&one.address, "exists")),
@@ -293,6 +297,9 @@ impl Catalogue {
             let message = format!("{address} is not declared");
             Refusal::new(code, message).with("address", address.to_string())
         };
+        if self.topology.exchange(topic).is_some() {
+            return Err(exchanges::not_stored(topic));
+        }
         if active(topic).is_none() {
             return Err(missing(ErrorCode::NoSuchTopic, topic));
         }
@@ -323,7 +330,11 @@ impl Catalogue {
 
     /// Applies changes by a client; the revision of the resources stays as it is. Returns whether
     /// anything has changed.
-    fn change_for_client(&mut self, now: Wall, apply: impl FnOnce(&mut Transaction<'_>)) -> bool {
+    pub(super) fn change_for_client(
+        &mut self,
+        now: Wall,
+        apply: impl FnOnce(&mut Transaction<'_>),
+    ) -> bool {
         let resources = self.topology.resources_revision();
         let mut change = Transaction::new(self, now);
         apply(&mut change);
@@ -355,7 +366,7 @@ pub fn of_resource(address: &Address) -> Refusal {
     Refusal::new(ErrorCode::NotAllowed, message).with("address", address.to_string())
 }
 
-fn within_call(what: &str, actual: usize, limit: usize) -> Result<(), Refusal> {
+pub(super) fn within_call(what: &str, actual: usize, limit: usize) -> Result<(), Refusal> {
     if actual <= limit {
         return Ok(());
     }

@@ -48,7 +48,7 @@ pub(super) fn spec(scene: &Scene<'_>, placed: &Placed, part: Part) -> Option<Log
             spec: topic.partition.clone(),
         }),
         // The catalogue never gives a topic the logs of a queue.
-        (DeclaredSpec::Topic(_), Part::Queue | Part::Dead) => None,
+        (DeclaredSpec::Topic(_), Part::Queue | Part::Dead) | (DeclaredSpec::Exchange(_), _) => None,
     }
 }
 
@@ -91,6 +91,9 @@ fn queue_spec(scene: &Scene<'_>, placed: &Placed, queue: &DeclaredQueue) -> Queu
 }
 
 fn dead_letters(scene: &Scene<'_>, address: &Address, queue: &DeclaredQueue) -> DeadLetters {
+    if queue.dead_letter.route.is_some() {
+        return DeadLetters::Routed;
+    }
     let target = problem::dead_letter_target(address, queue);
     let log = target.and_then(|target| problem::dead_letter_log(scene, address, &target));
     log.map_or(DeadLetters::Waiting, DeadLetters::To)
@@ -128,7 +131,7 @@ fn bindings(scene: &Scene<'_>, placed: &Placed) -> Vec<BoundTopic> {
         filters.push(binding.filter.clone());
     }
     let bound = topics.into_iter().filter_map(|(topic, filters)| {
-        let partitions = scene.declared(topic)?.partitions().iter();
+        let partitions = stored(scene, topic)?.partitions().iter();
         Some(BoundTopic {
             topic: topic.clone(),
             partitions: partitions.map(|(_, log)| *log).collect(),
@@ -149,7 +152,7 @@ fn periods(scene: &Scene<'_>, placed: &Placed) -> Vec<BoundTopic> {
         periods.entry(period).or_default().push(dated);
     }
     let bound = periods.into_iter().filter_map(|((topic, period), all)| {
-        let partitions = scene.declared(topic)?.partitions().iter();
+        let partitions = stored(scene, topic)?.partitions().iter();
         let mut times: Vec<FilterTimes> = all.iter().map(|dated| dated.times()).collect();
         let start = times.iter().map(|times| times.since).min().flatten();
         if times.iter().all(|times| *times == FilterTimes::default()) {
@@ -165,4 +168,10 @@ fn periods(scene: &Scene<'_>, placed: &Placed) -> Vec<BoundTopic> {
         })
     });
     bound.collect()
+}
+
+/// The stored topic with an address. Bindings to an exchange concern no shard.
+fn stored<'a>(scene: &Scene<'a>, topic: &Address) -> Option<&'a Placed> {
+    let placed = scene.declared(topic)?;
+    matches!(*placed.spec, DeclaredSpec::Topic(_)).then_some(placed)
 }

@@ -7,7 +7,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use millrace_types::{
-    Address, EXPIRY_LEVEL, NAMES_LEVEL, PARTITIONS_LEGACY_MAX, PATTERNS_LEVEL, STREAMS_LEVEL, Wall,
+    Address, EXCHANGES_LEVEL, EXPIRY_LEVEL, NAMES_LEVEL, PARTITIONS_LEGACY_MAX, PATTERNS_LEVEL,
+    STREAMS_LEVEL, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +17,7 @@ use super::placed::Capacity;
 use super::references::Reference;
 use crate::codec::DecodeError;
 use crate::codec::fields::{Needs, Numbered, Parts, numbered};
+use crate::exchange::DeclaredExchange;
 use crate::partitioner::Partitioner;
 use crate::spec::{Filter, PartitionSpec, QueueRules};
 
@@ -45,6 +47,11 @@ impl Declared {
             level: EXPIRY_LEVEL,
             field: "orphan_ttl",
         });
+        let is_exchange = matches!(self.spec, DeclaredSpec::Exchange(_));
+        let expiry = expiry.max(is_exchange.then_some(Needs {
+            level: EXCHANGES_LEVEL,
+            field: "exchange",
+        }));
         let references = self.spec.references(&[]).into_iter();
         let mut names = references.map(Reference::address).chain([&self.address]);
         let name = names.any(|address| !address.has_plain_name());
@@ -80,6 +87,8 @@ pub enum DeclaredSpec {
     Queue(DeclaredQueue),
     /// Settings of a topic.
     Topic(DeclaredTopic),
+    /// Settings of an exchange, which has the address of a topic.
+    Exchange(DeclaredExchange),
 }
 
 impl Numbered for DeclaredSpec {
@@ -87,6 +96,7 @@ impl Numbered for DeclaredSpec {
         match self {
             Self::Queue(queue) => queue.write(to),
             Self::Topic(topic) => topic.write(to),
+            Self::Exchange(exchange) => exchange.write(to),
         }
     }
 
@@ -94,6 +104,7 @@ impl Numbered for DeclaredSpec {
         match self {
             Self::Queue(queue) => queue.read(bytes),
             Self::Topic(topic) => topic.read(bytes),
+            Self::Exchange(exchange) => exchange.read(bytes),
         }
     }
 }
@@ -133,7 +144,7 @@ pub struct DeclaredQueue {
     pub rules: QueueRules,
 }
 
-numbered! { struct DeclaredQueue { 1: rules, 2: bindings } }
+numbered! { struct DeclaredQueue { 1: rules, 2: bindings, 110: dead_letter } }
 
 /// Copies messages of a topic to a queue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -186,6 +197,22 @@ pub struct DeclaredDeadLetter {
     pub queue: Option<Address>,
     /// Limits of the implicit dead-letter queue.
     pub limits: DeclaredLimits,
+    /// Set if each dead letter is routed, in place of going to a dead-letter queue.
+    #[serde(skip)]
+    pub route: Option<DeadRoute>,
+}
+
+numbered! { struct DeclaredDeadLetter { 110: route since EXCHANGES_LEVEL } }
+
+/// How the dead letters of a queue are routed.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DeadRoute {
+    /// An exchange or stored topic. With the address of a queue, each letter goes to the queue of
+    /// that namespace whose name is its subject. The name in the address then serves only to check
+    /// rights: it is the new subject, or `*` for any.
+    pub to: Address,
+    /// The new subject of the letters; `None`: each keeps its own.
+    pub subject: Option<String>,
 }
 
 /// Declared settings of a topic.
@@ -237,6 +264,7 @@ impl DeclaredSpec {
         match self {
             Self::Queue(queue) => queue.deletion,
             Self::Topic(topic) => topic.deletion,
+            Self::Exchange(exchange) => exchange.deletion,
         }
     }
 
@@ -246,6 +274,7 @@ impl DeclaredSpec {
         match self {
             Self::Queue(queue) => queue.limits.message_bytes_max,
             Self::Topic(topic) => topic.partition.message_bytes_max,
+            Self::Exchange(exchange) => exchange.message_bytes_max,
         }
     }
 
@@ -255,6 +284,7 @@ impl DeclaredSpec {
         match self {
             Self::Queue(queue) => queue.class,
             Self::Topic(topic) => topic.class,
+            Self::Exchange(_) => ShardClass { replication: None },
         }
     }
 
@@ -262,7 +292,7 @@ impl DeclaredSpec {
     pub(super) fn bindings(&self) -> &[DeclaredBinding] {
         match self {
             Self::Queue(queue) => &queue.bindings,
-            Self::Topic(_) => &[],
+            Self::Topic(_) | Self::Exchange(_) => &[],
         }
     }
 
@@ -270,7 +300,7 @@ impl DeclaredSpec {
     pub(super) const fn capacity(&self) -> Capacity {
         match self {
             Self::Queue(queue) => queue.limits.capacity(),
-            Self::Topic(_) => Capacity {
+            Self::Topic(_) | Self::Exchange(_) => Capacity {
                 messages: None,
                 bytes: None,
             },
@@ -281,7 +311,7 @@ impl DeclaredSpec {
     pub(super) const fn in_flight_max(&self) -> u32 {
         match self {
             Self::Queue(queue) => queue.in_flight_max,
-            Self::Topic(_) => 0,
+            Self::Topic(_) | Self::Exchange(_) => 0,
         }
     }
 }
@@ -309,6 +339,7 @@ pub(super) mod testing {
             limits: limits.clone(),
             dedup_ms: 120_000,
             dead_letter: DeclaredDeadLetter {
+                route: None,
                 queue: None,
                 limits,
             },

@@ -59,7 +59,11 @@ impl TopologyIndex {
             let namespace = placed.address.namespace().to_string();
             *self.by_clients.entry(namespace).or_default() += 1;
         }
-        for to in placed.references() {
+        for to in placed
+            .references()
+            .into_iter()
+            .filter(|it| it.is_compiled())
+        {
             let from = self.referrers.entry(to.address().clone()).or_default();
             from.insert(Address::clone(&placed.address));
         }

@@ -19,6 +19,7 @@ use super::history::History;
 use super::references::Reference;
 use super::starts::Starts;
 use crate::codec::fields::numbered;
+use crate::exchange::DeclaredExchange;
 use crate::partitioner::Partitioner;
 use crate::rules::Ordering;
 
@@ -239,7 +240,7 @@ impl Placed {
                 capacity: spec.capacity(),
                 ordering: match spec {
                     DeclaredSpec::Queue(queue) => queue.rules.ordering,
-                    DeclaredSpec::Topic(_) => Ordering::None,
+                    DeclaredSpec::Topic(_) | DeclaredSpec::Exchange(_) => Ordering::None,
                 },
             },
             (Placement::Topic { partitions, .. }, _) => ObjectKind::Topic { partitions },
@@ -253,7 +254,7 @@ impl Placed {
             message_bytes_max: self.spec.message_bytes_max(),
             partitioner: match &*self.spec {
                 DeclaredSpec::Topic(topic) => topic.partitioner,
-                DeclaredSpec::Queue(_) => Partitioner::default(),
+                DeclaredSpec::Queue(_) | DeclaredSpec::Exchange(_) => Partitioner::default(),
             },
             kind,
             origin: &self.origin,
@@ -335,7 +336,7 @@ pub enum ObjectKind<'a> {
         /// Which messages have to wait for each other.
         ordering: Ordering,
     },
-    /// A topic: its messages are in its partitions.
+    /// A topic: its messages are in its partitions. An exchange has none.
     Topic {
         /// Shard and log of each partition, by partition number.
         partitions: &'a [(ShardId, LogId)],
@@ -343,6 +344,31 @@ pub enum ObjectKind<'a> {
 }
 
 impl<'a> Object<'a> {
+    /// The built-in exchange with an address, which has no declaration.
+    #[must_use]
+    pub fn builtin(address: &Address) -> Option<Self> {
+        static NOT_DECLARED: Bytes = Bytes::new();
+        static ORIGIN: Origin = Origin::Resource;
+        Some(Self {
+            message_bytes_max: DeclaredExchange::builtin(address)?.message_bytes_max,
+            partitioner: Partitioner::default(),
+            uid: "",
+            generation: 0,
+            orphaned: false,
+            expires_at: None,
+            wire: &NOT_DECLARED,
+            kind: ObjectKind::Topic { partitions: &[] },
+            origin: &ORIGIN,
+            bindings: &[],
+        })
+    }
+
+    /// Whether this is an exchange: a topic without partitions.
+    #[must_use]
+    pub const fn is_exchange(&self) -> bool {
+        matches!(self.kind, ObjectKind::Topic { partitions: [] })
+    }
+
     /// Whether a log belongs to this object.
     #[must_use]
     pub fn has(&self, log: LogId) -> bool {

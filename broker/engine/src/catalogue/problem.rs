@@ -9,7 +9,8 @@ use alloc::vec::Vec;
 use millrace_types::{Address, LogId, never_matches};
 
 use super::declared::{BindingStart, DeclaredQueue, DeclaredSpec};
-use super::placed::{Placed, PlacedState};
+use super::exchanges;
+use super::placed::{Object, Placed, PlacedState};
 use super::references::Reference;
 use super::topology::Scene;
 
@@ -41,6 +42,8 @@ pub enum ProblemKind {
     ReplicationUnchanged,
     /// A binding with a start time was added to others. Only a warning: the queue works.
     StartIgnored,
+    /// The exchange of a binding does not compare subjects. Only a warning.
+    SubjectIgnored,
 }
 
 impl ProblemKind {
@@ -54,6 +57,7 @@ impl ProblemKind {
             Self::SubjectNeverMatches => "SubjectNeverMatches",
             Self::ReplicationUnchanged => "ReplicationUnchanged",
             Self::StartIgnored => "StartIgnored",
+            Self::SubjectIgnored => "SubjectIgnored",
         }
     }
 }
@@ -68,6 +72,7 @@ pub(super) fn problems(scene: &Scene<'_>, address: &Address) -> Vec<Problem> {
     let references = placed.references().into_iter();
     let dangling = references.filter_map(|reference| dangling(scene, address, reference));
     let found = dangling.chain(unmatchable(placed));
+    let found = found.chain(exchanges::unmatchable(scene, placed));
     found.chain(misplaced(placed)).collect()
 }
 
@@ -75,6 +80,7 @@ pub(super) fn warnings(scene: &Scene<'_>, address: &Address) -> Vec<Problem> {
     let mut found = problems(scene, address);
     let placed = scene.declared(address);
     if let Some(placed) = placed.filter(|placed| placed.state == PlacedState::Active) {
+        found.extend(exchanges::unused_settings(scene, placed));
         // The start of a client's binding is only known from the history.
         let declared = placed.spec.bindings().iter();
         let timed = declared.filter(|binding| matches!(binding.start, BindingStart::At(_)));
@@ -126,9 +132,20 @@ fn unmatchable(placed: &Placed) -> impl Iterator<Item = Problem> {
 /// What is wrong with a reference of the object at `address`.
 fn dangling(scene: &Scene<'_>, address: &Address, reference: Reference<'_>) -> Option<Problem> {
     let object = scene.object(reference.address());
+    let object = object.or_else(|| Object::builtin(reference.address()));
     let is_there = object.is_some_and(|object| !object.orphaned);
     let (kind, message) = match reference {
-        Reference::Source(_) if is_there => return None,
+        Reference::Source(_) | Reference::Alternate(_) if is_there => return None,
+        // The queue that a subject names need not exist.
+        Reference::DeadRoute(target) if is_there || target.is_queue() => return None,
+        Reference::DeadRoute(topic) => (
+            ProblemKind::TopicNotFound,
+            format!("{topic} is not declared; dead letters wait"),
+        ),
+        Reference::Alternate(topic) => (
+            ProblemKind::TopicNotFound,
+            format!("{topic} is not declared; messages that no binding matches are dropped"),
+        ),
         Reference::Source(topic) => (
             ProblemKind::TopicNotFound,
             format!("{topic} is not declared; nothing is copied from it"),
@@ -189,7 +206,7 @@ fn chain(scene: &Scene<'_>, address: &Address, target: &Address) -> Chain {
         // No declaration exists for an implicit dead-letter queue, so a chain ends there.
         let next = match scene.declared(&at).map(|placed| &*placed.spec) {
             Some(DeclaredSpec::Queue(queue)) => dead_letter_target(&at, queue),
-            Some(DeclaredSpec::Topic(_)) | None => None,
+            Some(DeclaredSpec::Topic(_) | DeclaredSpec::Exchange(_)) | None => None,
         };
         match next {
             Some(next) => at = next,

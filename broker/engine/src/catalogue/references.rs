@@ -14,6 +14,10 @@ pub enum Reference<'a> {
     Source(&'a Address),
     /// The queue sends its dead letters to this queue, and not to its implicit one.
     DeadLetters(&'a Address),
+    /// The queue routes its dead letters; the address is that of `DeadRoute::to`.
+    DeadRoute(&'a Address),
+    /// The exchange sends the messages that no binding matches to this topic.
+    Alternate(&'a Address),
 }
 
 impl<'a> Reference<'a> {
@@ -21,8 +25,16 @@ impl<'a> Reference<'a> {
     #[must_use]
     pub const fn address(self) -> &'a Address {
         match self {
-            Self::Source(address) | Self::DeadLetters(address) => address,
+            Self::Source(address)
+            | Self::DeadLetters(address)
+            | Self::DeadRoute(address)
+            | Self::Alternate(address) => address,
         }
+    }
+
+    /// Whether the configuration of a data shard can depend on the object that is referred to.
+    pub(super) const fn is_compiled(self) -> bool {
+        matches!(self, Self::Source(_) | Self::DeadLetters(_))
     }
 }
 
@@ -39,13 +51,17 @@ impl DeclaredSpec {
     /// has the bindings that clients have added to it.
     #[must_use]
     pub fn references<'a>(&'a self, by_clients: &'a [DeclaredBinding]) -> Vec<Reference<'a>> {
-        let Self::Queue(queue) = self else {
-            return Vec::new();
+        let queue = match self {
+            Self::Queue(queue) => queue,
+            Self::Topic(_) => return Vec::new(),
+            Self::Exchange(it) => return it.alternate.iter().map(Reference::Alternate).collect(),
         };
         let bindings = queue.bindings.iter().chain(by_clients);
         let dead_letters = queue.dead_letter.queue.iter().map(Reference::DeadLetters);
         let named = bindings.map(DeclaredBinding::reference).chain(dead_letters);
         let mut named: Vec<_> = named.collect();
+        let route = queue.dead_letter.route.iter();
+        named.extend(route.map(|route| Reference::DeadRoute(&route.to)));
         named.sort_unstable();
         named.dedup();
         named

@@ -58,6 +58,7 @@ pub(super) fn check(
             .spec
             .references(&[])
             .into_iter()
+            .filter(|reference| reference.is_compiled())
             .map(Reference::address);
         for topic in topics.filter(|address| !address.is_queue()) {
             if !catalogue.index.refers(&declared.address, topic) {
@@ -89,6 +90,7 @@ const fn logs(spec: &DeclaredSpec) -> usize {
     match spec {
         DeclaredSpec::Queue(_) => QUEUE_LOGS,
         DeclaredSpec::Topic(topic) => topic.partitions as usize,
+        DeclaredSpec::Exchange(_) => 0,
     }
 }
 

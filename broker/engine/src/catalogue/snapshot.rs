@@ -91,6 +91,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Catalogue, DecodeError> {
         return Err(DecodeError::Inconsistent("a log id was never assigned"));
     }
     roster.check().map_err(DecodeError::Inconsistent)?;
+    topology.index_exchanges();
     let index = TopologyIndex::of(&topology);
     Ok(Catalogue {
         applied,
@@ -112,7 +113,7 @@ fn check(placed: &Placed) -> Result<(), DecodeError> {
             Placement::Queue { .. }
         ) | (
             Address::Topic { .. },
-            DeclaredSpec::Topic(_),
+            DeclaredSpec::Topic(_) | DeclaredSpec::Exchange(_),
             Placement::Topic { .. }
         )
     );

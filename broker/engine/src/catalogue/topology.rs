@@ -7,7 +7,7 @@ use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::{Address, CLIENT_OBJECTS_LEVEL, LogId, RULES_LEVEL, ShardId};
+use millrace_types::{Address, CLIENT_OBJECTS_LEVEL, EXCHANGES_LEVEL, LogId, RULES_LEVEL, ShardId};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -18,6 +18,7 @@ use super::placed::{Object, Part, Placed, PlacedState};
 use super::problem::{self, Problem};
 use super::references::Reference;
 use crate::codec::fields::numbered;
+use crate::exchange::{BindingIndex, ExchangeBinding, SharedSet};
 
 /// SHA-256 of the text of a topology file.
 pub type FileDigest = [u8; 32];
@@ -40,12 +41,19 @@ pub struct Topology {
     /// The topology files that were applied last; the present one is at the end.
     #[serde(skip)]
     pub(super) files: Vec<FileDigest>,
+    /// The bindings of exchanges that clients have made.
+    #[serde(skip)]
+    pub(super) client_routes: SharedSet<Arc<ExchangeBinding>>,
+    /// All bindings of exchanges. Computed, not stored.
+    #[serde(skip)]
+    pub(super) routes: BindingIndex,
 }
 
 numbered! { struct Topology {
     1: objects,
     2: resources since CLIENT_OBJECTS_LEVEL,
     40: files since RULES_LEVEL,
+    110: client_routes since EXCHANGES_LEVEL,
 } }
 
 impl Topology {

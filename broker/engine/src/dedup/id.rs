@@ -33,6 +33,12 @@ impl DedupId {
     pub fn key_of_producer(producer: &[u8]) -> DedupKey {
         key(PRODUCER, producer)
     }
+
+    /// A producer id for the copies that an exchange makes, from everything that tells them apart.
+    #[must_use]
+    pub fn derived_producer(origin: &[u8]) -> [u8; 32] {
+        Sha256::digest(origin).into()
+    }
 }
 
 fn key(kind: &[u8], id: &[u8]) -> DedupKey {

@@ -370,12 +370,17 @@ impl Queue {
     }
 
     /// Removes dead letters below `number` from the outbox, because they have arrived.
-    pub(crate) fn confirm_dead(&mut self, number: u64) -> Outcome {
+    pub(crate) fn confirm_dead(&mut self, number: u64, dropped: &[u64]) -> Outcome {
         if let Err(refusal) = self.check_dead_letter(number) {
             return Outcome::Refused(refusal);
         }
-        for dead in self.outbox.confirm(number, self.dead_letters.target()) {
-            self.free(dead.offset, Exit::Dead);
+        let numbers = self.outbox.first()..number;
+        for (number, dead) in numbers.zip(self.outbox.confirm(number, self.dead_letters.target())) {
+            let exit = match dropped.binary_search(&number) {
+                Ok(_) => Exit::Dropped,
+                Err(_) => Exit::Dead,
+            };
+            self.free(dead.offset, exit);
         }
         Outcome::Numbered(self.outbox.first())
     }

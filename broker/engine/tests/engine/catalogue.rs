@@ -106,6 +106,7 @@ pub(crate) fn queue_with(name: &str, change: impl FnOnce(&mut DeclaredQueue)) ->
         limits: limits(),
         dedup_ms: 120_000,
         dead_letter: DeclaredDeadLetter {
+            route: None,
             queue: None,
             limits: limits(),
         },
@@ -154,11 +155,12 @@ pub(crate) fn topic(name: &str, partitions: u32) -> Declared {
     declared(name, DeclaredSpec::Topic(topic))
 }
 
-fn declared(name: &str, spec: DeclaredSpec) -> Declared {
+pub(crate) fn declared(name: &str, spec: DeclaredSpec) -> Declared {
     // The golden files have the text of specs without rules, and of bindings without a start.
     let rules = format!(", rules: {:?}", QueueRules::default());
     let wire = format!("{name} {spec:?}").replace(&rules, "");
     let wire = wire.replace(", partitioner: Fnv", "");
+    let wire = wire.replace(", route: None", "");
     Declared {
         address: address(name),
         uid: format!("uid of {name}"),
@@ -172,6 +174,7 @@ pub(crate) fn deleted(mut declared: Declared) -> Declared {
     match &mut declared.spec {
         DeclaredSpec::Queue(queue) => queue.deletion = DeletionPolicy::Delete,
         DeclaredSpec::Topic(topic) => topic.deletion = DeletionPolicy::Delete,
+        DeclaredSpec::Exchange(_) => {}
     }
     declared
 }

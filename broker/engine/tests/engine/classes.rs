@@ -18,6 +18,7 @@ fn with(replication: u32, mut declared: Declared) -> Declared {
     match &mut declared.spec {
         DeclaredSpec::Queue(queue) => queue.class = ShardClass { replication },
         DeclaredSpec::Topic(topic) => topic.class = ShardClass { replication },
+        DeclaredSpec::Exchange(_) => {}
     }
     declared.wire = format!("{} {replication:?}", declared.address).into();
     declared

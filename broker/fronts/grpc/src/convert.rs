@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use millrace_cluster::argument::{invalid, length, millis, wall};
 use millrace_cluster::{
     Acknowledged, Credit, Delivered, NodeAddress, Peeked, PeekedState, Position, Published, Record,
-    Settle, SettleTag, Taken,
+    Routed, Settle, SettleTag, Taken,
 };
 use millrace_proto::{encoded, v1};
 use millrace_types::{Applied, DELAY_MS_MAX, ErrorCode, NOTE_BYTES_MAX, NodeId, Offset, Refusal};
@@ -57,7 +57,18 @@ fn acknowledgement(acknowledged: &Acknowledged) -> v1::Acknowledgement {
         partition: acknowledged.partition,
         offsets: acknowledged.offsets().map(offsets),
         durability: durability::of_taken(&acknowledged.taken).into(),
-        duplicate: matches!(acknowledged.taken, Taken::Repeated(_)),
+        duplicate: matches!(
+            acknowledged.taken,
+            Taken::Repeated(_)
+                | Taken::Routed(Routed {
+                    is_repeated: true,
+                    ..
+                })
+        ),
+        routed: match acknowledged.taken {
+            Taken::Routed(routed) => Some(routed.copies),
+            _ => None,
+        },
         replicas: acknowledged.replicas,
     }
 }

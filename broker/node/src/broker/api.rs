@@ -78,6 +78,30 @@ pub enum Taken {
     Replicated,
     /// The leader has the batch in memory.
     Received,
+    /// An exchange has passed the batch on.
+    Routed(Routed),
+}
+
+/// The copies that queues and stored topics have taken from an exchange.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Routed {
+    /// Number of copies of all messages; 0 if none had a route.
+    pub copies: u32,
+    /// The guarantee of the least durable copy.
+    pub guarantee: Guarantee,
+    /// True if there are copies, and an earlier attempt had stored all of them.
+    pub is_repeated: bool,
+}
+
+/// How durable a copy is, as `Taken` describes it; the weakest comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Guarantee {
+    /// As `Taken::Received`.
+    Received,
+    /// As `Taken::Replicated`.
+    Replicated,
+    /// As `Taken::Stored`.
+    Synced,
 }
 
 impl Acknowledged {
@@ -86,7 +110,7 @@ impl Acknowledged {
     pub const fn offsets(&self) -> Option<&Range<Offset>> {
         match &self.taken {
             Taken::Stored(offsets) | Taken::Repeated(offsets) => Some(offsets),
-            Taken::Replicated | Taken::Received => None,
+            Taken::Replicated | Taken::Received | Taken::Routed(_) => None,
         }
     }
 }

@@ -2,6 +2,8 @@
 //! on while the catalogue gets a new leader. It returns when every node that serves clients knows
 //! the change, and the shards of the queues and topics have applied it.
 
+mod exchanges;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;

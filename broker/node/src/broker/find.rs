@@ -113,7 +113,7 @@ impl Node {
     ///
     /// # Errors
     /// `SHARD_UNAVAILABLE`, `OVERLOADED`: the current catalogue is not available now.
-    pub(super) async fn current_view(&self) -> Result<Arc<CatalogueView>, Refusal> {
+    pub(crate) async fn current_view(&self) -> Result<Arc<CatalogueView>, Refusal> {
         let Ok(_seat) = self.clients.seekers.try_acquire() else {
             let text = format!("{NAMES_SOUGHT_MAX} calls look for unknown names already");
             return Err(Refusal::new(ErrorCode::Overloaded, text)

@@ -539,6 +539,7 @@ fn summary(
                 dead_lettered: dead.map_or(0, unsettled),
             })
         }),
+        ObjectKind::Topic { partitions: [] } => Some(SummaryKind::Topic(TopicFacts::default())),
         ObjectKind::Topic { partitions } => topic_facts(partitions, facts).map(|known| {
             let partitions = u32::try_from(partitions.len()).unwrap_or(u32::MAX);
             SummaryKind::Topic(TopicFacts {

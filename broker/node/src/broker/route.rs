@@ -164,6 +164,12 @@ impl Broker {
         self.find(address).await?;
         let view = self.node.catalogue.view.borrow().clone();
         let object = view.require(address)?;
+        if object.is_exchange() {
+            // Any node routes. The name chooses a shard, which spreads publishers over the nodes.
+            let shard =
+                super::partition::partition_for(address.name().as_bytes(), view.data_shards());
+            return Ok(vec![ShardId::new(shard + 1)]);
+        }
         let queue = object.queue().map(|(shard, _)| shard);
         let partitions = object.partitions().iter().map(|(shard, _)| *shard);
         Ok(queue.into_iter().chain(partitions).collect())

@@ -3,8 +3,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use millrace_engine::catalogue::{Roster, Topology};
-use millrace_types::{Address, ErrorCode, LogId, Refusal, ShardId};
+use millrace_engine::catalogue::{Roster, Topology, not_stored};
+use millrace_types::{Address, EXCHANGES_LEVEL, ErrorCode, LogId, Refusal, ShardId};
 
 pub use millrace_engine::catalogue::{Capacity, Object, ObjectKind};
 
@@ -146,13 +146,23 @@ impl CatalogueView {
         self.topology.lookup(address)
     }
 
-    /// The queue or topic with an address, or a refusal if there is none.
+    /// The queue or topic with an address, also a built-in exchange, or a refusal if there is none.
     ///
     /// # Errors
     /// `NO_SUCH_QUEUE` or `NO_SUCH_TOPIC`; `SHARD_UNAVAILABLE` if the catalogue cannot be read,
     /// `NOT_LEADER` if this node has none yet.
     pub fn require(&self, address: &Address) -> Result<Object<'_>, Refusal> {
-        self.topology()?.lookup(address).ok_or_else(|| {
+        match self.topology()?.lookup(address) {
+            Some(object) => Ok(object),
+            None => self.undeclared(address),
+        }
+    }
+
+    #[cold]
+    fn undeclared(&self, address: &Address) -> Result<Object<'_>, Refusal> {
+        let builtin = Object::builtin(address);
+        let builtin = builtin.filter(|_| self.roster.feature_level() >= EXCHANGES_LEVEL);
+        builtin.ok_or_else(|| {
             let code = if address.is_queue() {
                 ErrorCode::NoSuchQueue
             } else {
@@ -178,12 +188,13 @@ impl CatalogueView {
     /// The shards and log ids of a topic's partitions, by partition number.
     ///
     /// # Errors
-    /// As `require`, and `WRONG_KIND` for a queue.
+    /// As `require`, and `WRONG_KIND` for a queue or an exchange.
     pub fn require_topic(&self, address: &Address) -> Result<&[(ShardId, LogId)], Refusal> {
         if address.is_queue() {
             return Err(wrong_kind(address, "a topic"));
         }
         match self.require(address)?.kind {
+            ObjectKind::Topic { partitions: [] } => Err(not_stored(address)),
             ObjectKind::Topic { partitions } => Ok(partitions),
             ObjectKind::Queue { .. } => Err(wrong_kind(address, "a topic")),
         }

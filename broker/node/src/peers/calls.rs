@@ -11,6 +11,7 @@ mod current;
 #[cfg(test)]
 mod golden;
 mod informing;
+mod leasing;
 pub(crate) mod steering;
 pub(crate) mod usage;
 
@@ -146,6 +147,11 @@ pub(crate) enum Question {
         shard: ShardId,
         queue: LogId,
     },
+    /// As `Revision`, and the asking node routes by that revision for a while. Nodes below the
+    /// feature level `EXCHANGES_LEVEL` know neither this question nor the next.
+    Lease,
+    /// How long nodes may still route by an older revision. Answer: `LeasesLeft`.
+    Leases,
 }
 
 impl Question {
@@ -167,6 +173,8 @@ impl Question {
             | Self::ReadIndex { .. }
             | Self::Roster { .. }
             | Self::Revision
+            | Self::Lease
+            | Self::Leases
             | Self::Figures { .. }
             | Self::ReadTimed { .. }
             | Self::Await { .. }

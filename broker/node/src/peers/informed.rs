@@ -32,6 +32,12 @@ impl Informed {
         known.revision < revision && known.left_out_until.is_none_or(|until| until <= now)
     }
 
+    /// Whether a node has confirmed that it knows a revision.
+    pub(crate) fn knows(&self, node: NodeId, revision: u64) -> bool {
+        let known = self.lock().get(&node).copied();
+        known.is_some_and(|known| known.revision >= revision)
+    }
+
     /// Notes a node's answer, or that it has not answered in time.
     pub(crate) fn note(&self, node: NodeId, answer: Option<u64>, now: Instant) {
         let mut nodes = self.lock();

@@ -10,12 +10,15 @@
 //! for each target. If the target is removed, the messages that have not arrived return to their
 //! queue.
 
+mod routed;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_engine::Way;
 use millrace_engine::command::{BatchHeader, Change, Command, returning_source};
 use millrace_engine::outcome::{DeadLetter, Outcome, Room};
+use millrace_engine::spec::DeadLetters;
 use millrace_storage::records::{framed_bytes, push_record};
 use millrace_storage::{ReadError, StoredRecord};
 use millrace_types::{Address, Count, ErrorCode, LogId, MESSAGE_LEVEL, Refusal, ShardId};
@@ -93,6 +96,8 @@ async fn empty(node: &Arc<Node>, shard: ShardId, queue: LogId, reason: Reason) -
         };
         let done = if outbox.recall {
             redirect(node, (shard, queue), &outbox).await
+        } else if outbox.target == DeadLetters::ROUTED {
+            routed::send(node, (shard, queue), &outbox).await
         } else {
             send(node, (shard, queue), &outbox).await
         };
@@ -161,6 +166,8 @@ async fn redirect(node: &Node, place: (ShardId, LogId), outbox: &Outbox) -> Resu
 async fn arrived(node: &Node, outbox: &Outbox) -> Result<u64, PumpEnd> {
     let arrived = match node.catalogue.logs.arrivals(outbox.target) {
         _ if millrace_types::mutant!(RecallSkipped) => Some(outbox.first),
+        // Nothing records which queues have routed letters, so those of one step may arrive twice.
+        _ if outbox.target == DeadLetters::ROUTED => Some(outbox.first),
         Some(home) => recall(node, home, outbox).await?,
         None => recall_anywhere(node, outbox).await?,
     };
@@ -254,7 +261,7 @@ async fn send(node: &Node, place: (ShardId, LogId), outbox: &Outbox) -> Result<(
     let (records, count) = encode(outbox, bodies, room, history)?;
     let number = outbox.letters.first().map_or(0, |letter| letter.number);
     Pumps::wait_for_room(node, home).await;
-    let next = accept(node, home, outbox, (number, count, records)).await?;
+    let next = accept(node, (home, target), outbox, (number, count, records)).await?;
     if let Reason::Sent(to) = outbox.reason {
         return manage(node, place, Change::Arrived { to, number: next }).await;
     }
@@ -276,7 +283,7 @@ async fn manage(node: &Node, place: (ShardId, LogId), change: Change) -> Result<
 /// has arrived.
 async fn accept(
     node: &Node,
-    home: ShardId,
+    (home, target): (ShardId, LogId),
     outbox: &Outbox,
     (number, count, records): (u64, Count, Vec<u8>),
 ) -> Result<u64, PumpEnd> {
@@ -287,7 +294,7 @@ async fn accept(
         ..BatchHeader::default()
     };
     let command = Command::AcceptDead {
-        queue: outbox.target,
+        queue: target,
         source: outbox.source,
         number,
         batch,

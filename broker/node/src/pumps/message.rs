@@ -2,6 +2,7 @@
 //! and those of a dead letter. The payload is skipped, never decoded.
 
 use bytes::Bytes;
+use millrace_engine::catalogue::DeadRoute;
 use millrace_engine::outcome::{DeadLetter, DeathCause};
 use millrace_engine::routing::Matcher;
 use millrace_proto::v1::{Death, Header, death, header};
@@ -9,8 +10,14 @@ use millrace_storage::StoredRecord;
 use millrace_storage::records::framed_bytes;
 use millrace_types::{Address, BATCH_BYTES_MAX, Wall};
 use prost::Message as _;
-use prost::encoding::{DecodeContext, WireType, decode_key, message, skip_field};
+use prost::encoding::{DecodeContext, WireType, decode_key, message, skip_field, string};
 
+use super::death_counts;
+
+/// Number of the field `millrace.v1.Message.subject`.
+const SUBJECT_FIELD: u32 = 3;
+/// Number of the field `millrace.v1.Message.published_to`.
+const PUBLISHED_TO_FIELD: u32 = 24;
 /// Number of the field `millrace.v1.Message.death`.
 const DEATH_FIELD: u32 = 20;
 /// Number of the field `millrace.v1.Message.earlier_deaths`.
@@ -102,7 +109,37 @@ pub(crate) fn bury(
     dead: &DeadLetter,
     history: History,
 ) -> Result<Vec<u8>, Unreadable> {
-    let (mut buried, died) = without_deaths(&record.message)?;
+    let kept = without_deaths(&record.message)?;
+    add_death(kept, record, queue, dead, history)
+}
+
+/// As `bury`, for a letter that is routed. It names its exchange, or none, and may get a new
+/// subject.
+pub(crate) fn bury_routed(
+    record: &StoredRecord,
+    queue: &Address,
+    dead: &DeadLetter,
+    route: &DeadRoute,
+) -> Result<Vec<u8>, Unreadable> {
+    let (kept, died) = without_deaths(&record.message)?;
+    let mut kept = without(&kept, &[PUBLISHED_TO_FIELD])?;
+    if let Some(subject) = &route.subject {
+        kept = without(&kept, &[SUBJECT_FIELD])?;
+        string::encode(SUBJECT_FIELD, subject, &mut kept);
+    }
+    if !route.to.is_queue() {
+        string::encode(PUBLISHED_TO_FIELD, &route.to.to_string(), &mut kept);
+    }
+    add_death((kept, died), record, queue, dead, History::Detailed)
+}
+
+fn add_death(
+    (mut buried, died): (Vec<u8>, Died),
+    record: &StoredRecord,
+    queue: &Address,
+    dead: &DeadLetter,
+    history: History,
+) -> Result<Vec<u8>, Unreadable> {
     let past = match history {
         History::Latest | History::All => Death::default(),
         History::Detailed => past(record.stored_at, dead, died.death.as_ref()),
@@ -126,6 +163,9 @@ pub(crate) fn bury(
         ..past
     };
     message::encode(DEATH_FIELD, &death, &mut buried);
+    if history == History::Detailed {
+        buried = death_counts::raise(&record.message, buried, &death)?;
+    }
     if history != History::Latest {
         add_earlier(&earlier, &mut buried);
     }
@@ -174,22 +214,31 @@ fn add_earlier(deaths: &[Death], message: &mut Vec<u8>) {
 
 /// The message without the records of its deaths, and these.
 fn without_deaths(message: &Bytes) -> Result<(Vec<u8>, Died), Unreadable> {
-    let unreadable = |error: prost::DecodeError| Unreadable(error.to_string());
     let died = Died::decode(message.as_ref()).map_err(unreadable)?;
     if died == Died::default() {
         return Ok((message.to_vec(), died));
     }
+    let kept = without(message, &[DEATH_FIELD, EARLIER_DEATHS_FIELD])?;
+    Ok((kept, died))
+}
+
+/// The message without some of its fields.
+pub(super) fn without(message: &[u8], fields: &[u32]) -> Result<Vec<u8>, Unreadable> {
     let mut kept = Vec::with_capacity(message.len());
-    let mut rest: &[u8] = message;
+    let mut rest = message;
     while !rest.is_empty() {
         let field = rest;
         let (number, wire): (u32, WireType) = decode_key(&mut rest).map_err(unreadable)?;
         skip_field(wire, number, &mut rest, DecodeContext::default()).map_err(unreadable)?;
-        if ![DEATH_FIELD, EARLIER_DEATHS_FIELD].contains(&number) {
+        if !fields.contains(&number) {
             kept.extend_from_slice(&field[..field.len() - rest.len()]);
         }
     }
-    Ok((kept, died))
+    Ok(kept)
+}
+
+pub(super) fn unreadable(error: prost::DecodeError) -> Unreadable {
+    Unreadable(error.to_string())
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ fn team() -> Caller {
 fn dead_letters_to(target: &str) -> v1::queue_spec::DeadLetter {
     v1::queue_spec::DeadLetter {
         queue: format!("queue/test/{target}"),
-        limits: None,
+        ..v1::queue_spec::DeadLetter::default()
     }
 }
 

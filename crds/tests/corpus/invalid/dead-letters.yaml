@@ -53,3 +53,27 @@ spec:
   deadLetter:
     queueRef:
       name: Orders
+---
+# error: spec.deadLetter.subject
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata:
+  name: a
+spec:
+  deadLetter: {subject: late}
+---
+# error: spec.deadLetter.topicRef
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata:
+  name: a
+spec:
+  deadLetter: {topicRef: {name: amq.topic}, limits: {maxMessages: 1}}
+---
+# error: spec.deadLetter.bySubject
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata:
+  name: a
+spec:
+  deadLetter: {bySubject: false}

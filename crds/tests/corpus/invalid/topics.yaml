@@ -147,3 +147,29 @@ metadata:
   name: a
 spec:
   name: üüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüü
+---
+# error: spec.storage
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata:
+  name: a
+spec:
+  type: Direct
+---
+# error: spec.storage
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata:
+  name: a
+spec:
+  storage: None
+  partitions: 2
+---
+# error: spec.storage
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata:
+  name: a
+spec:
+  storage: None
+  retention: {age: 1h}

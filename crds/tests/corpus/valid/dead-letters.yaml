@@ -34,3 +34,17 @@ spec:
   deadLetter:
     queueRef:
       name: a
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata:
+  name: routed
+spec:
+  deadLetter: {topicRef: {name: amq.topic}, subject: late}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata:
+  name: by-subject
+spec:
+  deadLetter: {bySubject: true}

@@ -73,3 +73,13 @@ metadata:
   name: longest-name
 spec:
   name: xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata:
+  name: exchange
+spec:
+  storage: None
+  type: Direct
+  alternateRef: {name: amq.fanout}
+  internal: true

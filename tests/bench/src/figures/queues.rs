@@ -142,8 +142,8 @@ fn queue(number: u64) -> TopologyObject {
         }),
         limits: Some(limits),
         dead_letter: Some(queue_spec::DeadLetter {
-            queue: String::new(),
             limits: Some(QueueLimits::default()),
+            ..queue_spec::DeadLetter::default()
         }),
         deletion_policy: DeletionPolicy::Orphan.into(),
         ..QueueSpec::default()

@@ -204,6 +204,7 @@ pub(crate) fn request_seeds() -> Vec<Vec<u8>> {
         acknowledge: v1::Acknowledge::OnReceipt.into(),
         partition: Some(1),
         ignore_keys: true,
+        require_route: true,
     };
     let settle = v1::SettleRequest {
         settlements: vec![v1::Settlement {

@@ -80,7 +80,7 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenCatalogue, &[u8])>
             objects: old.topology.objects,
             configured: old.topology.configured,
             resources: None,
-            files: Vec::new(),
+            ..Topology::default()
         },
         removed: old.removed,
         roster: Arc::new(Roster::default()),

@@ -2,7 +2,7 @@
 //! reports.
 
 use millrace_cluster::argument::invalid;
-use millrace_cluster::{Acknowledge, Taken};
+use millrace_cluster::{Acknowledge, Guarantee, Taken};
 use millrace_proto::v1;
 use millrace_types::Refusal;
 
@@ -26,6 +26,11 @@ pub(crate) const fn of_taken(taken: &Taken) -> v1::Durability {
         Taken::Stored(_) | Taken::Repeated(_) => v1::Durability::MajoritySynced,
         Taken::Replicated => v1::Durability::Replicated,
         Taken::Received => v1::Durability::Received,
+        Taken::Routed(routed) => match routed.guarantee {
+            Guarantee::Synced => v1::Durability::MajoritySynced,
+            Guarantee::Replicated => v1::Durability::Replicated,
+            Guarantee::Received => v1::Durability::Received,
+        },
     }
 }
 

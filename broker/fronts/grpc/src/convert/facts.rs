@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use millrace_cluster::{
-    BindReport, BindingFacts, ConsumerFacts, DeclaredBy, Description, Exit, ExitCounts,
-    NamespaceUse, PartitionFacts, Paused, QueueCondition, QueueFacts, Summary, SummaryKind,
-    TopicFacts, Warning, topology,
+    BindReport, BindingFacts, ConsumerFacts, DeclaredBy, Description, ExchangeBindings, Exit,
+    ExitCounts, NamespaceUse, PartitionFacts, Paused, QueueCondition, QueueFacts, Summary,
+    SummaryKind, TopicFacts, Warning, topology,
 };
 use millrace_proto::v1;
 use millrace_types::{ErrorCode, Refusal};
@@ -125,7 +125,10 @@ fn topic(facts: TopicFacts) -> v1::TopicStats {
 ///
 /// # Errors
 /// `INTERNAL` if its stored declaration cannot be decoded.
-pub(crate) fn description(described: Description) -> Result<v1::DescribeResponse, Refusal> {
+pub(crate) fn description(
+    described: Description,
+    routes: ExchangeBindings,
+) -> Result<v1::DescribeResponse, Refusal> {
     let declared_bindings = described.declared_bindings.iter();
     Ok(v1::DescribeResponse {
         summary: Some(summary(described.summary)),
@@ -136,6 +139,8 @@ pub(crate) fn description(described: Description) -> Result<v1::DescribeResponse
         condition: condition(described.condition),
         declared_bindings: declared_bindings.map(topology::encoded_binding).collect(),
         warnings: warnings(described.warnings),
+        exchange_bindings: routes.listed,
+        exchange_binding_count: routes.count,
     })
 }
 

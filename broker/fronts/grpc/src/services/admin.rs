@@ -53,8 +53,24 @@ impl Admin for AdminService {
         let caller = caller(&request);
         let address = argument::address(&request.get_ref().address).map_err(status)?;
         let described = self.0.cluster.describe(&caller, &address).await;
-        let described = described.and_then(facts::description);
+        let described = described.map_err(status)?;
+        let routes = self.0.cluster.exchange_bindings(&caller, &address).await;
+        let described = routes.and_then(|routes| facts::description(described, routes));
         described.map(Response::new).map_err(status)
+    }
+
+    async fn route(
+        &self,
+        request: Request<v1::RouteRequest>,
+    ) -> Result<Response<v1::RouteResponse>, Status> {
+        let caller = caller(&request);
+        let v1::RouteRequest { address, message } = request.into_inner();
+        let address = argument::address(&address).map_err(status)?;
+        let message = message.unwrap_or_default();
+        let targets = self.0.cluster.route(&caller, &address, &message).await;
+        let targets = targets.map_err(status)?;
+        let targets = targets.iter().map(ToString::to_string).collect();
+        Ok(Response::new(v1::RouteResponse { targets }))
     }
 
     async fn declare(

@@ -56,8 +56,12 @@ impl Publisher for PublisherService {
             acknowledge,
             partition,
             ignore_keys,
+            require_route,
         } = request.into_inner();
-        let entries = Entries::new(messages, batches).map_err(status)?;
+        let mut entries = Entries::new(messages, batches).map_err(status)?;
+        if require_route {
+            entries.require_route();
+        }
         let destination = destination.map_err(status)?;
         let weights = Weights::of(&entries);
         let count = entries.len();
@@ -269,11 +273,15 @@ impl PublishStream {
             acknowledge,
             partition,
             ignore_keys,
+            require_route,
         } = frame;
-        let entries = match self.check(sequence, messages, batches) {
+        let mut entries = match self.check(sequence, messages, batches) {
             Ok(entries) => entries,
             Err(refusal) => return Some(Err(refusal.with("sequence", sequence.to_string()))),
         };
+        if require_route {
+            entries.require_route();
+        }
         self.sequence = sequence;
         let frame = Frame {
             sequence,

@@ -88,6 +88,8 @@ impl Node {
                 encoded(Ok(()))
             }
             Question::Revision => encoded(self.revision_here().await),
+            Question::Lease => encoded(self.grant_lease(from).await),
+            Question::Leases => encoded(self.leases_here().await),
             Question::ReadIndex { shard } => encoded(self.read_index(shard).await),
             Question::Figures { shard, logs } => encoded(self.log_facts_for(shard, logs).await),
             Question::Roster { known } => encode_roster(&self.roster_for(known)),

@@ -27,7 +27,7 @@ impl Node {
         join_all(others.map(|(node, _)| self.await_other(node, revision))).await;
     }
 
-    async fn await_other(&self, node: NodeId, revision: u64) {
+    pub(super) async fn await_other(&self, node: NodeId, revision: u64) {
         let question = encode(&Question::Await { revision }, &[]);
         let late = self.host.sleep(AWAIT_MAX);
         let answer = tokio::select! {

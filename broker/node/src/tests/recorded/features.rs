@@ -15,6 +15,7 @@ use millrace_engine::command::{
     BatchHeader, Blame, Change, Command, DedupId, Entry, LEASE_UNTIMED, SentLeases, Settle,
     Settlement,
 };
+use millrace_engine::exchange::DeclaredExchange;
 use millrace_engine::marks::Mark;
 use millrace_engine::spec::{
     BoundTopic, DeadLetters, Filter, HeaderCondition, Ordering, Overflow, PartitionSpec, Paused,
@@ -173,6 +174,7 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::Acquire { policy: FailurePolicy::Count | FailurePolicy::Requeue, .. },
             Command::DetachSession { gone: Gone::Client, .. },
             Command::OpenSession { user: Some(_), .. },
+            Command::ConfirmRouted { .. },
         ],
         3: [
             Command::OpenSession { lease_ms: Some(LEASE_UNTIMED), .. },
@@ -204,7 +206,7 @@ fn arguments(kinds: &mut Kinds, command: &Command) {
             queue_spec(kinds, spec);
             variants!(kinds, dead_letters, 1: [
                 DeadLetters::Dropped, DeadLetters::Waiting, DeadLetters::To(_),
-            ]);
+            ], 4: [DeadLetters::Routed]);
         }
         Command::ConfigurePartition { spec, .. } => {
             settings!(kinds, PartitionSpec = spec, 1: [
@@ -301,7 +303,7 @@ fn catalogue_command(kinds: &mut Kinds, command: &CatalogueCommand) {
             CatalogueCommand::Init { .. }, CatalogueCommand::Roster(_),
         ],
         2: [CatalogueCommand::ExpireOrphans],
-        4: [CatalogueCommand::FileApplied { .. }],
+        4: [CatalogueCommand::FileApplied { .. }, CatalogueCommand::Exchange { .. }],
         3: [
             CatalogueCommand::BeginAnew { .. }, CatalogueCommand::Declare { .. },
             CatalogueCommand::Delete { .. }, CatalogueCommand::Bind { .. },
@@ -344,6 +346,12 @@ fn declared(kinds: &mut Kinds, declared: &Declared) {
     );
     let queue = match spec {
         DeclaredSpec::Queue(queue) => queue,
+        DeclaredSpec::Exchange(exchange) => {
+            settings!(kinds, DeclaredExchange = exchange, 4: [
+                kind, alternate, is_internal, auto_delete, is_delayed, message_bytes_max, deletion,
+            ]);
+            return;
+        }
         DeclaredSpec::Topic(topic) => {
             settings!(kinds, DeclaredTopic = topic,
                 1: [partitions, partition, class, deletion], 4: [partitioner],
@@ -359,7 +367,7 @@ fn declared(kinds: &mut Kinds, declared: &Declared) {
         3: [rules],
     );
     settings!(kinds, DeclaredLimits = limits, 1: [messages_max, bytes_max, message_bytes_max]);
-    settings!(kinds, DeclaredDeadLetter = dead_letter, 1: [queue, limits]);
+    settings!(kinds, DeclaredDeadLetter = dead_letter, 1: [queue, limits], 4: [route]);
     for binding in bindings {
         settings!(kinds, DeclaredBinding = binding, 1: [topic, filter], 3: [start]);
         variants!(kinds, start,
@@ -423,6 +431,7 @@ fn message(kinds: &mut Kinds, message: &Message) {
             content_encoding, priority, ttl, deliver_at, produced_at, r#type, app_id, user_id,
             origin, binary_key, no_payload, earlier_deaths,
         ],
+        4: [published_to, death_counts],
     );
     for value in headers.iter().filter_map(|header| header.value.as_ref()) {
         variants!(kinds, value,

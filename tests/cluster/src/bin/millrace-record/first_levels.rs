@@ -189,6 +189,7 @@ async fn bindings(story: &mut Story) -> Result<()> {
     let condition = |name: &str, value: Option<&str>| HeaderMatch {
         name: name.into(),
         value: value.map(str::to_owned),
+        typed: None,
     };
     let by_headers = |how: Match| Binding {
         headers: vec![condition("region", Some("eu")), condition("urgent", None)],

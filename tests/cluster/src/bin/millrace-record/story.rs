@@ -315,8 +315,8 @@ pub(crate) fn queue_spec() -> QueueSpec {
         }),
         limits: at_most(0),
         dead_letter: Some(DeadLetter {
-            queue: String::new(),
             limits: at_most(0),
+            ..DeadLetter::default()
         }),
         deletion_policy: DeletionPolicy::Delete.into(),
         ..QueueSpec::default()

@@ -1,0 +1,139 @@
+//! The bindings of exchanges in the catalogue. They concern no data shard: the node that takes a
+//! publish routes it by its view of the topology.
+//!
+//! The bindings of clients are stored. Those in the declarations of queues join them in the index,
+//! which is computed. A binding has one owner, and goes with its exchange or its destination.
+
+mod commands;
+mod problems;
+mod routing;
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use millrace_types::Address;
+
+use super::Catalogue;
+use super::clients::Origin;
+use super::declared::{DeclaredBinding, DeclaredSpec};
+use super::placed::Placed;
+use super::topology::Topology;
+use crate::exchange::{BindingIndex, DeclaredExchange, ExchangeBinding};
+
+pub use commands::{EXCHANGE_BINDINGS_MAX, ExchangeCommand, NAMESPACE_BINDINGS_MAX, not_stored};
+pub(super) use commands::{check_declared, check_kind, check_name};
+pub(super) use problems::{unmatchable, unused_settings};
+
+/// The exchange that is at an address, given the object that is declared there. A stored topic
+/// hides a built-in exchange of the same name.
+pub(super) fn exchange_at<'a>(
+    address: &Address,
+    placed: Option<&'a Placed>,
+) -> Option<&'a DeclaredExchange> {
+    match placed.map(|placed| &*placed.spec) {
+        Some(DeclaredSpec::Exchange(exchange)) => Some(exchange),
+        Some(DeclaredSpec::Queue(_) | DeclaredSpec::Topic(_)) => None,
+        None => DeclaredExchange::builtin(address),
+    }
+}
+
+fn indexed(queue: &Placed, binding: &DeclaredBinding) -> Arc<ExchangeBinding> {
+    Arc::new(ExchangeBinding {
+        destination: Address::clone(&queue.address),
+        source: binding.topic.clone(),
+        selector: (&binding.filter).into(),
+    })
+}
+
+impl Topology {
+    /// The exchange with an address, which may be built in or an orphan.
+    #[must_use]
+    pub fn exchange(&self, address: &Address) -> Option<&DeclaredExchange> {
+        exchange_at(address, self.objects.get(address).map(|placed| &**placed))
+    }
+
+    /// The bindings of all exchanges.
+    #[must_use]
+    pub const fn exchange_bindings(&self) -> &BindingIndex {
+        &self.routes
+    }
+
+    /// The bindings that clients have made from exchanges to a destination.
+    pub fn client_routes_to(
+        &self,
+        destination: &Address,
+    ) -> impl Iterator<Item = &Arc<ExchangeBinding>> {
+        let from = self.client_routes.seek(|it| it.destination < *destination);
+        from.take_while(|it| it.destination == *destination)
+    }
+
+    /// Computes the index from the stored state.
+    pub(super) fn index_exchanges(&mut self) {
+        let declared = self.objects.iter().flat_map(|it| self.routes_of(it));
+        let mut routes = BindingIndex::default();
+        for binding in declared.chain(self.client_routes.iter().cloned()) {
+            routes.insert(binding);
+        }
+        self.routes = routes;
+    }
+
+    /// The bindings of a queue's own list that name an exchange.
+    fn routes_of(&self, queue: &Placed) -> Vec<Arc<ExchangeBinding>> {
+        let all = queue.all_bindings();
+        let own = all.filter(|binding| self.exchange(&binding.topic).is_some());
+        own.map(|binding| indexed(queue, binding)).collect()
+    }
+
+    /// Adds the bindings of a queue's own list. They take over equal ones of clients.
+    fn add_routes_of(&mut self, queue: &Placed) {
+        for binding in self.routes_of(queue) {
+            self.client_routes.remove(&binding);
+            self.routes.insert(binding);
+        }
+    }
+
+    fn remove_route(&mut self, binding: &Arc<ExchangeBinding>) {
+        self.client_routes.remove(binding);
+        self.routes.remove(binding);
+    }
+
+    /// Whether an address is that of a client's auto-delete exchange without bindings.
+    pub(super) fn is_left_unused(&self, address: &Address) -> bool {
+        let placed = self.objects.get(address);
+        placed.is_some_and(|placed| placed.origin == Origin::Client)
+            && self.exchange(address).is_some_and(|it| it.auto_delete)
+            && self.routes.of(address).next().is_none()
+    }
+}
+
+impl Catalogue {
+    /// Adjusts the bindings of exchanges after the object at an address was replaced. Returns the
+    /// exchanges that may have lost their last binding.
+    pub(super) fn rebind(&mut self, address: &Address, old: Option<&Placed>) -> Vec<Address> {
+        let topology = &mut self.topology;
+        let new = topology.objects.get(address).cloned();
+        let mut gone = old.map(|old| topology.routes_of(old)).unwrap_or_default();
+        if new.is_none() {
+            gone.extend(topology.client_routes_to(address).cloned());
+        }
+        let was_exchange = exchange_at(address, old).is_some();
+        let is_exchange = topology.exchange(address).is_some();
+        if was_exchange && !is_exchange {
+            gone.extend(topology.routes.of(address).cloned());
+        }
+        for binding in &gone {
+            topology.remove_route(binding);
+        }
+        if let Some(new) = &new {
+            topology.add_routes_of(new);
+        }
+        if is_exchange && !was_exchange {
+            for queue in self.index.referrers(address) {
+                if let Some(queue) = topology.objects.get(queue).cloned() {
+                    topology.add_routes_of(&queue);
+                }
+            }
+        }
+        gone.iter().map(|binding| binding.source.clone()).collect()
+    }
+}

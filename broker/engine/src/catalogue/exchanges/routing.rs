@@ -1,0 +1,59 @@
+//! Follows a message through exchanges to the queues and stored topics that get it.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+use millrace_types::Address;
+
+use super::super::clients::Origin;
+use super::super::declared::{DeadRoute, DeclaredSpec};
+use super::super::placed::PlacedState;
+use super::super::topology::Topology;
+use super::exchange_at;
+use crate::exchange::Envelope;
+
+impl Topology {
+    /// The queues and stored topics that get a message which is sent to `start`: each one once, in
+    /// order of their addresses. An exchange is passed once, which ends cycles. If `start` is no
+    /// exchange, it is the only target.
+    #[must_use]
+    pub fn route<'a>(&'a self, start: &'a Address, message: Envelope<'_>) -> Vec<&'a Address> {
+        let (mut targets, mut passed) = (Vec::new(), BTreeSet::new());
+        let mut next = Vec::from([start]);
+        while let Some(address) = next.pop() {
+            let placed = self.objects.get(address).map(|placed| &**placed);
+            match exchange_at(address, placed) {
+                _ if self.has_lost_resource(address) => {}
+                None => targets.extend(placed.map(|_| address)),
+                Some(exchange) if passed.insert(address) => {
+                    let mut matched = self.routes.matches(address, exchange.kind, message);
+                    matched.retain(|destination| !self.has_lost_resource(destination));
+                    if matched.is_empty() {
+                        next.extend(&exchange.alternate);
+                    }
+                    next.append(&mut matched);
+                }
+                Some(_) => {}
+            }
+        }
+        targets.sort_unstable();
+        targets.dedup();
+        targets
+    }
+
+    /// Where a queue routes its dead letters; `None` if they go to a dead-letter queue.
+    #[must_use]
+    pub fn dead_route(&self, queue: &Address) -> Option<&DeadRoute> {
+        match &*self.objects.get(queue)?.spec {
+            DeclaredSpec::Queue(queue) => queue.dead_letter.route.as_ref(),
+            DeclaredSpec::Topic(_) | DeclaredSpec::Exchange(_) => None,
+        }
+    }
+
+    /// Whether an object is an orphan of a resource. The frozen object of a client stays a target,
+    /// because it is used again if its deletion fails.
+    fn has_lost_resource(&self, address: &Address) -> bool {
+        let placed = self.objects.get(address);
+        placed.is_some_and(|it| it.state != PlacedState::Active && it.origin != Origin::Client)
+    }
+}

@@ -1,0 +1,90 @@
+//! Exchanges: topics that keep no messages, and pass each one on to the destinations of the
+//! bindings that match it. Matching is the same as in RabbitMQ.
+//!
+//! This module has the values and the index. The catalogue owns the bindings, and follows them from
+//! one exchange to the next.
+
+mod binding;
+mod index;
+mod selector;
+mod shared_set;
+
+use millrace_types::{Address, MESSAGE_BYTES_MAX};
+use serde::{Deserialize, Serialize};
+
+use crate::catalogue::DeletionPolicy;
+use crate::codec::fields::numbered;
+
+pub use binding::{ExchangeBinding, WEIGHT_MAX};
+pub use index::{BindingIndex, Envelope};
+pub use selector::{Condition, Expected, HeaderValue, Matching, Selector};
+pub(crate) use shared_set::SharedSet;
+
+/// How an exchange compares the key of a binding with the keys of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ExchangeType {
+    /// The key is a pattern: `*` stands for one word, `#` for any number of words.
+    Topic,
+    /// The keys have to be equal.
+    Direct,
+    /// The key is not compared.
+    Fanout,
+    /// The key is not compared, and the arguments of AMQP bindings are conditions on headers.
+    Headers,
+    /// The key is a weight. All messages with the same key go to the same single destination.
+    ConsistentHash,
+}
+
+/// Declared settings of an exchange.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DeclaredExchange {
+    /// How bindings match.
+    pub kind: ExchangeType,
+    /// The exchange or stored topic that gets the messages which no binding matches.
+    pub alternate: Option<Address>,
+    /// True if only other exchanges and dead letters may send messages here.
+    pub is_internal: bool,
+    /// True if a client's exchange is deleted with the last of its bindings.
+    pub auto_delete: bool,
+    /// True if the header `x-delay` sets the due time of a message.
+    pub is_delayed: bool,
+    /// Upper bound of one encoded message.
+    pub message_bytes_max: u32,
+    /// What happens to the exchange and its bindings when the resource is removed.
+    pub deletion: DeletionPolicy,
+}
+
+numbered! { struct DeclaredExchange {} }
+
+impl DeclaredExchange {
+    /// An exchange without options.
+    #[must_use]
+    pub const fn plain(kind: ExchangeType) -> Self {
+        Self {
+            kind,
+            alternate: None,
+            is_internal: false,
+            auto_delete: false,
+            is_delayed: false,
+            message_bytes_max: MESSAGE_BYTES_MAX,
+            deletion: DeletionPolicy::Delete,
+        }
+    }
+
+    /// The exchange that every namespace has under this address without a declaration.
+    #[must_use]
+    pub fn builtin(address: &Address) -> Option<&'static Self> {
+        static DIRECT: DeclaredExchange = DeclaredExchange::plain(ExchangeType::Direct);
+        static FANOUT: DeclaredExchange = DeclaredExchange::plain(ExchangeType::Fanout);
+        static TOPIC: DeclaredExchange = DeclaredExchange::plain(ExchangeType::Topic);
+        static HEADERS: DeclaredExchange = DeclaredExchange::plain(ExchangeType::Headers);
+        match address.name() {
+            _ if address.is_queue() => None,
+            "amq.direct" => Some(&DIRECT),
+            "amq.fanout" => Some(&FANOUT),
+            "amq.topic" => Some(&TOPIC),
+            "amq.headers" | "amq.match" => Some(&HEADERS),
+            _ => None,
+        }
+    }
+}

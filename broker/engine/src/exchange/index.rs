@@ -1,0 +1,196 @@
+//! The bindings of all exchanges, ordered by exchange and key. One index serves all types: equal
+//! keys are neighbours, and so are patterns that begin with the same words, which makes the index a
+//! tree of words. A copy is cheap, and a change does not grow with the number of bindings.
+
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use millrace_types::Address;
+
+use super::{ExchangeBinding, ExchangeType, HeaderValue, SharedSet};
+
+/// The parts of a message that exchanges look at.
+#[derive(Clone, Copy)]
+pub struct Envelope<'a> {
+    /// The subject, and then further keys such as those of AMQP's `CC` and `BCC`.
+    pub keys: &'a [&'a str],
+    /// Returns the values of all headers with a name.
+    pub headers: &'a dyn Fn(&str) -> Vec<HeaderValue>,
+}
+
+/// Finds the bindings that match a message.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct BindingIndex(SharedSet<Arc<Indexed>>);
+
+#[derive(Debug, PartialEq, Eq)]
+struct Indexed {
+    /// The words of the key, each followed by a dot. The empty key has no words.
+    path: String,
+    binding: Arc<ExchangeBinding>,
+}
+
+impl Indexed {
+    fn new(binding: Arc<ExchangeBinding>) -> Arc<Self> {
+        let path = path(&binding.selector.key);
+        Arc::new(Self { path, binding })
+    }
+
+    fn place(&self) -> (&Address, &str) {
+        (&self.binding.source, &self.path)
+    }
+}
+
+impl Ord for Indexed {
+    fn cmp(&self, other: &Self) -> core::cmp::Ordering {
+        (self.place(), &self.binding).cmp(&(other.place(), &other.binding))
+    }
+}
+
+impl PartialOrd for Indexed {
+    fn partial_cmp(&self, other: &Self) -> Option<core::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl BindingIndex {
+    /// Returns false if the index has the binding already.
+    pub fn insert(&mut self, binding: Arc<ExchangeBinding>) -> bool {
+        self.0.insert(Indexed::new(binding))
+    }
+
+    /// Returns false if the index does not have the binding.
+    pub fn remove(&mut self, binding: &Arc<ExchangeBinding>) -> bool {
+        self.0.remove(&Indexed::new(Arc::clone(binding)))
+    }
+
+    /// Whether the index has the binding.
+    #[must_use]
+    pub fn contains(&self, binding: &Arc<ExchangeBinding>) -> bool {
+        self.0.contains(&Indexed::new(Arc::clone(binding)))
+    }
+
+    /// The bindings of an exchange, in order of their keys.
+    pub fn of(&self, exchange: &Address) -> impl Iterator<Item = &Arc<ExchangeBinding>> {
+        let from = self.0.seek(move |it| it.binding.source < *exchange);
+        let own = from.take_while(move |it| it.binding.source == *exchange);
+        own.map(|it| &it.binding)
+    }
+
+    /// Number of bindings of all exchanges.
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Number of bindings of the exchanges in a namespace.
+    pub(crate) fn len_in(&self, namespace: &str) -> usize {
+        let end = self.0.rank(|it| it.binding.source.namespace() <= namespace);
+        end - self.0.rank(|it| it.binding.source.namespace() < namespace)
+    }
+
+    /// The destinations of the bindings of one exchange that match a message. A destination can
+    /// appear more than once.
+    #[must_use]
+    pub fn matches<'a>(
+        &'a self,
+        exchange: &Address,
+        kind: ExchangeType,
+        message: Envelope<'_>,
+    ) -> Vec<&'a Address> {
+        let keys = message.keys.iter();
+        let mut found: Vec<&'a ExchangeBinding> = Vec::new();
+        match kind {
+            ExchangeType::Direct => keys.for_each(|key| self.add(exchange, &path(key), &mut found)),
+            ExchangeType::Topic => {
+                let paths: BTreeSet<_> =
+                    keys.flat_map(|key| self.patterns(exchange, key)).collect();
+                paths
+                    .iter()
+                    .for_each(|it| self.add(exchange, it, &mut found));
+            }
+            ExchangeType::Fanout | ExchangeType::Headers | ExchangeType::ConsistentHash => {
+                let from = self.0.seek(|it| it.binding.source < *exchange);
+                let own = from.take_while(|it| it.binding.source == *exchange);
+                found.extend(own.map(|it| &*it.binding));
+            }
+        }
+        found.retain(|binding| binding.selector.accepts(message.headers));
+        if kind == ExchangeType::ConsistentHash {
+            found = Vec::from_iter(chosen(found, message.keys.first().unwrap_or(&"")));
+        }
+        found.into_iter().map(|it| &it.destination).collect()
+    }
+
+    /// Adds the bindings with exactly this path.
+    fn add<'a>(&'a self, exchange: &Address, path: &str, found: &mut Vec<&'a ExchangeBinding>) {
+        let from = self.0.seek(|it| it.place() < (exchange, path));
+        let equal = from.take_while(|it| it.place() == (exchange, path));
+        found.extend(equal.map(|it| &*it.binding));
+    }
+
+    /// The beginnings of patterns that match all words of a key. All of them advance together, word
+    /// by word, so no number of `#` makes the search go back.
+    fn patterns(&self, exchange: &Address, key: &str) -> BTreeSet<String> {
+        let mut live = BTreeSet::new();
+        self.enter(exchange, String::new(), &mut live);
+        for word in words(key) {
+            let mut next = BTreeSet::new();
+            for path in live {
+                for step in [word, "*"] {
+                    self.enter(exchange, [&path, step, "."].concat(), &mut next);
+                }
+                if path == "#." || path.ends_with(".#.") {
+                    self.enter(exchange, path, &mut next);
+                }
+            }
+            live = next;
+        }
+        live
+    }
+
+    /// Adds a path if a pattern begins with it, and each `#` that follows, as it may match no word.
+    fn enter(&self, exchange: &Address, mut path: String, live: &mut BTreeSet<String>) {
+        while !live.contains(&path) && self.has_prefix(exchange, &path) {
+            live.insert(path.clone());
+            path.push_str("#.");
+        }
+    }
+
+    fn has_prefix(&self, exchange: &Address, path: &str) -> bool {
+        let first = self.0.seek(|it| it.place() < (exchange, path)).next();
+        first.is_some_and(|it| it.binding.source == *exchange && it.path.starts_with(path))
+    }
+}
+
+fn words(key: &str) -> impl Iterator<Item = &str> {
+    key.split('.').filter(move |_| !key.is_empty())
+}
+
+fn path(key: &str) -> String {
+    words(key).flat_map(|word| [word, "."]).collect()
+}
+
+/// Chooses one binding for a key by rendezvous hashing: a binding draws a number for each unit of
+/// its weight, and the highest wins. So a new or removed binding only moves its own keys.
+fn chosen<'a>(bindings: Vec<&'a ExchangeBinding>, key: &str) -> Option<&'a ExchangeBinding> {
+    let key = mix(hash(key));
+    bindings.into_iter().max_by_key(|binding| {
+        let seed = mix(hash(binding.destination.name()) ^ key);
+        let units = 0..u64::from(binding.weight().unwrap_or(1));
+        units.map(|unit| mix(seed.wrapping_add(unit))).max()
+    })
+}
+
+/// FNV-1a, which is the same in every version.
+fn hash(text: &str) -> u64 {
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
+}
+
+/// The finalizer of SplitMix64.
+const fn mix(mut x: u64) -> u64 {
+    x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    x ^ (x >> 31)
+}

@@ -1,0 +1,46 @@
+//! Routes messages of the protocol by a view of the catalogue.
+
+use millrace_engine::exchange::{Envelope, HeaderValue};
+use millrace_proto::v1::Header;
+use millrace_proto::v1::header::Value;
+use millrace_types::{Address, Refusal};
+use prost::Message as _;
+
+use super::view::CatalogueView;
+
+impl CatalogueView {
+    /// The queues and stored topics that get a message which is sent to an exchange, in order of
+    /// their addresses. `keys` has its subject first.
+    ///
+    /// # Errors
+    /// If this node has no catalogue.
+    pub fn route<'a>(
+        &'a self,
+        exchange: &'a Address,
+        keys: &[&str],
+        headers: &[Header],
+    ) -> Result<Vec<&'a Address>, Refusal> {
+        let values = |name: &str| -> Vec<HeaderValue> {
+            let named = headers.iter().filter(|header| header.name == name);
+            named.map(|it| header_value(it.value.as_ref())).collect()
+        };
+        let headers = &values;
+        Ok(self.topology()?.route(exchange, Envelope { keys, headers }))
+    }
+}
+
+/// The value of a header as exchanges compare it.
+#[must_use]
+pub fn header_value(value: Option<&Value>) -> HeaderValue {
+    match value {
+        None => HeaderValue::Void,
+        Some(Value::Text(text)) => HeaderValue::Text(text.clone()),
+        Some(Value::Binary(bytes)) => HeaderValue::Binary(bytes.to_vec()),
+        Some(Value::Integer(number)) => HeaderValue::Integer(*number),
+        Some(Value::Boolean(flag)) => HeaderValue::Boolean(*flag),
+        Some(Value::Decimal(_) | Value::Time(_) | Value::List(_) | Value::Table(_)) => {
+            let (name, value) = (String::new(), value.cloned());
+            HeaderValue::Encoded(Header { name, value }.encode_to_vec())
+        }
+    }
+}

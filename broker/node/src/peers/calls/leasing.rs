@@ -1,0 +1,137 @@
+//! Asks for and grants leases on the view of the catalogue, and waits until those of other nodes
+//! are over. `catalogue::leases` has the rules.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use millrace_types::{Applied, ErrorCode, NodeId, Refusal, ShardId};
+
+use super::{Question, unsure};
+use crate::catalogue::leases::{Held, LEASE_AWAITED, LeasesLeft};
+use crate::catalogue::view::CatalogueView;
+use crate::node::options::{READ_WAIT_MAX, RETRY_AFTER_MS};
+use crate::node::{Node, not_leader};
+use crate::peers::leaders::Led;
+
+const PAUSE: Duration = Duration::from_millis(RETRY_AFTER_MS);
+
+impl Node {
+    /// This node's view, under a valid lease.
+    pub(crate) async fn routing_view(self: &Arc<Self>) -> Result<Arc<CatalogueView>, Refusal> {
+        let leases = &self.catalogue.leases;
+        match leases.held(self.host.now()) {
+            Held::Valid => {}
+            Held::Aging => {
+                let node = Arc::clone(self);
+                self.host.spawn(Box::pin(async move {
+                    // After a failure, the lease ends and the next publish asks again.
+                    node.in_read_time(node.renew_lease()).await.ok();
+                }));
+            }
+            Held::Over => {
+                let renewed = async {
+                    let _asking = leases.asking.lock().await;
+                    while !leases.is_valid(self.host.now()) {
+                        self.renew_lease().await?;
+                    }
+                    Ok(())
+                };
+                Box::pin(self.in_read_time(renewed)).await?;
+            }
+        }
+        Ok(self.catalogue.view.borrow().clone())
+    }
+
+    async fn renew_lease(&self) -> Result<(), Refusal> {
+        let (asked, revision) = loop {
+            let asked = self.host.now();
+            let shard = ShardId::METADATA;
+            let answer = match self.led(shard) {
+                Led::Here => self.grant_lease(self.disk.data_dir.node()).await,
+                Led::There(node) => self.ask_of(node, shard, &Question::Lease, &[]).await,
+                Led::Nobody => Err(not_leader(shard, None)),
+            };
+            match answer {
+                Ok(revision) => break (asked, revision),
+                Err(refusal) if refusal.code == ErrorCode::NotLeader => {
+                    self.host.sleep(PAUSE).await
+                }
+                Err(refusal) => {
+                    let applied = Applied::No;
+                    return Err(Refusal { applied, ..refusal });
+                }
+            }
+        };
+        let mut views = self.catalogue.view.subscribe();
+        let has_come =
+            |view: &Arc<CatalogueView>| view.topology().is_ok_and(|it| it.revision() >= revision);
+        // The node owns the sender, so the channel is open.
+        if views.wait_for(has_come).await.is_ok() {
+            self.catalogue.leases.obtained(asked);
+        }
+        Ok(())
+    }
+
+    async fn in_read_time<T>(
+        &self,
+        call: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
+        tokio::select! {
+            biased;
+            answer = call => answer,
+            () = self.host.sleep(READ_WAIT_MAX) => Err(unsure(ShardId::METADATA, READ_WAIT_MAX)),
+        }
+    }
+
+    /// Answers `Question::Lease`.
+    pub(super) async fn grant_lease(&self, node: NodeId) -> Result<u64, Refusal> {
+        self.catalogue.leases.grant(node, self.host.now());
+        self.revision_here().await
+    }
+
+    /// Answers `Question::Leases`.
+    pub(super) async fn leases_here(&self) -> Result<LeasesLeft, Refusal> {
+        self.revision_here().await?;
+        let term = self.peers.leaders.term(ShardId::METADATA);
+        Ok(self.catalogue.leases.left(term, self.host.now()))
+    }
+
+    /// For each node, when it stops to route by a view that is older than this call. Without an
+    /// answer of the leader, every node may have a new lease.
+    pub(crate) async fn leases_left(&self) -> BTreeMap<NodeId, Instant> {
+        let (shard, asked) = (ShardId::METADATA, self.host.now());
+        let left = self.in_read_time(async {
+            match self.led(shard) {
+                Led::Here => self.leases_here().await,
+                Led::There(node) => self.ask_of(node, shard, &Question::Leases, &[]).await,
+                Led::Nobody => Err(not_leader(shard, None)),
+            }
+        });
+        let left = left.await.ok();
+        let (now, latest) = (self.host.now(), asked + LEASE_AWAITED);
+        let any = left.as_ref().map_or(latest, |left| now + left.any);
+        let roster = Arc::clone(self.catalogue.view.borrow().roster());
+        let mut ends: BTreeMap<_, _> = roster.nodes().map(|(node, _)| (node, any)).collect();
+        for (node, left) in left.into_iter().flat_map(|left| left.by_node) {
+            ends.insert(node, any.max(now + left));
+        }
+        ends.remove(&self.disk.data_dir.node());
+        ends
+    }
+
+    /// Returns when each of these nodes knows a revision, or its time is over.
+    pub(crate) async fn outlast(&self, ends: BTreeMap<NodeId, Instant>, revision: u64) {
+        let each = ends.into_iter().map(|(node, end)| async move {
+            let is_open = || !self.peers.informed.knows(node, revision) && self.host.now() < end;
+            while is_open() {
+                self.await_other(node, revision).await;
+                if is_open() {
+                    self.host.sleep(PAUSE).await;
+                }
+            }
+        });
+        join_all(each).await;
+    }
+}

@@ -1,0 +1,268 @@
+//! Routes the dead letters of a queue, each by its own subject and headers.
+//!
+//! Every target queue gets its letters under their outbox numbers and in order, and refuses numbers
+//! that it has passed. So a step can be repeated by any leader, and no queue gets a letter twice. A
+//! letter leaves the outbox when all of its targets have it. Stored topics recognise a repeated
+//! letter only within their dedup window, so they get it last.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use millrace_engine::Way;
+use millrace_engine::catalogue::DeadRoute;
+use millrace_engine::command::{BatchHeader, Command, Dedup, DedupId};
+use millrace_proto::v1::Message;
+use millrace_proto::v1::header::Value;
+use millrace_storage::records::{framed_bytes, push_record};
+use millrace_types::{Address, Count, ErrorCode, LogId, Refusal, ShardId};
+use prost::Message as _;
+
+use super::super::death_counts::is_cycle;
+use super::super::{Job, PumpEnd, Pumps, STEP_BYTES_MAX, message};
+use super::{Outbox, accept, order};
+use crate::catalogue::view::{CatalogueView, Object};
+use crate::node::Node;
+
+/// Upper bound of the queues that get letters at the same time; each takes a batch in memory.
+const QUEUES_AT_ONCE: usize = 16;
+/// The header of AMQP with further keys, which count unless the letter gets a new subject.
+const MORE_KEYS: &str = "CC";
+
+/// A dead letter as its targets get it.
+struct Letter {
+    number: u64,
+    record: Bytes,
+    key: Option<Vec<u8>>,
+    targets: Vec<Address>,
+}
+
+/// The number of the first letter that a target does not have, and the reason.
+type Halt = (u64, PumpEnd);
+
+/// Routes the first letters of an outbox, and removes those that are done.
+pub(super) async fn send(
+    node: &Arc<Node>,
+    place: (ShardId, LogId),
+    outbox: &Outbox,
+) -> Result<(), PumpEnd> {
+    let (shard, queue) = place;
+    // A missing exchange needs no lease.
+    let route = route_of(&node.catalogue.view.borrow(), queue, &outbox.address)?;
+    // A lease covers bindings, but not queues that are found by their names.
+    let view = match route.to.is_queue() {
+        true => node.current_view().await,
+        false => node.routing_view().await,
+    };
+    let view = view.map_err(refused)?;
+    let letters = letters(node, &view, place, outbox).await?;
+    let mut end = outbox.first + letters.len() as u64;
+    let mut ended = None;
+    let mut by_target: BTreeMap<&Address, Vec<&Letter>> = BTreeMap::new();
+    for letter in &letters {
+        for target in &letter.targets {
+            by_target.entry(target).or_default().push(letter);
+        }
+    }
+    let (mut queues, mut topics) = (Vec::new(), Vec::new());
+    for (target, letters) in &by_target {
+        let object = view.require(target).map_err(refused)?;
+        match object.queue() {
+            Some(home) => queues.push((home, letters)),
+            None => topics.push((object, letters)),
+        }
+    }
+    for some in queues.chunks(QUEUES_AT_ONCE) {
+        let mut sending = Vec::new();
+        for (home, letters) in some {
+            node.pumps.expect_room(home.1, Job::Dead { shard, queue });
+            sending.push(to_queue(node, *home, outbox, letters));
+        }
+        for (number, why) in join_all(sending).await.into_iter().filter_map(Result::err) {
+            (end, ended) = (end.min(number), Some(why));
+        }
+    }
+    for (topic, letters) in topics {
+        for letter in letters {
+            if letter.number < end
+                && let Err(why) = to_topic(node, &topic, outbox, letter).await
+            {
+                (end, ended) = (letter.number, Some(why));
+            }
+        }
+    }
+    if end > outbox.first {
+        order(node, shard, confirmation(queue, &letters, end)).await?;
+    }
+    ended.map_or(Ok(()), Err)
+}
+
+/// The route of a queue's dead letters. The sweep starts the pump again if they have to wait.
+fn route_of(view: &CatalogueView, queue: LogId, address: &Address) -> Result<DeadRoute, PumpEnd> {
+    let topology = view.topology().map_err(refused)?;
+    let is_same = view.lookup(address).is_some_and(|object| object.has(queue));
+    let route = topology.dead_route(address).filter(|route| {
+        let is_there = || view.require(&route.to).is_ok_and(|topic| !topic.orphaned);
+        is_same && (route.to.is_queue() || is_there())
+    });
+    route.cloned().ok_or(PumpEnd::CaughtUp)
+}
+
+/// Reads and routes as many letters as fit into a step; at least one.
+async fn letters(
+    node: &Node,
+    view: &CatalogueView,
+    (shard, queue): (ShardId, LogId),
+    outbox: &Outbox,
+) -> Result<Vec<Letter>, PumpEnd> {
+    let route = route_of(view, queue, &outbox.address)?;
+    let bodies = node.bodies(shard).map_err(refused)?;
+    let offsets = outbox.letters.iter().map(|letter| letter.offset).collect();
+    let bodies = bodies.each(queue, offsets, STEP_BYTES_MAX).await;
+    let mut letters = Vec::new();
+    for (dead, body) in outbox.letters.iter().zip(bodies) {
+        let read = body.map_err(|error| error.to_string()).and_then(|body| {
+            let record = message::bury_routed(&body, &outbox.address, dead, &route);
+            let record = Bytes::from(record.map_err(|error| error.to_string())?);
+            let decoded = Message::decode(record.clone()).map_err(|error| error.to_string())?;
+            Ok((record, decoded))
+        });
+        let (record, decoded) = match read {
+            Ok(read) => read,
+            // The letters before this one go first, and the error is reported when it is the first.
+            Err(_) if !letters.is_empty() => break,
+            Err(why) => {
+                let text = format!("the dead letter at offset {}: {why}", dead.offset);
+                return Err(PumpEnd::Stuck(text));
+            }
+        };
+        letters.push(Letter {
+            number: dead.number,
+            record,
+            key: decoded.key_bytes().map(<[u8]>::to_vec),
+            targets: targets(view, &route, &decoded).map_err(refused)?,
+        });
+    }
+    Ok(letters)
+}
+
+fn targets(
+    view: &CatalogueView,
+    route: &DeadRoute,
+    letter: &Message,
+) -> Result<Vec<Address>, Refusal> {
+    let named = Address::Queue {
+        namespace: route.to.namespace().to_owned(),
+        name: letter.subject.clone(),
+    };
+    let mut keys = vec![letter.subject.as_str()];
+    for header in letter.headers.iter().filter(|it| it.name == MORE_KEYS) {
+        if let (Some(Value::List(list)), None) = (&header.value, &route.subject) {
+            keys.extend(list.entries.iter().filter_map(|it| match &it.value {
+                Some(Value::Text(key)) => Some(key.as_str()),
+                _ => None,
+            }));
+        }
+    }
+    let start = if route.to.is_queue() {
+        &named
+    } else {
+        &route.to
+    };
+    let mut targets = view.route(start, &keys, &letter.headers)?;
+    targets.retain(|target| !is_cycle(&letter.death_counts, &target.to_string()));
+    Ok(targets.into_iter().cloned().collect())
+}
+
+/// Sends a queue its letters, in batches of consecutive numbers that fit into its room. Without
+/// room a single letter is tried, because the queue may have it already.
+async fn to_queue(
+    node: &Node,
+    (home, target): (ShardId, LogId),
+    outbox: &Outbox,
+    mut letters: &[&Letter],
+) -> Result<(), Halt> {
+    while let Some(first) = letters.first().map(|letter| letter.number) {
+        let room = node.room(home, target, Way::DeadLetter).await;
+        let room = room.map_err(|refusal| (first, refused(refusal)))?;
+        let (messages_max, bytes_max) = room.map_or((0, 0), |room| (room.messages, room.bytes));
+        let (mut records, mut count): (_, Count) = (Vec::new(), 0);
+        for letter in letters {
+            let bytes = (records.len() + framed_bytes(letter.record.len())) as u64;
+            let fits = letter.number == first + u64::from(count)
+                && u64::from(count) < messages_max
+                && bytes <= bytes_max.min(STEP_BYTES_MAX);
+            if !fits && count > 0 {
+                break;
+            }
+            push_record(&mut records, &letter.record);
+            count += 1;
+        }
+        Pumps::wait_for_room(node, home).await;
+        let next = accept(node, (home, target), outbox, (first, count, records)).await;
+        let next = next.map_err(|why| (first, why))?;
+        if next <= first {
+            let text = "the letters were recalled from their target".to_owned();
+            return Err((first, PumpEnd::Away(text)));
+        }
+        letters = &letters[letters.partition_point(|letter| letter.number < next)..];
+    }
+    Ok(())
+}
+
+/// Publishes a letter to a stored topic, with the queue as the producer.
+async fn to_topic(
+    node: &Node,
+    topic: &Object<'_>,
+    outbox: &Outbox,
+    letter: &Letter,
+) -> Result<(), PumpEnd> {
+    let producer = outbox.source.get().to_be_bytes();
+    let key = letter.key.as_deref().unwrap_or(&producer);
+    let partition = topic
+        .partitioner
+        .partition(key, topic.partition_count().unwrap_or(1));
+    let Some(&(home, log)) = topic.partitions().get(partition as usize) else {
+        return Err(PumpEnd::CaughtUp);
+    };
+    let mut records = Vec::new();
+    push_record(&mut records, &letter.record);
+    let batch = BatchHeader {
+        count: 1,
+        bytes: records.len() as u64,
+        ..BatchHeader::default()
+    };
+    // The id is longer than a client's may be, so no client can take its numbers.
+    let id = DedupId::of_batch(&producer.repeat(9), letter.number, outbox.first);
+    let dedup = Some(Dedup { id, age_ms: 0 });
+    Pumps::wait_for_room(node, home).await;
+    let command = Command::Publish { log, batch, dedup };
+    match node.order(home, command, records.into()).await {
+        Ok(_) => Ok(()),
+        Err(refusal) => Err(match refusal.code {
+            ErrorCode::Orphaned | ErrorCode::NoSuchTopic | ErrorCode::NoSuchQueue => {
+                PumpEnd::Full(refusal.message)
+            }
+            _ => refused(refusal),
+        }),
+    }
+}
+
+/// The command that removes the letters below `number` from the outbox.
+fn confirmation(queue: LogId, letters: &[Letter], number: u64) -> Command {
+    let dropped = letters.iter().filter(|letter| letter.targets.is_empty());
+    let dropped: Vec<u64> = dropped.map(|letter| letter.number).collect();
+    match dropped.is_empty() {
+        true => Command::ConfirmDead { queue, number },
+        false => Command::ConfirmRouted {
+            queue,
+            number,
+            dropped,
+        },
+    }
+}
+
+fn refused(refusal: Refusal) -> PumpEnd {
+    PumpEnd::refused(&refusal)
+}
