@@ -229,7 +229,9 @@ impl Model {
     fn bury(&mut self, offset: u64, otherwise: Exit) {
         match self.dead_letters {
             DeadLetters::Dropped => self.end(offset, otherwise),
-            DeadLetters::Waiting | DeadLetters::To(_) => self.leave(offset, Route::Dead),
+            DeadLetters::Waiting | DeadLetters::To(_) | DeadLetters::Routed => {
+                self.leave(offset, Route::Dead);
+            }
         }
     }
 
