@@ -8,8 +8,8 @@ use clap::{ArgMatches, Command, FromArgMatches, Subcommand};
 use crate::connection::{Connection, ControlPort};
 use crate::exit::{EXIT_CODES, Failure};
 use crate::{
-    bind, change, consume, declare, delete, describe, export, list, manage, nodes, peek, publish,
-    quotas, read, redrive, request, restore, route, trim,
+    bind, change, consume, declare, delete, describe, export, groups, list, manage, nodes, peek,
+    publish, quotas, read, redrive, request, restore, route, trim,
 };
 
 /// One of these commands, with its options.
@@ -57,6 +57,9 @@ enum ClusterVerb {
     /// List queues and topics
     #[command(after_help = EXIT_CODES)]
     List(list::Args),
+    /// List and describe consumer groups, reset their cursors, or delete them
+    #[command(after_help = EXIT_CODES)]
+    Groups(groups::Args),
     /// Show what namespaces use of the cluster, and their quotas
     #[command(after_help = EXIT_CODES)]
     Quotas(quotas::Args),
@@ -229,6 +232,7 @@ impl ClusterCommand {
             ClusterVerb::Cancel(args) => manage::cancel(args).await,
             ClusterVerb::Describe(args) => describe::run(args).await,
             ClusterVerb::List(args) => list::run(args).await,
+            ClusterVerb::Groups(args) => groups::run(args).await,
             ClusterVerb::Quotas(args) => quotas::run(args).await,
             ClusterVerb::Declare(args) => declare::run(args).await,
             ClusterVerb::Delete(args) => delete::run(args).await,
@@ -282,6 +286,7 @@ impl ClusterCommand {
                 clients(&mut args.connection, &mut args.target.namespace)
             }
             ClusterVerb::List(args) => clients(&mut args.connection, &mut args.namespace),
+            ClusterVerb::Groups(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Quotas(args) => (PortOptions::Clients(&mut args.connection), None),
             ClusterVerb::Declare(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Delete(args) => clients(&mut args.connection, &mut args.namespace),

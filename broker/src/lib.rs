@@ -13,6 +13,7 @@ mod delete;
 mod describe;
 mod exit;
 mod export;
+mod groups;
 mod input;
 mod interrupt;
 mod json;

@@ -56,7 +56,7 @@ pub(crate) struct Args {
     timeout: Duration,
 }
 
-fn position(text: &str) -> Result<Position, String> {
+pub(crate) fn position(text: &str) -> Result<Position, String> {
     match text {
         "earliest" => return Ok(Position::Earliest),
         "latest" => return Ok(Position::Latest),

@@ -29,6 +29,7 @@ mod consumer;
 mod control;
 mod error;
 mod feature_level;
+mod groups;
 mod health;
 mod identity;
 mod manage;

@@ -20,6 +20,7 @@ mod failed;
 #[cfg(feature = "test-util")]
 #[doc(hidden)]
 pub mod fuzz;
+mod groups;
 mod layout;
 mod leader;
 mod login;
@@ -55,6 +56,7 @@ pub use exchanges::{
     ExchangeBind, ExchangeBindings, ExchangeDeclaration, ExchangeDeletion, ExchangeOwner,
 };
 pub use failed::{DETAIL_TYPE_URL, detail, refusal_in};
+pub use groups::FoundCursors;
 pub use layout::{Layout, NodeDirectory};
 pub use leader::LeaderWait;
 pub use login::{LoggedIn, Login};
@@ -73,6 +75,12 @@ pub use tasks::{Kind, Stop, Tasks, draining};
 pub use millrace_access::{
     Access, ClientCertificate, ConsumerGroup, DayKey, Mode, Principal, Proof, ScramExchange,
     ScramHash, Signer, SigningSecret,
+};
+
+/// Arguments and results of the calls about consumer groups.
+pub use millrace_engine::group::{Committer, GroupFault, GroupName};
+pub use millrace_node::{
+    JoinGroup, JoinedMember, MemberCall, MemberClaim, MemberReply, NamedBytes, NewCursor, SyncGroup,
 };
 
 /// Arguments and results of the calls.

@@ -67,6 +67,7 @@ impl Ahead {
             },
             Command::Transfer { batch: None, .. }
             | Command::FinishPeriod { .. }
+            | Command::Group { .. }
             | Command::Tick
             | Command::Configured { .. }
             | Command::ConfirmDead { .. }

@@ -8,18 +8,21 @@
 
 mod dedup;
 mod produced;
+mod source;
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, Count, EXCHANGES_LEVEL, LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL,
-    SESSION_LEASE_LEVEL, STREAMS_LEVEL, SUSPECTS_LEVEL, SessionId, Stamp, Wall,
+    Address, Count, EXCHANGES_LEVEL, GROUPS_LEVEL, LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL,
+    RULES_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL, SUSPECTS_LEVEL, SessionId, Stamp, Wall,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::{Needs, Parts, numbered};
 use crate::codec::with::with_fields;
+use crate::group::{GroupChange, GroupName};
 use crate::guard::ClockGuard;
 use crate::marks::{Details, Marks};
 use crate::policy::{FailurePolicy, Gone};
@@ -28,6 +31,7 @@ use crate::spec::{DeadLetters, PartitionSpec, Paused, QueueSpec};
 
 pub use dedup::{Dedup, DedupId, OrderedBatch, SEQUENCE_MAX};
 pub use produced::ProducedTimes;
+pub use source::{queue_of_source, returning_source};
 
 /// A command and the time at which it was proposed; together they are the whole header of an entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -348,6 +352,14 @@ pub enum Command {
         #[serde(skip)]
         dropped: Vec<u64>,
     },
+    /// Changes the members or the cursors of a consumer group.
+    Group {
+        /// The group, which lives in this shard.
+        group: GroupName,
+        /// The change; every broker of the cluster has to know this command.
+        #[serde(skip)]
+        group_change: Option<Box<GroupChange>>,
+    },
 }
 
 numbered! { enum Command {
@@ -371,6 +383,7 @@ numbered! { enum Command {
     Purge { 1: also since RULES_LEVEL },
     FinishPeriod { 40: period since RULES_LEVEL },
     ConfirmRouted { 110: dropped since EXCHANGES_LEVEL },
+    Group { 85: group_change since GROUPS_LEVEL },
 } }
 with_fields!(Command);
 
@@ -442,21 +455,6 @@ pub struct PurgeExtras {
     /// For bound partitions, the offset below which no more messages are copied.
     pub copies_below: Vec<(LogId, Offset)>,
 }
-
-/// The source under which a queue numbers messages that it sends to other queues on request. Dead
-/// letters have another source. Log ids are counted up from 1, so the highest bit is free.
-#[must_use]
-pub const fn returning_source(queue: LogId) -> LogId {
-    LogId::new(queue.get() | RETURNING)
-}
-
-/// The queue of a source, whichever of its two sources it is.
-#[must_use]
-pub const fn queue_of_source(source: LogId) -> LogId {
-    LogId::new(source.get() & !RETURNING)
-}
-
-const RETURNING: u64 = 1 << 63;
 
 /// Length of leases that last as long as their session.
 pub const LEASE_UNTIMED: u64 = u64::MAX;

@@ -15,6 +15,7 @@ mod codec;
 pub mod command;
 mod dedup;
 pub mod exchange;
+pub mod group;
 mod guard;
 mod limits;
 mod log;

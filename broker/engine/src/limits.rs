@@ -19,6 +19,7 @@
 //! | ordered producers of a shard | `ORDERED_PRODUCERS_MAX` | the one idle longest is forgotten |
 //! | dedup ids of a shard | `DEDUP_IDS_OF_SHARD_MAX` | `LIMIT_REACHED` |
 //! | messages that wait for others with their key | `BLOCKED_RUNS_MAX` | later ones wait too |
+//! | consumer groups, their members and cursors | the limits in `group` | `LIMIT_REACHED` |
 //! | work of one entry | `EXPIRIES_MAX`, `DELIVERIES_MAX`, `DETACHED_MAX` | the next continues |
 //! | dedup ids that one entry forgets | `FORGOTTEN_MAX` | the next continues |
 

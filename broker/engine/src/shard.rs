@@ -22,6 +22,7 @@ use millrace_types::{Elapsed, LogId, LogIndex, Offset, SessionId, ShardId, Stamp
 
 use crate::chunks::Chunks;
 use crate::command::{Command, Entry, SentLeases};
+use crate::group::GroupTable;
 use crate::guard::ClockGuard;
 use crate::limits::{DETACHED_MAX, EXPIRIES_MAX};
 use crate::outcome::{Applied, BodyChange, Effect, Outcome};
@@ -61,6 +62,7 @@ pub struct Shard {
     detaching: Option<SessionId>,
     /// The dead letters that have arrived in removed dead-letter queues, until `ForgetDead`.
     departed: BTreeMap<LogId, Arrivals>,
+    groups: GroupTable,
     /// The queue of each session. Computed, not stored.
     sessions: BTreeMap<SessionId, LogId>,
     /// The next deadline of each queue that has one. Computed, not stored.
@@ -107,6 +109,7 @@ impl Shard {
             leaders: 0,
             detaching: None,
             departed: BTreeMap::new(),
+            groups: GroupTable::new(),
             sessions: BTreeMap::new(),
             deadlines: Schedule::new(),
             appointments: Schedule::new(),
@@ -157,6 +160,7 @@ impl Shard {
             Command::Publish { log, batch, dedup } => {
                 self.publish(*log, batch, dedup.as_ref(), changes)
             }
+            Command::Group { .. } => self.groups.apply(command, stamp),
             Command::Transfer { .. } => self.transfer(command, changes),
             Command::FinishPeriod { .. } => self.finish_period(command, changes),
             Command::AcceptDead { .. }

@@ -9,6 +9,7 @@ mod delays;
 pub(crate) mod facts;
 mod find;
 pub(crate) mod gate;
+pub(crate) mod groups;
 mod inspect;
 pub(crate) mod log_facts;
 pub(crate) mod manage;

@@ -13,6 +13,7 @@
 //! - `disk`: recovery, checkpoints, and reading records and message bodies
 //! - `consumer`: consumers' connections, leases and tags
 //! - `pumps`: carry messages from topics into bound queues, and from queues into dead-letter queues
+//! - `groups`: the coordinator of consumer groups, a pure value
 //! - `marks`: what messages ask of a queue
 //! - `catalogue`: the node's view of the catalogue, and the placement of replicas
 //! - `peers`: calls to other nodes, leaders of shards, and snapshots in transit
@@ -26,6 +27,7 @@ mod disk;
 #[cfg(feature = "test-util")]
 #[doc(hidden)]
 pub mod fuzz;
+mod groups;
 mod host;
 mod marks;
 mod node;
@@ -47,6 +49,7 @@ pub use broker::facts::{
     Listed, Metadata, ObjectState, PartitionFacts, Paused, Problem, QueueCondition, QueueFacts,
     QueueStats, Replay, ShardFacts, Stats, Summary, SummaryKind, TopicFacts, Warning,
 };
+pub use broker::groups::{GroupFacts, GroupSearch, NewCursor, PartitionEnds};
 pub use broker::manage::PurgeOptions;
 pub use broker::partition::partition_for;
 pub use broker::pipeline::Pipeline;
@@ -61,6 +64,10 @@ pub use catalogue::routing::header_value;
 pub use catalogue::view::{Capacity, CatalogueView, Object, ObjectKind};
 pub use consumer::handover::Handover;
 pub use consumer::{Consumer, ConsumerEvent, ConsumerEvents, SettleResults};
+pub use groups::calls::{
+    JoinGroup, JoinedMember, MemberCall, MemberClaim, MemberReply, NamedBytes, SyncGroup,
+};
+pub use groups::subscription::assigned_partitions;
 pub use host::{Host, Join, SystemHost};
 pub use millrace_engine::catalogue::{Hosting, Leading, NODE_ADDRESSES_MAX, NodeAddress};
 pub use millrace_engine::command::Change;

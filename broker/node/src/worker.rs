@@ -202,6 +202,11 @@ impl Worker {
                 Input::Checkpoint => self.checkpoint(|_| true, now),
                 Input::Leave(reply) => self.leaving = Some(Leaving::new(reply, now)),
                 Input::Drain(reply) => self.draining = Some(Draining::new(reply, now)),
+                // Heartbeats must not wait for the journal, or a slow disk would end sessions.
+                Input::Group(id, input) => match self.shards.data.get_mut(&id) {
+                    Some(shard) => shard.on_group(*input, now),
+                    None => input.refuse(not_here(id)),
+                },
                 input => self.waiting.push_back(input),
             }
         }
@@ -320,6 +325,7 @@ impl Worker {
             | Input::Promoted(..)
             | Input::Checkpointed(..)
             | Input::Checkpoint
+            | Input::Group(..)
             | Input::Room
             | Input::Leave(_)
             | Input::Drain(_)

@@ -7,6 +7,7 @@
 
 mod access;
 mod fronts;
+mod groups;
 mod peers;
 mod quotas;
 mod tables;
@@ -31,6 +32,7 @@ use crate::state::{State, StateCell};
 use millrace_node::{Area, Broker, Exit, Stats, TimesSeen};
 
 use fronts::FrontCounts;
+use groups::GroupFigures;
 use tables::{Kind, Metric, NODE, QUEUE, SHARD, TIMES, TOPIC, count};
 
 /// Upper bound for the queues, and for the topics, with series of their own. Each has fewer than
@@ -81,6 +83,10 @@ impl Metrics {
             None => None,
         };
         let services = self.services.get();
+        let groups = match services {
+            Some(services) => GroupFigures::of(&services.cluster).await,
+            None => GroupFigures::default(),
+        };
         let mut registry = Registry::with_prefix(PREFIX);
         registry.register_collector(Box::new(Scrape {
             state: self.state.now(),
@@ -92,6 +98,7 @@ impl Metrics {
             quotas: services
                 .map(|it| it.cluster.quota_use())
                 .unwrap_or_default(),
+            groups,
             stats,
         }));
         let mut text = String::new();
@@ -113,6 +120,7 @@ struct Scrape {
     access: access::Counts,
     /// What namespaces use of their quotas, the fullest first.
     quotas: Vec<NamespaceUse>,
+    groups: GroupFigures,
     /// `None` before the broker has started.
     stats: Option<Stats>,
 }
@@ -151,6 +159,7 @@ impl Collector for Scrape {
         }
         access::figures(&mut encoder, &self.access)?;
         quotas::figures(&mut encoder, &self.quotas)?;
+        self.groups.encode(&mut encoder)?;
         match &self.stats {
             Some(stats) => figures(&mut encoder, stats),
             None => Ok(()),
@@ -367,6 +376,7 @@ mod tests {
     fn scrape(stats: Stats) -> String {
         let mut registry = Registry::with_prefix(PREFIX);
         registry.register_collector(Box::new(Scrape {
+            groups: GroupFigures::default(),
             state: State::Serving,
             node: Labels::new(),
             peers: Vec::new(),

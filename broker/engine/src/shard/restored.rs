@@ -21,6 +21,7 @@ impl Shard {
         // Producers have counted the messages that are lost, and have to go on from there.
         self.producers = OrderedProducers::new();
         self.schedule_producers();
+        self.groups.begin_anew(self.stamp.elapsed);
         let partitions: Vec<LogId> = self.partitions.keys().copied().collect();
         for log in partitions {
             if let Some(partition) = own(&mut self.partitions, log) {

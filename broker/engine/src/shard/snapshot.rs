@@ -7,12 +7,15 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::{LogId, LogIndex, RULES_LEVEL, STREAMS_LEVEL, SessionId, ShardId, Stamp};
+use millrace_types::{
+    GROUPS_LEVEL, LogId, LogIndex, RULES_LEVEL, STREAMS_LEVEL, SessionId, ShardId, Stamp,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{Logs, Shard};
 use crate::codec::fields::numbered;
 use crate::codec::{self, DecodeError};
+use crate::group::{GroupMap, GroupTable};
 use crate::guard::ClockGuard;
 use crate::partition::Partition;
 use crate::producers::OrderedProducers;
@@ -40,6 +43,8 @@ pub struct FrozenShard {
     #[serde(skip)]
     pub(super) guard: ClockGuard,
     #[serde(skip)]
+    pub(super) groups: GroupMap,
+    #[serde(skip)]
     pub(super) producers: OrderedProducers,
 }
 
@@ -48,6 +53,7 @@ numbered! { struct FrozenShard {
     2: partitions,
     3: semantics since RULES_LEVEL,
     40: guard since RULES_LEVEL,
+    85: groups since GROUPS_LEVEL,
     90: producers since STREAMS_LEVEL,
 } }
 
@@ -86,6 +92,7 @@ impl FrozenShard {
         self.producers.check()?;
         shard.producers = self.producers;
         shard.schedule_producers();
+        shard.groups = GroupTable::thaw(self.groups);
         let mut partitions = self.partitions;
         for (log, partition) in partitions.iter_mut() {
             let partition = Arc::make_mut(partition);

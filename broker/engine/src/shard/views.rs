@@ -6,6 +6,7 @@ use millrace_types::{Address, Elapsed, LogId, LogIndex, SessionId, ShardId};
 
 use super::{FrozenShard, Shard};
 use crate::codec::DecodeError;
+use crate::group::GroupTable;
 use crate::outcome::DueLease;
 use crate::partition::Partition;
 use crate::queue::Queue;
@@ -96,6 +97,12 @@ impl Shard {
         departed.map_or_else(Vec::new, |arrivals| arrivals.sources(after, max))
     }
 
+    /// The consumer groups that live in this shard.
+    #[must_use]
+    pub const fn groups(&self) -> &GroupTable {
+        &self.groups
+    }
+
     /// All queues, in order of log id.
     pub fn queues(&self) -> impl Iterator<Item = &Queue> {
         self.queues.values().map(|queue| &**queue)
@@ -147,6 +154,7 @@ impl Shard {
             partitions: self.partitions.clone(),
             producers: self.producers.clone(),
             departed: self.departed.clone(),
+            groups: self.groups.freeze(),
             semantics: self.semantics,
         }
     }

@@ -449,6 +449,15 @@ fn the_golden_files_have_every_command_and_no_other_is_known() {
             partition: PARTITION,
             period: None,
         },
+        Command::ConfirmRouted {
+            queue: QUEUE,
+            number: 0,
+            dropped: Vec::new(),
+        },
+        Command::Group {
+            group: Default::default(),
+            group_change: None,
+        },
     ];
     let kinds = commands().into_iter().chain(newer).map(|command| {
         let entry = Entry::new(stamp, command);

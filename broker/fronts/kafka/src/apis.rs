@@ -12,7 +12,7 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
 
 use crate::call::Call;
 use crate::reader::Reader;
-use crate::{fetch, frame, list_offsets, metadata, produce};
+use crate::{fetch, frame, groups, list_offsets, metadata, produce};
 
 /// Reads a request, and encodes its response for a correlation id.
 type Answering = for<'a> fn(&'a Call, &'a mut Reader, i32) -> BoxFuture<'a, io::Result<Bytes>>;
@@ -70,6 +70,17 @@ static APIS: &[Api] = &[
     api!(Fetch, 4..=12, fetch::fetch),
     api!(ListOffsets, 1..=7, list_offsets::list_offsets),
     api!(Metadata, 0..=12, metadata::metadata),
+    api!(FindCoordinator, 0..=6, groups::find_coordinator),
+    api!(JoinGroup, 0..=9, groups::join_group),
+    api!(SyncGroup, 0..=5, groups::sync_group),
+    api!(Heartbeat, 0..=4, groups::heartbeat),
+    api!(LeaveGroup, 0..=5, groups::leave_group),
+    api!(OffsetCommit, 2..=9, groups::offset_commit),
+    api!(OffsetFetch, 1..=9, groups::offset_fetch),
+    api!(OffsetDelete, 0..=0, groups::offset_delete),
+    api!(ListGroups, 0..=5, groups::list_groups),
+    api!(DescribeGroups, 0..=6, groups::describe_groups),
+    api!(DeleteGroups, 0..=2, groups::delete_groups),
     api!(DescribeCluster, 0..=2, metadata::describe_cluster),
     api!(CreateTopics, 2..=7, crate::admin::create_topics),
 ];

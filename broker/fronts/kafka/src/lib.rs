@@ -12,6 +12,7 @@ mod connection;
 mod errors;
 mod fetch;
 mod frame;
+mod groups;
 mod list_offsets;
 mod metadata;
 mod produce;

@@ -3,6 +3,7 @@
 //! and what other parts of the node know of it.
 
 mod connections;
+mod coordinating;
 mod dedup_ids;
 mod guarding;
 mod leading;
@@ -75,6 +76,7 @@ pub(crate) struct DataWork {
     unheard: BTreeSet<SessionId>,
     losses: losses::Losses,
     waking: Waking,
+    groups: coordinating::Coordinating,
     /// Commands that this replica has ordered as leader and not applied yet.
     ahead: Ahead,
     /// Queues and partitions that had many dedup ids at the last check.

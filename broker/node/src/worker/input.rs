@@ -1,15 +1,17 @@
 //! The inputs of a worker.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_engine::Shard;
 use millrace_engine::catalogue::CatalogueCommand;
 use millrace_engine::command::Command;
+use millrace_engine::group::GroupName;
 use millrace_engine::outcome::Outcome;
 use millrace_replica::{Entry, Lane};
 use millrace_storage::CheckpointError;
-use millrace_types::{ErrorCode, LogIndex, NodeId, Refusal, ReplicaId, SessionId, ShardId};
+use millrace_types::{ErrorCode, LogIndex, NodeId, Refusal, ReplicaId, SessionId, ShardId, Term};
 
 use super::Facts;
 use super::bereft::{self, Recovery};
@@ -22,6 +24,7 @@ use crate::broker::pipeline::Pipeline;
 use crate::catalogue::placement::standing::ShardStanding;
 use crate::consumer::connection::Connection;
 use crate::consumer::waiters::Waiter;
+use crate::groups::calls::{MemberCall, MemberReply};
 use crate::peers::snapshots::{Prepared, SendOutcome};
 
 /// A question about a data shard. It runs on the worker's thread and must be short.
@@ -47,6 +50,8 @@ pub(crate) enum Input {
     /// Returns the current revision of the topology. Refused if this node does not lead the
     /// metadata shard.
     AskRevision(Reply<u64>),
+    /// An input of the shard's coordinator of consumer groups.
+    Group(ShardId, Box<GroupInput>),
     /// A consumer's connection has ended.
     Detach(Arc<Connection>),
     /// The answer of a `Receive` call may not have reached its caller.
@@ -103,6 +108,25 @@ pub(crate) enum Input {
         ShardId,
         Box<dyn FnOnce(&mut millrace_replica::Replica) + Send>,
     ),
+}
+
+/// One input of a coordinator of consumer groups.
+pub(crate) enum GroupInput {
+    Call(GroupName, MemberCall, Reply<MemberReply>),
+    /// The outcome of a change that the coordinator of this term has proposed.
+    Stored(Term, GroupName, Result<(), Refusal>),
+    /// Returns the groups that wait for their members to join.
+    Joining(Reply<BTreeSet<GroupName>>),
+}
+
+impl GroupInput {
+    pub(crate) fn refuse(self, refusal: Refusal) {
+        match self {
+            Self::Call(.., reply) => reply.answer(Err(refusal)),
+            Self::Joining(reply) => reply.answer(Err(refusal)),
+            Self::Stored(..) => {}
+        }
+    }
 }
 
 /// A command for a data shard, with its caller.

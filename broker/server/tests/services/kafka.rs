@@ -2,7 +2,9 @@
 //! with the front's reader of requests or its converters of records.
 
 mod connection;
+mod cursors;
 mod fetch;
+mod groups;
 mod login;
 mod metadata;
 mod nodes;

@@ -39,6 +39,7 @@ impl DataShard {
         // This is the first command of a leader: it detaches all sessions, whose connections are
         // gone.
         self.propose(Proposal::silent(self.id, Command::Lead), now);
+        self.begin_coordinating(now);
     }
 
     /// Ends connections, waiting calls and pumps.
@@ -49,6 +50,7 @@ impl DataShard {
         for waiter in self.work.waiters.take_all() {
             Caller::Receiver(waiter).refuse(refusal.clone());
         }
+        self.stop_coordinating(refusal);
         self.work.unrecorded.clear();
         self.forget_dedup_ids();
         self.node.pumps.follow(self.id);

@@ -24,6 +24,10 @@ impl DataShard {
             return wakes;
         }
         let tick = self.state.shard.next_deadline().filter(|_| !self.work.tick);
+        let tick = match self.work.groups.deadline {
+            Some(groups) => Some(tick.map_or(groups, |tick| tick.min(groups))),
+            None => tick,
+        };
         let tick = tick.map(|elapsed| self.clock.instant(elapsed));
         [
             tick,
@@ -50,6 +54,9 @@ impl DataShard {
             self.work.tick = true;
             self.propose(Proposal::silent(self.id, Command::Tick), now);
         }
+        if (self.work.groups.deadline).is_some_and(|due| due <= self.clock.elapsed(now)) {
+            self.coordinate_on_time(now);
+        }
         for waiter in self.work.waiters.expire(now) {
             // The caller may have gone away.
             waiter.reply.send(Ok(Vec::new())).ok();
@@ -69,6 +76,7 @@ impl DataShard {
             || !self.work.unrecorded.is_empty()
             || self.work.sweep.is_due(applied)
             || self.node.peers.neighbours.asks(&self.node)
+            || !self.shard().groups().is_empty()
             || self.shard().partitions().any(retention::has_bounds)
     }
 
@@ -89,6 +97,7 @@ impl DataShard {
         self.check_connections(now);
         self.check_dedup_ids();
         self.watch_overdue(now);
+        self.check_groups(now);
         self.sweep(now);
         self.trim(now);
     }

@@ -175,6 +175,7 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::DetachSession { gone: Gone::Client, .. },
             Command::OpenSession { user: Some(_), .. },
             Command::ConfirmRouted { .. },
+            Command::Group { .. },
         ],
         3: [
             Command::OpenSession { lease_ms: Some(LEASE_UNTIMED), .. },

@@ -27,7 +27,11 @@ fn handshake(mechanism: &'static str) -> SaslHandshakeRequest {
     SaslHandshakeRequest::default().with_mechanism(mechanism.into())
 }
 
-async fn log_in(wire: &mut Wire, mechanism: &'static str, token: &str) -> SaslAuthenticateResponse {
+pub(super) async fn log_in(
+    wire: &mut Wire,
+    mechanism: &'static str,
+    token: &str,
+) -> SaslAuthenticateResponse {
     assert_eq!(wire.call(1, &handshake(mechanism)).await.error_code, 0);
     let request = SaslAuthenticateRequest::default().with_auth_bytes(token.to_owned().into());
     wire.call(2, &request).await

@@ -9,7 +9,7 @@ use super::{address, connect, listening};
 use crate::elsewhere::{declared, founders};
 use crate::support::{Node, eventually};
 
-async fn three() -> Vec<Node> {
+pub(super) async fn three() -> Vec<Node> {
     let nodes = founders(|config| {
         listening(config);
         let mut single = ListenerConfig::local(ListenerKind::named("kafkasingle").unwrap());

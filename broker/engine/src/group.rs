@@ -1,0 +1,93 @@
+//! Consumer groups: members that share the partitions of topics, and cursors that say how far they
+//! have read. A group lives in one data shard, and is neither a log nor an object of the catalogue.
+//!
+//! The state has what a new leader needs to go on without a rebalance. Heartbeats and waiting calls
+//! are in the leader's memory only.
+
+mod change;
+mod cursors;
+mod fault;
+mod generation;
+mod name;
+mod table;
+
+use millrace_types::Elapsed;
+use serde::{Deserialize, Serialize};
+
+pub use change::{Committer, GroupChange};
+pub use cursors::{CursorKey, GroupCursor, GroupCursors};
+pub use fault::GroupFault;
+pub use generation::{Generation, GenerationStage, GroupMember, MemberProtocol};
+pub use name::GroupName;
+pub(crate) use table::GroupMap;
+pub use table::GroupTable;
+
+/// Upper bound of a group's members. The member that assigns gets the subscriptions of all.
+pub const MEMBERS_MAX: usize = 1_000;
+/// Upper bound of the bytes of a group's subscriptions, and of those of its assignments.
+pub const MEMBERS_BYTES_MAX: usize = 4 << 20;
+/// Upper bound of the text that is stored with a cursor, as in Kafka.
+pub const CURSOR_TEXT_BYTES_MAX: usize = 4_096;
+/// Upper bound of the cursors that one command changes, so that it does not block its worker.
+pub const COMMIT_CURSORS_MAX: usize = 20_000;
+/// Upper bound of the groups of one namespace in one shard.
+pub const NAMESPACE_GROUPS_MAX: usize = 5_000;
+/// Upper bound of the state of these groups, so that one namespace cannot fill the shard.
+pub const NAMESPACE_GROUP_BYTES_MAX: usize = 16 << 20;
+/// Upper bound of the state of all groups of a shard. Each checkpoint writes all of it.
+pub const SHARD_GROUP_BYTES_MAX: usize = 32 << 20;
+/// How long a group without members is kept after its last member or commit: a week, as in Kafka.
+pub const IDLE_GROUP_MS: u64 = 7 * 24 * 3_600_000;
+/// The same for a group without cursors, which only tools would miss.
+pub const BLANK_GROUP_MS: u64 = 10 * 60_000;
+
+/// The stored state of one group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Group {
+    membership: Membership,
+    cursors: GroupCursors,
+    /// Shard time of the last change of members or cursors.
+    used: Elapsed,
+    /// What the group counts towards the limits. Computed, not stored.
+    #[serde(skip)]
+    bytes: usize,
+}
+
+/// The members of a group, by the way in which they get their partitions. Each further way is a new
+/// variant at the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Membership {
+    /// One member assigns for all.
+    ByMember(Generation),
+}
+
+impl Default for Membership {
+    fn default() -> Self {
+        Self::ByMember(Generation::default())
+    }
+}
+
+impl Group {
+    /// The present members.
+    #[must_use]
+    pub const fn generation(&self) -> &Generation {
+        let Membership::ByMember(generation) = &self.membership;
+        generation
+    }
+
+    /// All cursors, including those in topics that were removed a moment ago.
+    #[must_use]
+    pub const fn cursors(&self) -> &GroupCursors {
+        &self.cursors
+    }
+
+    /// True if the group has had no member and no commit for so long that it is removed.
+    #[must_use]
+    pub fn is_expired(&self, now: Elapsed) -> bool {
+        let kept_ms = match self.cursors.is_empty() {
+            true => BLANK_GROUP_MS,
+            false => IDLE_GROUP_MS,
+        };
+        self.generation().members.is_empty() && now.millis_since(self.used) >= kept_ms
+    }
+}

@@ -1,0 +1,291 @@
+//! The groups of one shard: applies their changes, and keeps them within the limits.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::{String, ToString as _};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::Bound;
+
+use millrace_types::{Elapsed, ErrorCode, Refusal, Stamp};
+
+use super::{
+    COMMIT_CURSORS_MAX, CURSOR_TEXT_BYTES_MAX, CursorKey, Generation, Group, GroupChange,
+    GroupCursors, GroupFault, GroupName, MEMBERS_BYTES_MAX, MEMBERS_MAX, Membership,
+    NAMESPACE_GROUP_BYTES_MAX, NAMESPACE_GROUPS_MAX, SHARD_GROUP_BYTES_MAX, cursors,
+};
+use crate::command::Command;
+use crate::outcome::Outcome;
+
+/// Bytes that a group counts besides its members and cursors. They also bound the number of groups
+/// that each frozen state copies.
+const GROUP_BYTES: usize = 1_024;
+/// Bytes by which present members may exceed the limits of namespace and shard, so that they can
+/// finish a rebalance while new groups, members and cursors are refused.
+const REBALANCE_RESERVE_BYTES: usize = 2 * MEMBERS_BYTES_MAX;
+
+/// The groups as they are stored. Frozen copies of the state share each group until it changes.
+pub(crate) type GroupMap = BTreeMap<Arc<GroupName>, Arc<Group>>;
+
+/// The groups of one shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupTable {
+    groups: GroupMap,
+    /// Computed, not stored.
+    namespaces: BTreeMap<String, GroupUsage>,
+    /// Bytes of all groups. Computed, not stored.
+    bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct GroupUsage {
+    groups: usize,
+    bytes: usize,
+}
+
+impl GroupTable {
+    /// True if the shard has no group.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.groups.is_empty()
+    }
+
+    /// The group with a name. A copy of the pointer keeps its present state.
+    #[must_use]
+    pub fn get(&self, name: &GroupName) -> Option<&Arc<Group>> {
+        self.groups.get(name)
+    }
+
+    /// The groups of one namespace or of all, in order of their names, starting after one.
+    pub fn after<'a>(
+        &'a self,
+        namespace: Option<&'a str>,
+        after: Option<&GroupName>,
+    ) -> impl Iterator<Item = (&'a GroupName, &'a Arc<Group>)> + use<'a> {
+        let first = GroupName::before(namespace.unwrap_or_default());
+        let after = after.filter(|after| **after > first).unwrap_or(&first);
+        let bounds = (Bound::Excluded(after), Bound::Unbounded);
+        let groups = self.groups.range::<GroupName, _>(bounds);
+        let groups = groups.map(|(name, group)| (&**name, group));
+        groups.take_while(move |(name, _)| namespace.is_none_or(|it| it == name.namespace()))
+    }
+
+    /// The refusal for a group that does not exist.
+    #[must_use]
+    pub fn missing(name: &GroupName) -> Refusal {
+        let refusal = Refusal::new(ErrorCode::NoSuchGroup, format!("{name} does not exist"));
+        refusal.with("group", name.to_string())
+    }
+
+    pub(crate) const fn new() -> Self {
+        Self {
+            groups: BTreeMap::new(),
+            namespaces: BTreeMap::new(),
+            bytes: 0,
+        }
+    }
+
+    pub(crate) fn freeze(&self) -> GroupMap {
+        self.groups.clone()
+    }
+
+    /// Restores the table and computes what is not stored.
+    pub(crate) fn thaw(groups: GroupMap) -> Self {
+        let mut table = Self::new();
+        for (name, group) in groups {
+            table.update(&name, |new| {
+                *new = Arc::unwrap_or_clone(group);
+                new.bytes = GROUP_BYTES + new.generation().bytes() + cursors::bytes(&new.cursors);
+            });
+        }
+        table
+    }
+
+    /// Applies `Command::Group`.
+    #[inline(never)]
+    pub(crate) fn apply(&mut self, command: &Command, at: Stamp) -> Outcome {
+        let Command::Group {
+            group,
+            group_change: Some(change),
+        } = command
+        else {
+            return Outcome::Done;
+        };
+        let applied = self.change(group, change, at);
+        applied.map_or_else(Outcome::Refused, |()| Outcome::Done)
+    }
+
+    /// Removes all members after a restore, since they may have been removed in lost entries.
+    pub(crate) fn begin_anew(&mut self, now: Elapsed) {
+        let groups = self.groups.iter();
+        let groups = groups.filter(|(_, group)| !group.generation().members.is_empty());
+        let emptied = groups.map(|(name, group)| (Arc::clone(name), group.generation().emptied()));
+        for (name, next) in emptied.collect::<Vec<_>>() {
+            self.install(&name, next, now);
+        }
+    }
+
+    fn change(&mut self, name: &GroupName, change: &GroupChange, at: Stamp) -> Result<(), Refusal> {
+        let (group, none) = (self.groups.get(name), Generation::default());
+        let present = group.map_or(&none, |group| group.generation());
+        let next = match change {
+            GroupChange::Begin(next) => present.begun(next),
+            GroupChange::Assign {
+                generation,
+                assignments,
+            } => present.assigned(*generation, assignments),
+            GroupChange::Remove(ids) => present.without(ids),
+            GroupChange::Replace {
+                old,
+                new,
+                member,
+                stage,
+            } => present.replaced(old, (new, member), *stage),
+            GroupChange::Commit {
+                by,
+                cursors,
+                removed,
+            } => {
+                present.admit(by.as_ref()).map_err(|it| it.refusal(name))?;
+                return self.commit(name, cursors, removed, at);
+            }
+            GroupChange::Forget(keys) => return self.forget(name, keys),
+            GroupChange::Delete => {
+                present.admit(None).map_err(|it| it.refusal(name))?;
+                return self.delete(name);
+            }
+            GroupChange::Expire if group.is_some_and(|it| it.is_expired(at.elapsed)) => {
+                return self.delete(name);
+            }
+            GroupChange::Expire => return Ok(()),
+        };
+        let next = next.map_err(|fault| fault.refusal(name))?;
+        check_members(name, &next)?;
+        let bytes = group.map_or(GROUP_BYTES, |group| group.bytes) - present.bytes() + next.bytes();
+        let reserve = match next.members.len() > present.members.len() {
+            true => 0,
+            false => REBALANCE_RESERVE_BYTES,
+        };
+        self.check_room(name, bytes, reserve)?;
+        self.install(name, next, at.elapsed);
+        Ok(())
+    }
+
+    fn install(&mut self, name: &GroupName, next: Generation, now: Elapsed) {
+        self.update(name, |group| {
+            group.bytes = group.bytes - group.generation().bytes() + next.bytes();
+            group.membership = Membership::ByMember(next);
+            group.used = now;
+        });
+    }
+
+    fn commit(
+        &mut self,
+        name: &GroupName,
+        new: &GroupCursors,
+        removed: &[CursorKey],
+        at: Stamp,
+    ) -> Result<(), Refusal> {
+        let mut all = new.values().flat_map(BTreeMap::values);
+        check_count(name, all.clone().count() + removed.len())?;
+        if all.any(|cursor| cursor.text.len() > CURSOR_TEXT_BYTES_MAX) {
+            return Err(GroupFault::LongText.refusal(name));
+        }
+        let bytes = match self.groups.get(name) {
+            Some(group) => cursors::bytes_after(&group.cursors, new, group.bytes),
+            None => cursors::bytes_after(&GroupCursors::new(), new, GROUP_BYTES),
+        };
+        self.check_room(name, bytes, 0)?;
+        self.update(name, |group| {
+            cursors::set(&mut group.cursors, new, at.wall);
+            group.bytes = bytes - cursors::remove(&mut group.cursors, removed);
+            group.used = at.elapsed;
+        });
+        Ok(())
+    }
+
+    fn forget(&mut self, name: &GroupName, keys: &[CursorKey]) -> Result<(), Refusal> {
+        check_count(name, keys.len())?;
+        self.get(name).ok_or_else(|| Self::missing(name))?;
+        self.update(name, |group| {
+            group.bytes -= cursors::remove(&mut group.cursors, keys);
+        });
+        Ok(())
+    }
+
+    fn delete(&mut self, name: &GroupName) -> Result<(), Refusal> {
+        let group = self.groups.remove(name);
+        let group = group.ok_or_else(|| Self::missing(name))?;
+        self.bytes -= group.bytes;
+        if let Some(usage) = self.namespaces.get_mut(name.namespace()) {
+            usage.groups -= 1;
+            usage.bytes -= group.bytes;
+            if usage.groups == 0 {
+                self.namespaces.remove(name.namespace());
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a change after which a group would count `bytes`, unless it fits or adds nothing.
+    fn check_room(&self, name: &GroupName, bytes: usize, reserve: usize) -> Result<(), Refusal> {
+        let group = self.groups.get(name);
+        let more = bytes.saturating_sub(group.map_or(0, |group| group.bytes));
+        let usage = self.namespaces.get(name.namespace());
+        let usage = usage.copied().unwrap_or_default();
+        let (limit, what) = if more == 0 {
+            return Ok(());
+        } else if group.is_none() && usage.groups >= NAMESPACE_GROUPS_MAX {
+            (NAMESPACE_GROUPS_MAX, "groups of a namespace in a shard")
+        } else if usage.bytes + more > NAMESPACE_GROUP_BYTES_MAX + reserve {
+            let what = "bytes for the groups of a namespace in a shard";
+            (NAMESPACE_GROUP_BYTES_MAX, what)
+        } else if self.bytes + more > SHARD_GROUP_BYTES_MAX + reserve {
+            (SHARD_GROUP_BYTES_MAX, "bytes for the groups of a shard")
+        } else {
+            return Ok(());
+        };
+        Err(GroupFault::beyond(name, limit, what))
+    }
+
+    /// Changes a group, which is created if necessary, and counts the change of its bytes.
+    fn update(&mut self, name: &GroupName, change: impl FnOnce(&mut Group)) {
+        let usage = self.namespaces.entry(name.namespace().into()).or_default();
+        if !self.groups.contains_key(name) {
+            let group = Group {
+                bytes: GROUP_BYTES,
+                ..Group::default()
+            };
+            self.groups.insert(Arc::new(name.clone()), Arc::new(group));
+            usage.groups += 1;
+            usage.bytes += GROUP_BYTES;
+            self.bytes += GROUP_BYTES;
+        }
+        let group = self.groups.get_mut(name).expect("the group was inserted");
+        let (before, group) = (group.bytes, Arc::make_mut(group));
+        change(group);
+        usage.bytes = usage.bytes - before + group.bytes;
+        self.bytes = self.bytes - before + group.bytes;
+    }
+}
+
+fn check_members(name: &GroupName, next: &Generation) -> Result<(), Refusal> {
+    let (limit, what) = if next.members.len() > MEMBERS_MAX {
+        (MEMBERS_MAX, "members")
+    } else if next.subscription_bytes() > MEMBERS_BYTES_MAX {
+        (MEMBERS_BYTES_MAX, "bytes of subscriptions")
+    } else if next.assignment_bytes() > MEMBERS_BYTES_MAX {
+        (MEMBERS_BYTES_MAX, "bytes of assignments")
+    } else {
+        return Ok(());
+    };
+    Err(GroupFault::beyond(name, limit, what))
+}
+
+fn check_count(name: &GroupName, cursors: usize) -> Result<(), Refusal> {
+    if cursors > COMMIT_CURSORS_MAX {
+        let what = "cursors in one call";
+        return Err(GroupFault::beyond(name, COMMIT_CURSORS_MAX, what));
+    }
+    Ok(())
+}

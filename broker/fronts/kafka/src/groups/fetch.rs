@@ -1,0 +1,131 @@
+//! OffsetFetch: reads cursors. The offset −1 without an error says that there is no cursor, and
+//! makes a consumer start over. So a cursor that cannot be read now always has an error.
+
+use kafka_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+};
+use kafka_protocol::messages::{GroupId, OffsetFetchResponse, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use millrace_cluster::FoundCursors;
+use millrace_proto::v1;
+use millrace_types::Refusal;
+
+use super::{coordinated, refused};
+use crate::call::Call;
+use crate::reader::{Malformed, Reader};
+
+/// The name of a topic, and numbers of its partitions.
+type NamedPartitions = (StrBytes, Vec<i32>);
+
+pub(crate) async fn offset_fetch(
+    call: &Call,
+    body: &mut Reader,
+) -> Result<OffsetFetchResponse, Malformed> {
+    let mut response = OffsetFetchResponse::default();
+    if call.version < 8 {
+        let (id, topics) = (body.string()?, body.nullable_array(topic_partitions)?);
+        let group = of_group(call, id, topics).await;
+        // Version 1 has the error in each partition only.
+        response.error_code = if call.version >= 2 {
+            group.error_code
+        } else {
+            0
+        };
+        return Ok(response.with_topics(group.topics.into_iter().map(older).collect()));
+    }
+    let groups = body.array(|body| {
+        let id = body.string()?;
+        if call.version >= 9 {
+            let _member_and_epoch = (body.nullable_string()?, body.i32()?);
+        }
+        let topics = body.nullable_array(topic_partitions)?;
+        body.tags().map(|()| (id, topics))
+    })?;
+    let mut seen = std::collections::BTreeSet::new();
+    for (id, topics) in groups {
+        // A repeated group would multiply the response at no cost for the client.
+        if seen.insert(id.clone()) {
+            response.groups.push(of_group(call, id, topics).await);
+        }
+    }
+    Ok(response)
+}
+
+pub(super) fn topic_partitions(body: &mut Reader) -> Result<NamedPartitions, Malformed> {
+    let (name, partitions) = (body.string()?, body.array(Reader::i32)?);
+    body.tags().map(|()| (name, partitions))
+}
+
+async fn of_group(
+    call: &Call,
+    id: StrBytes,
+    topics: Option<Vec<NamedPartitions>>,
+) -> OffsetFetchResponseGroup {
+    let found = fetch(call, &id, topics.as_deref()).await;
+    let found = found.map_err(|refusal| refused(call, &refusal));
+    let topics = topics.unwrap_or_else(|| {
+        let all = found.iter().flatten().map(|(topic, cursors)| {
+            let numbers = cursors.iter().flatten().map(|(it, _)| it.cast_signed());
+            (call.name_of(topic).0, numbers.collect())
+        });
+        all.collect()
+    });
+    let topic = |(name, mut indexes): NamedPartitions| {
+        let cursors = found.as_ref().map_err(|code| *code).and_then(|found| {
+            let cursors = call.address(&name).ok().and_then(|it| found.get(&it));
+            let cursors = cursors.map(Result::as_ref).transpose();
+            cursors.map_err(|refusal| refused(call, refusal))
+        });
+        indexes.sort_unstable();
+        indexes.dedup();
+        let partitions = indexes.into_iter().map(|index| {
+            let cursor = cursors.map(|it| it?.get(&index.cast_unsigned()));
+            partition(cursor).with_partition_index(index)
+        });
+        OffsetFetchResponseTopics::default()
+            .with_name(TopicName(name))
+            .with_partitions(partitions.collect())
+    };
+    OffsetFetchResponseGroup::default()
+        .with_group_id(GroupId(id))
+        .with_error_code(found.as_ref().err().copied().unwrap_or(0))
+        .with_topics(topics.into_iter().map(topic).collect())
+}
+
+async fn fetch(
+    call: &Call,
+    id: &str,
+    topics: Option<&[NamedPartitions]>,
+) -> Result<FoundCursors, Refusal> {
+    let (cluster, group) = (&call.cluster, coordinated(call, id).await?);
+    let address = |(name, _): &NamedPartitions| call.address(name).ok();
+    let topics = topics.map(|topics| topics.iter().filter_map(address).collect());
+    cluster.fetch_cursors(&call.caller, &group, topics).await
+}
+
+/// The leader epoch stays −1, like that of all batches: librdkafka drops commits below it.
+fn partition(cursor: Result<Option<&v1::GroupCursor>, i16>) -> OffsetFetchResponsePartitions {
+    let none = OffsetFetchResponsePartitions::default().with_committed_offset(-1);
+    match cursor {
+        Ok(Some(cursor)) => none
+            .with_committed_offset(cursor.offset.cast_signed())
+            .with_metadata(Some(cursor.text.clone().into())),
+        Ok(None) => none,
+        Err(code) => none.with_error_code(code),
+    }
+}
+
+/// A topic as versions below 8 have it.
+fn older(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
+    let partitions = topic.partitions.into_iter().map(|it| {
+        OffsetFetchResponsePartition::default()
+            .with_partition_index(it.partition_index)
+            .with_committed_offset(it.committed_offset)
+            .with_metadata(it.metadata)
+            .with_error_code(it.error_code)
+    });
+    OffsetFetchResponseTopic::default()
+        .with_name(topic.name)
+        .with_partitions(partitions.collect())
+}

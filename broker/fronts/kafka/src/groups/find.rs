@@ -1,0 +1,93 @@
+//! FindCoordinator: the coordinator of a group is the leader of its shard.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::find_coordinator_response::Coordinator;
+use kafka_protocol::messages::{BrokerId, FindCoordinatorResponse};
+use kafka_protocol::protocol::StrBytes;
+use millrace_cluster::GroupName;
+use millrace_types::{ErrorCode, Refusal};
+
+use super::refused;
+use crate::brokers::{BrokerEntry, Brokers};
+use crate::call::Call;
+use crate::errors::text;
+use crate::reader::{Malformed, Reader};
+
+const GROUP: i8 = 0;
+const TRANSACTION: i8 = 1;
+const NO_TRANSACTIONS: &str =
+    "Millrace has no transactions: remove transactional.id, and keep enable.idempotence";
+const NO_OTHER_KINDS: &str = "Millrace has coordinators for consumer groups only";
+
+pub(crate) async fn find_coordinator(
+    call: &Call,
+    body: &mut Reader,
+) -> Result<FindCoordinatorResponse, Malformed> {
+    let (kind, keys) = match call.version {
+        0 => (GROUP, vec![body.string()?]),
+        1..=3 => {
+            let key = body.string()?;
+            (body.i8()?, vec![key])
+        }
+        _ => (body.i8()?, body.array(Reader::string)?),
+    };
+    let (brokers, mut found) = (call.brokers().await, Vec::new());
+    for key in keys {
+        let coordinator = match kind {
+            GROUP => of_group(call, &brokers, &key).await,
+            // After this code, and no other, clients stop at once instead of trying for ever.
+            TRANSACTION => none(
+                ResponseError::TransactionalIdAuthorizationFailed.code(),
+                Some(StrBytes::from_static_str(NO_TRANSACTIONS)),
+            ),
+            _ => none(
+                ResponseError::InvalidRequest.code(),
+                Some(StrBytes::from_static_str(NO_OTHER_KINDS)),
+            ),
+        };
+        found.push(coordinator.with_key(key));
+    }
+    let response = FindCoordinatorResponse::default();
+    Ok(match found.pop_if(|_| call.version < 4) {
+        Some(one) => response
+            .with_error_code(one.error_code)
+            .with_error_message(one.error_message)
+            .with_node_id(one.node_id)
+            .with_host(one.host)
+            .with_port(one.port),
+        None => response.with_coordinators(found),
+    })
+}
+
+async fn of_group(call: &Call, brokers: &Result<Brokers, Refusal>, id: &str) -> Coordinator {
+    match leader(call, brokers, id).await {
+        Ok(leader) => Coordinator::default()
+            .with_error_message(None)
+            .with_node_id(BrokerId(leader.id))
+            .with_host(leader.host)
+            .with_port(leader.port),
+        Err(refusal) => none(refused(call, &refusal), text(&refusal)),
+    }
+}
+
+async fn leader(
+    call: &Call,
+    brokers: &Result<Brokers, Refusal>,
+    id: &str,
+) -> Result<BrokerEntry, Refusal> {
+    let group = GroupName::new(call.namespace(), id)?;
+    let shard = call.cluster.locate_group(&call.caller, &group).await?;
+    let leader = brokers.as_ref().ok().and_then(|it| it.leader_of(shard));
+    leader.cloned().ok_or_else(|| {
+        let text = format!("{group} has no coordinator at the moment");
+        Refusal::new(ErrorCode::ShardUnavailable, text)
+    })
+}
+
+fn none(code: i16, text: Option<StrBytes>) -> Coordinator {
+    Coordinator::default()
+        .with_error_code(code)
+        .with_error_message(text)
+        .with_node_id(BrokerId(-1))
+        .with_port(-1)
+}

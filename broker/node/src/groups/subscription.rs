@@ -1,0 +1,65 @@
+//! Reads the topics out of subscriptions and assignments of the protocol type `consumer`. All
+//! versions of that format begin alike. Other protocol types stay opaque.
+
+use millrace_engine::group::{Generation, GroupMember, GroupName};
+use millrace_types::Address;
+
+/// The protocol type of clients that read topics.
+const CONSUMER: &str = "consumer";
+
+/// The topics that a member subscribes to, sorted; `None` if that cannot be known.
+pub(crate) fn subscribed(
+    group: &GroupName,
+    generation: &Generation,
+    member: &GroupMember,
+) -> Option<Vec<Address>> {
+    let bytes = member.subscription(&generation.protocol)?;
+    let mut topics = list(generation, bytes, |rest| topic(group, rest))?;
+    topics.sort_unstable();
+    Some(topics)
+}
+
+/// The partitions of a member, by topic; empty if they cannot be known.
+#[must_use]
+pub fn assigned_partitions(
+    group: &GroupName,
+    generation: &Generation,
+    member: &GroupMember,
+) -> Vec<(Address, Vec<u32>)> {
+    let one = |rest: &mut &[u8]| {
+        let topic = topic(group, rest)?;
+        let partitions = (0..number(rest)?).map(|_| number(rest));
+        Some((topic, partitions.collect::<Option<_>>()?))
+    };
+    list(generation, &member.assignment, one).unwrap_or_default()
+}
+
+/// Reads the list that follows the version. Each element takes bytes, so these bound the memory.
+fn list<T>(
+    generation: &Generation,
+    bytes: &[u8],
+    mut element: impl FnMut(&mut &[u8]) -> Option<T>,
+) -> Option<Vec<T>> {
+    let is_known = generation.protocol_type == CONSUMER;
+    let mut rest = bytes.get(2..).filter(|_| is_known)?;
+    (0..number(&mut rest)?)
+        .map(|_| element(&mut rest))
+        .collect()
+}
+
+fn number(rest: &mut &[u8]) -> Option<u32> {
+    let (bytes, after) = rest.split_first_chunk()?;
+    *rest = after;
+    Some(u32::from_be_bytes(*bytes))
+}
+
+/// Reads `NAME`, which lies in the namespace of the group, or `NAMESPACE/NAME`.
+fn topic(group: &GroupName, rest: &mut &[u8]) -> Option<Address> {
+    let (length, after) = rest.split_first_chunk()?;
+    let (text, after) = after.split_at_checked(u16::from_be_bytes(*length).into())?;
+    *rest = after;
+    let text = std::str::from_utf8(text).ok()?;
+    let (namespace, name) = text.split_once('/').unwrap_or((group.namespace(), text));
+    let (namespace, name) = (namespace.to_owned(), name.to_owned());
+    Some(Address::Topic { namespace, name })
+}

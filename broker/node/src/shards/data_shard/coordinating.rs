@@ -1,0 +1,166 @@
+//! Runs the coordinator of consumer groups while this replica leads: passes it calls and the time,
+//! and carries out what it decides. Also removes expired groups, and cursors in removed topics.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use bytes::Bytes;
+use millrace_engine::command::Command;
+use millrace_engine::group::{COMMIT_CURSORS_MAX, CursorKey, Group, GroupChange, GroupName};
+use millrace_engine::outcome::Outcome;
+use millrace_types::{Elapsed, Refusal};
+
+use super::DataShard;
+use crate::catalogue::view::CatalogueView;
+use crate::groups::calls::MemberReply;
+use crate::groups::coordinator::{CallTicket, Coordinator, GroupAction, GroupsNow};
+use crate::worker::input::{Caller, GroupInput, Input, Proposal};
+use crate::worker::reply::Reply;
+
+/// Approximate upper bound of the cursors that one housekeeping checks, in under a millisecond.
+const CHECKED_MAX: usize = 5_000;
+/// Number of cursors that a group itself counts as in that check.
+const GROUP_COST: usize = 50;
+
+/// The coordinator with its callers.
+#[derive(Default)]
+pub(super) struct Coordinating {
+    coordinator: Coordinator,
+    replies: BTreeMap<CallTicket, Reply<MemberReply>>,
+    tickets: u64,
+    /// A copy of the coordinator's next deadline, which the worker reads in each turn.
+    pub(super) deadline: Option<Elapsed>,
+    /// The group that housekeeping checked last; `None` at the end of a round.
+    checked: Option<GroupName>,
+}
+
+impl DataShard {
+    pub(crate) fn on_group(&mut self, input: GroupInput, now: Instant) {
+        if !self.log.leads() {
+            return input.refuse(self.log.not_leader());
+        }
+        match input {
+            GroupInput::Call(name, call, reply) => {
+                let groups = &mut self.work.groups;
+                groups.tickets += 1;
+                let ticket = CallTicket(groups.tickets);
+                groups.replies.insert(ticket, reply);
+                self.coordinate(now, |it, at| it.call(&name, (ticket, call), at));
+            }
+            GroupInput::Stored(term, name, outcome) if term == self.log.term() => {
+                self.coordinate(now, |it, at| it.stored(&name, outcome, at));
+            }
+            // The coordinator that proposed the change has ended.
+            GroupInput::Stored(..) => {}
+            GroupInput::Joining(reply) => reply.answer(Ok(self.work.groups.coordinator.joining())),
+        }
+    }
+
+    pub(super) fn begin_coordinating(&mut self, now: Instant) {
+        // Terms can repeat after a restore, but not at the same time of day.
+        let wall = self.node.time_of_day().wall().as_millis();
+        let leadership = format!("{wall:x}-{}", self.log.term());
+        self.coordinate(now, |it, at| *it = Coordinator::new(leadership, at));
+    }
+
+    /// Ends the waiting calls. Their outcome is unknown, since a change may be on its way, and so
+    /// no node repeats them.
+    pub(super) fn stop_coordinating(&mut self, refusal: &Refusal) {
+        for reply in std::mem::take(&mut self.work.groups).replies.into_values() {
+            reply.answer(Err(refusal.clone().unknown()));
+        }
+    }
+
+    pub(super) fn coordinate_on_time(&mut self, now: Instant) {
+        self.coordinate(now, Coordinator::on_time);
+    }
+
+    /// Checks some groups for expiry and for cursors in removed topics.
+    pub(super) fn check_groups(&mut self, now: Instant) {
+        if self.shard().groups().is_empty() {
+            return;
+        }
+        let view = self.node.catalogue.view.borrow().clone();
+        let (after, elapsed) = (self.work.groups.checked.take(), self.clock.elapsed(now));
+        let (mut left, mut changes) = (CHECKED_MAX, Vec::new());
+        for (name, group) in self.state.shard.groups().after(None, after.as_ref()) {
+            let stale = stale_cursors(group, &view);
+            if group.is_expired(elapsed) {
+                changes.push(Command::group(name.clone(), GroupChange::Expire));
+            } else if !stale.is_empty() {
+                changes.push(Command::group(name.clone(), GroupChange::Forget(stale)));
+            }
+            let cursors: usize = group.cursors().values().map(BTreeMap::len).sum();
+            left = left.saturating_sub(GROUP_COST + cursors);
+            if left == 0 {
+                self.work.groups.checked = Some(name.clone());
+                break;
+            }
+        }
+        for command in changes {
+            self.propose(Proposal::silent(self.id, command), now);
+        }
+    }
+
+    fn coordinate(&mut self, now: Instant, step: impl FnOnce(&mut Coordinator, GroupsNow<'_>)) {
+        let at = GroupsNow {
+            groups: self.state.shard.groups(),
+            now: self.clock.elapsed(now),
+        };
+        let groups = &mut self.work.groups;
+        step(&mut groups.coordinator, at);
+        groups.deadline = groups.coordinator.next_deadline();
+        for action in groups.coordinator.take_actions() {
+            match action {
+                GroupAction::Reply(ticket, answer) => {
+                    if let Some(reply) = self.work.groups.replies.remove(&ticket) {
+                        reply.answer(answer);
+                    }
+                }
+                GroupAction::Propose(name, change) => self.propose_for_group(name, change, now),
+            }
+        }
+    }
+
+    /// Proposes a change whose outcome returns to the coordinator through the worker's inbox.
+    fn propose_for_group(&mut self, name: GroupName, change: GroupChange, now: Instant) {
+        if let GroupChange::Remove(members) = &change {
+            tracing::info!(group = %name, ?members, "members have left their group or timed out");
+        }
+        let (shard, term) = (self.id, self.log.term());
+        let inbox = std::sync::Arc::clone(&self.node.slots.owned(shard).inbox);
+        let command = Command::group(name.clone(), change);
+        let reply = Reply::to(move |outcome: Result<Outcome, Refusal>| {
+            let stored = GroupInput::Stored(term, name, outcome.map(drop));
+            inbox.send(Input::Group(shard, Box::new(stored)));
+        });
+        let proposal = Proposal {
+            shard,
+            command,
+            body: Bytes::new(),
+            caller: Caller::Reply(reply),
+        };
+        self.propose(proposal, now);
+    }
+}
+
+/// The cursors in logs that the catalogue has removed. A view that is older than a cursor says
+/// nothing about it.
+fn stale_cursors(group: &Group, view: &CatalogueView) -> Vec<CursorKey> {
+    let mut stale = Vec::new();
+    for (topic, cursors) in group.cursors().iter().filter(|_| view.topology().is_ok()) {
+        let partitions = view.lookup(topic).map_or(&[][..], |it| it.partitions());
+        for (&partition, cursor) in cursors {
+            let log = partitions.get(partition as usize).map(|(_, log)| *log);
+            if cursor.revision <= view.revision() && log != Some(cursor.log) {
+                stale.push(CursorKey {
+                    topic: topic.clone(),
+                    partition,
+                    log: cursor.log,
+                });
+            }
+        }
+    }
+    stale.truncate(COMMIT_CURSORS_MAX);
+    stale
+}

@@ -1,0 +1,169 @@
+//! Consumer groups as tables and as JSON. A table without rows is empty.
+
+use millrace_proto::v1::group_summary::State;
+use millrace_proto::v1::{
+    CursorReset, DescribeGroupResponse, GroupCursor, GroupMember, GroupSummary, GroupTopic,
+};
+use serde_json::{Value, json};
+
+use crate::json::time;
+use crate::table::{age, table};
+
+pub(super) fn groups_table(groups: &[GroupSummary]) -> String {
+    let head = [
+        "GROUP",
+        "STATE",
+        "MEMBERS",
+        "PROTOCOL",
+        "GENERATION",
+        "TOPICS",
+        "LAG",
+    ];
+    rows(&head, groups, |group| {
+        let lags = group.topics.iter().map(|topic| topic.lag);
+        vec![
+            format!("{}/{}", group.namespace, group.name),
+            state(group).to_owned(),
+            group.members.to_string(),
+            cell(Some(&group.protocol).filter(|it| !it.is_empty())),
+            group.generation.to_string(),
+            group.topics.len().to_string(),
+            cell(lags.sum::<Option<u64>>()),
+        ]
+    })
+}
+
+pub(super) fn group_text(found: &DescribeGroupResponse) -> String {
+    let members = rows(
+        &["MEMBER", "INSTANCE", "HOST", "PARTITIONS"],
+        &found.members,
+        |member| {
+            let partitions = member.assigned.iter().map(|it| it.partitions.len());
+            vec![
+                member.id.clone(),
+                cell(member.instance.as_ref()),
+                member.host.clone(),
+                partitions.sum::<usize>().to_string(),
+            ]
+        },
+    );
+    let head = [
+        "TOPIC",
+        "PARTITION",
+        "CURSOR",
+        "END",
+        "LAG",
+        "COMMITTED",
+        "MEMBER",
+    ];
+    let cursors = rows(&head, &found.cursors, |cursor| {
+        vec![
+            cursor.topic.clone(),
+            cursor.partition.to_string(),
+            cursor.offset.to_string(),
+            cell(cursor.end),
+            cell(cursor.lag),
+            age(cursor.committed_at),
+            cell(reader(found, cursor)),
+        ]
+    });
+    let mut tables = vec![groups_table(found.summary.as_slice()), members, cursors];
+    tables.retain(|table| !table.is_empty());
+    tables.join("\n")
+}
+
+pub(super) fn resets_table(moved: &[CursorReset]) -> String {
+    rows(&["TOPIC", "PARTITION", "BEFORE", "AFTER"], moved, |it| {
+        let (partition, after) = (it.partition.to_string(), it.after.to_string());
+        vec![it.topic.clone(), partition, cell(it.before), after]
+    })
+}
+
+pub(super) fn summary_json(group: &GroupSummary) -> Value {
+    let topic = |topic: &GroupTopic| json!({ "address": topic.address, "lag": topic.lag });
+    json!({
+        "namespace": group.namespace,
+        "name": group.name,
+        "state": state(group),
+        "protocol_type": group.protocol_type,
+        "protocol": group.protocol,
+        "generation": group.generation,
+        "members": group.members,
+        "shard": group.shard,
+        "topics": group.topics.iter().map(topic).collect::<Value>(),
+    })
+}
+
+pub(super) fn group_json(found: &DescribeGroupResponse) -> Value {
+    let member = |member: &GroupMember| {
+        let assigned = member.assigned.iter();
+        let assigned = assigned.map(|it| json!({ "topic": it.topic, "partitions": it.partitions }));
+        json!({
+            "id": member.id,
+            "instance": member.instance,
+            "client": member.client,
+            "host": member.host,
+            "leads": member.leads,
+            "assigned": assigned.collect::<Value>(),
+        })
+    };
+    let cursor = |cursor: &GroupCursor| {
+        json!({
+            "topic": cursor.topic,
+            "partition": cursor.partition,
+            "offset": cursor.offset,
+            "end": cursor.end,
+            "lag": cursor.lag,
+            "text": cursor.text,
+            "committed_at": time(millrace_client::timestamp(cursor.committed_at)),
+            "member": reader(found, cursor),
+        })
+    };
+    json!({
+        "summary": found.summary.as_ref().map(summary_json),
+        "members": found.members.iter().map(member).collect::<Value>(),
+        "cursors": found.cursors.iter().map(cursor).collect::<Value>(),
+    })
+}
+
+pub(super) fn resets_json(moved: &[CursorReset]) -> Value {
+    let one = |it: &CursorReset| {
+        json!({
+            "topic": it.topic,
+            "partition": it.partition,
+            "before": it.before,
+            "after": it.after,
+        })
+    };
+    moved.iter().map(one).collect()
+}
+
+/// Id of the member that has the partition of a cursor.
+fn reader<'a>(found: &'a DescribeGroupResponse, cursor: &GroupCursor) -> Option<&'a str> {
+    let reads = |member: &&GroupMember| {
+        let mut assigned = member.assigned.iter();
+        assigned.any(|it| it.topic == cursor.topic && it.partitions.contains(&cursor.partition))
+    };
+    found.members.iter().find(reads).map(|it| it.id.as_str())
+}
+
+fn state(group: &GroupSummary) -> &'static str {
+    match group.state() {
+        State::Unspecified => "Unknown",
+        State::Empty => "Empty",
+        State::Joining => "Joining",
+        State::Assigning => "Assigning",
+        State::Stable => "Stable",
+    }
+}
+
+fn cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+fn rows<T>(head: &[&str], items: &[T], row: impl Fn(&T) -> Vec<String>) -> String {
+    match items {
+        [] => String::new(),
+        items => table(head, &items.iter().map(row).collect::<Vec<_>>()),
+    }
+}
