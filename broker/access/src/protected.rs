@@ -26,7 +26,7 @@ pub trait Protected: fmt::Display + Hash + Clone + Send + Sync + 'static {
     fn name(&self) -> &str;
 }
 
-/// A consumer group.
+/// Consumers that share the partitions of topics, by the name that they have chosen.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ConsumerGroup {
     /// The namespace of the group.

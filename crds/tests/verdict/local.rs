@@ -52,7 +52,7 @@ fn every_valid_document_compiles() {
 
 #[test]
 fn every_example_is_accepted_without_a_warning_and_compiles() {
-    let expected: [(&str, &[&str]); 7] = [
+    let expected: [(&str, &[&str]); 8] = [
         (
             "dead-letters.yaml",
             &[

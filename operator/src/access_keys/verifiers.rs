@@ -17,7 +17,7 @@ pub(crate) struct Verifiers(Mutex<HashMap<String, Derived>>);
 
 /// The verifiers of one Secret.
 struct Derived {
-    /// What they were derived from. The watch cache has the same.
+    /// The passwords behind the verifiers. The watch cache has them, too.
     passwords: Vec<Vec<u8>>,
     verifiers: Vec<ScramVerifier>,
 }

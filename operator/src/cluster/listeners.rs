@@ -129,8 +129,8 @@ fn of_certificates(desired: &Desired) -> Option<Warning> {
         .find(|it| it.tls_required)?
         .name;
     let message = format!(
-        "spec.listeners.{name} requires TLS, and the operator gives the brokers no certificate: set \
-         spec.tls.secretName, or spec.listeners.{name}.tls to Optional"
+        "spec.listeners.{name} requires TLS, and the operator gives the brokers no certificate: \
+         set spec.tls.secretName, or spec.listeners.{name}.tls to Optional"
     );
     Some((reasons::CERTIFICATE_MISSING, message))
 }

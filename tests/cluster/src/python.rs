@@ -18,6 +18,8 @@ pub enum Environment {
     Boto3Of2022,
     /// Celery with its transport for SQS.
     Celery,
+    /// The clients for Kafka and RabbitMQ that the tests on Kubernetes run.
+    Kubernetes,
 }
 
 impl Environment {
@@ -30,6 +32,7 @@ impl Environment {
             Self::Default => "default",
             Self::Boto3Of2022 => "boto3-2022",
             Self::Celery => "celery",
+            Self::Kubernetes => "kubernetes",
         };
         let requirements = format!("tests/cluster/python/requirements/{name}.txt");
         let install = async |folder: &Path| {

@@ -90,6 +90,11 @@ pub(crate) trait Driver {
         Some(command)
     }
 
+    /// True if the nodes see the files of this machine, so that a pod can mount its programs.
+    fn shares_files(&self) -> bool {
+        false
+    }
+
     /// Whether the tests may cordon and drain the nodes.
     fn owns_nodes(&self) -> bool {
         true

@@ -27,9 +27,21 @@ impl Forward {
     /// # Errors
     /// When there is no pod to forward to within a minute.
     pub(crate) fn to(shell: &Shell, namespace: &str, object: &str, port: u16) -> Result<Self> {
-        let what = format!("a way to {object} port {port}");
-        let target = format!(":{port}");
-        let arguments = ["port-forward", "-n", namespace, object, &target];
+        Self::between(shell, namespace, object, &format!(":{port}"))
+    }
+
+    /// Like `to`, for `ports` of the form `LOCAL:REMOTE`.
+    ///
+    /// # Errors
+    /// As `to`; also when the local port is taken.
+    pub(crate) fn between(
+        shell: &Shell,
+        namespace: &str,
+        object: &str,
+        ports: &str,
+    ) -> Result<Self> {
+        let what = format!("a way to {object} port {ports}");
+        let arguments = ["port-forward", "-n", namespace, object, ports];
         wait::until(&what, LIMIT, || Self::once(shell, &arguments).map(Some))
     }
 

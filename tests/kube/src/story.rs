@@ -17,6 +17,7 @@ mod many;
 mod measure;
 mod plugin;
 mod policy;
+mod protocols;
 mod remove;
 mod replicas;
 mod restore;
@@ -44,6 +45,7 @@ pub(crate) const MAIN: &[&[Case]] = &[
     access::CASES,
     sqs::CASES,
     access::LATER,
+    protocols::CASES,
     certificates::CASES,
     stream::CASES,
     change::CASES,

@@ -110,7 +110,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Who has declared a queue or topic that is in use, as far as this node knows.
+    /// The origin of a queue or topic that is in use, as far as this node knows.
     fn origin(&self, address: &Address) -> Option<Origin> {
         let view = self.broker().catalogue().borrow().clone();
         let object = view.lookup(address).filter(|object| !object.orphaned)?;

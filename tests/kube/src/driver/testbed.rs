@@ -110,6 +110,10 @@ impl Driver for Testbed {
         Ok(true)
     }
 
+    fn shares_files(&self) -> bool {
+        true
+    }
+
     fn audit_log(&self) -> Option<PathBuf> {
         self.audit_log.clone()
     }

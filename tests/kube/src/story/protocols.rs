@@ -1,0 +1,187 @@
+//! Tests clients of Kafka and RabbitMQ at a shared cluster in mode `Enforce`, without a RoleBinding
+//! and without a Queue or Topic.
+//!
+//! There is no image with these clients, so their pod mounts the Python of this machine.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use millrace_cluster_tests::cache;
+use millrace_cluster_tests::python::Environment;
+use serde_json::{Value, json};
+
+use super::remove::delete_namespace;
+use super::replicas::wait_stable;
+use crate::case::{Case, Need, Verdict};
+use crate::forward::Forward;
+use crate::pods::ended_in;
+use crate::world::{CLUSTER, World};
+use crate::{lab, shell, wait};
+
+/// Namespace of the cluster.
+const INFRA: &str = "millrace-test-infra";
+/// Namespace of the clients.
+const TEAM: &str = "millrace-test-team";
+const PROGRAM: &str = "tests/cluster/python/kubernetes_clients.py";
+const MOUNTED: &str = "/var/run/secrets/millrace.dev";
+/// Name of the Secret with the access key.
+const KEY: &str = "partner";
+const PASSWORD: &str = "twenty-characters-or-more";
+/// Time limit for the pod, and for everything that the operator does at its next look.
+const LIMIT: Duration = Duration::from_secs(180);
+
+pub(super) const CASES: &[Case] = &[Case {
+    name: "clients of Kafka and RabbitMQ declare and consume with default rights",
+    need: Need::None,
+    run: served,
+}];
+
+fn served(world: &mut World) -> Result<Verdict> {
+    if !world.driver.shares_files() {
+        return Ok(Verdict::Skipped("no pod can mount Python".to_owned()));
+    }
+    let python = Environment::Kubernetes.interpreter();
+    let python = tokio::runtime::Runtime::new()?.block_on(python)?;
+    let local_port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+    let story = || {
+        let authorities = found(world, local_port)?;
+        in_pod(world, &python)?;
+        outside(world, &python, &authorities, local_port)
+    };
+    let told = story().with_context(|| {
+        let logs = ["logs", "-n", INFRA, "-l", "app.kubernetes.io/name=millrace"];
+        world.shell.kubectl(&logs).unwrap_or_default()
+    });
+    let deleted = [TEAM, INFRA].map(|namespace| delete_namespace(world, namespace));
+    told?;
+    deleted.into_iter().collect::<Result<()>>()?;
+    Ok(Verdict::Holds)
+}
+
+/// Creates namespaces, cluster and access key. Returns the `ca.crt` that the clients have got.
+fn found(world: &World, local_port: u16) -> Result<String> {
+    for name in [INFRA, TEAM] {
+        let metadata = json!({ "name": name, "labels": { lab::LABEL: "protocols" } });
+        let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": metadata });
+        world.shell.apply(name, &namespace.to_string())?;
+    }
+    let selector = json!({ "matchLabels": { lab::LABEL: "protocols" } });
+    let cluster = json!({
+        "apiVersion": "millrace.dev/v1alpha1",
+        "kind": "BrokerCluster",
+        "metadata": { "name": CLUSTER },
+        "spec": {
+            "replicas": 3,
+            "storage": { "size": "1Gi" },
+            "shutdown": { "drainTimeout": "10s" },
+            "auth": { "mode": "Enforce" },
+            "tenancy": { "allowedNamespaces": { "from": "Selector", "selector": selector } },
+            "listeners": {
+                "kafka": { "port": 9092 },
+                "kafkasingle": {
+                    "port": 9094, "advertisedHost": "127.0.0.1", "advertisedPort": local_port,
+                },
+                "amqp": { "port": 5672, "tlsPort": 5671 },
+            },
+        },
+    });
+    world.shell.apply(INFRA, &cluster.to_string())?;
+    wait_stable(world, INFRA)?;
+    let key = json!({
+        "apiVersion": "v1",
+        "kind": "Secret",
+        "metadata": {
+            "name": KEY,
+            "labels": { "millrace.dev/credentials": format!("{INFRA}.{CLUSTER}") },
+            "annotations": { "millrace.dev/service-account": "default" },
+        },
+        "stringData": { "password": PASSWORD },
+    });
+    world.shell.apply(TEAM, &key.to_string())?;
+    wait::until_true("the brokers have every feature", LIMIT, || {
+        let status = &world.get(INFRA, &format!("brokercluster/{CLUSTER}"))?["status"];
+        Ok(status["featureLevel"].as_u64() >= Some(4))
+    })?;
+    wait::until("ca.crt reaches the clients' namespace", LIMIT, || {
+        let copy = world.get(TEAM, &format!("configmap/{INFRA}.{CLUSTER}-ca"))?;
+        Ok(copy["data"]["ca.crt"].as_str().map(str::to_owned))
+    })
+}
+
+/// The directories that the interpreter and the program need.
+fn directories(python: &Path) -> Result<Vec<PathBuf>> {
+    let mut prefixes = Command::new(python);
+    prefixes.args([
+        "-c",
+        "import sys; print(sys.prefix); print(sys.base_prefix)",
+    ]);
+    let prefixes = shell::run(&mut prefixes)?;
+    let program = cache::source(PROGRAM);
+    let own = prefixes.lines().map(Path::new).chain(program.parent());
+    let own = own.filter(|path| !path.starts_with("/usr"));
+    let system = ["/usr", "/lib", "/lib64"].map(Path::new).into_iter();
+    let all = system.filter(|path| path.exists()).chain(own);
+    Ok(all.map(Path::to_owned).collect())
+}
+
+fn in_pod(world: &World, python: &Path) -> Result<()> {
+    const POD: &str = "clients";
+    let sources = json!([
+        { "serviceAccountToken": {
+            "path": "token", "audience": format!("millrace.dev/{INFRA}/{CLUSTER}"),
+        } },
+        { "configMap": { "name": format!("{INFRA}.{CLUSTER}-ca") } },
+    ]);
+    let mut volumes = vec![json!({ "name": "millrace", "projected": { "sources": sources } })];
+    let mut mounts: Vec<Value> = vec![json!({ "name": "millrace", "mountPath": MOUNTED })];
+    for (number, path) in directories(python)?.into_iter().enumerate() {
+        let name = format!("machine-{number}");
+        volumes.push(json!({ "name": name, "hostPath": { "path": path } }));
+        mounts.push(json!({ "name": name, "mountPath": path, "readOnly": true }));
+    }
+    let (program, host) = (cache::source(PROGRAM), format!("{CLUSTER}.{INFRA}.svc"));
+    let pod = json!({
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": { "name": POD },
+        "spec": {
+            "restartPolicy": "Never",
+            // The mounted directories may be in the home of the user that runs the tests.
+            "securityContext": { "runAsUser": 0 },
+            "containers": [{
+                "name": POD,
+                "image": world.options.image,
+                "command": [python, program, "pod", MOUNTED, host, "9092", "5671", INFRA],
+                "volumeMounts": mounts,
+            }],
+            "volumes": volumes,
+        },
+    });
+    world.shell.apply(TEAM, &pod.to_string())?;
+    let phase = ended_in(world, TEAM, POD, LIMIT)?;
+    let log = world.shell.kubectl(&["logs", "-n", TEAM, POD])?;
+    ensure!(phase == "Succeeded", "{log}");
+    Ok(())
+}
+
+/// Logs in with SCRAM through a forwarded port, which reaches one broker of three.
+fn outside(world: &World, python: &Path, authorities: &str, local_port: u16) -> Result<()> {
+    let accepted = "--field-selector=reason=AccessKeyAccepted";
+    wait::until_true("the brokers have the access key", LIMIT, || {
+        let events = ["get", "events", "-n", TEAM, "-o", "name", accepted];
+        Ok(!world.shell.kubectl(&events)?.trim().is_empty())
+    })?;
+    let directory = tempfile::tempdir()?;
+    fs::write(directory.path().join("ca.crt"), authorities)?;
+    let (service, ports) = (format!("service/{CLUSTER}"), format!("{local_port}:9094"));
+    let _forward = Forward::between(&world.shell, INFRA, &service, &ports)?;
+    let mut client = Command::new(python);
+    client.arg(cache::source(PROGRAM)).arg("outside");
+    client.arg(directory.path()).env("PASSWORD", PASSWORD);
+    client.args([format!("127.0.0.1:{local_port}"), format!("{TEAM}.{KEY}")]);
+    shell::run(&mut client).map(drop)
+}
