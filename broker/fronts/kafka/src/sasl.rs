@@ -9,7 +9,9 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use kafka_protocol::protocol::StrBytes;
-use millrace_cluster::{Caller, Cluster, Lapse, LoggedIn, Login, Mode, Principal};
+use millrace_cluster::{
+    Caller, Cluster, Lapse, LoggedIn, Login, Mode, Principal, ScramExchange, ScramHash,
+};
 use millrace_front::Link;
 use millrace_types::{ErrorCode, Refusal};
 
@@ -25,6 +27,12 @@ type Mechanism = (&'static str, fn() -> Exchange);
 const MECHANISMS: &[Mechanism] = &[
     ("PLAIN", || Exchange::Plain),
     ("OAUTHBEARER", || Exchange::OAuthBearer),
+    (ScramHash::Sha256.mechanism(), || {
+        Exchange::ScramFirst(ScramHash::Sha256)
+    }),
+    (ScramHash::Sha512.mechanism(), || {
+        Exchange::ScramFirst(ScramHash::Sha512)
+    }),
 ];
 
 /// The login of one connection, and the exchange of SASL that is under way.
@@ -52,6 +60,8 @@ enum Exchange {
     None,
     Plain,
     OAuthBearer,
+    ScramFirst(ScramHash),
+    ScramFinal(Box<ScramExchange>),
     /// The connection is closed after the response.
     Failed,
 }
@@ -183,6 +193,12 @@ impl Session {
                 let caller = anyone.showing(bearer(token)?);
                 (cluster.login(caller, Login::default()).await?, Vec::new())
             }
+            Exchange::ScramFirst(hash) => {
+                let (exchange, challenge) = Cluster::scram_first(hash, token)?;
+                self.exchange = Exchange::ScramFinal(Box::new(exchange));
+                return Ok(challenge);
+            }
+            Exchange::ScramFinal(exchange) => cluster.scram_final(anyone, *exchange, token).await?,
             Exchange::None | Exchange::Failed => {
                 return Err(unauthenticated("SaslHandshake has to come first"));
             }

@@ -187,14 +187,15 @@ async fn a_member_of_a_group_needs_its_right_for_as_long_as_it_stays() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_operator_that_knows_groups_is_asked_about_them() {
-    let (node, key) = (Node::start().await, TestKey::elliptic("a"));
-    using(&node, &accepting(&key, "decisions: Operator"));
+    let key = TestKey::elliptic("a");
     let token = key.token("shop", "app", Moment::now().wall);
     let caller = Caller::anyone().showing(format!("Bearer {token}").into());
-    let control = channel(node.running().addresses().control.to_string()).await;
 
-    for (knows_declare_and_groups, namespace) in [(false, "bank"), (true, "post")] {
-        let mut operator = AccessClient::new(control.clone());
+    for knows_declare_and_groups in [false, true] {
+        let node = Node::start().await;
+        using(&node, &accepting(&key, "decisions: Operator"));
+        let control = channel(node.running().addresses().control.to_string()).await;
+        let mut operator = AccessClient::new(control);
         let allow_all = async {
             let mut decisions = Vec::new();
             loop {
@@ -218,7 +219,7 @@ async fn only_an_operator_that_knows_groups_is_asked_about_them() {
                 decisions = questions.into_iter().map(allow).collect();
             }
         };
-        let (cluster, group) = (node.running().cluster(), group(namespace, "a"));
+        let (cluster, group) = (node.running().cluster(), group("bank", "a"));
         let code = tokio::select! {
             () = allow_all => None,
             joined = cluster.admit_group(&caller, &[Verb::Consume], &group) => {

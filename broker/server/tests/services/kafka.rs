@@ -10,6 +10,7 @@ mod metadata;
 mod nodes;
 mod order;
 mod produce;
+mod scram;
 pub(crate) mod wire;
 
 use std::net::SocketAddr;
