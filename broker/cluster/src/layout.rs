@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use millrace_node::{Object, Route};
 use millrace_types::{Address, ErrorCode, LogId, Refusal, ShardId};
 
@@ -18,6 +19,8 @@ pub struct Layout {
     pub partitions: Vec<(ShardId, LogId)>,
     /// Upper bound of one message.
     pub message_bytes_max: u32,
+    /// The encoded `millrace.v1.TopologyObject`.
+    pub declared: Bytes,
 }
 
 /// The nodes as the clients of one listener see them, by their numbers.
@@ -42,6 +45,7 @@ impl Layout {
             address: address.clone(),
             partitions: object.queue().into_iter().chain(partitions).collect(),
             message_bytes_max: object.message_bytes_max,
+            declared: object.wire.clone(),
         }
     }
 }

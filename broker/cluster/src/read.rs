@@ -6,7 +6,7 @@ use std::time::Duration;
 use millrace_access::Verb;
 use millrace_node::{Broker, Position, Read, ReadAnswer};
 use millrace_proto::v1;
-use millrace_types::{Address, Offset, Refusal};
+use millrace_types::{Address, Offset, Refusal, Wall};
 
 use crate::caller::Caller;
 use crate::cluster::Cluster;
@@ -52,6 +52,32 @@ impl Cluster {
             }
         }
         self.read(caller, read).await
+    }
+
+    /// When a partition stored the message at an offset, for a caller that may publish there;
+    /// `None` if it has no such message.
+    ///
+    /// # Errors
+    /// The refusal.
+    pub async fn stored_at(
+        &self,
+        caller: &Caller,
+        address: &Address,
+        partition: u32,
+        offset: Offset,
+    ) -> Result<Option<Wall>, Refusal> {
+        let caller = &self.admit(caller, Verb::Publish, address).await?;
+        let read = Read {
+            address: address.clone(),
+            partition,
+            from: Position::Offset(offset),
+            messages_max: 1,
+            bytes_max: 1,
+        };
+        // The admitted caller needs no right to read, so nothing but the time may leave.
+        let records = self.read_on(caller, read).await?.records;
+        let found = records.first().filter(|record| record.offset == offset);
+        Ok(found.map(|record| record.stored_at))
     }
 
     /// Waits until a partition may have messages from the offset `beyond` on.

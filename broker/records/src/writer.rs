@@ -10,6 +10,9 @@ use crate::message;
 use crate::record::Record;
 use crate::wire::put_nullable;
 
+/// The attribute which says that `max_timestamp` is the time at which all records were stored.
+const APPEND_TIME: i16 = 1 << 3;
+
 /// A batch that is being written. It has no producer, and its leader epoch is -1.
 #[derive(Debug)]
 pub struct BatchWriter {
@@ -22,6 +25,9 @@ pub struct BatchWriter {
     max_timestamp: i64,
     last_offset_delta: i32,
     count: u32,
+    attributes: i16,
+    /// With `APPEND_TIME`: the finished batches of records that were stored at other times.
+    earlier: Vec<u8>,
 }
 
 impl Default for BatchWriter {
@@ -34,11 +40,23 @@ impl Default for BatchWriter {
             max_timestamp: i64::MIN,
             last_offset_delta: 0,
             count: 0,
+            attributes: 0,
+            earlier: Vec::new(),
         }
     }
 }
 
 impl BatchWriter {
+    /// A writer whose records have the times at which they were stored (`LogAppendTime`). It writes
+    /// a batch for each such time.
+    #[must_use]
+    pub fn with_append_time() -> Self {
+        Self {
+            attributes: APPEND_TIME,
+            ..Self::default()
+        }
+    }
+
     /// Adds an encoded message, whose offset is above all earlier ones. Returns false, and adds
     /// nothing, if the batch would have more than `bytes_max` or span more than 2^31 offsets.
     ///
@@ -51,7 +69,14 @@ impl BatchWriter {
         message: Bytes,
         bytes_max: usize,
     ) -> Result<bool, prost::DecodeError> {
-        let record = message::to_record(v1::Message::decode(message)?, stored_at);
+        let mut record = message::to_record(v1::Message::decode(message)?, stored_at);
+        if self.attributes == APPEND_TIME {
+            record.timestamp = stored_at.as_millis().cast_signed();
+            if self.count > 0 && record.timestamp != self.base_timestamp {
+                self.earlier = std::mem::replace(self, Self::with_append_time()).finish();
+            }
+        }
+        let bytes_max = bytes_max.saturating_sub(self.earlier.len());
         Ok(self.push_record(offset, &record, bytes_max))
     }
 
@@ -80,11 +105,11 @@ impl BatchWriter {
     #[must_use]
     pub fn finish(mut self) -> Vec<u8> {
         if self.count == 0 {
-            return Vec::new();
+            return self.earlier;
         }
         let length = u32::try_from(self.bytes.len() - UNCOUNTED_BYTES).unwrap_or(u32::MAX);
         let mut checked = &mut self.bytes[CHECKED_FROM..];
-        let (attributes, producer_id, producer_epoch, sequence) = (0, -1, -1, -1);
+        let (attributes, producer_id, producer_epoch, sequence) = (self.attributes, -1, -1, -1);
         checked.put_i16(attributes);
         checked.put_i32(self.last_offset_delta);
         checked.put_i64(self.base_timestamp);
@@ -100,6 +125,10 @@ impl BatchWriter {
         unchecked.put_i32(leader_epoch);
         unchecked.put_i8(FORMAT);
         unchecked.put_u32(checksum);
-        self.bytes
+        if self.earlier.is_empty() {
+            return self.bytes;
+        }
+        self.earlier.append(&mut self.bytes);
+        self.earlier
     }
 }

@@ -1,7 +1,8 @@
-//! Shows and changes the settings of a topic.
+//! Changes the settings of a topic, and tries out a change or a creation without making it.
 
 use bytes::Bytes;
 use millrace_engine::catalogue::{Declared, Origin, of_resource};
+use millrace_node::check_level;
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
 use millrace_types::{Address, ErrorCode, Refusal};
@@ -49,6 +50,24 @@ impl Cluster {
         self.admit_change(&caller.doing("change"), address).await?;
         let view = self.broker().catalogue().borrow().clone();
         changed(view.require(address)?.wire, &change).map(drop)
+    }
+
+    /// Checks that a client could create a topic with `declare`, and creates nothing.
+    ///
+    /// # Errors
+    /// As `declare`, except for limits on the number of objects.
+    pub async fn check_creation(
+        &self,
+        caller: &Caller,
+        object: &v1::TopologyObject,
+    ) -> Result<(), Refusal> {
+        let declared = topology::declared_by_client(object)?;
+        let address = &declared.address;
+        check_topic(address)?;
+        self.admit_owner(&caller.doing("declare"), address).await?;
+        self.quota(address.namespace())?;
+        let level = self.broker().feature_level();
+        declared.needs().map_or(Ok(()), |it| check_level(level, it))
     }
 
     /// Checks that the caller may change a topic, and that the topic belongs to clients.

@@ -25,6 +25,7 @@ mod ordered_producers;
 mod orphans;
 mod overdue;
 mod parked;
+mod partitioners;
 mod policies;
 mod produced_times;
 mod reference;

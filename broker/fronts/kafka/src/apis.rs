@@ -12,7 +12,7 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
 
 use crate::call::Call;
 use crate::reader::Reader;
-use crate::{fetch, frame, groups, list_offsets, metadata, produce};
+use crate::{admin, fetch, frame, groups, list_offsets, metadata, produce};
 
 /// Reads a request, and encodes its response for a correlation id.
 type Answering = for<'a> fn(&'a Call, &'a mut Reader, i32) -> BoxFuture<'a, io::Result<Bytes>>;
@@ -82,7 +82,20 @@ static APIS: &[Api] = &[
     api!(DescribeGroups, 0..=6, groups::describe_groups),
     api!(DeleteGroups, 0..=2, groups::delete_groups),
     api!(DescribeCluster, 0..=2, metadata::describe_cluster),
-    api!(CreateTopics, 2..=7, crate::admin::create_topics),
+    api!(CreateTopics, 2..=7, admin::create_topics),
+    api!(DeleteTopics, 1..=6, admin::delete_topics),
+    api!(CreatePartitions, 0..=3, admin::create_partitions),
+    api!(DeleteRecords, 0..=2, admin::delete_records),
+    api!(DescribeConfigs, 1..=4, admin::describe_configs),
+    api!(AlterConfigs, 0..=2, admin::alter_configs),
+    api!(
+        IncrementalAlterConfigs,
+        0..=1,
+        admin::incremental_alter_configs
+    ),
+    api!(DescribeAcls, 1..=3, admin::describe_acls),
+    api!(CreateAcls, 1..=3, admin::create_acls),
+    api!(DeleteAcls, 1..=3, admin::delete_acls),
 ];
 
 /// The row of a request. ApiVersions has one in every version, so that it can name the right ones.

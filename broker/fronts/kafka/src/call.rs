@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
-use millrace_cluster::{Caller, Cluster, Layout};
+use millrace_cluster::{Caller, Cluster, Layout, NodeDirectory};
 use millrace_front::{Addressing, Link, ListenerSettings};
 use millrace_types::{Address, DIRECTORY_LEVEL, ErrorCode, Refusal, ShardId};
 
@@ -97,11 +97,15 @@ impl Call {
     }
 
     pub(crate) async fn brokers(&self) -> Result<Brokers, Refusal> {
+        Brokers::new(self, self.directory().await?)
+    }
+
+    /// The nodes, with their addresses for the clients of this listener.
+    pub(crate) async fn directory(&self) -> Result<NodeDirectory, Refusal> {
         // The nodes of a new cluster get their numbers together with its first feature level.
         self.cluster.has_level(DIRECTORY_LEVEL).await;
         let network = self.settings.kind.name;
-        let directory = self.cluster.node_directory(&self.caller, network).await?;
-        Brokers::new(self, directory)
+        self.cluster.node_directory(&self.caller, network).await
     }
 
     /// Resolves when the node drains. A request that waits should be answered then.

@@ -6,9 +6,10 @@ use kafka_protocol::messages::list_offsets_response::{
 };
 use kafka_protocol::messages::{ListOffsetsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use millrace_cluster::{Layout, Position, Read};
-use millrace_types::{ErrorCode, Refusal, Wall};
+use millrace_cluster::{Layout, Position, Read, ReadAnswer};
+use millrace_types::{ErrorCode, Offset, Refusal, Wall};
 
+use crate::admin::has_append_time;
 use crate::brokers::Brokers;
 use crate::call::{Call, partition};
 use crate::errors::read_error;
@@ -89,20 +90,17 @@ async fn find(
         let text = format!("this node does not lead {}, {partition}", layout.address);
         return Err(Refusal::new(ErrorCode::NotLeader, text));
     }
-    let from = match query.timestamp {
+    let is_appended = has_append_time(layout);
+    let time = Wall::from_millis(query.timestamp.try_into().unwrap_or(0));
+    let from = match (query.timestamp, is_appended) {
         // This position makes the leader confirm that the range in its answer is current.
-        LATEST | EARLIEST => Position::Latest,
-        MAX_TIMESTAMP => Position::LastProduced,
-        time => Position::Produced(Wall::from_millis(time.try_into().unwrap_or(0))),
+        (LATEST | EARLIEST, _) => Position::Latest,
+        (MAX_TIMESTAMP, false) => Position::LastProduced,
+        (MAX_TIMESTAMP, true) => last_stored(call, layout, partition).await?,
+        (_, false) => Position::Produced(time),
+        (_, true) => Position::Time(time),
     };
-    let read = Read {
-        address: layout.address.clone(),
-        partition,
-        from,
-        messages_max: 1,
-        bytes_max: 1,
-    };
-    let answer = call.cluster.read(&call.caller, read).await?;
+    let answer = read_one(call, layout, partition, from).await?;
     let found = ListOffsetsPartitionResponse::default();
     Ok(match (query.timestamp, answer.records.first()) {
         // After a restore the next offset lies far beyond this one. A consumer that reads to the
@@ -110,11 +108,39 @@ async fn find(
         (LATEST, _) => found.with_offset(answer.available.end.get().cast_signed()),
         (EARLIEST, _) => found.with_offset(answer.available.start.get().cast_signed()),
         (_, Some(record)) => {
-            let time = millrace_records::timestamp(record.message.clone(), record.stored_at);
+            let time = match is_appended {
+                true => Ok(record.stored_at.as_millis().cast_signed()),
+                false => millrace_records::timestamp(record.message.clone(), record.stored_at),
+            };
             let time = time.map_err(|error| crate::fetch::unreadable(&error))?;
             let offset = record.offset.get().cast_signed();
             found.with_offset(offset).with_timestamp(time)
         }
         (_, None) => found,
     })
+}
+
+/// The position of the first record among those that were stored last.
+async fn last_stored(call: &Call, layout: &Layout, partition: u32) -> Result<Position, Refusal> {
+    let held = read_one(call, layout, partition, Position::Latest).await?;
+    let last = Offset::new(held.available.end.get().saturating_sub(1));
+    let found = read_one(call, layout, partition, Position::Offset(last)).await?;
+    let time = found.records.first().map(|record| record.stored_at);
+    Ok(time.map_or(Position::Latest, Position::Time))
+}
+
+async fn read_one(
+    call: &Call,
+    layout: &Layout,
+    partition: u32,
+    from: Position,
+) -> Result<ReadAnswer, Refusal> {
+    let read = Read {
+        address: layout.address.clone(),
+        partition,
+        from,
+        messages_max: 1,
+        bytes_max: 1,
+    };
+    call.cluster.read(&call.caller, read).await
 }

@@ -15,9 +15,10 @@ use kafka_protocol::messages::{InitProducerIdResponse, ProduceResponse, Producer
 use kafka_protocol::protocol::StrBytes;
 use millrace_front::Reservation;
 use millrace_records::BatchError;
-use millrace_types::{ErrorCode, Offset, Refusal};
+use millrace_types::{Address, ErrorCode, Offset, Refusal};
 use tokio::time::Instant;
 
+use crate::admin::has_append_time;
 use crate::call::Call;
 use crate::connection::Response;
 use crate::errors::{text, topic_error};
@@ -141,14 +142,18 @@ pub(crate) async fn produce(
             };
             sent.push((index, appender.append(&mut producing, to, records).await));
         }
-        topics.push((name, sent));
+        let timed = layout.ok().filter(has_append_time).map(|it| it.address);
+        topics.push((name, sent, timed));
     }
     let throttled = producing.throttled.min(THROTTLE_MAX).as_millis();
     let mut response = ProduceResponse::default();
     response.throttle_time_ms = throttled.try_into().unwrap_or(0);
     Ok(Box::pin(async move {
-        for (name, sent) in topics {
-            let topic = decided(&call, sent, until).await;
+        for (name, sent, timed) in topics {
+            let mut topic = decided(&call, sent, until).await;
+            if let Some(address) = timed.filter(|_| acks != 0) {
+                add_append_times(&call, &address, &mut topic).await;
+            }
             let name = TopicName(StrBytes::from_string(name));
             response.responses.push(topic.with_name(name));
         }
@@ -206,6 +211,21 @@ async fn decided(
         });
     }
     topic
+}
+
+/// Tells the producer of a topic with `LogAppendTime` when its batches were stored. A time that
+/// cannot be read now stays -1, and the batch is acknowledged all the same.
+async fn add_append_times(call: &Call, address: &Address, topic: &mut TopicProduceResponse) {
+    for partition in &mut topic.partition_responses {
+        let Ok(offset) = u64::try_from(partition.base_offset).map(Offset::new) else {
+            continue;
+        };
+        let index = partition.index.cast_unsigned();
+        let time = call.cluster.stored_at(&call.caller, address, index, offset);
+        if let Ok(Some(time)) = time.await {
+            partition.log_append_time_ms = time.as_millis().cast_signed();
+        }
+    }
 }
 
 /// Only a closed connection makes a producer with `acks=0` ask for Metadata again. Closing loses

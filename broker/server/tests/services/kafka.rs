@@ -1,6 +1,7 @@
 //! Tests the Kafka front with the client side of the library `kafka-protocol`, which shares no code
 //! with the front's reader of requests or its converters of records.
 
+mod admin;
 mod connection;
 mod cursors;
 mod fetch;
@@ -11,6 +12,8 @@ mod nodes;
 mod order;
 mod produce;
 mod scram;
+mod settings;
+mod times;
 pub(crate) mod wire;
 
 use std::net::SocketAddr;

@@ -10,7 +10,7 @@ use crate::elsewhere::{QUEUE, TOPIC, leader, three};
 use crate::support::*;
 
 /// A batch of two messages.
-fn numbered(epoch: u32, sequence: u64) -> v1::RecordBatch {
+pub(crate) fn numbered(epoch: u32, sequence: u64) -> v1::RecordBatch {
     let producer = v1::Producer {
         id: "producer".into(),
         sequence,
@@ -26,7 +26,7 @@ fn numbered(epoch: u32, sequence: u64) -> v1::RecordBatch {
     }
 }
 
-fn request(address: &str, batch: v1::RecordBatch) -> v1::PublishRequest {
+pub(crate) fn request(address: &str, batch: v1::RecordBatch) -> v1::PublishRequest {
     v1::PublishRequest {
         address: address.to_owned(),
         batches: vec![batch],

@@ -10,7 +10,8 @@ use millrace_proto::v1::trim_request::{All, Extent};
 use millrace_server::config::ClientQuotas;
 use tonic::{Code, Status};
 
-use crate::elsewhere::{QUEUE, TOPIC, three};
+use crate::elsewhere::{QUEUE, TOPIC, formed, three};
+use crate::ordered_producers;
 use crate::support::*;
 
 /// A node on which a client has declared `TOPIC`, and bound `QUEUE` to it.
@@ -241,4 +242,49 @@ async fn any_node_finds_messages_by_the_time_of_their_producer_and_trims() {
     let mixed = vec![produced(Some(8), 1), produced(None, 1)];
     nodes[0].publish(TOPIC, mixed).await;
     assert_eq!(offset_at(&nodes[0], At::Produced(time(91))).await, Some(10));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_earlier_brokers_would_get_wrong_waits_for_its_feature_level() {
+    let node = Node::with(|config| {
+        config.client_quotas = ClientQuotas::everywhere(9);
+        config.feature_level_max = 3;
+    })
+    .await;
+    formed(std::slice::from_ref(&node)).await;
+    node.declare(vec![topic("events", 256)]).await;
+    let timed = v1::Message {
+        produced_at: Some(time(5)),
+        ..message("m")
+    };
+    node.publish(TOPIC, vec![timed]).await;
+    let needs_four = |status: Status| assert_eq!(detail(&status).metadata["feature_level"], "4");
+
+    let mut hashed = topic("hashed", 1);
+    if let Some(Spec::Topic(spec)) = &mut hashed.spec {
+        spec.partitioner = v1::Partitioner::Crc32.into();
+    }
+    for object in [hashed, topic("wide", 257)] {
+        let objects = vec![object];
+        let mut admin = node.admin().await;
+        needs_four(
+            admin
+                .declare(v1::DeclareRequest { objects })
+                .await
+                .unwrap_err(),
+        );
+    }
+    needs_four(change(&node, |_| {}).await.unwrap_err());
+    needs_four(trim(&node, Some(Extent::Before(0))).await.unwrap_err());
+    let at = Some(At::Produced(time(1)));
+    let request = v1::ReadRequest {
+        address: TOPIC.to_owned(),
+        from: Some(v1::Position { at }),
+        ..v1::ReadRequest::default()
+    };
+    needs_four(node.reader().await.read(request).await.unwrap_err());
+    let ordered = ordered_producers::request(TOPIC, ordered_producers::numbered(0, 0));
+    let answer = node.publisher().await.publish(ordered).await.unwrap();
+    let error = refused(&answer.get_ref().results[0]);
+    assert_eq!(error.metadata["feature_level"], "4");
 }

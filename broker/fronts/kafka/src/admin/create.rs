@@ -1,46 +1,72 @@
 //! CreateTopics, with Kafka's defaults.
 
+use std::collections::BTreeSet;
+
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+use kafka_protocol::messages::create_topics_response::{
+    CreatableTopicConfigs, CreatableTopicResult,
+};
 use kafka_protocol::messages::{CreateTopicsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use millrace_cluster::NodeDirectory;
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
-use millrace_types::{Address, ErrorCode, PARTITIONS_MAX, Refusal};
+use millrace_types::{Address, ErrorCode, PARTITIONS_MAX, Refusal, ShardId};
 
+use super::describe::{Shown, topic_settings};
+use super::fault::{AdminFault, check_place, check_unassigned, verdict};
+use super::for_all;
+use super::settings::{self, Edit};
 use crate::call::Call;
-use crate::errors::{text, topic_error};
 use crate::reader::{Malformed, Reader};
+use crate::topic_id;
 
-/// Kafka's default for `retention.ms`: a week.
-const RETENTION_SECONDS: i64 = 7 * 24 * 3600;
+/// Upper bound for the topics of one request, as in `Admin.Declare`.
+const TOPICS_MAX: usize = 1000;
 
 struct NewTopic {
     name: StrBytes,
     partitions: i32,
-    has_settings: bool,
+    replicas: i16,
+    assignments: usize,
+    settings: Vec<(StrBytes, Option<StrBytes>)>,
+}
+
+/// The parts of a request that hold for all of its topics.
+#[derive(Clone, Copy)]
+struct Creation<'a> {
+    call: &'a Call,
+    directory: &'a Result<NodeDirectory, Refusal>,
+    is_trial: bool,
 }
 
 /// The declaration of a topic with Kafka's defaults.
 pub(crate) fn topic_object(address: &Address, partitions: Option<u32>) -> v1::TopologyObject {
-    let age = prost_types::Duration {
-        seconds: RETENTION_SECONDS,
-        nanos: 0,
-    };
-    let spec = v1::TopicSpec {
+    object(address, default_spec(partitions))
+}
+
+fn default_spec(partitions: Option<u32>) -> v1::TopicSpec {
+    let mut spec = v1::TopicSpec {
         partitions: partitions.unwrap_or(1),
         partitioner: v1::Partitioner::Murmur2.into(),
-        retention: Some(v1::topic_spec::Retention {
-            age: Some(age),
-            ..Default::default()
-        }),
-        ..Default::default()
+        ..v1::TopicSpec::default()
     };
+    settings::reset(&mut spec);
+    spec
+}
+
+fn object(address: &Address, spec: v1::TopicSpec) -> v1::TopologyObject {
     v1::TopologyObject {
         address: address.to_string(),
         spec: Some(Spec::Topic(spec)),
-        ..Default::default()
+        ..v1::TopologyObject::default()
     }
+}
+
+/// Number of copies of a topic that asks for none.
+pub(super) fn default_replicas(directory: &NodeDirectory) -> usize {
+    let first = directory.replicas.get(&ShardId::new(1));
+    first.map_or(1, Vec::len).max(1)
 }
 
 pub(crate) async fn create_topics(
@@ -48,62 +74,153 @@ pub(crate) async fn create_topics(
     body: &mut Reader,
 ) -> Result<CreateTopicsResponse, Malformed> {
     let topics = body.array(|topic| {
-        let (name, partitions, _replicas) = (topic.string()?, topic.i32()?, topic.i16()?);
+        let (name, partitions, replicas) = (topic.string()?, topic.i32()?, topic.i16()?);
         let assignments = topic.array(|it| Ok((it.i32()?, it.array(Reader::i32)?, it.tags()?)))?;
-        let settings = topic.array(|it| Ok((it.string()?, it.nullable_string()?, it.tags()?)))?;
+        let settings = topic.array(|setting| {
+            let pair = (setting.string()?, setting.nullable_string()?);
+            setting.tags().map(|()| pair)
+        })?;
         topic.tags()?;
         Ok(NewTopic {
             name,
             partitions,
-            has_settings: !assignments.is_empty() || !settings.is_empty(),
+            replicas,
+            assignments: assignments.len(),
+            settings,
         })
     })?;
     let (_timeout_ms, is_trial) = (body.i32()?, body.bool()?);
-    let mut response = CreateTopicsResponse::default();
-    for topic in topics {
-        let created = match check(call, &topic).await {
-            Ok(object) if !is_trial => {
-                let declared = call.cluster.declare(&call.caller, vec![object]).await;
-                declared.map(drop).map_err(|it| (topic_error(&it), it))
-            }
-            checked => checked.map(drop),
+    let directory = call.directory().await;
+    let creation = Creation {
+        call,
+        directory: &directory,
+        is_trial,
+    };
+    let mut names = BTreeSet::new();
+    let checked = topics.into_iter().enumerate().map(|(index, topic)| {
+        let checked = match names.insert(topic.name.clone()) {
+            true => check_place(index, TOPICS_MAX),
+            false => Err(AdminFault::new(
+                ResponseError::InvalidRequest,
+                "the request names this topic twice",
+            )),
         };
-        let result = CreatableTopicResult::default().with_name(TopicName(topic.name));
-        response.topics.push(match created {
-            Ok(()) => result.with_error_message(None),
-            Err((error, refusal)) => {
-                call.count(&refusal);
-                let result = result.with_error_code(error.code());
-                result.with_error_message(text(&refusal))
-            }
-        });
-    }
-    Ok(response)
+        (topic, checked)
+    });
+    let checked: Vec<_> = checked.collect();
+    let topics = for_all(checked, |(topic, checked)| creation.answer(topic, checked)).await;
+    Ok(CreateTopicsResponse::default().with_topics(topics))
 }
 
-async fn check(
-    call: &Call,
-    topic: &NewTopic,
-) -> Result<v1::TopologyObject, (ResponseError, Refusal)> {
-    let invalid =
-        |error, text: String| Err((error, Refusal::new(ErrorCode::InvalidArgument, text)));
-    let address = call.address(&topic.name);
-    let address = address.map_err(|it| (topic_error(&it), it))?;
-    let partitions = u32::try_from(topic.partitions).ok();
-    if topic.partitions != -1 && !partitions.is_some_and(|it| (1..=PARTITIONS_MAX).contains(&it)) {
-        let text = format!("a topic has 1 to {PARTITIONS_MAX} partitions");
-        return invalid(ResponseError::InvalidPartitions, text);
+impl Creation<'_> {
+    async fn answer(
+        self,
+        topic: NewTopic,
+        checked: Result<(), AdminFault>,
+    ) -> CreatableTopicResult {
+        let created = match checked {
+            Ok(()) => self.create(&topic).await,
+            Err(fault) => Err(fault),
+        };
+        let (code, text) = verdict(self.call, &created);
+        let result = created.unwrap_or_default().with_name(TopicName(topic.name));
+        result.with_error_code(code).with_error_message(text)
     }
-    if topic.has_settings {
-        let text = "CreateTopics takes no settings and no assignments".to_owned();
-        return invalid(ResponseError::InvalidConfig, text);
+
+    async fn create(self, topic: &NewTopic) -> Result<CreatableTopicResult, AdminFault> {
+        let Self { call, .. } = self;
+        let address = call.address(&topic.name)?;
+        // A topic would hide a queue of its name from Kafka's producers.
+        match call.topic_or_queue(&topic.name).await {
+            Ok(found) => {
+                let text = format!("{} exists", found.address);
+                return Err(AdminFault::new(ResponseError::TopicAlreadyExists, text));
+            }
+            Err(refusal) if refusal.code == ErrorCode::NoSuchTopic => {}
+            Err(refusal) => return Err(refusal.into()),
+        }
+        let directory = self.directory.as_ref().map_err(Refusal::clone)?;
+        let spec = topic.spec(directory)?;
+        let replicas = spec
+            .replication
+            .map_or(default_replicas(directory), |it| it as usize);
+        let result = CreatableTopicResult::default()
+            .with_num_partitions(spec.partitions.cast_signed())
+            .with_replication_factor(replicas.try_into().unwrap_or(i16::MAX))
+            .with_configs(Some(topic_settings(&spec).map(created_setting).collect()));
+        let object = object(&address, spec);
+        if self.is_trial {
+            call.cluster.check_creation(&call.caller, &object).await?;
+            return Ok(result);
+        }
+        call.cluster.declare(&call.caller, vec![object]).await?;
+        // Another client may have deleted the topic already. It has no id then.
+        let layout = call.cluster.layout(&call.caller, &address).await.ok();
+        let first = layout.and_then(|layout| layout.partitions.first().copied());
+        let id = first.map(|(_, log)| topic_id::of(&directory.cluster_id, log));
+        Ok(result.with_topic_id(id.unwrap_or_default()))
     }
-    match call.cluster.layout(&call.caller, &address).await {
-        Ok(_) => invalid(
-            ResponseError::TopicAlreadyExists,
-            format!("{address} exists"),
-        ),
-        Err(it) if it.code == ErrorCode::NoSuchTopic => Ok(topic_object(&address, partitions)),
-        Err(it) => Err((topic_error(&it), it)),
+}
+
+impl NewTopic {
+    fn spec(&self, directory: &NodeDirectory) -> Result<v1::TopicSpec, AdminFault> {
+        check_unassigned(self.assignments)?;
+        let partitions = u32::try_from(self.partitions).ok();
+        let partitions = partitions.filter(|count| (1..=PARTITIONS_MAX).contains(count));
+        if partitions.is_none() && self.partitions != -1 {
+            let text = format!("a topic has 1 to {PARTITIONS_MAX} partitions");
+            return Err(AdminFault::new(ResponseError::InvalidPartitions, text));
+        }
+        let mut spec = default_spec(partitions);
+        spec.replication = replication(self.replicas, directory)?;
+        for (name, value) in &self.settings {
+            let edit = value.as_deref().map_or(Edit::Delete, Edit::Set);
+            settings::edit(&mut spec, name, edit)?;
+        }
+        Ok(spec)
+    }
+}
+
+/// The `replication` of a topic that asks for some copies. It gets at least those of its cluster:
+/// scripts often say 1 without meaning it, and any other number needs shards of its own.
+fn replication(asked: i16, directory: &NodeDirectory) -> Result<Option<u32>, AdminFault> {
+    let nodes = directory.replicas.values().flatten();
+    let nodes: BTreeSet<&u32> = nodes.chain(directory.addresses.keys()).collect();
+    let brokers = nodes.len().max(1);
+    match u16::try_from(asked).map(usize::from) {
+        Err(_) if asked == -1 => Ok(None),
+        Ok(copies) if (1..=default_replicas(directory)).contains(&copies) => Ok(None),
+        Ok(copies) if (1..=brokers).contains(&copies) => Ok(copies.try_into().ok()),
+        _ => {
+            let text = format!("the replication factor is {asked}; want 1 to {brokers}, or -1");
+            Err(AdminFault::new(
+                ResponseError::InvalidReplicationFactor,
+                text,
+            ))
+        }
+    }
+}
+
+fn created_setting(shown: Shown) -> CreatableTopicConfigs {
+    CreatableTopicConfigs::default()
+        .with_name(StrBytes::from_static_str(shown.name))
+        .with_config_source(shown.source as i8)
+        .with_value(Some(shown.value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_gets_the_copies_of_its_cluster_or_more() {
+        let directory = NodeDirectory {
+            addresses: (1..=5).map(|node| (node, String::new())).collect(),
+            replicas: [(ShardId::new(1), vec![1, 2, 3])].into(),
+            ..NodeDirectory::default()
+        };
+        let copies = |asked| replication(asked, &directory).ok();
+        assert_eq!([-1, 1, 3].map(copies), [Some(None); 3]);
+        assert_eq!([5, 6, 0, -2].map(copies), [Some(Some(5)), None, None, None]);
     }
 }

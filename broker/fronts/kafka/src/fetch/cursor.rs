@@ -9,6 +9,7 @@ use millrace_types::{Address, BATCH_MESSAGES_MAX, ErrorCode, Offset, Refusal};
 
 use super::request::FetchPosition;
 use super::unreadable;
+use crate::admin::has_append_time;
 use crate::call::Call;
 use crate::errors::read_error;
 
@@ -29,6 +30,7 @@ pub(super) struct PartitionCursor {
     batches: Vec<u8>,
     /// True if the next record did not fit.
     is_full: bool,
+    has_append_time: bool,
 }
 
 impl PartitionCursor {
@@ -51,6 +53,7 @@ impl PartitionCursor {
             available: Offset::default()..Offset::default(),
             batches: Vec::new(),
             is_full: false,
+            has_append_time: layout.is_ok_and(has_append_time),
         }
     }
 
@@ -105,7 +108,10 @@ impl PartitionCursor {
 
     fn add(&mut self, answer: ReadAnswer, allowance: Allowance) -> Result<usize, Refusal> {
         self.available = answer.available;
-        let mut writer = BatchWriter::default();
+        let mut writer = match self.has_append_time {
+            true => BatchWriter::with_append_time(),
+            false => BatchWriter::default(),
+        };
         for (index, record) in answer.records.into_iter().enumerate() {
             let bytes_max = match allowance.is_first && index == 0 {
                 true => usize::MAX,

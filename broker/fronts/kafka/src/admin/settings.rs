@@ -1,0 +1,259 @@
+//! Converts between Kafka's settings and the declaration of a topic. Pure.
+//!
+//! A setting with a field in the declaration lives there. Any other is a label of the topic, and so
+//! is a value that its field would not give back, such as one that equals the default.
+
+use std::time::Duration;
+
+use millrace_cluster::Layout;
+use millrace_proto::v1;
+use millrace_proto::v1::topology_object::Spec;
+use millrace_types::{ErrorCode, MESSAGE_BYTES_MAX, Refusal};
+use prost::Message as _;
+
+use super::known::{Meaning, SETTINGS, Setting, TIMESTAMP_TYPE, ValueType};
+
+const APPEND_TIME: &str = "LogAppendTime";
+/// The longest retention that a topic can declare: ten years. A longer one keeps everything.
+const AGE_MS_MAX: u64 = 87_600 * 3_600_000;
+
+/// A change of one setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Edit<'a> {
+    Set(&'a str),
+    /// Goes back to the default.
+    Delete,
+    /// Adds the missing ones of these items to a list.
+    Append(&'a str),
+    Subtract(&'a str),
+}
+
+/// True if Kafka's consumers get the times at which a topic stored its messages.
+pub(crate) fn has_append_time(layout: &Layout) -> bool {
+    // This runs for each request, and few declarations have the word at all.
+    let mut windows = layout.declared.windows(APPEND_TIME.len());
+    windows.any(|window| window == APPEND_TIME.as_bytes())
+        && label(&spec_of(layout), TIMESTAMP_TYPE) == Some(APPEND_TIME)
+}
+
+/// The declaration of a topic. A queue is shown as a topic that keeps everything.
+pub(super) fn spec_of(layout: &Layout) -> v1::TopicSpec {
+    let object = v1::TopologyObject::decode(layout.declared.clone());
+    match object.ok().and_then(|object| object.spec) {
+        Some(Spec::Topic(spec)) => spec,
+        _ => v1::TopicSpec {
+            max_message_bytes: layout.message_bytes_max.into(),
+            ..v1::TopicSpec::default()
+        },
+    }
+}
+
+/// The value of a setting; `None` if it has its default and nobody has set it.
+pub(super) fn value(spec: &v1::TopicSpec, setting: &Setting) -> Option<String> {
+    // Others can change a field or a label alone. A label counts while it agrees with the field.
+    let agrees = |text: &&str| {
+        let mut same = spec.clone();
+        assign(&mut same, setting, text).is_ok() && field(&same, setting) == field(spec, setting)
+    };
+    let labelled = label(spec, setting.name).filter(agrees).map(str::to_owned);
+    labelled.or_else(|| field(spec, setting).filter(|text| text != setting.default))
+}
+
+/// Gives all of Kafka's settings their defaults. Other fields and labels stay.
+pub(super) fn reset(spec: &mut v1::TopicSpec) {
+    for setting in SETTINGS {
+        // A test shows that no default is refused.
+        drop(change(spec, setting, Edit::Delete));
+    }
+}
+
+/// Changes the setting with a name.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` with the reason.
+pub(super) fn edit(spec: &mut v1::TopicSpec, name: &str, edit: Edit<'_>) -> Result<(), Refusal> {
+    let setting = SETTINGS.iter().find(|setting| setting.name == name);
+    let changed = match setting {
+        Some(setting) => change(spec, setting, edit),
+        None => Err("is no setting of a topic".to_owned()),
+    };
+    changed.map_err(|why| Refusal::new(ErrorCode::InvalidArgument, format!("{name:?} {why}")))
+}
+
+fn change(spec: &mut v1::TopicSpec, setting: &Setting, edit: Edit<'_>) -> Result<(), String> {
+    let present = || value(spec, setting).unwrap_or_else(|| setting.default.to_owned());
+    let text = match edit {
+        Edit::Delete => setting.default.to_owned(),
+        Edit::Set(text) => text.trim().to_owned(),
+        _ if setting.kind != ValueType::List => return Err("is no list".to_owned()),
+        Edit::Append(more) => {
+            let present = present();
+            let new = items(more).filter(|item| items(&present).all(|known| known != *item));
+            items(&present).chain(new).collect::<Vec<_>>().join(",")
+        }
+        Edit::Subtract(gone) => {
+            let present = present();
+            let left = items(&present).filter(|item| items(gone).all(|other| other != *item));
+            left.collect::<Vec<_>>().join(",")
+        }
+    };
+    assign(spec, setting, &text)?;
+    spec.labels.retain(|label| label.name != setting.name);
+    if edit != Edit::Delete && value(spec, setting).as_ref() != Some(&text) {
+        let name = setting.name.to_owned();
+        spec.labels.push(v1::Label { name, value: text });
+        spec.labels.sort_by(|one, other| one.name.cmp(&other.name));
+    }
+    Ok(())
+}
+
+/// Checks a value, and sets the field of the setting if it has one.
+fn assign(spec: &mut v1::TopicSpec, setting: &Setting, text: &str) -> Result<(), String> {
+    if let Some(wanted) = setting.kind.lacking(text) {
+        return Err(format!("is {text:?}; want {wanted}"));
+    }
+    // A negative number stands for no limit, and 0 does that in the fields.
+    let limit = text.parse::<u64>().ok().map(|limit| limit.max(1));
+    match setting.meaning {
+        Meaning::RetentionAge if text.parse().is_ok_and(|it: i64| it < -1) => {
+            return Err(format!("is {text}; want at least -1"));
+        }
+        Meaning::RetentionAge => {
+            let age = limit.filter(|millis| *millis <= AGE_MS_MAX);
+            let age = age.and_then(|millis| Duration::from_millis(millis).try_into().ok());
+            spec.retention.get_or_insert_default().age = age;
+        }
+        Meaning::RetentionBytes => {
+            spec.retention.get_or_insert_default().bytes = limit.unwrap_or(0);
+        }
+        Meaning::MessageBytes => {
+            let bytes = text.parse::<u32>().ok();
+            let bytes = bytes.filter(|bytes| (1..=MESSAGE_BYTES_MAX).contains(bytes));
+            let wrong = || format!("is {text}; want 1 to {MESSAGE_BYTES_MAX}");
+            spec.max_message_bytes = bytes.ok_or_else(wrong)?.into();
+        }
+        Meaning::CleanupPolicy if items(text).any(|item| item == "compact") => {
+            let why = "cannot be compact: Millrace has no compaction. With delete and \
+                       retention.ms=-1, a topic keeps every message";
+            return Err(why.to_owned());
+        }
+        Meaning::CleanupPolicy if text != "delete" => {
+            return Err(format!("is {text:?}; want delete"));
+        }
+        Meaning::TimestampType if text != setting.default && text != APPEND_TIME => {
+            return Err(format!("is {text:?}; want CreateTime or {APPEND_TIME}"));
+        }
+        Meaning::CleanupPolicy | Meaning::TimestampType | Meaning::Kept => {}
+    }
+    Ok(())
+}
+
+/// The value that the field of a setting has; `None` if there is no such field.
+fn field(spec: &v1::TopicSpec, setting: &Setting) -> Option<String> {
+    let retention = spec.retention.unwrap_or_default();
+    let limit = match setting.meaning {
+        Meaning::RetentionAge => {
+            let age = retention.age.and_then(|age| Duration::try_from(age).ok());
+            age.unwrap_or_default().as_millis()
+        }
+        Meaning::RetentionBytes => retention.bytes.into(),
+        Meaning::MessageBytes => spec.max_message_bytes.into(),
+        Meaning::CleanupPolicy | Meaning::TimestampType | Meaning::Kept => return None,
+    };
+    Some(match limit {
+        0 => "-1".to_owned(),
+        limit => limit.to_string(),
+    })
+}
+
+fn label<'a>(spec: &'a v1::TopicSpec, name: &str) -> Option<&'a str> {
+    let found = spec.labels.iter().find(|label| label.name == name);
+    found.map(|label| label.value.as_str())
+}
+
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|it| !it.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn defaults() -> v1::TopicSpec {
+        let mut spec = v1::TopicSpec::default();
+        reset(&mut spec);
+        spec
+    }
+
+    fn shown(spec: &v1::TopicSpec, name: &str) -> Option<String> {
+        value(spec, SETTINGS.iter().find(|it| it.name == name).unwrap())
+    }
+
+    #[test]
+    fn every_setting_can_be_set_to_its_default_and_is_then_shown_as_set() {
+        let mut spec = defaults();
+        for setting in SETTINGS {
+            assert_eq!(value(&spec, setting), None, "{}", setting.name);
+            edit(&mut spec, setting.name, Edit::Set(setting.default)).unwrap();
+            assert_eq!(value(&spec, setting).as_deref(), Some(setting.default));
+        }
+        assert!(spec.labels.is_sorted_by_key(|label| &label.name));
+        reset(&mut spec);
+        assert_eq!(spec, defaults());
+    }
+
+    #[test]
+    fn a_retention_is_shown_as_it_was_given_until_its_field_changes() {
+        let forever = i64::MAX.to_string();
+        for (text, nanos, labels) in [
+            ("5", Some(5_000_000), 0),
+            ("0", Some(1_000_000), 1),
+            ("-1", None, 0),
+            (forever.as_str(), None, 1),
+        ] {
+            let mut spec = defaults();
+            edit(&mut spec, "retention.ms", Edit::Set(text)).unwrap();
+            assert_eq!(spec.retention.unwrap().age.map(|age| age.nanos), nanos);
+            assert_eq!(shown(&spec, "retention.ms").as_deref(), Some(text));
+            assert_eq!(spec.labels.len(), labels, "{text}");
+
+            spec.retention.as_mut().unwrap().age = Duration::from_secs(9).try_into().ok();
+            assert_eq!(shown(&spec, "retention.ms").as_deref(), Some("9000"));
+        }
+    }
+
+    #[test]
+    fn a_list_gets_each_item_once() {
+        let (mut spec, name) = (defaults(), "leader.replication.throttled.replicas");
+        for one in [
+            Edit::Append("a,b"),
+            Edit::Append("b, c"),
+            Edit::Subtract("a"),
+        ] {
+            edit(&mut spec, name, one).unwrap();
+        }
+        assert_eq!(shown(&spec, name).as_deref(), Some("b,c"));
+    }
+
+    #[test]
+    fn a_refusal_names_the_setting_and_the_reason() {
+        for (name, wrong, reason) in [
+            (
+                "cleanup.policy",
+                Edit::Set("compact,delete"),
+                "no compaction",
+            ),
+            ("cleanup.policy", Edit::Append("compact"), "no compaction"),
+            ("cleanup.policy", Edit::Subtract("delete"), "want delete"),
+            ("retention.ms", Edit::Set("-2"), "at least -1"),
+            ("retention.ms", Edit::Set("1h"), "whole number"),
+            ("retention.ms", Edit::Append("1"), "no list"),
+            ("max.message.bytes", Edit::Set("16777217"), "16777216"),
+            ("message.timestamp.type", Edit::Set("Now"), "CreateTime"),
+            ("retension.ms", Edit::Delete, "no setting"),
+        ] {
+            let text = edit(&mut defaults(), name, wrong).unwrap_err().message;
+            assert!(text.contains(name) && text.contains(reason), "{text}");
+        }
+    }
+}
