@@ -2,7 +2,7 @@
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::StrBytes;
-use millrace_types::{ErrorCode, Refusal};
+use millrace_types::{Applied, ErrorCode, Refusal};
 
 use crate::call::Call;
 use crate::errors::{text, topic_error};
@@ -26,14 +26,15 @@ impl From<Refusal> for AdminFault {
     fn from(refusal: Refusal) -> Self {
         let field = refusal.metadata.get("field").map_or("", String::as_str);
         let error = match (refusal.code, topic_error(&refusal)) {
+            _ if refusal.applied != Applied::No => ResponseError::RequestTimedOut,
+            (ErrorCode::LimitReached | ErrorCode::InUse | ErrorCode::Orphaned, _) => {
+                ResponseError::PolicyViolation
+            }
             // The cluster API has waited for a leader already, and no other node would do better.
             (_, ResponseError::RequestTimedOut | ResponseError::NotLeaderOrFollower) => {
                 ResponseError::RequestTimedOut
             }
             (ErrorCode::DeclaredDifferently, _) => ResponseError::TopicAlreadyExists,
-            (ErrorCode::LimitReached | ErrorCode::InUse | ErrorCode::Orphaned, _) => {
-                ResponseError::PolicyViolation
-            }
             _ if refusal.metadata.contains_key("feature_level") => ResponseError::PolicyViolation,
             (_, ResponseError::InvalidRecord) => match field {
                 "topic.partitions" | "partitions" => ResponseError::InvalidPartitions,
@@ -52,7 +53,12 @@ pub(super) fn verdict<T>(call: &Call, result: &Result<T, AdminFault>) -> (i16, O
         return (0, None);
     };
     call.count(&fault.refusal);
-    (fault.error.code(), text(&fault.refusal))
+    // Clients name the error by Kafka's code, so the text goes without the name of ours.
+    let words = |text: StrBytes| {
+        let words = text.split_once(": ").map_or("", |(_, words)| words);
+        StrBytes::from_string(words.to_owned())
+    };
+    (fault.error.code(), text(&fault.refusal).map(words))
 }
 
 /// Refuses the item at `index` of a request that may have `max` of them.

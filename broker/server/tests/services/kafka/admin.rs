@@ -14,6 +14,8 @@ use kafka_protocol::messages::{
     DeleteRecordsRequest, DeleteTopicsRequest, DescribeAclsRequest,
 };
 use kafka_protocol::protocol::StrBytes;
+use millrace_proto::v1;
+use millrace_proto::v1::topology_object::Spec;
 use millrace_server::config::ClientQuotas;
 
 use super::wire::{Wire, batch, name, values};
@@ -152,6 +154,30 @@ async fn topics_of_clients_are_deleted_with_their_messages_by_name_or_id() {
     for code in [0, 100] {
         assert_eq!(wire.call(6, &request).await.responses[0].error_code, code);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exchange_is_no_topic() {
+    let (node, mut wire) = open().await;
+    let exchange = v1::TopologyObject {
+        address: "topic/test/routes".to_owned(),
+        spec: Some(Spec::Topic(v1::TopicSpec {
+            exchange: Some(v1::Exchange::default()),
+            ..v1::TopicSpec::default()
+        })),
+        ..v1::TopologyObject::default()
+    };
+    let request = v1::DeclareRequest {
+        objects: vec![exchange],
+    };
+    node.admin().await.declare(request).await.unwrap();
+
+    let request = DeleteTopicsRequest::default().with_topic_names(vec![name("routes")]);
+    assert_eq!(wire.call(5, &request).await.responses[0].error_code, 17);
+    assert_eq!(
+        create(&mut wire, new_topic("routes", &[])).await.error_code,
+        17
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
