@@ -168,6 +168,19 @@ fn condition(fields: &mut FieldTable, condition: Option<QueueCondition>) {
 
 /// The rules of a queue, without those that have their defaults.
 fn rules(fields: &mut FieldTable, spec: &QueueSpec) {
+    if let Some(owner) = spec.owner {
+        let (number, node) = (owner.connection, owner.node);
+        fields.add(
+            "Exclusive to",
+            format_args!("connection {number} of node {node:016x}"),
+        );
+    }
+    if spec.auto_delete {
+        fields.add("Auto-delete", "after its last consumer");
+    }
+    if spec.unused_ttl.is_some() {
+        fields.add("Deleted if unused for", wire_span(spec.unused_ttl.as_ref()));
+    }
     let spec = spec::queue(spec);
     if spec.ordering != Ordering::None {
         fields.add("Ordering", format_args!("{:?}", spec.ordering));
@@ -188,6 +201,11 @@ fn rules(fields: &mut FieldTable, spec: &QueueSpec) {
     }
     if spec.delivery.single_consumer {
         fields.add("Single consumer", "yes");
+    }
+    match spec.delivery.priorities {
+        None => {}
+        Some(0) => fields.add("Priorities", "ignored"),
+        Some(highest) => fields.add("Priorities", format_args!("0 to {highest}")),
     }
     if spec.delivery.oldest_percent > 0 {
         fields.add(
@@ -227,6 +245,7 @@ fn queue(fields: &mut FieldTable, spec: &QueueSpec) {
         fields.add("Dead letters", route);
     } else if let Some(dead_letter) = &spec.dead_letter {
         let target = match dead_letter.queue.as_str() {
+            "" if dead_letter.drop => "none: dead letters are dropped",
             "" => "its own",
             queue => queue,
         };
@@ -234,7 +253,7 @@ fn queue(fields: &mut FieldTable, spec: &QueueSpec) {
         if let Some(limits) = dead_letter
             .limits
             .as_ref()
-            .filter(|_| dead_letter.queue.is_empty())
+            .filter(|_| dead_letter.queue.is_empty() && !dead_letter.drop)
         {
             fields.add("Dead-letter limits", limit_text(limits));
         }

@@ -278,6 +278,11 @@ pub struct Delivery {
     #[serde(default)]
     #[schemars(range(min = 0, max = 50))]
     pub oldest_percent: u32,
+    /// The highest priority that the queue tells apart; higher ones count as this one. With 0,
+    /// priorities are ignored. A change holds for new messages. 0 to 31, default 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 31))]
+    pub priorities: Option<u32>,
     /// What happens to a message that was rejected or that failed `maxDeliveries` times.
     /// `Continue`: it becomes a dead letter, and later messages go on. `Park`, only with `ordering:
     /// Key`: it stays in the queue and holds back its key until `millrace retry` or `millrace
@@ -336,7 +341,18 @@ pub struct Backoff {
         .message("can only be true, and goes without queueRef, topicRef and limits")
         .field_path(".bySubject")
 )]
+#[x_kube(
+    validation = Rule::new(
+        "!has(self.drop) || !self.drop || \
+         !(has(self.queueRef) || has(self.topicRef) || has(self.bySubject) || has(self.limits))"
+    )
+        .message("goes without queueRef, topicRef, bySubject and limits")
+        .field_path(".drop")
+)]
 pub struct DeadLetter {
+    /// Whether messages that would become dead letters are dropped instead. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drop: Option<bool>,
     /// Another queue of the same cluster, which may be created later. Default: the queue's own
     /// dead-letter queue, `queue/NAMESPACE/NAME/dead`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -473,6 +489,7 @@ impl Default for Delivery {
             receive_wait: None,
             single_consumer: false,
             oldest_percent: 0,
+            priorities: None,
             on_failure: OnFailure::default(),
         }
     }

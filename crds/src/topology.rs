@@ -78,7 +78,7 @@ pub fn compile_queue(queue: &Queue) -> Result<v1::TopologyObject, CompileError> 
             "spec.delivery.receiveWait",
             spec.delivery.receive_wait.as_ref(),
         )?,
-        labels: Vec::new(),
+        ..v1::QueueSpec::default()
     };
     Ok(identity.object(AddressKind::Queue, Spec::Queue(spec)))
 }
@@ -297,6 +297,7 @@ fn rules(spec: &QueueSpec) -> Result<Option<v1::QueueRules>, CompileError> {
         }
         .into(),
         oldest_percent: delivery.oldest_percent,
+        priorities: delivery.priorities,
         single_consumer: delivery.single_consumer,
         park_failed: delivery.on_failure == OnFailure::Park,
         ordering: match spec.ordering {
@@ -349,6 +350,7 @@ fn dead_letter(
         topic: identity.topic(dead_letter.topic_ref.as_ref()),
         subject: dead_letter.subject.clone(),
         by_subject: dead_letter.by_subject.unwrap_or_default(),
+        drop: dead_letter.drop.unwrap_or_default(),
         queue: queue.map_or_else(String::new, |queue| {
             identity.address(AddressKind::Queue, &queue.name)
         }),

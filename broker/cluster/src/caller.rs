@@ -7,6 +7,7 @@ mod time_left;
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -45,6 +46,8 @@ pub struct Caller {
     trace: Trace,
     until: Option<Instant>,
     leader_wait: Option<LeaderWait>,
+    /// Number of the client's connection at this node, if it may own queues.
+    owner: Option<NonZeroU64>,
     hops: u8,
     /// Whether the call arrived at the peer port.
     of_node: bool,
@@ -151,6 +154,17 @@ impl Caller {
     pub fn at_most_once(mut self) -> Self {
         self.leader_wait = self.leader_wait.map(LeaderWait::at_most_once);
         self
+    }
+
+    /// Lets the caller declare and use the queues of this connection.
+    #[must_use]
+    pub const fn with_owner(mut self, owner: &crate::QueueOwner) -> Self {
+        self.owner = Some(owner.number());
+        self
+    }
+
+    pub(crate) const fn owner(&self) -> Option<NonZeroU64> {
+        self.owner
     }
 
     pub(crate) const fn leader_wait(&self) -> Option<LeaderWait> {

@@ -12,9 +12,11 @@ use crate::caller::Recipient;
 use crate::connections::ConnectionTable;
 use crate::declare::ClientQuotas;
 use crate::door::PendingAudits;
+use crate::owner::Owners;
 use crate::pool::Pool;
 use crate::quotas::Quotas;
 use crate::redrive::Redrives;
+use crate::repeating::RepeatingMemory;
 use crate::tasks::Tasks;
 
 /// The whole cluster as one broker. It accepts every call and forwards it to another node if
@@ -28,6 +30,8 @@ struct ClusterParts {
     /// Recipient of the calls that are meant for this node.
     recipient: Recipient,
     pool: Pool,
+    repeating_memory: RepeatingMemory,
+    owners: Owners,
     connections: ConnectionTable,
     tasks: Tasks,
     client_quotas: watch::Sender<ClientQuotas>,
@@ -56,6 +60,8 @@ impl Cluster {
             broker,
             recipient,
             pool,
+            repeating_memory: RepeatingMemory::default(),
+            owners: Owners::default(),
             connections: ConnectionTable::default(),
             tasks,
             client_quotas: watch::Sender::default(),
@@ -115,6 +121,14 @@ impl Cluster {
 
     pub(crate) fn broker(&self) -> &Broker {
         &self.0.broker
+    }
+
+    pub(crate) fn repeating_memory(&self) -> &RepeatingMemory {
+        &self.0.repeating_memory
+    }
+
+    pub(crate) fn owners(&self) -> &Owners {
+        &self.0.owners
     }
 
     pub(crate) fn pool(&self) -> &Pool {

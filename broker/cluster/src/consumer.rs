@@ -14,17 +14,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_access::{Mode, Verb};
-use millrace_engine::command::Window;
-use millrace_node::{ConsumerEvent, Credit, OpenConsumer, SettleTag};
-use millrace_types::{ErrorCode, Refusal, SessionId, TEXT_BYTES_MAX};
+use millrace_engine::command::{Settle, Window};
+use millrace_node::{ConsumerEvent, Credit, Delivered, OpenConsumer, SettleTag};
+use millrace_types::{Address, ErrorCode, Refusal, SessionId, TEXT_BYTES_MAX};
 
 use crate::argument::{invalid, length};
 use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::door::Lapse;
 use crate::receive::{SETTLE_TAGS_MAX, check_settle};
+use crate::usage::Leaving;
 use attached::{Attached, Opening};
 use following::Following;
+
+/// Lower bound of a session's time to live: a leader looks at its connections once a second.
+const SESSION_TTL_MIN: Duration = Duration::from_secs(1);
 
 /// What happens to a session when the leader of its queue changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +46,11 @@ pub enum LeaderChange {
 #[derive(Debug)]
 pub struct Consumer {
     cluster: Cluster,
+    queue: Address,
     opened: Opened,
+    /// Once the consumer is cancelled: the lowest number of the settlements with which it returns
+    /// messages that were under way. They count down, so that they differ from the client's.
+    cancelled: Option<u64>,
     way: SessionLink,
     /// Ends the stream when the client loses the right to consume. The session remains and can be
     /// resumed.
@@ -82,6 +90,15 @@ impl Cluster {
             let text = format!("has {held} tags; want at most {SETTLE_TAGS_MAX}");
             return Err(invalid("held", text));
         }
+        if open
+            .options
+            .session_ttl
+            .is_some_and(|ttl| ttl < SESSION_TTL_MIN)
+        {
+            let text = format!("is less than {SESSION_TTL_MIN:?}");
+            return Err(invalid("session_ttl", text));
+        }
+        let queue = open.address.clone();
         if change == LeaderChange::GoesOn {
             open.in_flight.messages = following::in_flight(open.in_flight.messages);
         }
@@ -96,7 +113,9 @@ impl Cluster {
         };
         Ok(Consumer {
             cluster: self.clone(),
+            queue,
             opened,
+            cancelled: None,
             way,
             lapse,
         })
@@ -109,6 +128,7 @@ impl Cluster {
     ) -> Result<(Attached, Opened), Refusal> {
         let find = || self.broker().consumer_shard(open);
         let shard = self.awaiting_catalogue(caller, find).await?;
+        self.check_owner(caller, &open.address)?;
         // A session notes its user whenever that is known, but turns others away only where rights
         // are enforced.
         let counts = open.resume.is_none()
@@ -147,6 +167,44 @@ impl Consumer {
             SessionLink::Once(attached) => attached.credit(more),
             SessionLink::Following(following) => following.credit(more),
         }
+    }
+
+    /// Replaces the requested upper bound of messages in flight; 0 stands for the most that is
+    /// allowed. Messages that are in flight stay so. Needs feature level 4.
+    pub fn set_window(&mut self, messages: u32) {
+        match &mut self.way {
+            SessionLink::Once(attached) => attached.set_window(messages),
+            SessionLink::Following(following) => following.set_window(messages),
+        }
+    }
+
+    /// Stops deliveries for good: `next` returns no more, and the session does not count as a
+    /// consumer. The client can still settle the messages that it has. If this was the last
+    /// consumer of a queue with `auto_delete`, the queue is gone afterwards.
+    ///
+    /// # Errors
+    /// If the leader does not confirm it; `INVALID_ARGUMENT` below feature level 4.
+    pub async fn cancel(&mut self) -> Result<(), Refusal> {
+        if self.cancelled.is_none() {
+            let (queue, session) = (&self.queue, self.opened.session);
+            self.cluster
+                .leave_queue(queue, session, Leaving::Cancel)
+                .await?;
+            self.cancelled = Some(u64::MAX);
+        }
+        Ok(())
+    }
+
+    /// Returns messages that the client has not seen to the queue.
+    fn give_back(&mut self, sequence: u64, delivered: Vec<Delivered>) {
+        self.cancelled = Some(sequence);
+        let release = |one: Delivered| SettleTag {
+            tag: one.tag,
+            settle: Settle::Release { delay_ms: 0 },
+            lease: None,
+        };
+        // An event has far fewer deliveries than a settlement may have tags.
+        drop(self.settle(sequence, delivered.into_iter().map(release).collect()));
     }
 
     /// Settles messages, without waiting for the result. The result arrives as an event with the
@@ -225,11 +283,24 @@ impl Consumer {
     /// bytes that may be read. If it returns 0, the messages wait until `next` is called again.
     /// Each call of `room` replaces the previous reservation, and `room(0)` releases it.
     pub async fn next(&mut self, room: impl Fn(u64) -> u64 + Sync) -> Option<ConsumerEvent> {
+        loop {
+            match (self.next_event(&room).await, self.cancelled) {
+                (Some(ConsumerEvent::Deliveries(delivered)), Some(lowest)) => {
+                    room(0);
+                    self.give_back(lowest - 1, delivered);
+                }
+                (Some(ConsumerEvent::Settled(own)), Some(lowest)) if own.sequence >= lowest => {}
+                (event, _) => return event,
+            }
+        }
+    }
+
+    async fn next_event(&mut self, room: &(impl Fn(u64) -> u64 + Sync)) -> Option<ConsumerEvent> {
         let way = &mut self.way;
         let next = async {
             match way {
-                SessionLink::Once(attached) => attached.next(&room).await,
-                SessionLink::Following(following) => following.next(&room).await,
+                SessionLink::Once(attached) => attached.next(room).await,
+                SessionLink::Following(following) => following.next(room).await,
             }
         };
         let event = tokio::select! {
@@ -253,15 +324,24 @@ impl Consumer {
         self.client_gone();
     }
 
-    /// Ends the session. Its messages are released, which does not count as a failure.
+    /// Ends the session. Its messages are released, which does not count as a failure. If this was
+    /// the last consumer of a queue with `auto_delete`, the queue is gone afterwards.
     ///
     /// # Errors
     /// If the leader does not confirm the end. Then the session ends when its time to live is over.
     pub async fn close(self) -> Result<(), Refusal> {
-        let closed = match self.way {
+        let goes_on = matches!(self.way, SessionLink::Following(_));
+        let mut closed = match self.way {
             SessionLink::Once(attached) => attached.close().await,
             SessionLink::Following(following) => following.close().await,
         };
+        let view = self.cluster.broker().catalogue().borrow().clone();
+        let rules = view.topology().ok().and_then(|it| it.rules(&self.queue));
+        if rules.is_some_and(|rules| rules.auto_delete) || goes_on && closed.is_err() {
+            let (queue, session) = (&self.queue, self.opened.session);
+            let left = self.cluster.leave_queue(queue, session, Leaving::Close);
+            closed = left.await.or(closed);
+        }
         closed.map_err(|refusal| self.cluster.hinted(refusal))
     }
 }

@@ -3,6 +3,7 @@
 
 pub(crate) mod defaults;
 mod overlay;
+pub(crate) mod queue;
 mod quotas;
 mod rights;
 mod topics;
@@ -28,6 +29,7 @@ use crate::read::READING;
 use crate::tasks::Kind;
 use crate::topology;
 
+use queue::Layered;
 pub use quotas::{ClientQuotas, QuotasError};
 
 /// A pattern that matches every subject.
@@ -56,12 +58,23 @@ impl Cluster {
         caller: &Caller,
         objects: Vec<v1::TopologyObject>,
     ) -> Result<Vec<Warning>, Refusal> {
-        let caller = &caller.doing("declare");
         check_count("objects", objects.len())?;
+        let objects = objects.into_iter().map(Layered::plain);
+        let objects = objects.collect::<Result<_, _>>()?;
+        self.declare_layered(caller, objects).await
+    }
+
+    async fn declare_layered(
+        &self,
+        caller: &Caller,
+        objects: Vec<Layered>,
+    ) -> Result<Vec<Warning>, Refusal> {
+        let caller = &caller.doing("declare");
         let mut wanted = Vec::with_capacity(objects.len());
-        for asked in objects {
-            let object = topology::declared_by_client(&asked)?;
-            let compare = move |existing: &Bytes| defaults::compare(&asked, existing);
+        for layered in objects {
+            let object = topology::declared_by_client(&layered.whole)?;
+            let address = object.address.clone();
+            let compare = move |existing: &Bytes| layered.compare(&address, existing);
             wanted.push(Wanted {
                 object,
                 compare: Arc::new(compare),
@@ -88,6 +101,7 @@ impl Cluster {
         let caller = &caller.doing("change");
         let address = topology::declarable(&address.to_string())?;
         self.admit_owner(caller, &address).await?;
+        self.check_owner(caller, &address)?;
         self.quota(address.namespace())?;
         // Rights cannot be awaited inside of the change, so its target is found out before.
         let mut blank = v1::QueueSpec::default();
@@ -139,6 +153,7 @@ impl Cluster {
         let addresses: Vec<_> = addresses.collect::<Result<_, _>>()?;
         for address in &addresses {
             self.admit_owner(caller, address).await?;
+            self.check_owner(caller, address)?;
             self.quota(address.namespace())?;
         }
         let (cluster, caller) = (self.clone(), caller.clone());
@@ -186,6 +201,7 @@ impl Cluster {
         for (action, bindings) in [("bind", &made), ("unbind", &removed)] {
             for one in bindings {
                 self.admit_owner(&caller.doing(action), &one.queue).await?;
+                self.check_owner(caller, &one.queue)?;
             }
         }
         for one in &made {

@@ -50,6 +50,23 @@ pub fn refusal_in(status: &Status) -> Option<Refusal> {
     detail(status).map(refusal)
 }
 
+/// Encodes a refusal that is a part of a reply.
+pub(crate) fn error(refusal: Refusal) -> v1::Error {
+    let applied = match refusal.applied {
+        Applied::No => v1::Applied::NotApplied,
+        Applied::Yes => v1::Applied::Applied,
+        Applied::Unknown => v1::Applied::Unknown,
+    };
+    let retry_after = refusal.retry_after_ms.map(Duration::from_millis);
+    v1::Error {
+        reason: refusal.code.reason().to_owned(),
+        message: refusal.message,
+        applied: applied.into(),
+        retry_after: retry_after.map(crate::wire::duration),
+        metadata: refusal.metadata.into_iter().collect(),
+    }
+}
+
 /// Converts a refusal that another node sent. If a later version introduced its reason, the code is
 /// `Internal`, and the text and the other fields are kept.
 pub(crate) fn refusal(error: v1::Error) -> Refusal {

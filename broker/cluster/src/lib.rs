@@ -27,6 +27,7 @@ mod login;
 mod lookup;
 mod manage;
 mod operation;
+mod owner;
 mod pool;
 mod publish;
 mod publisher;
@@ -35,6 +36,7 @@ mod read;
 mod receive;
 mod redrive;
 mod remote;
+mod repeating;
 mod routing;
 mod rules;
 mod settle;
@@ -42,6 +44,7 @@ mod subscription;
 mod tasks;
 pub mod topology;
 mod trim;
+mod usage;
 mod wire;
 
 pub use answers::{AnswerAddress, AnswerEvent, AnswerStream};
@@ -50,6 +53,7 @@ pub use cluster::Cluster;
 pub use connections::{Arrival, ConnectionFacts, Direction, OpenConnection};
 pub use consumer::{Consumer, LeaderChange};
 pub use content::check_message;
+pub use declare::queue::DeclareQueue;
 pub use declare::{BindReport, ClientQuotas, QuotasError};
 pub use door::Lapse;
 pub use exchanges::{
@@ -63,10 +67,12 @@ pub use login::{LoggedIn, Login};
 pub use lookup::{QueueDeclaration, QueueSearch};
 pub use manage::Purged;
 pub use operation::{OPERATION_BYTES_MAX, OPERATION_PATH, OperationCall};
+pub use owner::QueueOwner;
 pub use publish::{Acknowledge, Amount, Entries, Partitioning, Publish, Published};
 pub use publisher::{Decided, Decision, Publisher};
 pub use quotas::{NamespaceQuotas, NamespaceUse, QuotaLimits};
-pub use receive::{ANSWER_BYTES_MAX, SETTLE_TAGS_MAX, check_settle};
+pub use receive::{ANSWER_BYTES_MAX, Received, SETTLE_TAGS_MAX, check_settle};
+pub use repeating::{Confirmation, Confirmed, RepeatingPublisher};
 pub use rules::paused;
 pub use subscription::{PartitionRecords, Subscribe, Subscription};
 pub use tasks::{Kind, Stop, Tasks, draining};
@@ -92,5 +98,6 @@ pub use millrace_node::{
     Position, QueueCondition, QueueFacts, RETRY_DELAY_MS_MAX, Read, ReadAnswer, Receive, Record,
     Resume, SettleResults, SettleTag, Summary, SummaryKind, Taken, TopicFacts, WAIT_MAX, Warning,
 };
+pub use millrace_node::{ConsumerOptions, QueueCounts};
 pub use millrace_node::{Exit, ExitCounts, PurgeOptions};
 pub use millrace_node::{Guarantee, Routed};

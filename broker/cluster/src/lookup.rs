@@ -145,7 +145,7 @@ impl Cluster {
     }
 }
 
-fn read(view: &CatalogueView, address: &Address) -> Result<QueueDeclaration, Refusal> {
+pub(crate) fn read(view: &CatalogueView, address: &Address) -> Result<QueueDeclaration, Refusal> {
     let declared = match address {
         Address::DeadLetter { namespace, name } => &Address::Queue {
             namespace: namespace.clone(),

@@ -42,6 +42,7 @@ impl Cluster {
         let caller = &caller.doing("purge");
         let caller = &self.admit(caller, Verb::Manage, address).await?;
         let bindings = self.describe_queue(caller, address).await?.bindings;
+        self.check_owner(caller, address)?;
         let lag = bindings.iter().map(|binding| binding.lag).sum();
         let mut topics: Vec<Address> = bindings.into_iter().map(|it| it.topic).collect();
         topics.dedup();

@@ -277,6 +277,26 @@ impl Cluster {
         Ok(())
     }
 
+    /// Like `charge`, for messages of a client of this node that are checked already.
+    ///
+    /// # Errors
+    /// `QUOTA_EXCEEDED`.
+    pub(crate) async fn charge_patiently(
+        &self,
+        address: &Address,
+        amount: Amount,
+    ) -> Result<(), Refusal> {
+        let quotas = self.quotas();
+        match quotas.are_enforced() {
+            true => {
+                quotas
+                    .charge(address.namespace(), amount, Duration::MAX)
+                    .await
+            }
+            false => Ok(()),
+        }
+    }
+
     /// Refuses a new binding in a namespace that keeps more than its quota: copies for bound queues
     /// are never refused, so each binding would multiply what it keeps.
     ///

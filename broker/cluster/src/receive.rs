@@ -3,9 +3,12 @@
 use std::time::{Duration, Instant};
 
 use millrace_access::Verb;
-use millrace_node::{Broker, Delivered, Handover, Peek, PeekAnswer, Receive, WAIT_MAX};
+use millrace_engine::Needs;
+use millrace_node::{
+    Broker, Delivered, Handover, Peek, PeekAnswer, Receive, WAIT_MAX, check_level,
+};
 use millrace_proto::v1;
-use millrace_types::Refusal;
+use millrace_types::{RULES_LEVEL, Refusal};
 
 use crate::argument::invalid;
 use crate::caller::Caller;
@@ -40,6 +43,22 @@ pub fn check_settle(tags: usize) -> Result<(), Refusal> {
         .with("actual", tags.to_string()))
 }
 
+/// The result of [`Cluster::receive_counting`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Received {
+    /// The messages, as [`Cluster::receive`] returns them.
+    pub messages: Vec<Delivered>,
+    /// Number of messages that are still ready.
+    pub ready: u64,
+}
+
+/// Whether a call counts the messages that are still ready.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Remaining {
+    Ignored,
+    Counted,
+}
+
 impl Cluster {
     /// Receives messages of a queue, and waits for the first one. An empty answer is not an error.
     /// Before messages are read, which may be long after the call, `room` is called with an upper
@@ -54,11 +73,49 @@ impl Cluster {
         receive: Receive,
         room: impl FnMut(u64) -> u64 + Send,
     ) -> Result<Vec<Delivered>, Refusal> {
+        let received = self.take_messages(caller, receive, room, Remaining::Ignored);
+        Ok(received.await?.messages)
+    }
+
+    /// Like [`Cluster::receive`], and counts the messages that are still ready.
+    ///
+    /// # Errors
+    /// The refusal; `INVALID_ARGUMENT` below feature level 4.
+    pub async fn receive_counting(
+        &self,
+        caller: &Caller,
+        receive: Receive,
+        room: impl FnMut(u64) -> u64 + Send,
+    ) -> Result<Received, Refusal> {
+        self.require_level(RULES_LEVEL, "count_ready").await?;
+        self.take_messages(caller, receive, room, Remaining::Counted)
+            .await
+    }
+
+    /// Checks that the cluster has the feature level that a field of a request needs.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`; `SHARD_UNAVAILABLE` while a new cluster has no level.
+    pub async fn require_level(&self, level: u32, field: &'static str) -> Result<(), Refusal> {
+        match self.has_level(level).await {
+            true => Ok(()),
+            false => check_level(self.broker().feature_level(), Needs { level, field }),
+        }
+    }
+
+    async fn take_messages(
+        &self,
+        caller: &Caller,
+        receive: Receive,
+        room: impl FnMut(u64) -> u64 + Send,
+        remaining: Remaining,
+    ) -> Result<Received, Refusal> {
         let right = (&[Verb::Consume][..], receive.address.clone());
         let mut lapse = self.lapse(caller, Some(right));
         let caller = &self.admit(caller, Verb::Consume, &receive.address).await?;
         let find = || self.broker().receive_shard(&receive);
         let shard = self.awaiting_catalogue(caller, find).await?;
+        self.check_owner(caller, &receive.address)?;
         // Stop waiting before the caller's deadline. Otherwise, the call could lease messages for a
         // caller that has given up, and other consumers would lack them.
         let until = caller.left().map(|left| {
@@ -70,6 +127,7 @@ impl Cluster {
             began: Instant::now(),
             until,
             room,
+            remaining,
         };
         tokio::select! {
             biased;
@@ -105,6 +163,7 @@ struct Receiving<F> {
     /// If no message has come by this time, the call is answered without messages.
     until: Option<Instant>,
     room: F,
+    remaining: Remaining,
 }
 
 impl<F> Receiving<F> {
@@ -116,19 +175,24 @@ impl<F> Receiving<F> {
 }
 
 impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<F> {
-    type Answer = Vec<Delivered>;
+    type Answer = Received;
 
-    async fn here(&mut self, broker: &Broker) -> Result<Vec<Delivered>, Refusal> {
+    async fn here(&mut self, broker: &Broker) -> Result<Received, Refusal> {
         let mut receive = self.receive.clone();
         receive.wait = self.wait_left();
         if let Some(until) = self.until {
             let left = until.saturating_duration_since(Instant::now());
             receive.wait = receive.wait.min(left);
         }
-        broker.receive_within(receive, &mut self.room).await
+        let messages = broker.receive_within(receive, &mut self.room).await?;
+        let ready = match self.remaining {
+            Remaining::Ignored => 0,
+            Remaining::Counted => broker.ready(&self.receive.address).await,
+        };
+        Ok(Received { messages, ready })
     }
 
-    async fn there(&mut self, remote: Remote, caller: &Caller) -> Result<Vec<Delivered>, Refusal> {
+    async fn there(&mut self, remote: Remote, caller: &Caller) -> Result<Received, Refusal> {
         let Receive {
             address,
             messages_max,
@@ -144,11 +208,15 @@ impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<F> {
             wait: Some(wire::duration(self.wait_left())),
             lease: lease.map(wire::duration),
             failure_policy: wire::failure_policy(*policy).into(),
+            count_ready: self.remaining == Remaining::Counted,
         };
         let mut consumer = remote.consumer();
         let call = consumer.receive(remote.request(caller, request));
         let answer = remote.ask(call).await?;
-        Ok(answer.deliveries.into_iter().map(wire::delivered).collect())
+        Ok(Received {
+            messages: answer.deliveries.into_iter().map(wire::delivered).collect(),
+            ready: answer.ready,
+        })
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use millrace_engine::spec::{Ordering, Overflow, QueueRules};
+use millrace_engine::spec::{ConnectionId, Ordering, Overflow, PRIORITIES_MAX, QueueRules};
 use millrace_node::{Paused, WAIT_MAX};
 use millrace_proto::v1;
-use millrace_types::Refusal;
+use millrace_types::{NodeId, PRIORITY_MAX, Refusal};
 
 use crate::argument::{self, invalid};
 
@@ -22,6 +22,9 @@ const LABEL_NAME_CHARS_MAX: usize = 128;
 /// Upper bound for the value of a label, in characters.
 const LABEL_VALUE_CHARS_MAX: usize = 256;
 
+/// Upper bound for the arguments of a client that a queue keeps.
+const CLIENT_ARGUMENTS_BYTES_MAX: usize = 4096;
+
 /// Checks the fields of a queue that the engine does not need, because fronts read them from the
 /// declaration.
 ///
@@ -30,6 +33,10 @@ const LABEL_VALUE_CHARS_MAX: usize = 256;
 pub(crate) fn check_kept(spec: &v1::QueueSpec) -> Result<(), Refusal> {
     if let Some(wait) = &spec.receive_wait {
         argument::millis("queue.receive_wait", wait, WAIT_MAX)?;
+    }
+    let (max, bytes) = (CLIENT_ARGUMENTS_BYTES_MAX, spec.client_arguments.len());
+    if bytes > max {
+        return Err(argument::over("queue.client_arguments", max, bytes));
     }
     check_labels("queue.labels", &spec.labels)
 }
@@ -64,14 +71,62 @@ pub(crate) fn check_labels(field: &str, labels: &[v1::Label]) -> Result<(), Refu
     Err(invalid(field, text))
 }
 
+/// Decodes the rules of a queue, including those that are other fields of its spec.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` with the wrong field.
+pub(crate) fn all_rules(spec: &v1::QueueSpec) -> Result<QueueRules, Refusal> {
+    let dropping = spec.dead_letter.as_ref().filter(|it| it.drop);
+    if dropping.is_some_and(|it| !it.queue.is_empty() || !it.topic.is_empty() || it.by_subject) {
+        let text = "goes without a target for dead letters";
+        return Err(invalid("queue.dead_letter.drop", text));
+    }
+    Ok(QueueRules {
+        drops_dead: dropping.is_some(),
+        auto_delete: spec.auto_delete,
+        unused_ttl_ms: millis("queue.unused_ttl", spec.unused_ttl.as_ref())?,
+        owner: spec.owner.map(|owner| ConnectionId {
+            node: NodeId::new(owner.node),
+            start: owner.start,
+            number: owner.connection,
+        }),
+        ..queue_rules("queue.rules", spec.rules.as_ref())?
+    })
+}
+
+/// Checks that the queue of a resource or file has no setting by which the broker would delete it.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` with the field.
+pub(crate) fn check_lasting(spec: &v1::QueueSpec) -> Result<(), Refusal> {
+    let fields = [
+        ("queue.auto_delete", spec.auto_delete),
+        ("queue.unused_ttl", spec.unused_ttl.is_some()),
+        ("queue.owner", spec.owner.is_some()),
+    ];
+    match fields.into_iter().find(|(_, is_set)| *is_set) {
+        Some((field, _)) => Err(invalid(field, "is only for queues of clients")),
+        None => Ok(()),
+    }
+}
+
+/// The highest priority of a queue; `None` for the usual one, which needs no feature level.
+fn priorities(field: &str, asked: Option<u32>) -> Result<Option<u8>, Refusal> {
+    match asked.map(|asked| (asked, u8::try_from(asked))) {
+        None | Some((_, Ok(PRIORITY_MAX))) => Ok(None),
+        Some((_, Ok(highest @ ..=PRIORITIES_MAX))) => Ok(Some(highest)),
+        Some((asked, _)) => {
+            let text = format!("is {asked}; want 0 to {PRIORITIES_MAX}");
+            Err(invalid(field, text))
+        }
+    }
+}
+
 /// Decodes the rules of a queue. `field` is their place in the request.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` with the wrong field.
-pub(crate) fn queue_rules(
-    field: &str,
-    rules: Option<&v1::QueueRules>,
-) -> Result<QueueRules, Refusal> {
+fn queue_rules(field: &str, rules: Option<&v1::QueueRules>) -> Result<QueueRules, Refusal> {
     use v1::queue_rules::{Ordering as Order, Overflow as Full};
     let Some(rules) = rules else {
         return Ok(QueueRules::default());
@@ -114,13 +169,19 @@ pub(crate) fn queue_rules(
     Ok(QueueRules {
         paused: self::paused(paused),
         delay_ms: millis(&part("delay"), rules.delay.as_ref())?.unwrap_or_default(),
-        ttl_ms: millis(&part("ttl"), rules.ttl.as_ref())?,
+        ttl_ms: match rules.ttl {
+            // Only a consumer that is ready gets a message within the millisecond of its arrival.
+            Some(ttl) if ttl == prost_types::Duration::default() => Some(1),
+            ttl => millis(&part("ttl"), ttl.as_ref())?,
+        },
         buries_expired: rules.bury_expired,
         overflow,
         oldest_percent: rules.oldest_percent,
         single_consumer: rules.single_consumer,
         ordering,
         parks_failed: rules.park_failed,
+        priorities: priorities(&part("priorities"), rules.priorities)?,
+        ..QueueRules::default()
     })
 }
 
@@ -175,6 +236,7 @@ mod tests {
             single_consumer: true,
             ordering: 0,
             park_failed: false,
+            priorities: Some(31),
         };
         let rules = QueueRules {
             paused: Paused::Delivery,
@@ -185,7 +247,8 @@ mod tests {
             oldest_percent: 5,
             single_consumer: true,
             ordering: Ordering::None,
-            parks_failed: false,
+            priorities: Some(31),
+            ..QueueRules::default()
         };
         assert_eq!(queue_rules("rules", Some(&wire)), Ok(rules));
     }
@@ -197,7 +260,7 @@ mod tests {
             ..v1::QueueRules::default()
         };
         type Spoil = fn(&mut v1::QueueRules);
-        let table: [(&str, Spoil); 9] = [
+        let table: [(&str, Spoil); 10] = [
             ("paused", |it| it.paused = 9),
             ("ordering", |it| it.ordering = 9),
             ("overflow", |it| it.overflow = 9),
@@ -210,7 +273,8 @@ mod tests {
                 (it.ordering, it.park_failed) = (0, true)
             }),
             ("delay", |it| it.delay = seconds(-1)),
-            ("ttl", |it| it.ttl = seconds(0)),
+            ("ttl", |it| it.ttl = seconds(-1)),
+            ("priorities", |it| it.priorities = Some(32)),
         ];
         let parking = v1::QueueRules {
             park_failed: true,

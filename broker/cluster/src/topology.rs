@@ -27,7 +27,7 @@ use millrace_node::TopologyDelta;
 
 use crate::argument::{self, invalid, length, millis};
 use crate::declare::defaults;
-use crate::rules::{check_kept, check_labels, queue_rules};
+use crate::rules::{all_rules, check_kept, check_labels, check_lasting};
 
 pub(crate) use bindings::binding;
 use bindings::bindings;
@@ -91,9 +91,12 @@ pub(crate) fn declared_by_client(object: &v1::TopologyObject) -> Result<Declared
     checked.map_err(|refusal| of(&object.address, refusal))
 }
 
-/// Checks uid and generation of a resource.
+/// Checks uid and generation of a resource, and that only its removal deletes its queue.
 fn identity(object: &v1::TopologyObject) -> Result<(), Refusal> {
     uid(&object.uid)?;
+    if let Some(v1::topology_object::Spec::Queue(spec)) = &object.spec {
+        check_lasting(spec)?;
+    }
     if object.generation < 1 {
         return Err(invalid(
             "generation",
@@ -196,7 +199,7 @@ fn queue(address: &Address, spec: &v1::QueueSpec) -> Result<DeclaredQueue, Refus
         dead_letter: dead_letter(address, spec.dead_letter.as_ref())?,
         class: class("queue.replication", spec.replication)?,
         deletion: deletion("queue", spec.deletion_policy, spec.orphan_ttl.as_ref())?,
-        rules: queue_rules("queue.rules", spec.rules.as_ref())?,
+        rules: all_rules(spec)?,
     })
 }
 
@@ -490,6 +493,7 @@ mod tests {
             ("queue.durability", |o| {
                 queue_of(o).durability = v1::Durability::Received.into();
             }),
+            ("queue.auto_delete", |o| queue_of(o).auto_delete = true),
             ("queue.limits", |o| queue_of(o).limits = None),
             ("queue.deletion_policy", |o| queue_of(o).deletion_policy = 0),
             ("queue.delivery.ack_deadline", |o| {

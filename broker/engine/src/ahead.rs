@@ -76,6 +76,7 @@ impl Ahead {
             | Command::AttachSession { .. }
             | Command::DetachSession { .. }
             | Command::SetWindow { .. }
+            | Command::NoteUse { .. }
             | Command::CloseSession { .. }
             | Command::Acquire { .. }
             | Command::Settle { .. }

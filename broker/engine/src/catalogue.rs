@@ -204,6 +204,16 @@ impl CatalogueCommand {
             level: DIRECTORY_LEVEL,
             field: "addresses by protocol and network",
         });
+        let by_client = match self {
+            Self::Delete {
+                step: DeletionStep::RemoveSeen { .. },
+                ..
+            } => Some(Needs {
+                level: RULES_LEVEL,
+                field: "deleting unused queues",
+            }),
+            _ => by_client,
+        };
         Parts::of(self).needs().max(by_client).max(listing)
     }
 }

@@ -6,6 +6,7 @@
 //! because old journals are replayed. A fix is a new variant at the end. A new field of an existing
 //! variant is a numbered field, see `numbered!`.
 
+mod consumers;
 mod dedup;
 mod produced;
 mod source;
@@ -29,6 +30,7 @@ use crate::policy::{FailurePolicy, Gone};
 use crate::semantics::Semantics;
 use crate::spec::{DeadLetters, PartitionSpec, Paused, QueueSpec};
 
+pub use consumers::{Settle, Settlement, Sharing, Usage};
 pub use dedup::{Dedup, DedupId, OrderedBatch, SEQUENCE_MAX};
 pub use produced::ProducedTimes;
 pub use source::{queue_of_source, returning_source};
@@ -182,6 +184,9 @@ pub enum Command {
         /// The user who opens the session; `None` if the broker has not identified the client.
         #[serde(skip)]
         user: Option<String>,
+        /// How the session shares the queue with others.
+        #[serde(skip)]
+        sharing: Sharing,
     },
     /// Attaches a new connection to a session: a new epoch begins, and the client's tags stay
     /// valid.
@@ -360,6 +365,14 @@ pub enum Command {
         #[serde(skip)]
         group_change: Option<Box<GroupChange>>,
     },
+    /// Records that a client uses a queue, or stops consuming it.
+    NoteUse {
+        /// Log id of the queue.
+        queue: LogId,
+        /// What the client has done; every broker of the cluster has to know this command.
+        #[serde(skip)]
+        usage: Option<Usage>,
+    },
 }
 
 numbered! { enum Command {
@@ -372,6 +385,7 @@ numbered! { enum Command {
         1: lease_ms since SESSION_LEASE_LEVEL,
         30: policy since RULES_LEVEL,
         60: user since RULES_LEVEL,
+        100: sharing since RULES_LEVEL,
     },
     DetachSession { 30: gone since RULES_LEVEL },
     Acquire { 30: policy since RULES_LEVEL, 31: waiting since RULES_LEVEL },
@@ -384,6 +398,7 @@ numbered! { enum Command {
     FinishPeriod { 40: period since RULES_LEVEL },
     ConfirmRouted { 110: dropped since EXCHANGES_LEVEL },
     Group { 85: group_change since GROUPS_LEVEL },
+    NoteUse { 100: usage since RULES_LEVEL },
 } }
 with_fields!(Command);
 
@@ -541,50 +556,7 @@ pub enum Blame {
     Suspected,
 }
 
-/// Settles or extends one lease.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Settlement {
-    /// The session, or the id of the `Receive` call, that owns the lease.
-    pub owner: SessionId,
-    /// The lease.
-    pub held: LeaseId,
-    /// What happens to the lease and its message.
-    pub settle: Settle,
-    /// With `Settle::Extend`: the new length of the lease, from now on. `None`: the lease keeps its
-    /// length.
-    #[serde(skip)]
-    pub lease_ms: Option<u64>,
-}
-
 numbered! { struct SentLeases {
     1: queue since SUSPECTS_LEVEL,
     2: blame since SUSPECTS_LEVEL,
 } }
-numbered! { struct Settlement { 1: lease_ms since SESSION_LEASE_LEVEL } }
-
-/// What a consumer does with a lease.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Settle {
-    /// The message was handled and leaves the queue.
-    Accept,
-    /// The consumer gives the message back; this does not count as a failure.
-    Release {
-        /// The message is not delivered again before this time has passed.
-        delay_ms: u64,
-    },
-    /// The consumer failed to handle the message; this counts as a failed delivery.
-    Retry {
-        /// The message is not delivered again before this time has passed; `None` stands for the
-        /// queue's backoff.
-        delay_ms: Option<u64>,
-        /// The consumer's reason. It is kept if the message becomes a dead letter.
-        note: String,
-    },
-    /// The consumer will never be able to handle the message: it becomes a dead letter at once.
-    Reject {
-        /// The consumer's reason, kept with the dead letter.
-        note: String,
-    },
-    /// The consumer needs more time: the lease starts anew with its full length.
-    Extend,
-}

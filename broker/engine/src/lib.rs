@@ -53,7 +53,7 @@ pub use partition::{Partition, ProducedSpan};
 pub use partitioner::Partitioner;
 pub use policy::{FailurePolicy, Gone};
 pub use queue::{Queue, Way};
-pub use refusal::{QUEUE_FULL_RETRY_MS, priority_in_order};
+pub use refusal::{QUEUE_FULL_RETRY_MS, abandoned, priority_in_order};
 pub use removed::{Exit, ExitCounts};
 pub use semantics::Semantics;
 pub use shard::{FrozenShard, Shard};

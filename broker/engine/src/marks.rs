@@ -10,15 +10,17 @@ mod details;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use millrace_types::{Count, PRIORITY_MAX, Wall};
+use millrace_types::{Count, Wall};
 use serde::{Deserialize, Serialize};
+
+use crate::rules::PRIORITIES_MAX;
 
 pub use details::{Details, StreamId};
 
 /// The delivery properties that one message requests. The default requests none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Mark {
-    /// Messages with a higher priority are delivered first; 0 to `PRIORITY_MAX`.
+    /// Messages with a higher priority are delivered first; 0 to `PRIORITIES_MAX`.
     pub priority: u8,
     /// The message is not delivered before this time.
     pub due: Option<Wall>,
@@ -123,6 +125,15 @@ impl Marks {
         columns.is_some_and(|marks| !marks.priorities.is_empty())
     }
 
+    /// Lowers the priorities above `max`, which has to be at least 1.
+    pub fn limit_priorities(&mut self, max: u8) {
+        if let Some(columns) = &mut self.0 {
+            for run in &mut columns.priorities {
+                run.value = run.value.min(max);
+            }
+        }
+    }
+
     /// Whether a message has a due time.
     #[must_use]
     pub fn has_due_times(&self) -> bool {
@@ -165,7 +176,7 @@ impl Marks {
         }
         let priorities = columns.priorities.iter();
         match priorities.map(|run| run.value).max() {
-            Some(highest) if highest > PRIORITY_MAX => Err("a priority is 0 to 9"),
+            Some(highest) if highest > PRIORITIES_MAX => Err("a priority is 0 to 31"),
             _ => Ok(()),
         }
     }
@@ -228,7 +239,7 @@ mod tests {
     fn mark() -> impl Strategy<Value = Mark> {
         let wall = || prop::option::of((0..3_u64).prop_map(Wall::from_millis));
         let key = prop::option::of((0..3_u8).prop_map(|key| OrderKey::of(&[key])));
-        let priority = prop_oneof![3 => Just(0), 1 => 0..=PRIORITY_MAX];
+        let priority = prop_oneof![3 => Just(0), 1 => 0..=PRIORITIES_MAX];
         (priority, wall(), wall(), key).prop_map(|(priority, due, expires, key)| Mark {
             priority,
             due,
@@ -290,7 +301,7 @@ mod tests {
         assert!(marks.check(1).is_err(), "a mark without a message");
         assert!(Marks::with_keys([first]).check(2).is_err(), "too few keys");
         let high = Mark {
-            priority: PRIORITY_MAX + 1,
+            priority: PRIORITIES_MAX + 1,
             ..first
         };
         assert!(Marks::new([high]).check(1).is_err(), "too high a priority");

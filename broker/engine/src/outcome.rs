@@ -171,6 +171,11 @@ pub enum Effect {
         /// The queue in which the messages died.
         queue: LogId,
     },
+    /// Have the catalogue remove a queue that has lost its last consumer or was not used in time.
+    Abandoned {
+        /// The queue, which takes no consumers any more.
+        queue: LogId,
+    },
     /// React to a queue or partition that was configured, frozen or removed.
     Reconfigured {
         /// Log id of the queue or partition.

@@ -28,6 +28,7 @@ mod runs;
 mod sending;
 mod settle;
 mod suspects;
+mod usage;
 mod views;
 
 use alloc::boxed::Box;
@@ -120,6 +121,13 @@ pub struct Queue {
     removed: ExitCounts,
     #[serde(skip)]
     refused: RefusedKeys,
+    /// When the queue is abandoned unless it is used before; `None` while it has consumers, and if
+    /// its rules set no such time.
+    #[serde(skip)]
+    unused_until: Option<Elapsed>,
+    /// True if the queue waits for the catalogue to remove it, and takes no consumers.
+    #[serde(skip)]
+    is_abandoned: bool,
     /// True if the latest operation reached its limit of deliveries, and more messages could be
     /// delivered. Computed, not stored.
     #[serde(skip)]
@@ -146,6 +154,8 @@ numbered! { struct Queue {
     20: removed since RULES_LEVEL,
     21: refused since RULES_LEVEL,
     40: periods since RULES_LEVEL,
+    100: unused_until since RULES_LEVEL,
+    101: is_abandoned since RULES_LEVEL,
 } }
 
 /// The declared state of a queue, as in `Command::ConfigureQueue`.
@@ -170,6 +180,8 @@ struct Notes {
     redelivered: Vec<Effect>,
     /// True if messages became dead letters.
     died: bool,
+    /// True if the queue was abandoned.
+    abandoned: bool,
     /// True if messages may have become ready for delivery.
     woken: bool,
     /// The unproven time of the entry that is being applied.
@@ -203,6 +215,8 @@ impl Queue {
             sending: Chunks::new(),
             removed: ExitCounts::default(),
             refused: RefusedKeys::default(),
+            unused_until: None,
+            is_abandoned: false,
             unfinished: false,
             semantics: Semantics::Legacy,
             notes: None,
@@ -237,6 +251,8 @@ impl Queue {
         self.dead_letters = configuration.dead_letters;
         self.bind(now.wall);
         self.outbox.aim(self.dead_letters.target());
+        self.drop_outbox();
+        self.configure_usage(now.elapsed);
         self.reopen();
         if self.frozen {
             self.frozen = false;
@@ -317,6 +333,9 @@ impl Queue {
         if notes.died {
             changes.effects.push(Effect::DeadLettersDue { queue });
         }
+        if notes.abandoned {
+            changes.effects.push(Effect::Abandoned { queue });
+        }
     }
 
     /// Adds an effect for all work of this queue that the leader may still have to do.
@@ -330,6 +349,9 @@ impl Queue {
         }
         if self.ledger.dying() > 0 {
             effects.push(Effect::DeadLettersDue { queue });
+        }
+        if self.is_abandoned {
+            effects.push(Effect::Abandoned { queue });
         }
     }
 
@@ -394,7 +416,14 @@ impl Queue {
         } else {
             self.ledger.next_deadline()
         };
-        let session = self.sessions.next_deadline();
+        let session = match self.unused_until {
+            None => self.sessions.next_deadline(),
+            Some(until) => Some(
+                self.sessions
+                    .next_deadline()
+                    .map_or(until, |it| it.min(until)),
+            ),
+        };
         match (message, session) {
             (Some(a), Some(b)) => Some(a.min(b)),
             (one, other) => one.or(other),

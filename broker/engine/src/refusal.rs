@@ -40,6 +40,13 @@ pub(crate) fn no_such_log(log: LogId) -> Refusal {
     Refusal::new(ErrorCode::NoSuchQueue, message)
 }
 
+/// The refusal of a queue that waits for its removal.
+#[must_use]
+pub fn abandoned(address: &Address) -> Refusal {
+    let message = format!("{address} is being deleted, because nobody uses it any more");
+    Refusal::new(ErrorCode::NoSuchQueue, message).with("address", format!("{address}"))
+}
+
 pub(crate) fn orphaned(address: &Address) -> Refusal {
     let message = format!("{address} is frozen: its resource was removed, its messages are kept");
     Refusal::new(ErrorCode::Orphaned, message).with("address", format!("{address}"))

@@ -1,6 +1,6 @@
 //! Rules of a queue: optional behaviour beyond the delivery of messages in order of arrival.
 
-use millrace_types::{PATTERNS_LEVEL, Wall};
+use millrace_types::{NodeId, PATTERNS_LEVEL, PRIORITY_MAX, RULES_LEVEL, Wall};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::numbered;
@@ -11,6 +11,9 @@ use crate::marks::Mark;
 const ROUNDING_PARTS: u64 = 64;
 /// Upper bound of this extension in milliseconds.
 const ROUNDING_MS_MAX: u64 = 1_000;
+
+/// Upper bound of `QueueRules::priorities`, which is that of RabbitMQ's quorum queues.
+pub const PRIORITIES_MAX: u8 = 31;
 
 /// The rules of a queue; the default is a plain queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +38,27 @@ pub struct QueueRules {
     /// Whether a message stays in the queue and holds back its key when it would otherwise become a
     /// dead letter because of its consumers.
     pub parks_failed: bool,
+    /// Whether messages that would become dead letters are dropped.
+    pub drops_dead: bool,
+    /// The highest priority that the queue tells apart; `None` stands for `PRIORITY_MAX`.
+    pub priorities: Option<u8>,
+    /// Whether the queue is abandoned when its last consumer goes.
+    pub auto_delete: bool,
+    /// The queue is abandoned after this much shard time without use; `None`: never.
+    pub unused_ttl_ms: Option<u64>,
+    /// The only connection that may use the queue. The engine only keeps it.
+    pub owner: Option<ConnectionId>,
+}
+
+/// Names the connection of a client in the whole cluster, and for all time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ConnectionId {
+    /// The node to which the client is connected.
+    pub node: NodeId,
+    /// A random number that differs for each start of the node.
+    pub start: u64,
+    /// Number of the connection since that start.
+    pub number: u64,
 }
 
 numbered! { struct QueueRules {
@@ -47,6 +71,11 @@ numbered! { struct QueueRules {
     7: single_consumer since PATTERNS_LEVEL,
     8: ordering since PATTERNS_LEVEL,
     9: parks_failed since PATTERNS_LEVEL,
+    100: drops_dead since RULES_LEVEL,
+    101: priorities since RULES_LEVEL,
+    102: auto_delete since RULES_LEVEL,
+    103: unused_ttl_ms since RULES_LEVEL,
+    104: owner since RULES_LEVEL,
 } }
 
 /// What is paused in a queue.
@@ -113,6 +142,12 @@ pub enum Ordering {
 }
 
 impl QueueRules {
+    /// The highest priority that the queue tells apart.
+    #[must_use]
+    pub fn priority_max(&self) -> u8 {
+        self.priorities.unwrap_or(PRIORITY_MAX)
+    }
+
     /// Whether the rules give a due time or an expiry to messages without marks.
     pub(crate) const fn set_times(&self) -> bool {
         self.delay_ms > 0 || self.ttl_ms.is_some()
@@ -134,7 +169,7 @@ impl QueueRules {
         Mark {
             priority: match self.ordering {
                 Ordering::Key => 0,
-                Ordering::None => asked.priority,
+                Ordering::None => asked.priority.min(self.priority_max()),
             },
             due,
             expires: own.into_iter().chain(lived).min(),

@@ -3,6 +3,7 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
 use millrace_types::{
     Count, Elapsed, IN_FLIGHT_MAX, Offset, PATTERNS_LEVEL, RULES_LEVEL, SESSION_LEASE_LEVEL,
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::chunks::{ChunkSet, Chunks};
 use crate::codec::DecodeError;
 use crate::codec::fields::numbered;
-use crate::command::Window;
+use crate::command::{Sharing, Window};
 use crate::outcome::SessionView;
 use crate::policy::FailurePolicy;
 
@@ -41,6 +42,11 @@ pub(crate) struct Session {
     /// The user who has opened the session, if the broker has identified the client.
     #[serde(skip)]
     pub(crate) user: Option<String>,
+    #[serde(skip)]
+    pub(crate) sharing: Sharing,
+    /// The session gets no more messages, and does not count as a consumer.
+    #[serde(skip)]
+    pub(crate) is_cancelled: bool,
     /// The session holds a suspect, and gets nothing more. Computed, not stored.
     #[serde(skip)]
     has_suspect: bool,
@@ -51,6 +57,8 @@ numbered! { struct Session {
     30: policy since RULES_LEVEL,
     31: has_lost_turn since RULES_LEVEL,
     60: user since RULES_LEVEL,
+    100: sharing since RULES_LEVEL,
+    101: is_cancelled since RULES_LEVEL,
 } }
 
 /// Whether a client is connected to the session.
@@ -83,6 +91,8 @@ impl Session {
             policy,
             has_lost_turn: false,
             user: None,
+            sharing: Sharing::default(),
+            is_cancelled: false,
             has_suspect: false,
         }
     }
@@ -132,6 +142,38 @@ pub(crate) struct Sessions {
     /// Number of sessions that take suspects like any message. Computed, not stored.
     #[serde(skip)]
     tolerant: usize,
+    /// Computed, not stored.
+    #[serde(skip)]
+    special: SpecialCounts,
+}
+
+/// Numbers of the sessions that differ from a plain consumer.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+struct SpecialCounts {
+    cancelled: Count,
+    cancelled_and_attached: Count,
+    /// Exclusive sessions that are not cancelled.
+    exclusive: Count,
+    with_priority: Count,
+}
+
+impl SpecialCounts {
+    /// Adds a session with `Count::saturating_add`, or removes it with `Count::saturating_sub`.
+    fn count(&mut self, session: &Session, change: fn(Count, Count) -> Count) {
+        let (is_cancelled, sharing) = (session.is_cancelled, session.sharing);
+        let is_attached = session.connection == Connection::Attached;
+        for (count, counts) in [
+            (&mut self.cancelled, is_cancelled),
+            (
+                &mut self.cancelled_and_attached,
+                is_cancelled && is_attached,
+            ),
+            (&mut self.exclusive, sharing.is_exclusive && !is_cancelled),
+            (&mut self.with_priority, sharing.priority != 0),
+        ] {
+            *count = change(*count, counts.into());
+        }
+    }
 }
 
 numbered! { struct Sessions {
@@ -146,11 +188,21 @@ impl Sessions {
         self.all.len()
     }
 
-    /// Number of sessions whose client is connected.
+    /// True if some session is not cancelled, whether or not its client is connected.
+    pub(crate) fn has_consumers(&self) -> bool {
+        self.all.len() > self.special.cancelled as usize
+    }
+
+    pub(crate) const fn has_exclusive(&self) -> bool {
+        self.special.exclusive > 0
+    }
+
+    /// Number of sessions whose client is connected, without those that are cancelled.
     pub(crate) fn attached(&self) -> Count {
         // Every detached session has a deadline.
         let attached = self.all.len().saturating_sub(self.deadlines.len());
-        Count::try_from(attached).unwrap_or(Count::MAX)
+        let attached = Count::try_from(attached).unwrap_or(Count::MAX);
+        attached.saturating_sub(self.special.cancelled_and_attached)
     }
 
     pub(crate) fn get(&self, id: SessionId) -> Option<&Session> {
@@ -179,6 +231,9 @@ impl Sessions {
         if let Some(session) = self.all.get_mut(&id) {
             change(session);
             session.window = clamp(session.window);
+            if session.is_cancelled {
+                (session.window.messages, session.has_lost_turn) = (0, true);
+            }
             session.has_lost_turn &= session.window.messages == 0;
         }
         self.index(id);
@@ -187,20 +242,29 @@ impl Sessions {
     /// The session that gets the next message, which has `weight` bytes. Sessions take turns in
     /// order of their ids; a session whose window has too few bytes left is skipped.
     pub(crate) fn pick(&self, weight: u64) -> Option<(SessionId, &Session)> {
-        self.in_turn()
-            .find(|(id, session)| session.takes(weight) && self.reserved != Some(*id))
+        self.first_in_turn(|id, session| session.takes(weight) && self.reserved != Some(id))
+    }
+
+    /// The first of the sessions with the highest priority among those that fit.
+    fn first_in_turn(
+        &self,
+        fits: impl Fn(SessionId, &Session) -> bool,
+    ) -> Option<(SessionId, &Session)> {
+        let mut fitting = self.in_turn().filter(|(id, session)| fits(*id, session));
+        match self.special.with_priority {
+            0 => fitting.next(),
+            _ => fitting.min_by_key(|(_, session)| Reverse(session.sharing.priority)),
+        }
     }
 
     /// Like `pick`, among the sessions that get a suspect only if they hold no messages.
     pub(crate) fn pick_idle(&self) -> Option<(SessionId, &Session)> {
-        self.in_turn()
-            .find(|(_, session)| session.isolates() && session.leases.is_empty())
+        self.first_in_turn(|_, session| session.isolates() && session.leases.is_empty())
     }
 
     /// Like `pick`, among the sessions that take a suspect like any message.
     pub(crate) fn pick_tolerant(&self, weight: u64) -> Option<(SessionId, &Session)> {
-        self.in_turn()
-            .find(|(_, session)| !session.isolates() && session.takes(weight))
+        self.first_in_turn(|_, session| !session.isolates() && session.takes(weight))
     }
 
     /// True if some session takes suspects like any message.
@@ -230,9 +294,10 @@ impl Sessions {
         let active = self.active.and_then(|id| self.all.get(&id));
         if active.is_none_or(|active| active.has_lost_turn) {
             let others = self.all.after(self.active).chain(self.all.iter());
-            let mut attached =
+            let attached =
                 others.filter(|(_, s)| s.connection == Connection::Attached && !s.has_lost_turn);
-            self.active = attached.next().map(|(id, _)| *id);
+            let first = attached.min_by_key(|(_, s)| Reverse(s.sharing.priority));
+            self.active = first.map(|(id, _)| *id);
         }
     }
 
@@ -373,6 +438,7 @@ impl Sessions {
             self.open.add(id);
         }
         self.tolerant += usize::from(!session.isolates());
+        self.special.count(session, Count::saturating_add);
         if let Connection::Detached { until } = session.connection {
             self.deadlines.add((until, id));
         }
@@ -384,6 +450,7 @@ impl Sessions {
             return;
         };
         self.tolerant -= usize::from(!session.isolates());
+        self.special.count(session, Count::saturating_sub);
         if let Connection::Detached { until } = session.connection {
             self.deadlines.remove(&(until, id));
         }

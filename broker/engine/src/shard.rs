@@ -174,28 +174,13 @@ impl Shard {
             | Command::DetachSession { session, .. }
             | Command::SetWindow { session, .. }
             | Command::CloseSession { session } => self.on_session(*session, command, changes),
-            Command::Acquire {
-                queue,
-                owner,
-                messages_max,
-                bytes_max,
-                lease_ms,
-                policy,
-                waiting,
-            } => {
-                let wish = AcquireLimits {
-                    owner: *owner,
-                    messages_max: *messages_max,
-                    bytes_max: *bytes_max,
-                    lease_ms: *lease_ms,
-                    policy: *policy,
-                    waiting: *waiting,
-                };
-                self.on_queue(*queue, changes, |q, _| q.acquire(&wish, stamp))
-            }
+            Command::Acquire { .. } => self.acquire(command, changes),
             Command::Manage { queue, change } => self.on_queue(*queue, changes, |q, _| {
                 let change = change.as_ref();
                 change.map_or(Outcome::Done, |change| q.manage(change, stamp))
+            }),
+            Command::NoteUse { queue, usage } => self.on_queue(*queue, changes, |q, _| {
+                usage.map_or(Outcome::Done, |usage| q.note_use(usage, stamp.elapsed))
             }),
             Command::Settle { queue, settlements } => {
                 self.on_queue(*queue, changes, |q, _| q.settle(settlements, stamp))
@@ -213,6 +198,31 @@ impl Shard {
                 Outcome::Done
             }
         }
+    }
+
+    fn acquire(&mut self, command: &Command, changes: &mut Changes) -> Outcome {
+        let Command::Acquire {
+            queue,
+            owner,
+            messages_max,
+            bytes_max,
+            lease_ms,
+            policy,
+            waiting,
+        } = *command
+        else {
+            return Outcome::Done;
+        };
+        let wish = AcquireLimits {
+            owner,
+            messages_max,
+            bytes_max,
+            lease_ms,
+            policy,
+            waiting,
+        };
+        let stamp = self.stamp;
+        self.on_queue(queue, changes, |q, _| q.acquire(&wish, stamp))
     }
 
     /// Applies `Command::Transfer`, which moves messages of a topic into a bound queue.
@@ -319,6 +329,7 @@ impl Shard {
             lease_ms,
             policy,
             user,
+            sharing,
             ..
         } = command
         {
@@ -327,7 +338,11 @@ impl Shard {
             }
             let outcome = self.on_queue(*queue, changes, |q, _| {
                 let user = user.as_deref();
-                let owner = SessionOwner { consumer, user };
+                let owner = SessionOwner {
+                    consumer,
+                    user,
+                    sharing: *sharing,
+                };
                 q.open_session(id, owner, *window, *ttl_ms, *lease_ms, *policy)
             });
             if matches!(outcome, Outcome::Session { .. }) {
@@ -345,7 +360,7 @@ impl Shard {
             }
             Command::SetWindow { window, .. } => q.set_window(id, *window),
             _ => {
-                q.close_session(id);
+                q.close_session(id, now);
                 Outcome::Done
             }
         })

@@ -8,7 +8,7 @@ use millrace_types::{Address, LogId, PATTERNS_LEVEL, RULES_LEVEL, Wall};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::numbered;
-pub use crate::rules::{Ordering, Overflow, Paused, QueueRules};
+pub use crate::rules::{ConnectionId, Ordering, Overflow, PRIORITIES_MAX, Paused, QueueRules};
 
 /// Settings of a queue, without those that differ for each queue (such as its address): most queues
 /// share one of a few specs. A reference to an address that does not exist is left out here, and
@@ -71,8 +71,8 @@ pub const fn in_flight_of_one(in_flight_max: u32) -> u32 {
 /// What happens to the dead letters of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeadLetters {
-    /// The queue has no dead letters: failed deliveries are repeated without limit, and rejected
-    /// messages are dropped. Implicit dead-letter queues work like this.
+    /// The queue has no dead letters, and drops rejected messages. Failed deliveries are repeated
+    /// without limit, as in implicit dead-letter queues, unless `QueueRules::drops_dead` is set.
     Dropped,
     /// Dead letters wait in the outbox, because the address of the dead-letter queue does not
     /// resolve.

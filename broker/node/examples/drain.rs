@@ -136,6 +136,7 @@ async fn drain(broker: &Broker, address: &Address, count: u64, from: &str) -> Ou
         },
         lease: None,
         policy: millrace_node::FailurePolicy::Suspect,
+        options: Default::default(),
     };
     let (consumer, mut events) = broker.open_consumer(open).await?;
     let commands = consume(&consumer, &mut events, count).await?;

@@ -26,6 +26,7 @@ pub(crate) mod shown;
 pub(crate) mod tag_queues;
 mod topology;
 mod trim;
+mod unused;
 mod usage;
 
 use std::fmt;

@@ -106,13 +106,22 @@ impl Consumer {
     /// Time after which the session of a silent client is detached.
     #[must_use]
     pub fn session_ttl(&self) -> Duration {
-        self.node.options.session_ttl
+        self.connection.ttl.unwrap_or(self.node.options.session_ttl)
     }
 
     /// The window that the client asked for, reduced to the limits.
     #[must_use]
     pub fn in_flight(&self) -> Window {
         self.connection.window()
+    }
+
+    /// Replaces the client's upper bound of messages in flight; 0 stands for the queue's limit.
+    pub fn set_window(&self, messages: u32) {
+        if self.connection.ask_for(messages)
+            && let Ok(slot) = self.node.slots.serving(self.connection.shard)
+        {
+            slot.inbox.send(Input::Resume(Arc::clone(&self.connection)));
+        }
     }
 
     /// Adds to the client's credit.

@@ -44,6 +44,7 @@ pub use broker::api::{
     Peeked, PeekedState, Position, PublishOptions, Read, ReadAnswer, Receive, Record, Resume,
     Routed, SettleTag, Taken,
 };
+pub use broker::api::{ConsumerOptions, QueueCounts};
 pub use broker::facts::{
     Admission, BindingFacts, ConsumerFacts, DeclaredBy, Description, DiskFacts, JournalFacts, List,
     Listed, Metadata, ObjectState, PartitionFacts, Paused, Problem, QueueCondition, QueueFacts,

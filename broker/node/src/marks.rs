@@ -5,9 +5,9 @@
 use bytes::Bytes;
 use millrace_engine::SIZE_FACTOR_MAX;
 use millrace_engine::marks::{Mark, Marks, OrderKey};
-use millrace_engine::spec::Ordering;
+use millrace_engine::spec::{Ordering, PRIORITIES_MAX};
 use millrace_storage::records::{self, framed_bytes};
-use millrace_types::{PRIORITY_MAX, Wall};
+use millrace_types::Wall;
 use prost::Message as _;
 use prost::encoding::decode_varint;
 
@@ -124,12 +124,16 @@ pub(crate) fn of_message(message: &[u8], stored_at: Wall, ordering: Ordering) ->
     }
     // Messages are checked before they are stored, so this does not fail.
     let asked = Asked::decode(message).unwrap_or_default();
-    let priority = asked.priority.unwrap_or_default().min(PRIORITY_MAX.into());
+    let priority = asked
+        .priority
+        .unwrap_or_default()
+        .min(PRIORITIES_MAX.into());
     let is_alive = asked.death.is_none();
     let due = asked.deliver_at.map(wall).filter(|due| *due > stored_at);
-    let ends = |ttl| due.unwrap_or(stored_at).plus_millis(millis(ttl));
+    // A time to live of 0 lasts a millisecond, so that a consumer that is ready gets the message.
+    let ends = |ttl| due.unwrap_or(stored_at).plus_millis(millis(ttl).max(1));
     Mark {
-        priority: u8::try_from(priority).unwrap_or(PRIORITY_MAX),
+        priority: u8::try_from(priority).unwrap_or(PRIORITIES_MAX),
         due: due.filter(|_| is_alive),
         expires: asked.ttl.filter(|_| is_alive).map(ends),
         key: match ordering {
@@ -223,7 +227,7 @@ mod tests {
             ..plain
         };
         let asked = Mark {
-            priority: 9,
+            priority: PRIORITIES_MAX,
             due: Some(Wall::from_millis(20_001)),
             expires: Some(Wall::from_millis(23_002)),
             key: Some(OrderKey::of(b"k")),

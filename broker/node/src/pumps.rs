@@ -7,6 +7,7 @@ mod dead;
 mod death_counts;
 mod forget;
 mod message;
+mod remove;
 mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +58,12 @@ pub(super) enum Job {
     /// Let this dead-letter queue, which may have been removed, forget queues that send it no more
     /// dead letters.
     Forget {
+        /// The shard of the queue.
+        shard: ShardId,
+        queue: LogId,
+    },
+    /// Have the catalogue remove this queue, which is abandoned.
+    Remove {
         /// The shard of the queue.
         shard: ShardId,
         queue: LogId,
@@ -150,6 +157,7 @@ impl Job {
         match self {
             Self::Transfer { shard, .. }
             | Self::Dead { shard, .. }
+            | Self::Remove { shard, .. }
             | Self::Forget { shard, .. } => shard,
         }
     }
@@ -375,5 +383,6 @@ async fn step(node: &Arc<Node>, job: Job) -> PumpEnd {
         Job::Transfer { shard, queue } => transfer::run(node, shard, queue).await,
         Job::Dead { shard, queue } => dead::run(node, shard, queue).await,
         Job::Forget { shard, queue } => forget::run(node, shard, queue).await,
+        Job::Remove { shard, queue } => remove::run(node, shard, queue).await,
     }
 }

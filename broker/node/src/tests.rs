@@ -289,6 +289,7 @@ fn open(queue: &str, credit: Credit) -> OpenConsumer {
         credit,
         lease: None,
         policy: crate::FailurePolicy::Suspect,
+        options: Default::default(),
     }
 }
 

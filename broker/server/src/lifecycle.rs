@@ -356,6 +356,7 @@ fn cluster(broker: &Broker, guard: &Arc<Guard>, access: Access, config: &Config)
     access.belongs_to(broker.map().cluster_id, broker.node_id().to_string());
     let cluster = Cluster::new(broker.clone(), credential, access, tasks);
     cluster.allow_clients(config.client_quotas.clone());
+    cluster.watch_owners();
     cluster
 }
 

@@ -27,6 +27,7 @@ pub(crate) fn queue(wire: &v1::QueueSpec) -> QueueSpec {
             receive_wait: span(wire.receive_wait),
             single_consumer: rules.single_consumer,
             oldest_percent: rules.oldest_percent,
+            priorities: rules.priorities,
             on_failure: match rules.park_failed {
                 true => OnFailure::Park,
                 false => OnFailure::Continue,
@@ -43,6 +44,8 @@ pub(crate) fn queue(wire: &v1::QueueSpec) -> QueueSpec {
             max_bytes: size(limits.max_bytes),
             max_message_bytes: Size::of_bytes(limits.max_message_bytes),
             overflow: match rules.overflow() {
+                // A resource allows no other value without a limit, where it has no effect.
+                _ if limits.max_messages == 0 && limits.max_bytes == 0 => Overflow::Reject,
                 queue_rules::Overflow::Reject => Overflow::Reject,
                 queue_rules::Overflow::DropOldest => Overflow::DropOldest,
                 queue_rules::Overflow::DeadLetter => Overflow::DeadLetter,
@@ -212,6 +215,7 @@ fn dead_letter(wire: &queue_spec::DeadLetter) -> DeadLetter {
         max_bytes: size(limits.max_bytes),
     };
     DeadLetter {
+        drop: wire.drop.then_some(true),
         queue_ref: (!wire.queue.is_empty()).then(|| QueueRef {
             name: name(&wire.queue),
         }),
@@ -262,6 +266,7 @@ spec:
     delay: 10m
     singleConsumer: true
     oldestPercent: 10
+    priorities: 31
   deadLetter: {limits: {maxMessages: 7, maxBytes: 1500Mi}}
   limits: {maxMessages: 8, maxBytes: 1000000000, maxMessageBytes: 100, overflow: DropOldest}
   expiry: {after: 24h, action: DeadLetter}
@@ -274,7 +279,7 @@ spec:
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
 metadata: {name: ordered}
-spec: {ordering: Key}
+spec: {ordering: Key, deadLetter: {drop: true}}
 ---
 apiVersion: millrace.dev/v1alpha1
 kind: Topic

@@ -393,6 +393,9 @@ pub struct Deliveries {
 pub struct ReceiveResponse {
     #[prost(message, repeated, tag = "1")]
     pub deliveries: ::prost::alloc::vec::Vec<Delivery>,
+    /// With `count_ready`: the messages that are still ready after this call.
+    #[prost(uint64, tag = "2")]
+    pub ready: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PeekResponse {

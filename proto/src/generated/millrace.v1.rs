@@ -1183,6 +1183,23 @@ pub struct QueueSpec {
     /// Names and values for people and their tools, at most 50. Brokers only keep them.
     #[prost(message, repeated, tag = "14")]
     pub labels: ::prost::alloc::vec::Vec<Label>,
+    /// The flags and arguments with which a client of another protocol has declared the queue, as its
+    /// front encodes them; at most 4 KiB. Brokers only keep them.
+    #[prost(bytes = "bytes", tag = "15")]
+    pub client_arguments: ::prost::bytes::Bytes,
+    /// The queue is deleted with its messages when its last consumer goes; never, if it had none. Only
+    /// for queues of clients. This and the next two fields need feature level 4.
+    #[prost(bool, tag = "16")]
+    pub auto_delete: bool,
+    /// The queue is deleted with its messages when it has had no consumer, no `Receive` and no
+    /// declaration for this long, 1 ms to 10 years. Only time in which its shard runs counts. Only for
+    /// queues of clients.
+    #[prost(message, optional, tag = "17")]
+    pub unused_ttl: ::core::option::Option<::prost_types::Duration>,
+    /// Set by the broker alone: the only connection that may use the queue, other than by publishing.
+    /// The queue is deleted when that connection ends.
+    #[prost(message, optional, tag = "18")]
+    pub owner: ::core::option::Option<QueueOwner>,
 }
 /// Nested message and enum types in `QueueSpec`.
 pub mod queue_spec {
@@ -1216,6 +1233,9 @@ pub mod queue_spec {
         /// Limits of the implicit dead-letter queue.
         #[prost(message, optional, tag = "2")]
         pub limits: ::core::option::Option<super::QueueLimits>,
+        /// Messages that would become dead letters are dropped. Not with a target. Needs feature level 4.
+        #[prost(bool, tag = "3")]
+        pub drop: bool,
         /// Address of an exchange or stored topic of the same namespace that routes the dead letters, in
         /// place of `queue`. They wait until it is declared. A letter without a route is dropped, and so
         /// is one that would return to a queue without a rejection on its way. This field and the next
@@ -1230,6 +1250,19 @@ pub mod queue_spec {
         #[prost(bool, tag = "8")]
         pub by_subject: bool,
     }
+}
+/// The connection that has a queue for itself.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueOwner {
+    /// The broker to which the client is connected.
+    #[prost(fixed64, tag = "1")]
+    pub node: u64,
+    /// A random number that differs for each start of that broker.
+    #[prost(fixed64, tag = "2")]
+    pub start: u64,
+    /// Number of the connection since that start, from 1.
+    #[prost(uint64, tag = "3")]
+    pub connection: u64,
 }
 /// A name with a value. Names are unique and in order.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1247,7 +1280,8 @@ pub struct QueueRules {
     /// Each message waits this long before its first delivery.
     #[prost(message, optional, tag = "2")]
     pub delay: ::core::option::Option<::prost_types::Duration>,
-    /// A message that has not been accepted ends after this time; unset: never by itself.
+    /// A message that has not been accepted ends after this time; unset: never by itself. With 0
+    /// it only goes to a consumer that is ready for it.
     #[prost(message, optional, tag = "3")]
     pub ttl: ::core::option::Option<::prost_types::Duration>,
     /// Messages whose time is over become dead letters; otherwise they are dropped.
@@ -1268,6 +1302,10 @@ pub struct QueueRules {
     /// a dead letter, and its key goes on.
     #[prost(bool, tag = "9")]
     pub park_failed: bool,
+    /// The highest priority that the queue tells apart, 0 to 31; higher ones count as this one. With 0,
+    /// priorities are ignored. Unset: 9. Any other number than 9 needs feature level 4.
+    #[prost(uint32, optional, tag = "10")]
+    pub priorities: ::core::option::Option<u32>,
 }
 /// Nested message and enum types in `QueueRules`.
 pub mod queue_rules {
@@ -7087,6 +7125,14 @@ pub struct ConsumeFrame {
     /// ends without this, the forwarding broker has vanished, and no delivery counts as failed.
     #[prost(bool, tag = "7")]
     pub client_gone: bool,
+    /// May be set in any frame but the first: replaces `ConsumeOpen.in_flight_max`. Messages that are
+    /// in flight stay so. This and the next field need feature level 4.
+    #[prost(uint32, optional, tag = "8")]
+    pub in_flight_max: ::core::option::Option<u32>,
+    /// May be set in any frame but the first: the session gets no more messages and does not count as a
+    /// consumer any more. It can still settle the messages that it holds.
+    #[prost(bool, tag = "9")]
+    pub cancel: bool,
     #[prost(oneof = "consume_frame::Frame", tags = "1, 2, 3, 4, 5")]
     pub frame: ::core::option::Option<consume_frame::Frame>,
 }
@@ -7147,6 +7193,17 @@ pub struct ConsumeOpen {
     /// to be set again when the session is resumed.
     #[prost(enumeration = "FailurePolicy", tag = "30")]
     pub failure_policy: i32,
+    /// A shorter time to live for the session than the broker's 30 s, at least 1 s. Has to be set again
+    /// when the session is resumed. This and the next two fields need feature level 4.
+    #[prost(message, optional, tag = "31")]
+    pub session_ttl: ::core::option::Option<::prost_types::Duration>,
+    /// The session is the queue's only consumer: it is refused with IN_USE if the queue has another one,
+    /// and so are others while it lasts. `Receive` still works.
+    #[prost(bool, tag = "32")]
+    pub exclusive: bool,
+    /// The session gets a message only if no session with a higher priority has room for it.
+    #[prost(sint32, tag = "33")]
+    pub priority: i32,
 }
 /// Messages and bytes that the server may send in addition to the credit granted before. If the next
 /// message is larger than the remaining bytes, the server may exceed them once. A message is leased
@@ -7339,11 +7396,17 @@ pub struct ReceiveRequest {
     /// What it means that the leases end without a settlement. Brokers before version 0.3.0 ignore it.
     #[prost(enumeration = "FailurePolicy", tag = "6")]
     pub failure_policy: i32,
+    /// Asks for `ReceiveResponse.ready`. Needs feature level 4.
+    #[prost(bool, tag = "7")]
+    pub count_ready: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReceiveResponse {
     #[prost(message, repeated, tag = "1")]
     pub deliveries: ::prost::alloc::vec::Vec<Delivery>,
+    /// With `count_ready`: the messages that are still ready after this call.
+    #[prost(uint64, tag = "2")]
+    pub ready: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SettleRequest {

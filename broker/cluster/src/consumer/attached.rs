@@ -62,6 +62,13 @@ impl Attached {
         }
     }
 
+    pub(super) fn set_window(&self, messages: u32) {
+        match self {
+            Self::Here(consumer, _) => consumer.set_window(messages),
+            Self::There(session) => session.frames().set_window(messages),
+        }
+    }
+
     pub(super) fn begin(&self, tags: &[Bytes]) {
         match self {
             Self::Here(consumer, _) => consumer.begin(tags),

@@ -23,6 +23,9 @@ use crate::receive::SETTLE_TAGS_MAX;
 
 /// Pause between two attempts to reach a leader. Each attempt also waits for an election.
 const PAUSE: Duration = Duration::from_millis(50);
+/// Lower bound of the time for which a leader is sought. The time to live of a session begins anew
+/// at a new leader, so a short one does not limit this.
+const SEARCH_MIN: Duration = Duration::from_secs(30);
 
 /// Attaches the session at the leader, perhaps after several attempts.
 type Attaching = Pin<Box<dyn Future<Output = Result<Attached, Refusal>> + Send>>;
@@ -34,7 +37,10 @@ pub(super) struct Following {
     /// The request that opened the session.
     open: OpenConsumer,
     session: SessionId,
-    session_ttl: Duration,
+    /// How long the session tries to reach a new leader.
+    search_max: Duration,
+    /// True if the window has changed while the session was being attached.
+    is_window_untold: bool,
     ledger: Ledger,
     /// Connection to the leader; `None` while the session is being attached again, and after its
     /// end.
@@ -76,7 +82,8 @@ impl Following {
             cluster: cluster.clone(),
             caller: caller.clone(),
             session: opened.session,
-            session_ttl: opened.session_ttl,
+            search_max: opened.session_ttl.max(SEARCH_MIN),
+            is_window_untold: false,
             ledger,
             open,
             attached: Some(attached),
@@ -108,6 +115,14 @@ impl Following {
         }
     }
 
+    pub(super) fn set_window(&mut self, messages: u32) {
+        self.open.in_flight.messages = in_flight(messages);
+        match &self.attached {
+            Some(attached) => attached.set_window(self.open.in_flight.messages),
+            None => self.is_window_untold = true,
+        }
+    }
+
     pub(super) fn begin(&mut self, tags: &[Bytes]) {
         self.ledger.begin(tags);
         if let Some(attached) = &self.attached {
@@ -132,6 +147,10 @@ impl Following {
     pub(super) async fn close(self) -> Result<(), Refusal> {
         match self.attached {
             Some(attached) => attached.close().await,
+            None if self.attaching.is_some() => {
+                let text = "the session is being attached to a new leader";
+                Err(Refusal::new(ErrorCode::NotLeader, text))
+            }
             None => Ok(()),
         }
     }
@@ -156,6 +175,9 @@ impl Following {
                     match attached {
                         Ok(attached) => {
                             attached.begin(&self.ledger.begun());
+                            if std::mem::take(&mut self.is_window_untold) {
+                                attached.set_window(self.open.in_flight.messages);
+                            }
                             self.attached = Some(attached);
                             self.tell_credit();
                             None
@@ -194,8 +216,16 @@ impl Following {
                 self.attach_again();
                 None
             }
-            Some(ConsumerEvent::Closed(refusal)) => {
+            Some(ConsumerEvent::Closed(mut refusal)) => {
                 self.attached = None;
+                if refusal
+                    .metadata
+                    .get("queue")
+                    .is_some_and(|it| it == "removed")
+                {
+                    let text = format!("{} was deleted", self.open.address);
+                    refusal = Refusal::new(ErrorCode::NoSuchQueue, text);
+                }
                 Some(ConsumerEvent::Closed(refusal))
             }
             None => {
@@ -243,7 +273,7 @@ impl Following {
             ..self.open.clone()
         };
         let (cluster, caller) = (self.cluster.clone(), self.caller.clone());
-        let until = Instant::now() + self.session_ttl;
+        let until = Instant::now() + self.search_max;
         self.attaching = Some(Box::pin(async move {
             loop {
                 let attached = cluster.attach(&caller, &open).await;
@@ -265,7 +295,7 @@ impl Following {
         }
         let (cluster, caller) = (self.cluster.clone(), self.caller.clone());
         let (queue, tags) = (self.open.address.clone(), self.ledger.undecided(sequence));
-        let until = Instant::now() + self.session_ttl;
+        let until = Instant::now() + self.search_max;
         self.settling.push(Box::pin(async move {
             (
                 sequence,

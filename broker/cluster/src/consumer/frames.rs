@@ -28,7 +28,12 @@ struct Said {
     settles: VecDeque<v1::SettleBatch>,
     /// Tags of messages that the client has begun to handle. They are sent with the next frame.
     begun: Vec<Bytes>,
+    /// A new upper bound of messages in flight. It is sent with the next frame.
+    window: Option<u32>,
     life: Life,
+    /// True if a sign of life is sent without a ping, because the session has a short time to live.
+    /// A ping can wait behind messages that the client has no memory for.
+    tells_life: bool,
     close: bool,
     /// True if the client has disconnected without closing the session.
     gone: bool,
@@ -54,6 +59,7 @@ impl Frames {
     /// Starts with the frame that opens the session.
     pub(super) fn new(open: v1::ConsumeOpen) -> Arc<Self> {
         let said = Said {
+            tells_life: open.session_ttl.is_some(),
             open: Some(open),
             ..Said::default()
         };
@@ -97,6 +103,11 @@ impl Frames {
         });
     }
 
+    /// Must not be called before the leader has confirmed the first frame.
+    pub(super) fn set_window(&self, messages: u32) {
+        self.say(|said| said.window = Some(messages));
+    }
+
     /// Reports that the client has begun to handle these messages.
     pub(super) fn begin(&self, tags: &[Bytes]) {
         self.say(|said| said.begun.extend_from_slice(tags));
@@ -112,6 +123,7 @@ impl Frames {
     pub(super) fn touch(&self) {
         self.say(|said| {
             said.life = match said.life {
+                _ if said.tells_life => Life::Told,
                 Life::Quiet | Life::Heard => Life::Heard,
                 Life::Asked | Life::Told => Life::Told,
             };
@@ -155,7 +167,7 @@ impl Said {
         // This report comes last, so that everything that the client sent before is still applied.
         let client_gone = frame.is_none() && self.begun.len() <= SETTLE_TAGS_MAX && self.gone;
         self.gone &= !client_gone;
-        if frame.is_none() && self.begun.is_empty() && !client_gone {
+        if frame.is_none() && self.begun.is_empty() && self.window.is_none() && !client_gone {
             return None;
         }
         let begun = self.begun.len().min(SETTLE_TAGS_MAX);
@@ -164,6 +176,8 @@ impl Said {
             frame: frame.or(Some(Frame::Pong(v1::Pong {}))),
             begun: self.begun.drain(..begun).collect(),
             client_gone,
+            in_flight_max: self.window.take(),
+            cancel: false,
         })
     }
 

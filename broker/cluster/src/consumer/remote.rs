@@ -234,6 +234,9 @@ fn opening(open: &OpenConsumer) -> v1::ConsumeOpen {
             .map(wire::duration),
         lease_until_session_ends: open.lease == Some(Duration::MAX),
         failure_policy: wire::failure_policy(open.policy).into(),
+        session_ttl: open.options.session_ttl.map(wire::duration),
+        exclusive: open.options.exclusive,
+        priority: open.options.priority,
     }
 }
 

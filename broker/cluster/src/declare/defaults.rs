@@ -49,6 +49,16 @@ pub(crate) fn complete(
     })
 }
 
+/// The fields of `base`, with those that `over` sets in their place.
+pub(super) fn layered(
+    base: &v1::QueueSpec,
+    over: &v1::QueueSpec,
+) -> Result<v1::QueueSpec, Refusal> {
+    let (base, over) = (base.encode_to_vec(), over.encode_to_vec());
+    let whole = overlay(".millrace.v1.QueueSpec", &base, &over).map_err(unreadable)?;
+    v1::QueueSpec::decode(&whole.bytes[..]).map_err(unreadable)
+}
+
 /// Compares the fields that a client has set with an encoded declaration.
 ///
 /// # Errors

@@ -74,6 +74,7 @@ impl Cluster {
         }
         for one in bindings {
             self.admit_declaring(caller, &VERBS, &one.queue).await?;
+            self.check_owner(caller, &one.queue)?;
         }
         let confirm = || self.broker().has_bindings(bindings);
         self.awaiting_catalogue(caller, confirm).await

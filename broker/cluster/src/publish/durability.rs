@@ -38,7 +38,7 @@ struct Spec {
 
 impl Acknowledge {
     /// The option for a publish on this node.
-    pub(super) fn here(
+    pub(crate) fn here(
         self,
         view: &CatalogueView,
         address: &Address,

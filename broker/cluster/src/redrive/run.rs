@@ -12,7 +12,7 @@ use std::time::Duration;
 use millrace_access::Verb;
 use millrace_engine::SENT_MAX;
 use millrace_proto::v1;
-use millrace_types::{Address, Applied, ErrorCode, LogId, Offset, Refusal};
+use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal};
 use tokio::time::{Instant, timeout_at};
 
 use super::choose::{ChooseLetters, Page, PageRequest};
@@ -20,6 +20,7 @@ use super::table::Task;
 use crate::argument;
 use crate::caller::Caller;
 use crate::cluster::Cluster;
+use crate::failed::error;
 use crate::manage::SENDING;
 use crate::operation::{Operation as _, Place};
 use crate::tasks::Kind;
@@ -250,19 +251,4 @@ fn check_same(address: &Address, before: LogId, now: LogId) -> Result<(), Refusa
     }
     let text = format!("{address} was deleted during the redrive");
     Err(Refusal::new(ErrorCode::NoSuchQueue, text).with("address", address.to_string()))
-}
-
-fn error(refusal: Refusal) -> v1::Error {
-    let applied = match refusal.applied {
-        Applied::No => v1::Applied::NotApplied,
-        Applied::Yes => v1::Applied::Applied,
-        Applied::Unknown => v1::Applied::Unknown,
-    };
-    v1::Error {
-        reason: refusal.code.reason().to_owned(),
-        message: refusal.message,
-        applied: applied.into(),
-        retry_after: None,
-        metadata: refusal.metadata.into_iter().collect(),
-    }
 }

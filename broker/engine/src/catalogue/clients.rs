@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use core::slice;
 
 use bytes::Bytes;
-use millrace_types::{Address, BINDINGS_MAX, BOUND_QUEUES_MAX, ErrorCode, Refusal, Wall};
+use millrace_types::{Address, BINDINGS_MAX, BOUND_QUEUES_MAX, ErrorCode, LogId, Refusal, Wall};
 use serde::{Deserialize, Serialize};
 
 use super::change::Transaction;
@@ -86,6 +86,12 @@ pub enum DeletionStep {
     },
     /// Removes the objects with their messages.
     Remove,
+    /// Removes those of the queues, with their messages, that are still the ones the proposer saw
+    /// and that no resource has adopted. Refuses nothing.
+    RemoveSeen {
+        /// The highest log id of these queues. A queue that is declared later gets a higher one.
+        last: LogId,
+    },
 }
 
 /// Checks that changes of bindings are small enough for one command. Also called before the command
@@ -179,6 +185,12 @@ impl Catalogue {
             let Some(old) = self.topology.objects.get(address) else {
                 continue;
             };
+            if let DeletionStep::RemoveSeen { last } = step {
+                let is_seen = old.object().queue().is_some_and(|(_, log)| log <= last);
+                if !is_seen || old.origin != Origin::Client {
+                    continue;
+                }
+            }
             if old.origin != Origin::Client {
                 return Err(of_resource(address));
             }
@@ -192,7 +204,7 @@ impl Catalogue {
                     changes.push((address, None));
                     continue;
                 }
-                DeletionStep::Remove => {
+                DeletionStep::Remove | DeletionStep::RemoveSeen { .. } => {
                     changes.push((address, None));
                     continue;
                 }

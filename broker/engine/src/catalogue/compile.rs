@@ -91,6 +91,9 @@ fn queue_spec(scene: &Scene<'_>, placed: &Placed, queue: &DeclaredQueue) -> Queu
 }
 
 fn dead_letters(scene: &Scene<'_>, address: &Address, queue: &DeclaredQueue) -> DeadLetters {
+    if queue.rules.drops_dead {
+        return DeadLetters::Dropped;
+    }
     if queue.dead_letter.route.is_some() {
         return DeadLetters::Routed;
     }

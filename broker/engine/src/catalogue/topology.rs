@@ -129,6 +129,25 @@ impl Topology {
         }
     }
 
+    /// The rules of a declared queue; for an implicit dead-letter queue, those of its queue.
+    #[must_use]
+    pub fn rules(&self, address: &Address) -> Option<&crate::spec::QueueRules> {
+        match &*self.placed(address)?.0.spec {
+            super::DeclaredSpec::Queue(queue) => Some(&queue.rules),
+            super::DeclaredSpec::Topic(_) | super::DeclaredSpec::Exchange(_) => None,
+        }
+    }
+
+    /// The queues that belong to a connection, in order of their addresses. Looks at all objects.
+    pub fn owned(&self) -> impl Iterator<Item = (&Address, crate::spec::ConnectionId)> {
+        self.objects
+            .iter()
+            .filter_map(|placed| match &*placed.spec {
+                super::DeclaredSpec::Queue(queue) => Some((&*placed.address, queue.rules.owner?)),
+                super::DeclaredSpec::Topic(_) | super::DeclaredSpec::Exchange(_) => None,
+            })
+    }
+
     /// The declared object behind an address, and whether the address is that of its dead-letter
     /// queue.
     fn placed(&self, address: &Address) -> Option<(&Placed, bool)> {

@@ -2,6 +2,7 @@
 //! a priority, a due time or an expiry of their own, or wait for another message with their key.
 
 use alloc::boxed::Box;
+use core::ops::RangeInclusive;
 
 use millrace_types::{Offset, PATTERNS_LEVEL, PRIORITY_MAX, RULES_LEVEL};
 use serde::{Deserialize, Serialize};
@@ -12,15 +13,17 @@ use crate::chunks::Chunks;
 use crate::codec::DecodeError;
 use crate::codec::fields::{Numbered, Parts, numbered};
 use crate::marks::OrderKey;
+use crate::rules::PRIORITIES_MAX;
 
-/// The place of a priority in the order of delivery: 0 comes first.
-pub(super) type Rank = u8;
+/// The place of a priority in the order of delivery: the lowest comes first. Priorities above
+/// `PRIORITY_MAX` have negative ranks, so that stored ranks keep their meaning.
+pub(super) type Rank = i8;
 
 /// The rank of messages without a priority.
-pub(super) const LAST: Rank = PRIORITY_MAX;
+pub(super) const LAST: Rank = PRIORITY_MAX.cast_signed();
 
 pub(super) const fn rank(priority: u8) -> Rank {
-    LAST.saturating_sub(priority)
+    LAST.saturating_sub_unsigned(priority)
 }
 
 /// The place at which a message with a due time of its own has joined its key.
@@ -105,15 +108,20 @@ impl Aside {
         ready.chain(keyed)
     }
 
+    /// The ranks in which messages may be waiting.
+    pub(super) fn ranks(&self) -> RangeInclusive<Rank> {
+        self.waiting.first().map_or(LAST, |(rank, _)| rank)..=LAST
+    }
+
     /// Removes a message that is waiting, and returns its priority.
     pub(super) fn take_waiting(&mut self, offset: Offset) -> Option<u8> {
-        let rank = (0..=LAST).find(|rank| self.waiting.take(*rank, offset))?;
-        Some(PRIORITY_MAX.saturating_sub(rank))
+        let rank = self.ranks().find(|rank| self.waiting.take(*rank, offset))?;
+        Some(LAST.abs_diff(rank))
     }
 
     /// The lowest offset that is ready for delivery, whatever its priority.
     pub(super) fn oldest_waiting(&self) -> Option<Offset> {
-        (0..=LAST)
+        self.ranks()
             .filter_map(|rank| self.waiting.first_in(rank))
             .min()
     }
@@ -129,8 +137,8 @@ impl Aside {
         self.own_due.restore(end)?;
         self.overdue.restore(end)?;
         self.ripened.restore(end)?;
-        let last = self.waiting.firsts().map(|(rank, _)| rank).max();
-        if last.is_some_and(|rank| rank > LAST) {
+        let known = rank(PRIORITIES_MAX)..=LAST;
+        if !self.waiting.firsts().all(|(rank, _)| known.contains(&rank)) {
             return Err(DecodeError::Inconsistent("a priority is too high"));
         }
         Ok(())

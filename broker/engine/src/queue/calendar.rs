@@ -30,10 +30,14 @@ pub(crate) struct Appointment {
     pub(crate) count: u64,
 }
 
-/// An `Appointment` in 8 bytes: 44 bits for the time, 4 for the priority, 16 for the count.
+/// An `Appointment` in 8 bytes: 44 bits for the time, 4 for the priority, 16 for the count. A
+/// priority that needs a fifth bit stands for a single message, and has 0 in place of the count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Appointment", into = "Appointment")]
 struct Packed(u64);
+
+/// Stands for an appointment that no calendar has, so that `restore` refuses it.
+const INVALID: Packed = Packed(0);
 
 const COUNT_BITS: u32 = 16;
 const PRIORITY_BITS: u32 = 4;
@@ -48,17 +52,24 @@ impl From<Appointment> for Packed {
     fn from(from: Appointment) -> Self {
         let at = from.at.as_millis().min(AT_MAX) << (COUNT_BITS + PRIORITY_BITS);
         let priority = u64::from(from.priority) & PRIORITY_MASK;
-        Self(at | priority << COUNT_BITS | from.count.min(COUNT_MAX))
+        match (u64::from(from.priority) > PRIORITY_MASK, from.count) {
+            (false, 1..) => Self(at | priority << COUNT_BITS | from.count.min(COUNT_MAX)),
+            (true, 1) => Self(at | priority << COUNT_BITS),
+            _ => INVALID,
+        }
     }
 }
 
 impl From<Packed> for Appointment {
     fn from(Packed(bits): Packed) -> Self {
-        let priority = bits >> COUNT_BITS & PRIORITY_MASK;
+        let (priority, count) = match (bits >> COUNT_BITS & PRIORITY_MASK, bits & COUNT_MAX) {
+            (low, 0) if bits != INVALID.0 => (low | 1 << PRIORITY_BITS, 1),
+            whole => whole,
+        };
         Self {
             at: Wall::from_millis(bits >> (COUNT_BITS + PRIORITY_BITS)),
             priority: u8::try_from(priority).unwrap_or_default(),
-            count: bits & COUNT_MAX,
+            count,
         }
     }
 }
@@ -86,7 +97,8 @@ impl Calendar {
                 ..last
             };
             let alike = (last.at, last.priority) == (new.at, new.priority);
-            if alike && first.plus(last.count) == offset && joined.count <= COUNT_MAX {
+            let fits = joined.count <= COUNT_MAX && u64::from(last.priority) <= PRIORITY_MASK;
+            if alike && first.plus(last.count) == offset && fits {
                 *packed = joined.into();
                 return;
             }

@@ -48,6 +48,9 @@ impl Queue {
         if self.spec.rules.single_consumer {
             return Outcome::Refused(refusal::needs_session(&self.address));
         }
+        if let Err(refusal) = self.touch(stamp.elapsed) {
+            return Outcome::Refused(refusal);
+        }
         if self.semantics == Semantics::Current {
             self.sessions.waiting_calls = wish.waiting;
         }

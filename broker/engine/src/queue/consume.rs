@@ -11,7 +11,7 @@ use millrace_types::{
 
 use super::Queue;
 use super::ledger::{DeliveryState, Lease, Sent};
-use crate::command::{Blame, LEASE_UNTIMED, LeaseId, SentLeases, Window};
+use crate::command::{Blame, LEASE_UNTIMED, LeaseId, SentLeases, Sharing, Window};
 use crate::limits::{DELIVERIES_MAX, SESSION_TTL_MS_MAX, SESSIONS_MAX};
 use crate::outcome::{DeathCause, Delivery, Effect, Outcome};
 use crate::policy::{FailurePolicy, Gone};
@@ -52,6 +52,7 @@ impl Taker {
 pub(crate) struct SessionOwner<'a> {
     pub(crate) consumer: &'a str,
     pub(crate) user: Option<&'a str>,
+    pub(crate) sharing: Sharing,
 }
 
 impl Queue {
@@ -245,7 +246,11 @@ impl Queue {
     pub(crate) fn open_session(
         &mut self,
         id: SessionId,
-        SessionOwner { consumer, user }: SessionOwner<'_>,
+        SessionOwner {
+            consumer,
+            user,
+            sharing,
+        }: SessionOwner<'_>,
         window: Window,
         ttl_ms: u64,
         lease_ms: Option<u64>,
@@ -264,6 +269,9 @@ impl Queue {
                 consumer.len()
             )));
         }
+        if let Err(refusal) = self.admit_consumer(sharing) {
+            return Outcome::Refused(refusal);
+        }
         let ttl_ms = ttl_ms.min(SESSION_TTL_MS_MAX);
         let mut session = Session::new(
             consumer.into(),
@@ -273,6 +281,7 @@ impl Queue {
             self.policy(policy),
         );
         session.user = user.map(Into::into);
+        session.sharing = sharing;
         let epoch = session.epoch;
         self.sessions.insert(id, session);
         Outcome::Session {
@@ -430,7 +439,7 @@ impl Queue {
     }
 
     /// Closes a session and releases its messages without counting a failure.
-    pub(crate) fn close_session(&mut self, id: SessionId) {
+    pub(crate) fn close_session(&mut self, id: SessionId, now: Elapsed) {
         let Some(session) = self.sessions.remove(id) else {
             return;
         };
@@ -438,5 +447,8 @@ impl Queue {
             self.release(*offset);
         }
         self.notes().closed.push(id);
+        if !session.is_cancelled {
+            self.consumer_gone(now);
+        }
     }
 }

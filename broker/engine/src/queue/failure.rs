@@ -200,13 +200,14 @@ impl Queue {
                 self.lapse(offset, exception, lease, stamp);
             }
         }
-        self.close_session(id);
+        self.close_session(id, stamp.elapsed);
     }
 
     /// True if a message has failed as often as the queue allows.
     pub(super) fn is_at_limit(&self, exception: &Exception) -> bool {
         let limit = self.spec.deliveries_max;
-        self.dead_letters != DeadLetters::Dropped && exception.attempts >= limit && limit < u32::MAX
+        let has_limit = self.dead_letters != DeadLetters::Dropped || self.spec.rules.drops_dead;
+        has_limit && exception.attempts >= limit && limit < u32::MAX
     }
 
     /// True if a message dies instead of being delivered again.

@@ -58,6 +58,8 @@ impl From<QueueV1> for Queue {
             sending: Chunks::new(),
             removed: Default::default(),
             refused: Default::default(),
+            unused_until: None,
+            is_abandoned: false,
             unfinished: false,
             semantics: crate::Semantics::Legacy,
             notes: None,

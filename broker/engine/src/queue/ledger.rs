@@ -102,7 +102,8 @@ impl Ledger {
 
     /// The oldest message that is ready for delivery and not a suspect, whatever its priority.
     pub(crate) fn oldest(&self) -> Option<Offset> {
-        let returned = (0..=LAST).filter_map(|rank| {
+        let highest = self.index.returned.first_key().map_or(LAST, |it| it.0);
+        let returned = (highest..=LAST).filter_map(|rank| {
             let from = self.index.returned.from((rank, Offset::default()));
             let first = from.map(|((at, offset), ())| (*at, *offset)).next();
             first
@@ -496,7 +497,7 @@ impl Ledger {
             if aside.delayed.get(offset).is_some() {
                 return Some(MessageState::Delayed);
             }
-            if (0..=LAST).any(|rank| aside.waiting.contains(rank, offset)) {
+            if aside.ranks().any(|it| aside.waiting.contains(it, offset)) {
                 return Some(MessageState::Ready);
             }
             if let Some(key) = self.spans.key(offset)

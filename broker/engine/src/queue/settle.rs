@@ -175,6 +175,7 @@ impl Queue {
             *budget -= 1;
             self.end_session(session, stamp);
         }
+        self.expire_unused(stamp.elapsed);
         while *budget > 0 && !self.frozen {
             let Some(offset) = self.ledger.due(stamp.elapsed) else {
                 break;
@@ -320,7 +321,7 @@ impl Queue {
     }
 
     fn reject(&mut self, offset: Offset, exception: Exception, note: &str, stamp: Stamp) {
-        if self.dead_letters == DeadLetters::Dropped {
+        if self.dead_letters == DeadLetters::Dropped && !self.spec.rules.drops_dead {
             self.free(offset, Exit::Dropped);
             return;
         }
@@ -344,6 +345,7 @@ impl Queue {
     ) {
         match self.spec.rules.parks_failed {
             true => self.park(offset, exception, note),
+            false if self.spec.rules.drops_dead => self.free(offset, Exit::Dropped),
             false => self.die(offset, exception, cause, note, stamp),
         }
     }
@@ -396,9 +398,20 @@ impl Queue {
                 self.free(dead.offset, Exit::Dead);
             }
             self.outbox.redirect(self.dead_letters.target());
+            self.drop_outbox();
             self.notes().died = self.outbox.len() > 0;
         }
         Outcome::Numbered(self.outbox.first())
+    }
+
+    /// Drops the dead letters from before the queue began to drop them, once no other queue can
+    /// have received any.
+    pub(super) fn drop_outbox(&mut self) {
+        if self.spec.rules.drops_dead && self.outbox.target().is_none() {
+            for dead in self.outbox.confirm(self.outbox.end(), None) {
+                self.free(dead.offset, Exit::Dropped);
+            }
+        }
     }
 
     fn check_dead_letter(&self, number: u64) -> Result<(), Refusal> {

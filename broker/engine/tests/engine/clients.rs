@@ -275,6 +275,28 @@ fn a_deletion_that_was_overtaken_removes_nothing() {
 }
 
 #[test]
+fn the_removal_of_an_unused_queue_spares_its_successor_and_its_adoption() {
+    let mut desk = Desk::new(1);
+    let name = "queue/t/a";
+    let create = |desk: &mut Desk| {
+        desk.create(vec![by_client(queue(name))]).unwrap();
+        let (_, last) = desk.log(name);
+        DeletionStep::RemoveSeen { last }
+    };
+    let first = create(&mut desk);
+    desk.delete(name, first).unwrap();
+    assert!(!desk.exists(name));
+
+    let second = create(&mut desk);
+    desk.delete(name, first).unwrap();
+    assert!(desk.exists(name));
+
+    desk.change(vec![queue(name)], Vec::new()).unwrap();
+    desk.delete(name, second).unwrap();
+    assert!(desk.exists(name));
+}
+
+#[test]
 fn a_frozen_queue_can_be_thawed() {
     let mut desk = Desk::new(1);
     desk.create(vec![by_client(queue("queue/t/a"))]).unwrap();

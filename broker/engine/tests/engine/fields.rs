@@ -18,7 +18,7 @@ use crate::support::{
 };
 
 /// A command that opens a session whose leases have their own length.
-fn open(lease_ms: Option<u64>) -> Command {
+pub(crate) fn open(lease_ms: Option<u64>) -> Command {
     Command::OpenSession {
         session: SessionId::new(11),
         queue: QUEUE,
@@ -28,6 +28,7 @@ fn open(lease_ms: Option<u64>) -> Command {
         lease_ms,
         policy: millrace_engine::FailurePolicy::Suspect,
         user: None,
+        sharing: Default::default(),
     }
 }
 
@@ -79,7 +80,7 @@ fn check(field: &str, level: u32, command: &Command) {
 
 /// Like `check`, for a command that has an effect only in a prepared state.
 #[track_caller]
-fn check_after(mut bench: Bench, field: &str, level: u32, command: &Command) {
+pub(crate) fn check_after(mut bench: Bench, field: &str, level: u32, command: &Command) {
     let needs = command.needs().unwrap();
     assert!(field.ends_with(needs.field), "{needs:?}");
     assert_eq!(needs.level, level);
@@ -238,6 +239,7 @@ fn marks_and_rules_stay_what_they_are() {
         single_consumer: true,
         ordering: Ordering::None,
         parks_failed: false,
+        ..QueueRules::default()
     };
     let configured = |rules| {
         let spec = QueueSpec {

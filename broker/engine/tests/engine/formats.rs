@@ -4,6 +4,8 @@
 //! The golden files were written by the version in their name. `MILLRACE_WRITE_GOLDEN=1 cargo test
 //! -p millrace-engine formats` writes missing files and never replaces existing ones.
 
+mod newer;
+
 use std::path::PathBuf;
 
 use millrace_engine::catalogue::Object;
@@ -99,6 +101,7 @@ fn session_commands() -> Vec<Command> {
             lease_ms: None,
             policy: millrace_engine::FailurePolicy::Suspect,
             user: None,
+            sharing: Default::default(),
         },
         Command::AttachSession {
             session,
@@ -428,42 +431,14 @@ fn every_command_survives_its_encoding() {
 #[test]
 fn the_golden_files_have_every_command_and_no_other_is_known() {
     let stamp = Stamp::default();
-    // These commands are newer than version 2, and always have numbered fields.
-    let newer = [
-        Command::Manage {
-            queue: QUEUE,
-            change: None,
-        },
-        Command::BeginAnew {
-            at: Wall::default(),
-        },
-        Command::Upgrade {
-            semantics: Default::default(),
-        },
-        Command::Purge {
-            queue: QUEUE,
-            also: None,
-        },
-        Command::FinishPeriod {
-            queue: QUEUE,
-            partition: PARTITION,
-            period: None,
-        },
-        Command::ConfirmRouted {
-            queue: QUEUE,
-            number: 0,
-            dropped: Vec::new(),
-        },
-        Command::Group {
-            group: Default::default(),
-            group_change: None,
-        },
-    ];
-    let kinds = commands().into_iter().chain(newer).map(|command| {
-        let entry = Entry::new(stamp, command);
-        // The kind follows the version and the two times of the stamp, which are 0.
-        entry.encode()[3]
-    });
+    let kinds = commands()
+        .into_iter()
+        .chain(newer::commands())
+        .map(|command| {
+            let entry = Entry::new(stamp, command);
+            // The kind follows the version and the two times of the stamp, which are 0.
+            entry.encode()[3]
+        });
     let kinds: Vec<u8> = kinds.collect();
     let all = u8::try_from(kinds.len()).unwrap();
     assert_eq!(kinds, (0..all).collect::<Vec<u8>>());

@@ -192,6 +192,7 @@ fn long_texts_are_refused_and_the_lease_goes_on() {
         lease_ms: None,
         policy: millrace_engine::FailurePolicy::Suspect,
         user: None,
+        sharing: Default::default(),
     });
     assert_eq!(refused(&applied), ErrorCode::InvalidArgument);
 }

@@ -38,4 +38,5 @@ mod support;
 mod suspects;
 mod topics;
 mod transfers;
+mod usage;
 mod ways;

@@ -59,6 +59,7 @@ impl Story {
             lease_ms: None,
             policy,
             user: None,
+            sharing: Default::default(),
         });
         delivered(&applied, session)
     }

@@ -224,6 +224,7 @@ fn many_queues(bench: &mut Bench, queues: u64, sessions: u64) -> Vec<LogId> {
             lease_ms: None,
             policy: millrace_engine::FailurePolicy::Suspect,
             user: None,
+            sharing: Default::default(),
         });
     }
     logs

@@ -218,6 +218,7 @@ impl Bench {
             lease_ms: None,
             policy: millrace_engine::FailurePolicy::Suspect,
             user: None,
+            sharing: Default::default(),
         })
     }
 

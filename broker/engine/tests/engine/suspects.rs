@@ -222,6 +222,7 @@ fn open_untimed(bench: &mut Bench) -> Applied {
         lease_ms: Some(LEASE_UNTIMED),
         policy: millrace_engine::FailurePolicy::Suspect,
         user: None,
+        sharing: Default::default(),
     })
 }
 

@@ -196,6 +196,30 @@ pub struct OpenConsumer {
     pub lease: Option<Duration>,
     /// The meaning of leases that end without a settlement. A resumed session has to name the same.
     pub policy: crate::FailurePolicy,
+    /// What most consumers leave as it is.
+    pub options: ConsumerOptions,
+}
+
+/// Options of a session that need feature level 4.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ConsumerOptions {
+    /// Time after which the session of a silent client is detached, and a detached one ends; at
+    /// most the node's own. A resumed session has to name the same.
+    pub session_ttl: Option<Duration>,
+    /// The session is refused with `IN_USE` if the queue has another consumer, and so are others
+    /// while it lasts.
+    pub exclusive: bool,
+    /// The session gets a message only if no session with a higher priority has room for it.
+    pub priority: i32,
+}
+
+/// What a client with any right to a queue may know of its use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QueueCounts {
+    /// Messages that may be delivered now.
+    pub ready: u64,
+    /// Sessions that are connected and not cancelled.
+    pub consumers: Count,
 }
 
 /// A session to resume.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use millrace_engine::command::{Command, LeaseId, Settle, Settlement, Window};
+use millrace_engine::command::{Command, LeaseId, Settle, Settlement, Sharing, Window};
 use millrace_engine::outcome::{Delivery, MessageState};
 use millrace_storage::ReadError;
 use millrace_types::{
@@ -261,11 +261,13 @@ impl Broker {
             messages: open.in_flight.messages,
             bytes: or_limit(open.in_flight.bytes, CONSUMER_BYTES_MAX),
         };
+        let own_ttl = self.node.options.session_ttl;
+        let ttl = open.options.session_ttl.map(|asked| asked.min(own_ttl));
         let connection = |session, held| {
             let now = self.node.host.now();
             let (place, window) = ((shard, queue), (asked, queue_max));
             let connection = Connection::new(session, place, window, held, open.credit, now);
-            let connection = connection.with_policy(open.policy);
+            let connection = connection.with_policy(open.policy).with_ttl(ttl);
             match open.lease {
                 Some(Duration::MAX) => connection.untimed(),
                 _ => connection,
@@ -281,10 +283,14 @@ impl Broker {
                     queue,
                     consumer: open.consumer,
                     window: connection.room(),
-                    ttl_ms: millis(self.node.options.session_ttl),
+                    ttl_ms: millis(ttl.unwrap_or(own_ttl)),
                     lease_ms: open.lease.map(millis),
                     policy: open.policy,
                     user: user.map(str::to_owned),
+                    sharing: Sharing {
+                        is_exclusive: open.options.exclusive,
+                        priority: open.options.priority,
+                    },
                 };
                 (connection, command)
             }
@@ -300,7 +306,17 @@ impl Broker {
                 (connection, command)
             }
         };
-        let connection = Arc::new(connection);
+        let connected = self.connect(Arc::new(connection), command).await;
+        connected.map_err(|refusal| self.unconfigured(&open.address, refusal))
+    }
+
+    /// Applies the command that opens or resumes the session of a connection.
+    async fn connect(
+        &self,
+        connection: Arc<Connection>,
+        command: Command,
+    ) -> Result<(Consumer, ConsumerEvents), Refusal> {
+        let shard = connection.shard;
         let bodies = self.bodies(shard)?;
         // Create the consumer before the command is applied: if this call is dropped, dropping the
         // consumer detaches the session.
@@ -313,8 +329,7 @@ impl Broker {
             body,
             caller,
         });
-        let opened = self.node.in_time(Duration::ZERO, pending.answer()).await;
-        opened.map_err(|refusal| self.unconfigured(&open.address, refusal))?;
+        self.node.in_time(Duration::ZERO, pending.answer()).await?;
         Ok(halves)
     }
 

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::future::{join, join_all};
 use millrace_engine::catalogue::{
-    BindingStart, CatalogueCommand, Declared, DeletionStep, Origin, QueueBinding, check_bindings,
-    check_size, of_resource,
+    BindingStart, CatalogueCommand, DELTA_OBJECTS_MAX, Declared, DeletionStep, Origin,
+    QueueBinding, check_bindings, check_size, of_resource,
 };
-use millrace_types::{Address, ErrorCode, Refusal};
+use millrace_types::{Address, ErrorCode, LogId, Refusal};
 
 use super::Broker;
 use super::facts::Replay;
@@ -216,6 +216,28 @@ impl Broker {
         };
         self.known_everywhere(revision, Vec::new()).await?;
         Ok(existing)
+    }
+
+    /// Deletes queues of clients with their messages, each named by its address and log id. A queue
+    /// that was declared anew or adopted since stays. All log ids have to be from the same view of
+    /// the catalogue.
+    ///
+    /// # Errors
+    /// As `declare`.
+    pub async fn delete_seen(&self, queues: &[(Address, LogId)]) -> Result<(), Refusal> {
+        let mut revision = 0;
+        for queues in queues.chunks(DELTA_OBJECTS_MAX) {
+            let last = queues.iter().map(|(_, log)| *log).max().unwrap_or_default();
+            let command = CatalogueCommand::Delete {
+                addresses: queues.iter().map(|(address, _)| address.clone()).collect(),
+                step: DeletionStep::RemoveSeen { last },
+            };
+            revision = Attempts::begin(&self.node)?.order_surely(command).await?;
+        }
+        match revision {
+            0 => Ok(()),
+            revision => self.known_everywhere(revision, Vec::new()).await,
+        }
     }
 
     /// Makes and removes bindings of queues for a client: all of them, or none.

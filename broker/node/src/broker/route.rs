@@ -109,7 +109,13 @@ impl Broker {
             field: "lease",
         });
         let policy = (open.policy != FailurePolicy::Suspect).then_some(policy::NEEDS);
-        self.node.await_level(needs.max(policy)).await?;
+        let options = (open.options != crate::ConsumerOptions::default()).then_some(Needs {
+            level: millrace_types::RULES_LEVEL,
+            field: "session_ttl, exclusive or priority",
+        });
+        self.node
+            .await_level(needs.max(policy).max(options))
+            .await?;
         self.queue_shard(&open.address).await
     }
 

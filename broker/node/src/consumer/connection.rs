@@ -12,6 +12,7 @@ mod leases;
 #[cfg(test)]
 mod tests;
 mod verdicts;
+mod window;
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -19,7 +20,6 @@ use std::time::{Duration, Instant};
 
 use millrace_engine::command::{Blame, LeaseId, Window};
 use millrace_engine::outcome::{Delivery, DueLease};
-use millrace_engine::spec::in_flight_of_one;
 use millrace_engine::{FailurePolicy, Gone};
 use millrace_types::{Count, LogId, Refusal, SessionId, ShardId};
 use tokio::sync::Notify;
@@ -28,6 +28,7 @@ use super::SettleResults;
 use crate::broker::api::Credit;
 use leases::Leases;
 use verdicts::Verdicts;
+use window::{in_flight, in_flight_max};
 
 /// Upper bound of the deliveries in one event: bounds the memory that an event takes.
 const DELIVERIES_MAX: usize = 256;
@@ -44,9 +45,8 @@ pub(crate) struct Connection {
     pub(crate) shard: ShardId,
     /// Log id of the queue.
     pub(crate) queue: LogId,
-    /// Upper bound that the client has requested for its messages in flight; 0 stands for the
-    /// queue's limit.
-    asked: Count,
+    /// Time to live of the session; `None` stands for the node's.
+    pub(crate) ttl: Option<Duration>,
     /// Whether leases end by time. Otherwise they end only with the session, so the client must not
     /// be silent.
     is_timed: bool,
@@ -58,6 +58,11 @@ pub(crate) struct Connection {
 #[derive(Debug)]
 struct ConnectionState {
     leases: Leases,
+    /// Upper bound that the client has requested for its messages in flight; 0 stands for the
+    /// queue's limit.
+    asked: Count,
+    /// Upper bound of the messages in flight for all consumers of the queue together.
+    queue_max: Count,
     /// Upper bound of what the session may have in flight, whatever the client has credit for.
     window: Window,
     /// Events without messages. They are sent before deliveries, and need no credit.
@@ -154,11 +159,13 @@ impl Connection {
             session,
             shard: place.0,
             queue: place.1,
-            asked: asked.messages,
+            ttl: None,
             is_timed: true,
             policy: FailurePolicy::Suspect,
             state: Mutex::new(ConnectionState {
                 leases: Leases::default(),
+                asked: asked.messages,
+                queue_max,
                 window,
                 notices: VecDeque::new(),
                 messages: credit.messages,
@@ -189,35 +196,8 @@ impl Connection {
         Self { policy, ..self }
     }
 
-    /// What the session may have in flight now.
-    pub(crate) fn room(&self) -> Window {
-        let state = self.lock();
-        Window {
-            messages: state.open,
-            ..state.window
-        }
-    }
-
-    /// Upper bound of what the session may have in flight.
-    pub(crate) fn window(&self) -> Window {
-        self.lock().window
-    }
-
-    /// Adapts the window to a queue whose consumers may have `queue_max` messages in flight
-    /// together. Returns whether the session's window in the engine must be changed, because it is
-    /// smaller than before.
-    pub(crate) fn fit(&self, queue_max: Count) -> bool {
-        let mut state = self.lock();
-        let messages = in_flight_max(self.asked, queue_max);
-        let grows = messages > state.window.messages;
-        state.window.messages = messages;
-        let shrinks = state.open > messages;
-        state.open = state.open.min(messages);
-        drop(state);
-        if grows {
-            self.changed.notify_one();
-        }
-        shrinks
+    pub(crate) fn with_ttl(self, ttl: Option<Duration>) -> Self {
+        Self { ttl, ..self }
     }
 
     /// Notes that the session has attached this connection with an epoch, and that its client has
@@ -471,7 +451,7 @@ impl Connection {
         if state.verdicts.tries_again(now) {
             self.changed.notify_one();
         }
-        if now.saturating_duration_since(state.heard) >= ttl {
+        if now.saturating_duration_since(state.heard) >= self.ttl.unwrap_or(ttl) {
             if state.leases.sent_len() == 0 || !self.is_timed {
                 return Health::Silent;
             }
@@ -547,27 +527,6 @@ fn granted(left: Option<i64>, more: u64) -> Option<i64> {
         None if more == 0 => None,
         left => Some(left.unwrap_or(0).saturating_add(more)),
     }
-}
-
-/// Upper bound of what one session may have in flight when all consumers of its queue together may
-/// have `queue_max` messages, and the client asked for at most `asked` (0: as many as allowed).
-fn in_flight_max(asked: Count, queue_max: Count) -> Count {
-    let allowed = in_flight_of_one(queue_max);
-    match asked {
-        0 => allowed,
-        asked => asked.min(allowed),
-    }
-}
-
-/// Number of messages that a client may have in flight if it has `held` messages and this credit.
-/// Rounded up by at most a quarter, because each change of this number takes a command.
-fn in_flight(held: usize, credit: u64) -> Count {
-    let exact = u64::try_from(held)
-        .unwrap_or(u64::MAX)
-        .saturating_add(credit);
-    let exact = Count::try_from(exact).unwrap_or(Count::MAX);
-    let step = 1 << exact.checked_ilog2().unwrap_or(0).saturating_sub(2);
-    exact.checked_next_multiple_of(step).unwrap_or(Count::MAX)
 }
 
 /// Whether a delivery can be sent.

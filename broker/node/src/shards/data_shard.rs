@@ -393,6 +393,7 @@ impl DataShard {
             Effect::DeadLettersDue { queue } => {
                 Pumps::wake(&self.node, Job::Dead { shard, queue });
             }
+            Effect::Abandoned { queue } => Pumps::wake(&self.node, Job::Remove { shard, queue }),
             Effect::Reconfigured { log } => self.reconfigured(log),
         }
     }

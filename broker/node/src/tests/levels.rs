@@ -107,6 +107,7 @@ fn a_question_needs_what_its_commands_need() {
         lease_ms,
         policy: millrace_engine::FailurePolicy::Suspect,
         user: None,
+        sharing: Default::default(),
     };
     let propose = |lease_ms| Question::Propose {
         shard,

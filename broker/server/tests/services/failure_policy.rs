@@ -106,6 +106,7 @@ async fn the_messages_of_a_requeuing_consumer_that_vanishes_come_back_at_once_at
             },
             lease: Some(std::time::Duration::MAX),
             policy: FailurePolicy::Requeue,
+            options: Default::default(),
         };
         let (cluster, caller) = (node.running().cluster(), Caller::anyone());
         let opened = cluster.consume(&caller, open, LeaderChange::GoesOn);

@@ -156,6 +156,7 @@ async fn take(
         credit: credit(WINDOW),
         lease: None,
         policy: millrace_cluster::FailurePolicy::Suspect,
+        options: Default::default(),
     };
     let change = LeaderChange::GoesOn;
     let mut consumer = cluster.consume(caller, open, change).await?;

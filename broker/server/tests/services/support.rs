@@ -427,8 +427,7 @@ pub(crate) fn queue_with(
         durability: 0,
         orphan_ttl: None,
         rules: None,
-        receive_wait: None,
-        labels: Vec::new(),
+        ..Default::default()
     };
     change(&mut spec);
     object(

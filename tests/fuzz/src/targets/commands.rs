@@ -91,6 +91,7 @@ fn continue_work(mut shard: Shard) {
             lease_ms: None,
             policy: millrace_engine::FailurePolicy::Suspect,
             user: None,
+            sharing: Default::default(),
         });
         let number = 1;
         commands.push(Command::ConfirmDead { queue, number });

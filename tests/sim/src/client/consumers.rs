@@ -140,6 +140,7 @@ impl Client {
             },
             lease: None,
             policy: millrace_node::FailurePolicy::Suspect,
+            options: Default::default(),
         };
         let (client, consumers) = (self.clone(), consumers.clone());
         self.run(async move {

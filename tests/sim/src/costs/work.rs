@@ -243,6 +243,7 @@ async fn consume(broker: &Broker, work: Work) -> Result<(), Refusal> {
         credit: credit(BATCH.into()),
         lease: None,
         policy: millrace_node::FailurePolicy::Suspect,
+        options: Default::default(),
     };
     let (consumer, mut events) = broker.open_consumer(open).await?;
     let (mut sequence, mut settled) = (0, 0);

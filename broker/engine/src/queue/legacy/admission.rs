@@ -24,7 +24,11 @@ impl QueueRules {
             (own, lived) => own.or(lived),
         };
         Mark {
-            priority: if ordered { 0 } else { asked.priority },
+            priority: if ordered {
+                0
+            } else {
+                asked.priority.min(self.priority_max())
+            },
             due,
             expires,
             key: asked.key,

@@ -142,5 +142,6 @@ pub(super) fn open(
         lease_ms,
         policy: millrace_engine::FailurePolicy::Suspect,
         user: None,
+        sharing: Default::default(),
     }
 }

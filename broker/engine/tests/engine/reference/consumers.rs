@@ -75,6 +75,7 @@ impl World {
                 require!(owed.is_none(), "calls get what is ready", "{owed:?}");
             }
             model.has_waiting_call = offsets.is_empty();
+            model.usage.used_at = model.now.elapsed;
         } else {
             let is_refused =
                 matches!(outcome, Outcome::Refused(it) if it.code == ErrorCode::InvalidArgument);
@@ -167,6 +168,7 @@ impl World {
             ttl_ms: SESSION_TTL_MS,
             lease_ms: None,
             policy,
+            sharing: Default::default(),
         })
     }
 

@@ -43,7 +43,9 @@ dimensions! {
     Oldest: ["0", "50"],
     Single: ["no", "yes"],
     Order: ["none", "key", "key and park"],
-    DeadQueue: ["unlimited", "small", "displacing", "missing"],
+    DeadQueue: ["unlimited", "small", "displacing", "missing", "drop"],
+    Priorities: ["9", "0", "31"],
+    Life: ["kept", "auto-delete", "unused"],
     Priority: ["none", "some"],
     DeliverAt: ["none", "some"],
     Ttl: ["none", "some"],
@@ -60,11 +62,13 @@ pub(super) type Value = (Dimension, usize);
 
 /// False if two values cannot be declared together, or if one leaves the other nothing to decide.
 pub(super) fn go_together(one: Value, other: Value) -> bool {
-    use Dimension::{Full, Key, Oldest, Order, Priority};
+    use Dimension::{Full, Key, Oldest, Order, Priorities, Priority};
     let excludes = |pair| {
         matches!(
             pair,
-            ((Order, 1..), (Full | Oldest, 1..) | (Key, 0)) | ((Oldest, 1..), (Priority, 0))
+            ((Order, 1..), (Full | Oldest | Priorities, 1..) | (Key, 0))
+                | ((Oldest | Priorities, 1..), (Priority, 0))
+                | ((Oldest, 1..), (Priorities, 1))
         )
     };
     !excludes((one, other)) && !excludes((other, one))
@@ -109,7 +113,7 @@ impl Row {
         use Dimension as D;
         let times = [D::Delay, D::Delay, D::Expiry, D::ExpiryAction].as_slice();
         let limits = &[D::Messages, D::Bytes, D::Full, D::MessageBytes];
-        let order = &[D::Order, D::Order, D::Oldest];
+        let order = &[D::Order, D::Order, D::Oldest, D::Priorities];
         let consumers = &[D::Single, D::InFlight, D::Deliveries, D::Lease, D::Backoff];
         self.pick(D::Change, &[&[], times, limits, order, consumers])
     }
@@ -140,6 +144,12 @@ impl Row {
                 single_consumer: self.has(D::Single),
                 ordering: self.pick(D::Order, &[Ordering::None, Ordering::Key, Ordering::Key]),
                 parks_failed: self.pick(D::Order, &[false, false, true]),
+                drops_dead: self.pick(D::DeadQueue, &[false, false, false, false, true]),
+                priorities: self.pick(D::Priorities, &[None, Some(0), Some(31)]),
+                auto_delete: self.pick(D::Life, &[false, true, false]),
+                unused_ttl_ms: self.pick(D::Life, &[None, None, Some(15)]),
+                // A data shard decides nothing by the owner.
+                owner: None,
             },
         }
     }

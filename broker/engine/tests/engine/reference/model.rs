@@ -6,6 +6,7 @@ mod comparison;
 mod delivery;
 mod failure;
 mod time;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -158,6 +159,7 @@ pub(super) struct Model {
     /// True if a call has got nothing, and has not been woken since.
     pub(super) has_waiting_call: bool,
     pub(super) effects: Effects,
+    pub(super) usage: usage::UseState,
     left: ExitCounts,
     places: u64,
     /// The single consumer that has the turn.
@@ -182,6 +184,7 @@ impl Model {
             dedup_ids: BTreeMap::new(),
             has_waiting_call: false,
             effects: Effects::new(),
+            usage: Default::default(),
             left: ExitCounts::default(),
             places: 0,
             turn: None,
@@ -228,7 +231,10 @@ impl Model {
     /// Makes a dead letter of a message, or ends it if the queue has no dead letters.
     fn bury(&mut self, offset: u64, otherwise: Exit) {
         match self.dead_letters {
-            DeadLetters::Dropped => self.end(offset, otherwise),
+            DeadLetters::Dropped => {
+                self.effects.insert(Dimension::DeadQueue);
+                self.end(offset, otherwise);
+            }
             DeadLetters::Waiting | DeadLetters::To(_) | DeadLetters::Routed => {
                 self.leave(offset, Route::Dead);
             }

@@ -52,7 +52,22 @@ impl World {
                 Ok(())
             }
         }?;
+        if self.models[&MAIN].usage.is_abandoned {
+            self.finish_step()?;
+            self.revive()?;
+        }
         self.finish_step()
+    }
+
+    /// Keeps an abandoned queue, as an adoption does, and gives it the row's rules again.
+    fn revive(&mut self) -> Checked {
+        let mut kept = self.models[&MAIN].spec.clone();
+        let paused = kept.rules.paused;
+        (kept.rules.auto_delete, kept.rules.unused_ttl_ms) = (false, None);
+        let applied = self.configure(MAIN, kept.clone());
+        self.model(MAIN).declare(kept);
+        self.follow(applied)?;
+        self.declare(paused)
     }
 
     /// Passes time by the millisecond. The shard gets an entry only when it has asked for one.
@@ -124,7 +139,11 @@ impl World {
                 .row
                 .pick(Dimension::Sizes, &[100, random.of(&MIXED_SIZES)]),
             key: key.then(|| random.of(&[1, 1, 2, 3])),
-            priority: if priority { random.of(&[1, 9]) } else { 0 },
+            priority: if priority {
+                random.of(&[1, 9, 20, 31])
+            } else {
+                0
+            },
             deliver_at: deliver_at
                 .then(|| (stored + random.of(&[0, 8, 13, 20, 40])).saturating_sub(3)),
             ttl: ttl.then(|| random.of(&[4, 15, 35])),

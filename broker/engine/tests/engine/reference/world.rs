@@ -9,10 +9,10 @@ use millrace_engine::{ClockGuard, Semantics, Shard, Skip, Way};
 use millrace_types::{Elapsed, LogId, LogIndex, ShardId, Stamp, Wall};
 
 use super::dimensions::{Dimension, Row};
-use super::model::{Body, Model, Now};
+use super::model::{Body, Message, Model, Now};
 use super::pumps::Pump;
 use super::{Checked, Effects, require};
-use crate::support::{EPOCH, address, configure_to, partition_spec};
+use crate::support::{EPOCH, address, at, configure_to, partition_spec};
 
 /// The queue that a row declares.
 pub(super) const MAIN: LogId = LogId::new(1);
@@ -109,8 +109,8 @@ impl World {
         let mut plain = Row::PLAIN.spec(Paused::Nothing);
         let bindings = std::mem::take(&mut plain.bindings);
         let (mut dead, mut other) = (plain.clone(), plain.clone());
-        dead.messages_max = row.pick(Dimension::DeadQueue, &[None, Some(2), Some(2), None]);
-        if row.pick(Dimension::DeadQueue, &[false, false, true, false]) {
+        dead.messages_max = row.pick(Dimension::DeadQueue, &[None, Some(2), Some(2), None, None]);
+        if row.pick(Dimension::DeadQueue, &[false, false, true, false, false]) {
             dead.rules.overflow = Overflow::DropOldest;
         }
         if self.way == Way::Copy {
@@ -122,6 +122,7 @@ impl World {
             to(MAIN_DEAD),
             to(MAIN_DEAD),
             DeadLetters::Waiting,
+            DeadLetters::Dropped,
         ];
         let of_other = if self.way == Way::DeadLetter {
             MAIN
@@ -236,7 +237,12 @@ impl World {
         for change in &applied.bodies {
             if let BodyChange::Discard { log, offsets } = change {
                 let range = offsets.start.get()..offsets.end.get();
-                let held = self.models[log].offsets(|it| range.contains(&it.offset));
+                let (model, engine) = (&self.models[log], self.shard.queue(*log).unwrap());
+                // The comparison decides about messages that were dropped instead of delivered.
+                let is_dropped = |it: &Message| {
+                    model.is_exhausted(it) && engine.state_of(at(it.offset)).is_none()
+                };
+                let held = model.offsets(|it| range.contains(&it.offset) && !is_dropped(it));
                 require!(
                     held.is_empty(),
                     "held messages keep their bodies",

@@ -81,12 +81,24 @@ impl Consumer for ConsumerService {
         unread.ready().await.map_err(status)?;
         let mut room = None;
         let take = |bytes| room.insert(unread.take_some(bytes)).bytes();
-        let received = self.0.cluster.receive(&caller, wanted, take).await;
-        let mut delivered = received.map_err(status)?;
+        let cluster = &self.0.cluster;
+        let (mut delivered, ready) = if request.count_ready {
+            let received = Box::pin(cluster.receive_counting(&caller, wanted, take)).await;
+            received.map(|it| (it.messages, it.ready)).map_err(status)?
+        } else {
+            (
+                cluster
+                    .receive(&caller, wanted, take)
+                    .await
+                    .map_err(status)?,
+                0,
+            )
+        };
         let handover = Arc::new(self.0.cluster.handover(&caller, &delivered));
         convert::detach(delivered.iter_mut().map(|one| &mut one.message));
         let answer = encoded::ReceiveResponse {
             deliveries: delivered.into_iter().map(convert::delivery).collect(),
+            ready,
         };
         let bytes = answer.encoded_len() as u64;
         let room = room.unwrap_or_else(|| unread.enter(bytes));

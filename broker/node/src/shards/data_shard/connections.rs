@@ -103,10 +103,11 @@ impl DataShard {
     /// Closes the connection of a session that has ended.
     pub(super) fn session_closed(&mut self, session: SessionId) {
         if let Some(connection) = self.work.connections.remove(&session) {
-            connection.tell(Notice::Closed(Refusal::new(
-                ErrorCode::SessionExpired,
-                "the session has ended",
-            )));
+            let ended = Refusal::new(ErrorCode::SessionExpired, "the session has ended");
+            connection.tell(Notice::Closed(match self.shard().queue(connection.queue) {
+                Some(_) => ended,
+                None => ended.with("queue", "removed"),
+            }));
         }
     }
 
@@ -295,7 +296,8 @@ impl DataShard {
                 let is_too_wide = connection.fit(queue.spec().in_flight_max);
                 // The queue closes the window of a session that has let a lease end.
                 let window = queue.session_window(connection.session);
-                let is_closed = window.is_some_and(|window| window.messages == 0);
+                let is_closed = window.is_some_and(|window| window.messages == 0)
+                    && !queue.is_cancelled(connection.session);
                 is_too_wide || is_closed && connection.room().messages > 0
             })
         };
@@ -333,6 +335,7 @@ impl DataShard {
             match health {
                 Health::Good => {}
                 Health::Silent => {
+                    let ttl = connection.ttl.unwrap_or(ttl);
                     self.work.connections.remove(&session);
                     connection.tell(Notice::Closed(Refusal::new(
                         ErrorCode::SessionExpired,

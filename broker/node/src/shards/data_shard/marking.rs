@@ -7,7 +7,7 @@ use millrace_engine::Semantics;
 use millrace_engine::command::Command;
 use millrace_engine::marks::{Details, StreamId};
 use millrace_engine::spec::Ordering;
-use millrace_types::{ErrorCode, PATTERNS_LEVEL, RULES_LEVEL, Refusal, Stamp};
+use millrace_types::{ErrorCode, PATTERNS_LEVEL, PRIORITY_MAX, RULES_LEVEL, Refusal, Stamp};
 
 use super::DataShard;
 use crate::marks::{self, Survey};
@@ -50,6 +50,11 @@ impl DataShard {
             if !marks.is_empty() && self.node.has_level(PATTERNS_LEVEL) {
                 batch.marks = marks;
             }
+        }
+        if !batch.marks.is_empty() {
+            // Brokers of an earlier version refuse higher priorities, and have no queue with any.
+            let max = queue.spec().rules.priority_max().max(PRIORITY_MAX);
+            batch.marks.limit_priorities(max);
         }
         let is_ordered_publish = is_publish && ordering == Ordering::Key;
         if self.semantics() == Semantics::Legacy {

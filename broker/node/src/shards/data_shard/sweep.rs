@@ -145,6 +145,10 @@ impl DataShard {
                 Pumps::retry(&self.node, Job::Dead { shard, queue });
                 true
             }
+            Effect::Abandoned { queue } => {
+                Pumps::retry(&self.node, Job::Remove { shard, queue });
+                true
+            }
             Effect::Appended { log, end } => {
                 let lagging = self.node.catalogue.logs.lagging_queues(log, end);
                 self.publish_extent(log);

@@ -13,7 +13,7 @@ use millrace_engine::catalogue::{
 };
 use millrace_engine::command::{
     BatchHeader, Blame, Change, Command, DedupId, Entry, LEASE_UNTIMED, SentLeases, Settle,
-    Settlement,
+    Settlement, Sharing, Usage,
 };
 use millrace_engine::exchange::DeclaredExchange;
 use millrace_engine::marks::Mark;
@@ -176,6 +176,9 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::OpenSession { user: Some(_), .. },
             Command::ConfirmRouted { .. },
             Command::Group { .. },
+            Command::OpenSession { sharing: Sharing { is_exclusive: true, .. }, .. },
+            Command::OpenSession { sharing: Sharing { priority: ..0 | 1.., .. }, .. },
+            Command::NoteUse { usage: Some(Usage::Cancelled(_)), .. }, Command::NoteUse { .. },
         ],
         3: [
             Command::OpenSession { lease_ms: Some(LEASE_UNTIMED), .. },
@@ -278,7 +281,7 @@ fn queue_spec(kinds: &mut Kinds, spec: &QueueSpec) {
     settings!(kinds, QueueRules = rules, 3: [
         paused, delay_ms, ttl_ms, buries_expired, overflow, oldest_percent, single_consumer,
         ordering, parks_failed,
-    ]);
+    ], 4: [drops_dead, priorities, auto_delete, unused_ttl_ms, owner]);
     variants!(kinds, paused, 3: [
         Paused::Nothing, Paused::Publishing, Paused::Delivery, Paused::Everything,
     ]);
@@ -325,7 +328,7 @@ fn catalogue_command(kinds: &mut Kinds, command: &CatalogueCommand) {
         CatalogueCommand::Delete { step, .. } => variants!(kinds, step, 3: [
             DeletionStep::Freeze, DeletionStep::Thaw, DeletionStep::RemoveFrozen { .. },
             DeletionStep::Remove,
-        ]),
+        ], 4: [DeletionStep::RemoveSeen { .. }]),
         CatalogueCommand::Roster(command) => variants!(kinds, **command,
             1: [
                 RosterCommand::Found(_), RosterCommand::RegisterNode(_),

@@ -117,6 +117,9 @@ impl Model {
         if rules.delay_ms > 0 {
             self.effects.insert(Dimension::Delay);
         }
+        if body.priority > 9 && !self.is_ordered() {
+            self.effects.insert(Dimension::Priorities);
+        }
         let is_behind = self
             .messages
             .iter()
@@ -129,7 +132,11 @@ impl Model {
             deliveries: 0,
             last_holder: None,
             key: body.key.filter(|_| self.is_ordered()),
-            priority: if self.is_ordered() { 0 } else { body.priority },
+            priority: if self.is_ordered() {
+                0
+            } else {
+                body.priority.min(rules.priorities.unwrap_or(9))
+            },
             entered,
             own_due: own_due.filter(|own_due| *own_due > entered),
             due,

@@ -10,6 +10,12 @@ use crate::support::at;
 
 impl Model {
     pub(crate) fn compare(&mut self, engine: &Queue) -> Checked {
+        let usage = self.usage;
+        require!(
+            usage.is_abandoned == engine.is_abandoned(),
+            "only a queue without use is abandoned",
+            "{usage:?}"
+        );
         self.compare_turn(engine)?;
         for session in self.sessions.clone() {
             if self.has_room(&session) {

@@ -173,8 +173,10 @@ impl Model {
         {
             let has_ended = |offset: &u64| {
                 let state = engine.state_of(at(*offset)).map(|view| view.state);
-                matches!(state, Some(MessageState::Dying | MessageState::Parked))
-                    && self.is_exhausted(self.find(*offset).unwrap())
+                matches!(
+                    state,
+                    None | Some(MessageState::Dying | MessageState::Parked)
+                ) && self.is_exhausted(self.find(*offset).unwrap())
             };
             let Some(offset) = self.choices(consumer).into_iter().find(has_ended) else {
                 return;

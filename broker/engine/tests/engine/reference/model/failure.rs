@@ -13,12 +13,13 @@ impl Model {
     }
 
     /// True if the message dies instead of its next delivery.
-    pub(super) fn is_exhausted(&self, message: &Message) -> bool {
+    pub(crate) fn is_exhausted(&self, message: &Message) -> bool {
         message.policy == Count && self.is_at_limit(message)
     }
 
     fn is_at_limit(&self, message: &Message) -> bool {
-        self.dead_letters != DeadLetters::Dropped && message.failures >= self.spec.deliveries_max
+        let has_limit = self.dead_letters != DeadLetters::Dropped || self.spec.rules.drops_dead;
+        has_limit && message.failures >= self.spec.deliveries_max
     }
 
     /// Ends a message that was rejected or has failed too often.

@@ -23,6 +23,7 @@ impl Model {
     /// Does everything that is due by now.
     pub(crate) fn advance(&mut self) {
         self.end_leases_and_sessions();
+        self.follow_usage();
         let now = self.now;
         for message in &mut self.messages {
             if matches!(message.state, State::Backoff { until } if until <= now.elapsed) {
@@ -115,6 +116,8 @@ impl Model {
         if !spec.rules.single_consumer {
             self.turn = None;
         }
+        self.usage.used_at = self.now.elapsed;
+        self.usage.is_abandoned &= spec.rules.auto_delete || spec.rules.unused_ttl_ms.is_some();
         self.spec = spec;
     }
 }

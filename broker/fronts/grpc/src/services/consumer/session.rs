@@ -8,14 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_cluster::argument::{self, invalid};
 use millrace_cluster::{
-    Cluster, Consumer, ConsumerEvent, Delivered, LeaderChange, OpenConsumer, Resume,
-    SETTLE_TAGS_MAX, SettleResults, Window, draining,
+    Cluster, Consumer, ConsumerEvent, ConsumerOptions, Delivered, LeaderChange, OpenConsumer,
+    Resume, SETTLE_TAGS_MAX, SettleResults, Window, draining,
 };
 use millrace_front::{Portion, Unread};
 use millrace_proto::encoded::consume_reply::Reply;
 use millrace_proto::v1::consume_frame::Frame;
 use millrace_proto::{encoded, v1};
-use millrace_types::{ErrorCode, Refusal, SessionId};
+use millrace_types::{ErrorCode, RULES_LEVEL, Refusal, SessionId};
 use tokio::sync::Notify;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
 use tonic::{Status, Streaming};
@@ -29,6 +29,10 @@ use crate::services::{has_had_time, unreadable};
 /// Interval of pings. A client can miss three of them before the time to live of its session is
 /// over.
 const PING_EVERY: Duration = Duration::from_secs(10);
+/// Upper bound of the time to live that a client may ask for, which is the broker's own.
+const SESSION_TTL_MAX: Duration = Duration::from_secs(30);
+/// Number of pings in the time to live of a session, if that makes them more frequent.
+const PINGS_MIN: u32 = 3;
 /// Time limit for the first frame of a stream.
 const OPEN_WITHIN: Duration = Duration::from_secs(10);
 /// Upper bound for undecided settlement frames. Further frames of the client wait in the transport.
@@ -74,10 +78,12 @@ async fn open(
     let Some(v1::ConsumeFrame {
         frame: Some(Frame::Open(open)),
         begun,
+        in_flight_max: None,
+        cancel: false,
         ..
     }) = first
     else {
-        let text = "is missing: it is the first frame of a stream";
+        let text = "is missing: it is the first frame, without `in_flight_max` and `cancel`";
         return Err(invalid("open", text));
     };
     check_begun(&begun)?;
@@ -118,6 +124,8 @@ fn request(open: v1::ConsumeOpen) -> Result<OpenConsumer, Refusal> {
         None if open.lease_until_session_ends => Some(Duration::MAX),
         open_lease => open_lease.as_ref().map(lease).transpose()?,
     };
+    let ttl = open.session_ttl.as_ref();
+    let ttl_ms = ttl.map(|ttl| argument::millis("session_ttl", ttl, SESSION_TTL_MAX));
     Ok(OpenConsumer {
         address: argument::address(&open.address)?,
         consumer: open.consumer,
@@ -129,6 +137,11 @@ fn request(open: v1::ConsumeOpen) -> Result<OpenConsumer, Refusal> {
         credit: open.credit.map(convert::credit).unwrap_or_default(),
         lease,
         policy: super::failure_policy(open.failure_policy)?,
+        options: ConsumerOptions {
+            session_ttl: ttl_ms.transpose()?.map(Duration::from_millis),
+            exclusive: open.exclusive,
+            priority: open.priority,
+        },
     })
 }
 
@@ -243,7 +256,7 @@ impl<'a> Session<'a> {
     async fn run(mut self, mut frames: Streaming<v1::ConsumeFrame>) -> SessionEnd {
         self.send(Reply::Opened(self.opened())).await?;
         let stop = self.cluster.tasks().stop().clone();
-        let mut ping = pings();
+        let mut ping = pings_every(PING_EVERY.min(self.consumer.session_ttl() / PINGS_MIN));
         loop {
             match self.input {
                 SessionInput::Ended if self.settles.is_empty() => return Ok(Ok(())),
@@ -319,7 +332,12 @@ impl<'a> Session<'a> {
             self.input = SessionInput::Ended;
             return Ok(Ok(()));
         }
+        let changes = frame.cancel || frame.in_flight_max.is_some();
+        if changes && let Err(refusal) = Box::pin(self.change(&frame)).await {
+            return Ok(Err(refusal));
+        }
         match frame.frame {
+            None if changes => {}
             Some(Frame::Credit(credit)) => self.consumer.credit(convert::credit(credit)),
             Some(Frame::Settle(batch)) => return self.settle(batch).await,
             Some(Frame::Pong(v1::Pong {})) => {}
@@ -333,6 +351,19 @@ impl<'a> Session<'a> {
             None => return Ok(Err(invalid("frame", "is empty or of a kind not known"))),
         }
         Ok(Ok(()))
+    }
+
+    /// Changes the window of the session, or cancels it.
+    async fn change(&mut self, frame: &v1::ConsumeFrame) -> Result<(), Refusal> {
+        let field = "in_flight_max or cancel";
+        self.cluster.require_level(RULES_LEVEL, field).await?;
+        if let Some(messages) = frame.in_flight_max {
+            self.consumer.set_window(messages);
+        }
+        match frame.cancel {
+            true => self.consumer.cancel().await,
+            false => Ok(()),
+        }
     }
 
     /// Forwards settlements to the cluster. The inner error ends the stream.
@@ -434,7 +465,12 @@ impl Settling {
 
 /// A timer for the pings of a stream.
 pub(crate) fn pings() -> Interval {
-    let mut pings = interval_at(Instant::now() + PING_EVERY, PING_EVERY);
+    pings_every(PING_EVERY)
+}
+
+fn pings_every(period: Duration) -> Interval {
+    let period = period.max(Duration::from_millis(1));
+    let mut pings = interval_at(Instant::now() + period, period);
     pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
     pings
 }

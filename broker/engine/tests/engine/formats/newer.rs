@@ -1,0 +1,45 @@
+//! The commands that are newer than version 2. They always have numbered fields, and their golden
+//! files are those of these fields.
+
+use millrace_engine::command::Command;
+use millrace_types::Wall;
+
+use crate::support::{PARTITION, QUEUE};
+
+/// One command of each kind, in the order of the kinds.
+pub(super) fn commands() -> Vec<Command> {
+    vec![
+        Command::Manage {
+            queue: QUEUE,
+            change: None,
+        },
+        Command::BeginAnew {
+            at: Wall::default(),
+        },
+        Command::Upgrade {
+            semantics: Default::default(),
+        },
+        Command::Purge {
+            queue: QUEUE,
+            also: None,
+        },
+        Command::FinishPeriod {
+            queue: QUEUE,
+            partition: PARTITION,
+            period: None,
+        },
+        Command::ConfirmRouted {
+            queue: QUEUE,
+            number: 0,
+            dropped: Vec::new(),
+        },
+        Command::Group {
+            group: Default::default(),
+            group_change: None,
+        },
+        Command::NoteUse {
+            queue: QUEUE,
+            usage: None,
+        },
+    ]
+}

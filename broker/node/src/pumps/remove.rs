@@ -1,0 +1,32 @@
+//! Has the catalogue remove a queue that its shard has abandoned. If that fails, the leader's sweep
+//! finds the queue again.
+
+use millrace_engine::catalogue::{CatalogueCommand, DeletionStep};
+use millrace_types::{LogId, Refusal, ShardId};
+
+use super::PumpEnd;
+use crate::node::Node;
+
+pub(super) async fn run(node: &Node, shard: ShardId, queue: LogId) -> PumpEnd {
+    match remove(node, shard, queue).await {
+        Ok(()) => PumpEnd::CaughtUp,
+        Err(refusal) => PumpEnd::refused(&refusal),
+    }
+}
+
+async fn remove(node: &Node, shard: ShardId, log: LogId) -> Result<(), Refusal> {
+    let abandoned = node.ask(shard, move |shard| {
+        let queue = shard.queue(log).filter(|queue| queue.is_abandoned())?;
+        Some(queue.address().clone())
+    });
+    let Some(address) = abandoned.await? else {
+        return Ok(());
+    };
+    tracing::debug!(%address, "a queue that nobody uses is deleted");
+    let command = CatalogueCommand::Delete {
+        addresses: vec![address],
+        step: DeletionStep::RemoveSeen { last: log },
+    };
+    let removed = node.soon(ShardId::METADATA, node.order_catalogue(command));
+    removed.await.map(drop)
+}
