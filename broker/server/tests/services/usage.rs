@@ -245,6 +245,78 @@ async fn defaults_of_a_protocol_shape_a_new_queue_and_are_never_compared() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_queue_tells_as_many_priorities_apart_as_it_declares() {
+    let node = one().await;
+    let many = own(|spec| spec.rules.get_or_insert_default().priorities = Some(31));
+    declare(&node, &client(), many).await.unwrap();
+    node.declare(vec![queue("orders")]).await;
+    let ranked = [9, 20, 31, 200].map(|priority| v1::Message {
+        priority: Some(priority),
+        ..message(&priority.to_string())
+    });
+
+    for (address, order) in [(OWN, "31 200 20 9"), (QUEUE, "9 20 31 200")] {
+        node.publish(address, ranked.to_vec()).await;
+        assert_eq!(payloads(&node.receive(address, 4).await).join(" "), order);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn below_their_feature_level_new_settings_are_refused() {
+    let node = Node::with(|config| {
+        open_to_clients(config);
+        config.feature_level_max = 3;
+    })
+    .await;
+    declare(&node, &client(), own(|_| {})).await.unwrap();
+    let fleeting = DeclareQueue {
+        address: at(QUEUE),
+        ..own(|spec| spec.auto_delete = true)
+    };
+    let mut preferred = opening(OWN, 1);
+    (preferred.policy, preferred.options.priority) = (FailurePolicy::Suspect, 1);
+
+    let refusals = [
+        declare(&node, &client(), fleeting).await.unwrap_err(),
+        consume(&node, preferred).await.unwrap_err(),
+        cluster(&node)
+            .repeating_publisher(&client())
+            .await
+            .unwrap_err(),
+    ];
+
+    for refusal in refusals {
+        assert!(refusal.message.contains("feature level 4"), "{refusal}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_of_grpc_cancels_its_session_with_a_frame() {
+    let node = one().await;
+    declare(&node, &client(), own(|_| {})).await.unwrap();
+    let (sender, outbound) = frames();
+    let replies = node.consumer().await.consume(outbound).await;
+    let (mut replies, mut frame) = (replies.unwrap().into_inner(), v1::ConsumeFrame::default());
+    frame.frame = Some(v1::consume_frame::Frame::Open(v1::ConsumeOpen {
+        address: OWN.into(),
+        ..v1::ConsumeOpen::default()
+    }));
+    sender.send(frame.clone()).await.unwrap();
+    next(&mut replies).await;
+    assert_eq!(counts(&node, OWN).await, Ok((0, 1)));
+
+    (frame.frame, frame.cancel) = (None, true);
+    sender.send(frame).await.unwrap();
+
+    eventually("it is no consumer", || async {
+        counts(&node, OWN).await == Ok((0, 0))
+    })
+    .await;
+    let described = cluster(&node).describe(&client(), &at(OWN)).await;
+    assert_eq!(described.unwrap().consumers.len(), 1, "the session stays");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_time_to_live_of_zero_serves_only_a_consumer_that_is_ready() {
     let node = one().await;
     let instant = own(|spec| spec.rules.get_or_insert_default().ttl = Some(seconds(0)));
