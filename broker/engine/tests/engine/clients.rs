@@ -18,13 +18,13 @@ use crate::support::address;
 const QUOTA: u32 = 3;
 
 impl Desk {
-    fn create(&mut self, objects: Vec<Declared>) -> Result<u64, Refusal> {
+    pub(crate) fn create(&mut self, objects: Vec<Declared>) -> Result<u64, Refusal> {
         let quotas = BTreeMap::from([("t".to_owned(), QUOTA)]);
         self.apply(CatalogueCommand::Declare { objects, quotas })
             .outcome
     }
 
-    fn delete(&mut self, name: &str, step: DeletionStep) -> Result<u64, Refusal> {
+    pub(crate) fn delete(&mut self, name: &str, step: DeletionStep) -> Result<u64, Refusal> {
         let addresses = vec![address(name)];
         self.apply(CatalogueCommand::Delete { addresses, step })
             .outcome
@@ -55,7 +55,7 @@ impl Desk {
         (topology.resources_revision(), topology.digest())
     }
 
-    fn exists(&self, name: &str) -> bool {
+    pub(crate) fn exists(&self, name: &str) -> bool {
         self.catalogue.topology().lookup(&address(name)).is_some()
     }
 
@@ -79,13 +79,13 @@ fn of(queue: &str, binding: DeclaredBinding) -> QueueBinding {
 }
 
 /// An object as a client declares it.
-fn by_client(mut declared: Declared) -> Declared {
+pub(crate) fn by_client(mut declared: Declared) -> Declared {
     declared.uid.clear();
     declared
 }
 
 #[track_caller]
-fn is_refused(outcome: Result<u64, Refusal>, code: ErrorCode) {
+pub(crate) fn is_refused(outcome: Result<u64, Refusal>, code: ErrorCode) {
     let refusal = outcome.unwrap_err();
     assert_eq!(refusal.code, code, "{refusal}");
 }

@@ -11,6 +11,8 @@ mod classes;
 mod clients;
 mod dead_letters;
 mod dedup;
+mod exchange_matching;
+mod exchanges;
 mod expiry;
 mod fields;
 mod formats;

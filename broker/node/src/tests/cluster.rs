@@ -6,6 +6,7 @@ mod classes;
 pub(crate) mod configuring;
 mod current;
 mod elsewhere;
+mod exchanges;
 mod failover;
 mod full_disk;
 mod handover;

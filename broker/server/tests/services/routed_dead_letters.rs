@@ -1,0 +1,110 @@
+//! Tests of queues that send their dead letters to an exchange, or to queues by their subjects.
+
+use millrace_proto::v1;
+use millrace_proto::v1::death::Reason::{Expired, Rejected};
+use millrace_proto::v1::exchange::Type;
+use millrace_proto::v1::queue_spec::DeadLetter;
+use millrace_proto::v1::settlement::Outcome;
+
+use crate::exchanges::{A, B, X, about, binding, bound, exchange, node};
+use crate::support::*;
+
+fn to_exchange(subject: Option<&str>) -> DeadLetter {
+    DeadLetter {
+        topic: X.to_owned(),
+        subject: subject.map(str::to_owned),
+        ..DeadLetter::default()
+    }
+}
+
+fn to_named(queue: &str) -> DeadLetter {
+    DeadLetter {
+        by_subject: true,
+        subject: Some(queue.to_owned()),
+        ..DeadLetter::default()
+    }
+}
+
+/// A queue that is bound by its name.
+fn dying(name: &str, dead_letter: DeadLetter, ttl_ms: Option<i32>) -> v1::TopologyObject {
+    queue_with(name, |spec| {
+        spec.bindings.push(binding(X, name));
+        spec.dead_letter = Some(dead_letter);
+        spec.rules = ttl_ms.map(|millis| v1::QueueRules {
+            ttl: Some(prost_types::Duration {
+                seconds: 0,
+                nanos: millis * 1_000_000,
+            }),
+            bury_expired: true,
+            ..v1::QueueRules::default()
+        });
+    })
+}
+
+async fn reject(node: &Node, deliveries: &[v1::Delivery]) {
+    let request = v1::SettleRequest {
+        address: A.to_owned(),
+        settlements: vec![settlement(Outcome::Reject, deliveries)],
+    };
+    let response = node.consumer().await.settle(request).await.unwrap();
+    assert_eq!(response.into_inner().refused, []);
+}
+
+async fn has_dropped(node: &Node, queue: &str, count: u64) {
+    eventually("the letters are dropped", || async {
+        let address = queue.to_owned();
+        let mut admin = node.admin().await;
+        let described = admin.describe(v1::DescribeRequest { address }).await;
+        let summary = described.unwrap().into_inner().summary.unwrap();
+        matches!(summary.stats, Some(v1::summary::Stats::Queue(queue))
+            if queue.removed.is_some_and(|removed| removed.dropped == count))
+    })
+    .await;
+}
+
+/// Rejects a message in `A` again and again, while `B` sends it back when it has expired there.
+async fn retry_loop(there: DeadLetter, back: DeadLetter) {
+    let (work, wait) = (dying("a", there, None), dying("b", back, Some(5)));
+    let node = node(vec![exchange("x", Type::Direct), work, wait]).await;
+    node.publish(X, vec![about("a")]).await;
+    for _ in 0..20 {
+        reject(&node, &node.receive(A, 1).await).await;
+    }
+    let mut last = node.receive(A, 10).await;
+    assert_eq!(payloads(&last), ["a"]);
+    let counts = last.remove(0).message.unwrap().death_counts;
+    assert_eq!(counts[1].published_to, X);
+    let counts = counts.iter();
+    let counts = counts.map(|it| (&*it.queue, it.reason(), it.count, &*it.subject));
+    let expected = [(B, Expired, 20, "b"), (A, Rejected, 20, "a")];
+    assert_eq!(counts.collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_loop_through_an_exchange_goes_on_and_counts_every_death() {
+    retry_loop(to_exchange(Some("b")), to_exchange(Some("a"))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_loop_by_the_names_of_queues_does_the_same() {
+    retry_loop(to_named("b"), to_named("a")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cycle_without_a_rejection_is_dropped() {
+    let first = dying("a", to_named("b"), Some(5));
+    let node = node(vec![first, dying("b", to_named("a"), Some(5))]).await;
+    node.publish(A, vec![about("a")]).await;
+    has_dropped(&node, B, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn letters_wait_for_their_exchange_and_those_without_a_route_are_counted() {
+    let node = node(vec![dying("a", to_exchange(None), None), bound("b", "k.*")]).await;
+    node.publish(A, ["k.1", "lost", "k.2"].map(about).into())
+        .await;
+    reject(&node, &node.receive(A, 3).await).await;
+    node.declare(vec![exchange("x", Type::Topic)]).await;
+    has_dropped(&node, A, 1).await;
+    assert_eq!(payloads(&node.receive(B, 10).await), ["k.1", "k.2"]);
+}
