@@ -74,7 +74,11 @@ fn text(described: &DescribeResponse) -> String {
     if let Some(summary) = &described.summary {
         fields.add("Address", &summary.address);
         fields.add("State", state(summary));
-        fields.add("Declared by", declared_by(summary));
+        let has_no_uid = (described.declared.as_ref()).is_some_and(|it| it.uid.is_empty());
+        match declared_by(summary) {
+            "resource" if has_no_uid => fields.add("Declared by", "built in"),
+            origin => fields.add("Declared by", origin),
+        }
         stats(&mut fields, summary.stats.as_ref());
     }
     condition(&mut fields, described.condition);

@@ -136,7 +136,8 @@ async fn partitions(args: &Args, client: &Client, address: &Address) -> Result<V
     let described = client.admin().describe(&address.to_string()).await;
     let described = described.map_err(|error| Failure::call(address, client.url(), &error))?;
     let count = match described.summary.and_then(|summary| summary.stats) {
-        Some(Stats::Topic(stats)) => stats.partitions,
+        // An exchange has no partitions, and the broker's refusal says why.
+        Some(Stats::Topic(stats)) => stats.partitions.max(1),
         Some(Stats::Queue(_)) | None => 1,
     };
     Ok((0..count).collect())

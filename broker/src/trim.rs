@@ -41,7 +41,9 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         Some(partition) => vec![partition],
         None => {
             let described = admin.describe(&address.to_string()).await.map_err(failed)?;
-            described.partitions.iter().map(|it| it.partition).collect()
+            let all: Vec<_> = described.partitions.iter().map(|it| it.partition).collect();
+            // Without partitions, the broker's refusal says why.
+            if all.is_empty() { vec![0] } else { all }
         }
     };
     let all = args.all.then_some(Extent::All(All {}));
