@@ -68,7 +68,8 @@ struct TopicSettings {
     #[arg(long, value_enum)]
     partitioner: Option<KeyHash>,
     /// Keep no messages, and pass each one on to the bound queues when it is published
-    #[arg(long, value_name = "TYPE", value_enum, conflicts_with_all = ["partitions", "partitioner", "retention"])]
+    #[arg(long, value_name = "TYPE", value_enum)]
+    #[arg(conflicts_with_all = ["partitions", "partitioner", "retention"])]
     exchange: Option<ExchangeType>,
     /// Topic for the messages that no binding of the exchange matches [default: drop them]
     #[arg(long, value_name = "ADDRESS", requires = "exchange")]

@@ -77,8 +77,8 @@ pub struct TopicSpec {
     #[schemars(length(min = 1, max = 255))]
     #[x_kube(validation = name())]
     pub name: Option<String>,
-    /// `Log`: the topic keeps its messages. `None`: it is an exchange, which keeps nothing and passes
-    /// each message on when it is published. Cannot be changed. Default: Log.
+    /// `Log`: the topic keeps its messages. `None`: it is an exchange, which keeps nothing and
+    /// passes each message on when it is published. Cannot be changed. Default: Log.
     #[serde(default)]
     pub storage: TopicStorage,
     /// With `storage: None`: how the subject of a binding is compared with that of a message.

@@ -28,7 +28,7 @@ pub struct ExchangeDeclaration {
     pub address: Address,
     /// `None` for a stored topic.
     pub exchange: Option<v1::Exchange>,
-    /// Who has declared it.
+    /// The origin of the declaration.
     pub owner: ExchangeOwner,
 }
 
@@ -101,8 +101,8 @@ impl Cluster {
     /// Deletes an exchange that a client has declared, if it exists.
     ///
     /// # Errors
-    /// `IN_USE`; `NOT_ALLOWED` if it is built in or belongs to a resource; `WRONG_KIND` for a stored
-    /// topic; a retryable refusal as for `declare`.
+    /// `IN_USE`; `NOT_ALLOWED` if it is built in or belongs to a resource; `WRONG_KIND` for a
+    /// stored topic; a retryable refusal as for `declare`.
     pub async fn delete_exchange(
         &self,
         caller: &Caller,

@@ -102,8 +102,8 @@ impl Cluster {
         }
     }
 
-    /// The bindings of an exchange. For a queue or stored topic, those that clients have made for it
-    /// to exchanges.
+    /// The bindings of an exchange. For a queue or stored topic, those that clients have made for
+    /// it to exchanges.
     ///
     /// # Errors
     /// If there are any, and the caller may not describe the object.

@@ -27,7 +27,7 @@ const EARLIER_DEATHS_MAX: usize = 15;
 
 /// The fields that routing uses.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Routed {
+struct RoutingFields {
     #[prost(string, tag = "3")]
     subject: String,
     #[prost(message, repeated, tag = "4")]
@@ -75,7 +75,7 @@ pub(crate) fn is_wanted<'a>(
     filters: impl IntoIterator<Item = &'a Matcher>,
     message: &[u8],
 ) -> Result<bool, Unreadable> {
-    let routed = Routed::decode(message).map_err(|error| Unreadable(error.to_string()))?;
+    let routed = RoutingFields::decode(message).map_err(|error| Unreadable(error.to_string()))?;
     Ok(filters.into_iter().any(|filter| {
         filter.matches(&routed.subject, |name, value| {
             routed.headers.iter().any(|header| {
