@@ -72,7 +72,7 @@ pub use publish::{Acknowledge, Amount, Entries, Partitioning, Publish, Published
 pub use publisher::{Decided, Decision, Publisher};
 pub use quotas::{NamespaceQuotas, NamespaceUse, QuotaLimits};
 pub use receive::{ANSWER_BYTES_MAX, Received, SETTLE_TAGS_MAX, check_settle};
-pub use repeating::{Confirmation, Confirmed, RepeatingPublisher};
+pub use repeating::{Confirmation, Confirmed, RepeatingPublisher, RoutedConfirm};
 pub use rules::paused;
 pub use subscription::{PartitionRecords, Subscribe, Subscription};
 pub use tasks::{Kind, Stop, Tasks, draining};

@@ -11,6 +11,7 @@ mod confirmation;
 mod lane;
 mod rights;
 mod round;
+mod routed;
 mod sending;
 mod targets;
 
@@ -37,6 +38,7 @@ use rights::Rights;
 
 pub use confirmation::{Confirmation, Confirmed};
 pub(crate) use round::PublishRound;
+pub use routed::RoutedConfirm;
 pub(crate) use targets::Targets;
 
 /// Upper bound of the undecided messages of one publisher, in bytes. A larger message goes alone.
@@ -128,7 +130,7 @@ impl RepeatingPublisher {
     }
 
     /// Like `send`, without a check of rights. The message counts once against the quotas of
-    /// `address`.
+    /// `address`, and the bytes of each copy.
     pub(crate) async fn send_to(
         &self,
         address: &Address,
@@ -152,7 +154,7 @@ impl RepeatingPublisher {
         if !aimed.copies.is_empty() {
             let amount = Amount {
                 messages: 1,
-                bytes: bytes as u64,
+                bytes: (bytes * aimed.copies.len()) as u64,
             };
             let charge = || cluster.charge_patiently(address, amount);
             self.patiently(charge).await?;

@@ -194,9 +194,11 @@ impl Cluster {
         let (binder, unbinder) = (&caller.doing("bind"), &caller.doing("unbind"));
         for one in &removed {
             self.admit_owner(unbinder, &one.destination).await?;
+            self.check_owner(caller, &one.destination)?;
         }
         for one in &made {
             self.admit_owner(binder, &one.destination).await?;
+            self.check_owner(caller, &one.destination)?;
             self.quota(one.destination.namespace())?;
             self.admit_by(caller, &READING, &one.source).await?;
             if one.destination.is_queue() {
@@ -227,6 +229,7 @@ impl Cluster {
         for one in made {
             self.admit_declaring(caller, &VERBS, &one.destination)
                 .await?;
+            self.check_owner(caller, &one.destination)?;
         }
         let current = || self.broker().current_catalogue();
         let view = self.awaiting_catalogue(caller, current).await?;

@@ -20,7 +20,6 @@ pub(crate) enum Targets {
     Named,
     /// The targets that an exchange has chosen. One that does not exist is skipped, and a priority
     /// that its order forbids is ignored.
-    #[allow(dead_code, reason = "only exchanges route")]
     Routed(Vec<Address>),
 }
 

@@ -242,6 +242,34 @@ async fn a_stored_topic_is_a_destination_and_a_source_from_now_on() {
     assert_eq!(taken(&node, A).await, ["after"]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_repeating_publisher_routes_by_further_keys_and_takes_stored_topics() {
+    let all = vec![
+        exchange("x", Type::Direct),
+        bound("a", "a"),
+        bound("b", "b"),
+        topic("kept", 1),
+    ];
+    let node = node(all).await;
+    let cluster = node.running().cluster();
+    let publisher = cluster
+        .repeating_publisher(&Caller::anyone())
+        .await
+        .unwrap();
+    let send = async |to: &str, subject: &str, more: &[&str]| {
+        let more: Vec<String> = more.iter().map(ToString::to_string).collect();
+        let confirm = publisher.send_routed(&at(to), about(subject), &more).await;
+        within(confirm).await.map_err(|refusal| refusal.code)
+    };
+    assert_eq!(send(X, "a", &["a", "b"]).await, Ok(2));
+    assert_eq!(send(X, "c", &[]).await, Ok(0));
+    assert_eq!(send("topic/test/kept", "c", &[]).await, Ok(1));
+    let missing = send("topic/test/missing", "a", &[]).await;
+    assert_eq!(missing, Err(ErrorCode::NoSuchTopic));
+    assert_eq!(taken(&node, A).await, ["a"]);
+    assert_eq!(taken(&node, B).await, ["a"]);
+}
+
 const RIGHTS: &str = "
 users: [{name: team, token: of-team}]
 rights:
