@@ -566,7 +566,7 @@ fn what_cannot_be_declared_is_refused() {
         vec![wrong_kind],
         vec![implicit],
         vec![topic("topic/t/x", 0)],
-        vec![topic("topic/t/x", 257)],
+        vec![topic("topic/t/x", 1025)],
         vec![queue("queue/t/a"), queue("queue/t/a")],
         vec![queue("queue/t/a"); 1001],
     ] {

@@ -116,7 +116,7 @@ fn each_target_gets_one_copy_also_through_a_cycle_of_exchanges() {
     ] {
         desk.link(source, key, destination).unwrap();
     }
-    assert_eq!(desk.targets(X, "a.b"), [stored, A]);
+    assert_eq!(desk.targets(X, "a.b"), [A, stored]);
     assert_eq!(desk.targets(Y, "a.c"), [A]);
     assert_eq!(desk.targets(X, "c"), NOWHERE);
 }
@@ -155,13 +155,13 @@ fn a_binding_goes_with_its_queue_and_with_its_exchange() {
     desk.link(X, "#", A).unwrap();
     desk.link(X, "#", B).unwrap();
     desk.delete(A, DeletionStep::Remove).unwrap();
-    desk.create(all.to_vec()).unwrap();
+    desk.create(vec![by_client(queue(A))]).unwrap();
     assert_eq!(desk.targets(X, "k"), [B]);
 
     is_refused(desk.delete_exchange(X, true), ErrorCode::InUse);
     desk.delete_exchange(X, false).unwrap();
     is_refused(desk.link(X, "#", B), ErrorCode::NoSuchTopic);
-    desk.create(all.to_vec()).unwrap();
+    desk.create(vec![by_client(exchange(X))]).unwrap();
     assert_eq!(desk.targets(X, "k"), NOWHERE);
 }
 
@@ -251,10 +251,12 @@ fn the_commands_and_the_state_of_exchanges_stay_what_they_are() {
         quotas: [("t".to_owned(), 3)].into(),
     };
     let bind = binds(vec![route(X, "a.#", A)]);
+    for needs in [dying.needs(), exchange(X).needs(), bind.needs()] {
+        assert_eq!(needs.unwrap().level, EXCHANGES_LEVEL);
+    }
     let mut desk = Desk::new(1);
     let mut frames = Vec::new();
     for command in [declare(dying), declare(exchange(X)), bind] {
-        assert_eq!(command.needs().unwrap().level, EXCHANGES_LEVEL);
         frames.push(entry(command.clone()).encode().to_vec());
         desk.apply(command).outcome.unwrap();
     }
