@@ -265,7 +265,7 @@ fn the_commands_and_the_state_of_exchanges_stay_what_they_are() {
 }
 
 /// Confirms the first two dead letters of `QUEUE`.
-pub(crate) const fn confirm_routed(dropped: Vec<u64>) -> Command {
+const fn confirm_routed(dropped: Vec<u64>) -> Command {
     Command::ConfirmRouted {
         queue: QUEUE,
         number: 2,

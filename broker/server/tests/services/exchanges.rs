@@ -169,10 +169,7 @@ async fn an_exchange_is_not_read_and_an_internal_one_takes_no_publish() {
         address: X.to_owned(),
         ..v1::ReadRequest::default()
     };
-    let status = match node.reader().await.read(request).await {
-        Ok(replies) => ending(&mut replies.into_inner()).await,
-        Err(status) => status,
-    };
+    let status = node.reader().await.read(request).await.unwrap_err();
     assert!(status.message().contains("keeps no messages"), "{status}");
 }
 
