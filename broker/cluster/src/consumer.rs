@@ -9,6 +9,7 @@ mod following;
 mod frames;
 mod ledger;
 mod remote;
+mod renew;
 
 use std::time::Duration;
 

@@ -33,7 +33,7 @@ type Attaching = Pin<Box<dyn Future<Output = Result<Attached, Refusal>> + Send>>
 /// A session with everything that is necessary to attach it again.
 pub(super) struct Following {
     cluster: Cluster,
-    caller: Caller,
+    pub(super) caller: Caller,
     /// The request that opened the session.
     open: OpenConsumer,
     session: SessionId,
