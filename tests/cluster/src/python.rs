@@ -20,6 +20,8 @@ pub enum Environment {
     Celery,
     /// The clients for Kafka and RabbitMQ that the tests on Kubernetes run.
     Kubernetes,
+    /// pika, a client of RabbitMQ.
+    Pika,
 }
 
 impl Environment {
@@ -33,6 +35,7 @@ impl Environment {
             Self::Boto3Of2022 => "boto3-2022",
             Self::Celery => "celery",
             Self::Kubernetes => "kubernetes",
+            Self::Pika => "pika",
         };
         let requirements = format!("tests/cluster/python/requirements/{name}.txt");
         let install = async |folder: &Path| {

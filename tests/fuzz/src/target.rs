@@ -2,7 +2,7 @@
 
 use crate::allocation;
 use crate::targets::{
-    catalogue, commands, directory, journal, peers, records, routing, tag, texts, wire, yaml,
+    amqp, catalogue, commands, directory, journal, peers, records, routing, tag, texts, wire, yaml,
 };
 
 /// A function under test, and the promises that it checks.
@@ -28,7 +28,7 @@ const ALLOCATED_BASE: usize = 64 << 20;
 const ALLOCATED_PER_BYTE: usize = 4096;
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 15] = [
+pub const TARGETS: [Target; 16] = [
     Target {
         name: "journal_files",
         promises: "a journal with any content opens or returns an error, also the second time",
@@ -105,6 +105,14 @@ pub const TARGETS: [Target; 15] = [
         check: wire::topology,
         seeds: wire::topology_seeds,
         bytes_max: 4096,
+    },
+    Target {
+        name: "amqp",
+        promises: "frames are decoded or refused; properties that are decoded break no native \
+                   limit, and reach a consumer unchanged",
+        check: amqp::check,
+        seeds: amqp::seeds,
+        bytes_max: 2048,
     },
     Target {
         name: "peers",

@@ -67,6 +67,7 @@ replay![
     catalogue_snapshot,
     wire,
     wire_topology,
+    amqp,
     peers,
     tag,
     routing,

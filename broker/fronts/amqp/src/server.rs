@@ -1,18 +1,34 @@
 //! Mounts the front.
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
+use millrace_cluster::Cluster;
 use millrace_front::{Front, Listener, Mount};
+
+use crate::connection::{self, Locks};
 
 /// Makes the front for the listeners of the protocol.
 pub const MOUNT: Mount = Mount {
     protocol: "amqp",
-    front: |_| Box::new(AmqpFront),
+    front: |services| {
+        Box::new(AmqpFront {
+            cluster: services.cluster.clone(),
+            locks: Locks::default(),
+        })
+    },
 };
 
-struct AmqpFront;
+/// The parts that all connections of a node share.
+#[derive(Clone, Debug)]
+pub(crate) struct AmqpFront {
+    pub(crate) cluster: Cluster,
+    pub(crate) locks: Locks,
+}
 
 impl Front for AmqpFront {
     fn serve(&self, listener: Listener) -> BoxFuture<'static, Result<(), String>> {
-        listener.serve_each(|_| async { Ok(()) })
+        let (front, settings) = (self.clone(), Arc::clone(listener.settings()));
+        listener.serve_each(move |it| connection::serve(front.clone(), Arc::clone(&settings), it))
     }
 }

@@ -10,6 +10,7 @@ mod access_accounts;
 mod access_bounds;
 mod access_declare;
 mod admin;
+mod amqp;
 mod answers;
 mod calls;
 mod client_certificates;

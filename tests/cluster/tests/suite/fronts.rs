@@ -1,4 +1,5 @@
 //! Runs the scenarios of the test kit through each protocol, with a real client.
 
+mod amqp;
 mod grpc;
 mod sqs;

@@ -2,6 +2,7 @@
 //! languages.
 
 mod access;
+mod amqp;
 mod bad_input;
 mod bad_volume;
 mod command_line;

@@ -1,0 +1,282 @@
+//! Turns `queue.declare` into a declaration with RabbitMQ's defaults. The flags and arguments are
+//! kept with the queue, because a later declaration has to repeat exactly these.
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+use millrace_cluster::QueueDeclaration;
+use millrace_proto::DELIVERIES_UNLIMITED;
+use millrace_proto::v1::queue_rules::Overflow;
+use millrace_proto::v1::{self, queue_spec};
+use millrace_types::{IN_FLIGHT_MAX, MESSAGE_BYTES_MAX};
+
+use super::{ACK_TIMEOUT, Arguments, inequivalent, not_served, quoted};
+use crate::fault::Fault;
+use crate::message::{TTL_MS_MAX, duration};
+use crate::names;
+use crate::wire::{DeclareQueue, Fields, Table, Value};
+
+const QUEUE_TYPE: &str = "x-queue-type";
+const DEAD_EXCHANGE: &str = "x-dead-letter-exchange";
+const DEAD_KEY: &str = "x-dead-letter-routing-key";
+const FLAGS: [&str; 2] = ["durable", "auto_delete"];
+/// The arguments that are kept and compared.
+const KEPT: [&str; 12] = [
+    "x-expires",
+    "x-message-ttl",
+    DEAD_EXCHANGE,
+    DEAD_KEY,
+    "x-max-length",
+    "x-max-length-bytes",
+    "x-max-priority",
+    "x-overflow",
+    "x-single-active-consumer",
+    "x-delivery-limit",
+    ACK_TIMEOUT,
+    QUEUE_TYPE,
+];
+const NOT_SERVED: [&str; 7] = [
+    "x-max-age",
+    "x-stream-max-segment-size-bytes",
+    "x-stream-filter-size-bytes",
+    "x-delayed-retry-type",
+    "x-delayed-retry-min",
+    "x-delayed-retry-max",
+    "x-consumer-disconnected-timeout",
+];
+/// The highest priority that a queue can tell apart.
+const PRIORITIES_MAX: u32 = 31;
+/// The number of redeliveries in a quorum queue that sets no limit.
+const QUORUM_DELIVERY_LIMIT: u32 = 20;
+
+#[derive(Debug)]
+pub(crate) struct QueueSettings {
+    /// The fields that the client has named. A queue from YAML has to agree with these.
+    pub(crate) asked: v1::QueueSpec,
+    /// The declaration of a new queue.
+    pub(crate) whole: v1::QueueSpec,
+    kept: Table,
+}
+
+impl QueueSettings {
+    /// `object` names the queue in errors.
+    pub(crate) fn parse(
+        declare: &DeclareQueue,
+        namespace: &str,
+        object: &str,
+    ) -> Result<Self, Fault> {
+        let table = &declare.arguments;
+        let arguments = Arguments { table, object };
+        arguments.refuse(&NOT_SERVED)?;
+        arguments.count(ACK_TIMEOUT)?;
+        let is_quorum = match arguments.text(QUEUE_TYPE)? {
+            None | Some("classic") => false,
+            Some("quorum") => true,
+            Some("stream") => return Err(not_served("x-queue-type=stream", object)),
+            Some(other) => {
+                let why = format!("\"unsupported queue type '{other}'\"");
+                return Err(arguments.invalid(QUEUE_TYPE, why));
+            }
+        };
+        let asked = v1::QueueSpec {
+            delivery: delivery(arguments)?,
+            limits: limits(arguments)?,
+            dead_letter: dead_letter(arguments, namespace)?,
+            rules: Some(rules(arguments)?).filter(|it| *it != v1::QueueRules::default()),
+            unused_ttl: unused_ttl(arguments)?,
+            auto_delete: declare.auto_delete,
+            ..v1::QueueSpec::default()
+        };
+        let mut kept = Table::from([
+            (FLAGS[0], Value::Bool(declare.durable && !declare.exclusive)),
+            (FLAGS[1], Value::Bool(declare.auto_delete)),
+        ]);
+        for name in KEPT {
+            let value = table.get(name).filter(|_| is_quorum || name != QUEUE_TYPE);
+            value.into_iter().for_each(|it| kept.set(name, it.clone()));
+        }
+        let mut whole = with_defaults(asked.clone(), arguments)?;
+        let mut encoded = BytesMut::new();
+        kept.encode(&mut encoded);
+        whole.client_arguments = encoded.freeze();
+        Ok(Self { asked, whole, kept })
+    }
+
+    /// Compares the flags and arguments with those of the client that has created a queue.
+    pub(crate) fn compare(&self, existing: &QueueDeclaration, object: &str) -> Result<(), Fault> {
+        let Some(current) = kept(existing) else {
+            return Ok(());
+        };
+        for name in FLAGS.into_iter().chain(KEPT) {
+            let [received, current] = match (self.kept.get(name), current.get(name)) {
+                (Some(received), Some(current)) => [received, current].map(|it| quoted(plain(it))),
+                (received, current) => [received, current].map(with_type),
+            };
+            if received != current {
+                return Err(inequivalent(name, object, [&received, &current]));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The time in which consumers of a queue have to settle each message.
+pub(crate) fn ack_timeout(queue: &QueueDeclaration) -> Option<Duration> {
+    let millis = kept(queue)?.get(ACK_TIMEOUT)?.integer()?;
+    millis.try_into().ok().map(Duration::from_millis)
+}
+
+fn kept(queue: &QueueDeclaration) -> Option<Table> {
+    let encoded = Some(queue.spec.client_arguments.clone()).filter(|_| queue.by_client)?;
+    Table::decode(&mut Fields(encoded)).ok()
+}
+
+/// A value of a checked argument as text, in which integers of all widths are equal.
+fn plain(value: &Value) -> String {
+    match (value, value.integer()) {
+        (Value::Bool(truth), _) => truth.to_string(),
+        (_, Some(number)) => number.to_string(),
+        _ => value.text().unwrap_or_default().to_owned(),
+    }
+}
+
+fn with_type(value: Option<&Value>) -> String {
+    let text = |it: &Value| format!("the value '{}' of type '{}'", plain(it), it.type_name());
+    value.map_or_else(|| "none".to_owned(), text)
+}
+
+fn with_defaults(
+    mut spec: v1::QueueSpec,
+    arguments: Arguments<'_>,
+) -> Result<v1::QueueSpec, Fault> {
+    let is_quorum = arguments.text(QUEUE_TYPE)? == Some("quorum");
+    let delivery = spec.delivery.get_or_insert_default();
+    if delivery.max_deliveries == 0 {
+        delivery.max_deliveries = match is_quorum {
+            true => QUORUM_DELIVERY_LIMIT + 1,
+            false => DELIVERIES_UNLIMITED,
+        };
+    }
+    delivery.max_in_flight = IN_FLIGHT_MAX;
+    delivery.backoff = Some(queue_spec::Backoff {
+        initial: Some(duration(0)),
+        max: Some(duration(0)),
+        ..queue_spec::Backoff::default()
+    });
+    spec.limits.get_or_insert_default().max_message_bytes = MESSAGE_BYTES_MAX.into();
+    let has_target = spec.dead_letter.is_some();
+    spec.dead_letter.get_or_insert_default().drop = !has_target;
+    let rules = spec.rules.get_or_insert_default();
+    rules.bury_expired = has_target;
+    rules
+        .priorities
+        .get_or_insert(if is_quorum { PRIORITIES_MAX } else { 0 });
+    rules.set_overflow(match arguments.text("x-overflow")? {
+        None | Some("drop-head") if has_target => Overflow::DeadLetter,
+        None | Some("drop-head") => Overflow::DropOldest,
+        Some("reject-publish") => Overflow::Reject,
+        Some("reject-publish-dlx") => {
+            return Err(not_served(
+                "x-overflow=reject-publish-dlx",
+                arguments.object,
+            ));
+        }
+        Some(_) => return Err(arguments.invalid("x-overflow", "invalid_overflow")),
+    });
+    let replicas = arguments.count("x-quorum-initial-group-size")?;
+    spec.replication = replicas.map(|count| count.try_into().unwrap_or(u32::MAX));
+    spec.set_deletion_policy(v1::DeletionPolicy::Delete);
+    Ok(spec)
+}
+
+/// RabbitMQ limits the redeliveries, and a queue here all deliveries.
+fn delivery(arguments: Arguments<'_>) -> Result<Option<queue_spec::Delivery>, Fault> {
+    const LIMIT_MAX: u32 = 999;
+    let max_deliveries = match arguments.integer("x-delivery-limit")? {
+        None => return Ok(None),
+        Some(..0) => DELIVERIES_UNLIMITED,
+        Some(limit) => match u32::try_from(limit) {
+            Ok(limit @ ..=LIMIT_MAX) => limit + 1,
+            _ => {
+                let why = format!("{limit} is above {LIMIT_MAX}; -1 stands for no limit");
+                return Err(arguments.invalid("x-delivery-limit", why));
+            }
+        },
+    };
+    Ok(Some(queue_spec::Delivery {
+        max_deliveries,
+        ..queue_spec::Delivery::default()
+    }))
+}
+
+fn limits(arguments: Arguments<'_>) -> Result<Option<v1::QueueLimits>, Fault> {
+    let limit = |name: &str| match arguments.count(name)? {
+        Some(0) => Err(not_served(&format!("{name}=0"), arguments.object)),
+        limit => Ok(limit.unwrap_or(0)),
+    };
+    let limits = v1::QueueLimits {
+        max_messages: limit("x-max-length")?,
+        max_bytes: limit("x-max-length-bytes")?,
+        max_message_bytes: 0,
+    };
+    Ok(Some(limits).filter(|it| *it != v1::QueueLimits::default()))
+}
+
+fn dead_letter(
+    arguments: Arguments<'_>,
+    namespace: &str,
+) -> Result<Option<queue_spec::DeadLetter>, Fault> {
+    let subject = arguments.text(DEAD_KEY)?.map(str::to_owned);
+    let Some(exchange) = arguments.text(DEAD_EXCHANGE)? else {
+        return match subject {
+            Some(_) => Err(arguments.invalid(DEAD_KEY, "routing_key_but_no_dlx_defined")),
+            None => Ok(None),
+        };
+    };
+    let topic = match names::exchange(namespace, exchange) {
+        Some(address) => address.to_string(),
+        None if exchange.is_empty() => String::new(),
+        None => return Err(arguments.invalid(DEAD_EXCHANGE, "no exchange can have this name")),
+    };
+    Ok(Some(queue_spec::DeadLetter {
+        by_subject: topic.is_empty(),
+        topic,
+        subject,
+        ..queue_spec::DeadLetter::default()
+    }))
+}
+
+fn rules(arguments: Arguments<'_>) -> Result<v1::QueueRules, Fault> {
+    let priorities = arguments.count("x-max-priority")?.map(|highest| {
+        let exceeded = format!("{{max_value_exceeded,{highest}}}");
+        let highest =
+            u8::try_from(highest).map_err(|_| arguments.invalid("x-max-priority", exceeded));
+        highest.map(|highest| PRIORITIES_MAX.min(highest.into()))
+    });
+    let single = arguments.typed("x-single-active-consumer", |value| match value {
+        Value::Bool(truth) => Some(*truth),
+        _ => None,
+    })?;
+    Ok(v1::QueueRules {
+        ttl: millis(arguments, "x-message-ttl")?.map(duration),
+        priorities: priorities.transpose()?,
+        single_consumer: single.unwrap_or(false),
+        ..v1::QueueRules::default()
+    })
+}
+
+fn unused_ttl(arguments: Arguments<'_>) -> Result<Option<prost_types::Duration>, Fault> {
+    match millis(arguments, "x-expires")? {
+        Some(0) => Err(arguments.invalid("x-expires", "{value_zero,0}")),
+        millis => Ok(millis.map(duration)),
+    }
+}
+
+fn millis(arguments: Arguments<'_>, name: &str) -> Result<Option<u64>, Fault> {
+    match arguments.count(name)? {
+        Some(millis) if millis > TTL_MS_MAX => {
+            Err(arguments.invalid(name, format!("{{value_too_large,{millis}}}")))
+        }
+        millis => Ok(millis),
+    }
+}

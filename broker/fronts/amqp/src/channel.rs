@@ -1,0 +1,276 @@
+//! A channel executes its commands in order. Publishes and acks go on without a wait for their
+//! results, and every other method first waits for these, so that the channel sees its own effects.
+
+mod confirms;
+mod consume;
+mod exchanges;
+mod holder;
+mod leases;
+mod outgoing;
+mod publishes;
+mod queues;
+mod replies;
+mod subscription;
+mod transaction;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use millrace_front::Reservation;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::timeout;
+use tracing::debug;
+
+use crate::client::Client;
+use crate::fault::{Code, Fault};
+use crate::wire::{Content, Method, MethodId, Publish, Reply};
+use consume::Consumers;
+use holder::{Holders, Notice};
+use outgoing::Outgoing;
+use publishes::{PublishMode, Publishes};
+use transaction::Transaction;
+
+/// Time for which a channel that has failed or lost its client goes on with earlier publishes.
+const SALVAGE_MAX: Duration = Duration::from_secs(5);
+
+/// What a client asks of a channel. Each keeps a place in a window of the connection, which bounds
+/// the inbox.
+#[derive(Debug)]
+pub(crate) enum Command {
+    Method(MethodId, Method, OwnedSemaphorePermit),
+    Publish(Incoming),
+    /// A publish that was refused before its content was read.
+    Refuse(Fault, OwnedSemaphorePermit),
+}
+
+/// A publish with its content.
+#[derive(Debug)]
+pub(crate) struct Incoming {
+    pub(crate) publish: Publish,
+    pub(crate) content: Content,
+    pub(crate) _memory: Option<Reservation>,
+    /// `None` in a transaction, whose commit has to be read.
+    pub(crate) place: Option<OwnedSemaphorePermit>,
+}
+
+/// When this is dropped, the channel executes the commands that it has, and ends.
+#[derive(Debug)]
+pub(crate) struct ChannelHandle(UnboundedSender<Command>);
+
+pub(crate) struct Channel {
+    client: Arc<Client>,
+    number: u16,
+    inbox: UnboundedReceiver<Command>,
+    notices: UnboundedReceiver<Notice>,
+    publishes: Publishes,
+    holders: Holders,
+    consumers: Consumers,
+    /// Set after `tx.select`.
+    transaction: Option<Transaction>,
+    /// The queue that an empty name stands for.
+    last_queue: Option<String>,
+    /// True once the client has sent `channel.close`.
+    is_closing: bool,
+}
+
+impl ChannelHandle {
+    pub(crate) fn send(&self, command: Command) {
+        // The channel is gone only if the connection is ending.
+        self.0.send(command).ok();
+    }
+}
+
+impl Channel {
+    pub(crate) fn open(client: Arc<Client>, number: u16) -> (ChannelHandle, Self) {
+        let (commands, inbox) = unbounded_channel();
+        let (holders, notices) = Holders::new(Arc::clone(&client), number);
+        client.outbox.reply(number, Reply::OpenChannelOk);
+        let channel = Self {
+            publishes: Publishes::new(Arc::clone(&client), number),
+            client,
+            number,
+            inbox,
+            notices,
+            holders,
+            consumers: Consumers::default(),
+            transaction: None,
+            last_queue: None,
+            is_closing: false,
+        };
+        (ChannelHandle(commands), channel)
+    }
+
+    /// Serves the channel. Its unacknowledged messages are back in their queues before the client
+    /// learns that it is closed.
+    pub(crate) async fn run(mut self) {
+        let lost = self.client.lost.clone();
+        let served = tokio::select! {
+            biased;
+            () = lost.cancelled() => None,
+            served = self.serve() => Some(served),
+        };
+        if served.is_none() {
+            timeout(SALVAGE_MAX, self.salvage()).await.ok();
+        }
+        if let Some(Err(fault)) = &served
+            && fault.ends_connection()
+        {
+            self.client.fail(fault.clone());
+        }
+        let finished = timeout(SALVAGE_MAX, self.publishes.finished());
+        drop(tokio::join!(finished, self.holders.close()));
+        self.transaction = None;
+        match served {
+            Some(Ok(())) => {}
+            Some(Err(fault)) if !fault.ends_connection() => {
+                debug!(reason = ?fault.to_string(), "closing an AMQP channel");
+                self.reply(Reply::CloseChannel(&fault));
+                // The client may have sent more before it learns of the fault.
+                while let Some(command) = self.inbox.recv().await {
+                    self.is_closing |=
+                        matches!(command, Command::Method(_, Method::CloseChannel, _));
+                }
+            }
+            Some(Err(_)) | None => return,
+        }
+        if self.is_closing {
+            self.reply(Reply::CloseChannelOk);
+        }
+    }
+
+    async fn serve(&mut self) -> Result<(), Fault> {
+        while !self.is_closing {
+            let command = tokio::select! {
+                biased;
+                fault = self.publishes.failed() => return Err(fault),
+                Some(notice) = self.notices.recv() => {
+                    self.hear(notice)?;
+                    continue;
+                }
+                command = self.inbox.recv() => command,
+            };
+            match command {
+                Some(command) => self.execute(command).await?,
+                None => break,
+            }
+        }
+        self.catch_up().await
+    }
+
+    /// Executes the publishes and acks that a client had sent before it vanished.
+    async fn salvage(&mut self) {
+        while let Ok(command) = self.inbox.try_recv() {
+            let needs_no_reply = matches!(
+                command,
+                Command::Publish(_) | Command::Method(_, Method::Settle { .. }, _)
+            );
+            if !needs_no_reply || self.execute(command).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn execute(&mut self, command: Command) -> Result<(), Fault> {
+        match command {
+            Command::Publish(incoming) => {
+                let published = self.publish(incoming).await;
+                published.map_err(|fault| fault.of(MethodId::PUBLISH))
+            }
+            Command::Method(id, method, _place) => {
+                let executed = match method {
+                    Method::Settle {
+                        tag,
+                        multiple,
+                        verdict,
+                    } => self.settle(tag, multiple, verdict).await,
+                    // Boxed, so that an idle channel does not keep the memory of the largest call.
+                    method => Box::pin(self.call(method)).await,
+                };
+                executed.map_err(|fault| fault.of(id))
+            }
+            Command::Refuse(fault, _place) => Err(fault),
+        }
+    }
+
+    async fn publish(&mut self, incoming: Incoming) -> Result<(), Fault> {
+        let reply_to = self.consumers.reply_to();
+        match &mut self.transaction {
+            Some(transaction) => Box::pin(transaction.publish(incoming, reply_to)).await,
+            None => {
+                let outgoing = Outgoing::new(&self.client, incoming, reply_to)?;
+                self.publishes.push(outgoing);
+                Ok(())
+            }
+        }
+    }
+
+    async fn call(&mut self, method: Method) -> Result<(), Fault> {
+        self.is_closing = matches!(method, Method::CloseChannel);
+        self.catch_up().await?;
+        match method {
+            Method::CloseChannel | Method::CancelOk => {}
+            Method::Flow { is_active: true } => self.reply(Reply::FlowOk),
+            Method::Flow { .. } => return Err(Fault::new(Code::NotImplemented, "active=false")),
+            Method::RequestAccess => self.reply(Reply::RequestAccessOk),
+            Method::DeclareExchange(declare) => self.declare_exchange(declare).await?,
+            Method::DeleteExchange(delete) => self.delete_exchange(delete).await?,
+            Method::BindExchange(bind) => self.bind_exchange(bind).await?,
+            Method::UnbindExchange(bind) => self.unbind_exchange(bind).await?,
+            Method::DeclareQueue(declare) => self.declare_queue(declare).await?,
+            Method::BindQueue(bind) => self.bind_queue(bind).await?,
+            Method::UnbindQueue(bind) => self.unbind_queue(bind).await?,
+            Method::Purge { queue, no_wait } => {
+                let removed = self.purge(&queue).await?;
+                self.reply_unless(no_wait, Reply::PurgeOk(removed));
+            }
+            Method::DeleteQueue(delete) => self.delete_queue(delete).await?,
+            Method::Qos(qos) => self.qos(qos)?,
+            Method::Consume(consume) => self.consume(consume).await?,
+            Method::Cancel { tag, no_wait } => {
+                self.cancel(&tag).await?;
+                self.reply_unless(no_wait, Reply::CancelOk(&tag));
+            }
+            Method::Get(get) => self.get(get).await?,
+            Method::Recover { requeue: false, .. } => {
+                return Err(Fault::new(Code::NotImplemented, "requeue=false"));
+            }
+            Method::Recover { no_wait, .. } => {
+                self.reply_unless(no_wait, Reply::RecoverOk);
+                self.holders.requeue_all();
+            }
+            Method::SelectConfirms { no_wait } => {
+                self.publishes.select(PublishMode::Confirms)?;
+                self.reply_unless(no_wait, Reply::SelectConfirmsOk);
+            }
+            Method::SelectTransactions => self.select_transactions()?,
+            Method::Commit => self.commit().await?,
+            Method::Rollback => self.rollback()?,
+            _ => {
+                let text = "a method of the connection belongs on channel 0";
+                return Err(Fault::new(Code::CommandInvalid, text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the channel's earlier publishes and acks have taken effect.
+    async fn catch_up(&mut self) -> Result<(), Fault> {
+        self.publishes.finished().await?;
+        self.holders.flush().await;
+        while let Ok(notice) = self.notices.try_recv() {
+            self.hear(notice)?;
+        }
+        Ok(())
+    }
+
+    fn reply(&self, reply: Reply<'_>) {
+        self.client.outbox.reply(self.number, reply);
+    }
+
+    fn reply_unless(&self, no_wait: bool, reply: Reply<'_>) {
+        if !no_wait {
+            self.reply(reply);
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! Checks a publish, finds its target, and hands it to the cluster.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, ready};
+use millrace_cluster::argument::{Destination, destination, invalid};
+use millrace_cluster::{AnswerAddress, Entries};
+use millrace_proto::v1;
+use millrace_types::{Address, Refusal};
+
+use super::Incoming;
+use crate::client::Client;
+use crate::fault::{Code, Fault};
+use crate::message;
+use crate::names::{self, DIRECT_REPLY};
+use crate::wire::{Properties, Value};
+
+/// The number of copies that are stored; 0 if the message has no route.
+pub(super) type Copies = BoxFuture<'static, Result<u32, Refusal>>;
+
+/// A publish that has passed the checks of the protocol.
+#[derive(Debug)]
+pub(super) struct Outgoing {
+    pub(super) incoming: Incoming,
+    pub(super) target: Target,
+    /// Position among the publishes of the channel; the delivery tag of its confirm.
+    pub(super) number: u64,
+    /// `None` after the first attempt.
+    message: Option<Box<v1::Message>>,
+}
+
+#[derive(Debug)]
+pub(super) enum Target {
+    Queue(Address),
+    /// An exchange, and the routing keys of the headers `CC` and `BCC`.
+    Exchange(Address, Vec<String>),
+    /// The default exchange with several routing keys.
+    Queues(Vec<Address>),
+    Inbox(AnswerAddress),
+}
+
+impl Outgoing {
+    /// `reply_to` is the routing key of the channel's consumer of direct replies, if it has one.
+    pub(super) fn new(
+        client: &Client,
+        mut incoming: Incoming,
+        reply_to: Option<&str>,
+    ) -> Result<Self, Fault> {
+        if incoming.publish.immediate {
+            return Err(Fault::new(Code::NotImplemented, "immediate=true"));
+        }
+        let mut properties = Properties::decode(incoming.content.properties.clone())?;
+        check_user(client, &properties)?;
+        let more_keys = more_keys(&properties)?;
+        let headers = properties.headers.as_mut();
+        let mut is_changed = headers.and_then(|it| it.remove("BCC")).is_some();
+        if properties.reply_to.as_deref() == Some(DIRECT_REPLY.as_bytes()) {
+            let missing = || Fault::precondition("fast reply consumer does not exist");
+            properties.reply_to = Some(Bytes::from(reply_to.ok_or_else(missing)?.to_owned()));
+            is_changed = true;
+        }
+        if is_changed {
+            incoming.content.properties = properties.encode();
+        }
+        let (key, namespace) = (&incoming.publish.routing_key, &client.terms.namespace);
+        let message = message::stored(&incoming.content, &properties, key, namespace)?;
+        let target = match incoming.publish.exchange.as_str() {
+            "" => Target::of_default_exchange(namespace, key, more_keys),
+            exchange => Target::Exchange(client.exchange(exchange)?, more_keys),
+        };
+        Ok(Self {
+            incoming,
+            target,
+            number: 0,
+            message: Some(Box::new(message)),
+        })
+    }
+
+    /// Waits until the cluster has admitted the message, after which it keeps its place in order.
+    pub(super) async fn send(mut self, client: Arc<Client>) -> (Self, Copies) {
+        let message = match self.message.take() {
+            Some(message) => *message,
+            None => match self.message_again(&client) {
+                Ok(message) => message,
+                Err(fault) => {
+                    return (
+                        self,
+                        ready(Err(invalid("message", fault.to_string()))).boxed(),
+                    );
+                }
+            },
+        };
+        let copies = match &self.target {
+            Target::Queue(queue) => to_queue(&client, queue, message).await,
+            Target::Exchange(exchange, more_keys) => {
+                let routed = client.publisher.send_routed(exchange, message, more_keys);
+                routed.await.boxed()
+            }
+            Target::Queues(queues) => Box::pin(to_queues(&client, queues, message)).await,
+            Target::Inbox(inbox) => {
+                ready(Box::pin(to_inbox(&client, *inbox, message)).await).boxed()
+            }
+        };
+        (self, copies)
+    }
+
+    fn message_again(&self, client: &Client) -> Result<v1::Message, Fault> {
+        let (content, key) = (&self.incoming.content, &self.incoming.publish.routing_key);
+        let properties = Properties::decode(content.properties.clone())?;
+        message::stored(content, &properties, key, &client.terms.namespace)
+    }
+}
+
+impl Target {
+    fn of_default_exchange(namespace: &str, key: &str, mut keys: Vec<String>) -> Self {
+        let inbox = names::reply_inbox(key).map(|text| destination(&text));
+        if let Some(Ok(Destination::Requester(inbox))) = inbox {
+            return Self::Inbox(inbox);
+        }
+        if keys.is_empty()
+            && let Some(queue) = names::queue(namespace, key)
+        {
+            return Self::Queue(queue);
+        }
+        keys.push(key.to_owned());
+        keys.sort_unstable();
+        keys.dedup();
+        let queues = keys.iter().filter_map(|key| names::queue(namespace, key));
+        Self::Queues(queues.collect())
+    }
+
+    /// The queue or exchange that a refusal is about.
+    pub(super) fn address(&self) -> Option<&Address> {
+        match self {
+            Self::Queue(address) | Self::Exchange(address, _) => Some(address),
+            Self::Queues(queues) => queues.first(),
+            Self::Inbox(_) => None,
+        }
+    }
+}
+
+async fn to_queue(client: &Client, queue: &Address, message: v1::Message) -> Copies {
+    let confirmation = client.publisher.send(queue, message).await;
+    let copies = confirmation.map(|confirmed| confirmed.map(|it| it.routed));
+    copies.map(unless_missing).boxed()
+}
+
+async fn to_queues(client: &Client, queues: &[Address], message: v1::Message) -> Copies {
+    let mut each = Vec::new();
+    for queue in queues {
+        each.push(to_queue(client, queue, message.clone()).await);
+    }
+    let all = futures::future::join_all(each);
+    all.map(|copies| copies.into_iter().sum()).boxed()
+}
+
+async fn to_inbox(
+    client: &Client,
+    inbox: AnswerAddress,
+    message: v1::Message,
+) -> Result<u32, Refusal> {
+    let entries = Entries::new(vec![message], Vec::new())?;
+    let results = client
+        .cluster
+        .answer(&client.caller(), inbox, &entries)
+        .await;
+    unless_missing(results.into_iter().map(|it| it.map(|_| 1)).sum())
+}
+
+/// The default exchange has no route to a queue that does not exist.
+fn unless_missing(copies: Result<u32, Refusal>) -> Result<u32, Refusal> {
+    match copies {
+        Err(refusal) if crate::client::is_missing(&refusal) => Ok(0),
+        copies => copies,
+    }
+}
+
+fn check_user(client: &Client, properties: &Properties) -> Result<(), Fault> {
+    let user = &client.terms.user;
+    match &properties.user_id {
+        Some(claimed) if claimed != user.as_bytes() => Err(Fault::precondition(format!(
+            "user_id property set to '{}' but authenticated user was '{user}'",
+            String::from_utf8_lossy(claimed)
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// The texts in the headers `CC` and `BCC`.
+fn more_keys(properties: &Properties) -> Result<Vec<String>, Fault> {
+    /// Each key can cost a copy of the message.
+    const KEYS_MAX: usize = 1000;
+    let mut keys = Vec::new();
+    for name in ["CC", "BCC"] {
+        match properties.headers.as_ref().and_then(|it| it.get(name)) {
+            None => {}
+            Some(Value::Array(values)) => {
+                keys.extend(values.iter().filter_map(Value::text).map(str::to_owned));
+            }
+            Some(other) => {
+                let kind = other.type_name();
+                let text =
+                    format!("invalid message: {{unacceptable_type_in_header,\"{name}\",{kind}}}");
+                return Err(Fault::precondition(text));
+            }
+        }
+    }
+    if keys.len() > KEYS_MAX {
+        let text = format!(
+            "CC and BCC have {} keys; want at most {KEYS_MAX}",
+            keys.len()
+        );
+        return Err(Fault::precondition(text));
+    }
+    Ok(keys)
+}

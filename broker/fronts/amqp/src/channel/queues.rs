@@ -1,0 +1,177 @@
+//! The methods that declare, purge and delete queues.
+//!
+//! These take the channel mutably even where they change nothing, because its futures cannot be
+//! shared between threads.
+
+use std::time::Duration;
+
+use millrace_cluster::{Deletion, QueueCounts, QueueDeclaration};
+use millrace_types::{Address, ErrorCode, Refusal};
+use tokio::time::sleep;
+
+use super::Channel;
+use crate::arguments::QueueSettings;
+use crate::client::{Client, is_missing, random_name};
+use crate::fault::{Code, Fault};
+use crate::names::{self, DEAD_SUFFIX, DIRECT_REPLY, RESERVED_PREFIX};
+use crate::wire::{DeclareQueue, DeleteQueue, Reply};
+
+/// A declaration is repeated this often if the queue is locked, or vanishes at that moment.
+const REPEATS_MAX: u32 = 5;
+const REPEAT_AFTER: Duration = Duration::from_millis(100);
+
+impl Channel {
+    pub(super) async fn declare_queue(&mut self, declare: DeclareQueue) -> Result<(), Fault> {
+        let mut name = declare.name.replace(['\r', '\n'], "");
+        let counts = if name == DIRECT_REPLY || names::reply_inbox(&name).is_some() {
+            let (ready, consumers) = (0, 1);
+            QueueCounts { ready, consumers }
+        } else if declare.passive {
+            let queue = self.find_queue(&name).await?.address;
+            let (client, caller) = (&self.client, self.client.caller());
+            let counts = client.cluster.queue_counts(&caller, &queue).await;
+            counts.map_err(|refusal| client.refused(&queue, &refusal))?
+        } else {
+            if name.starts_with(RESERVED_PREFIX) {
+                return Err(reserved("queue", &name));
+            }
+            if name.is_empty() {
+                name = random_name("amq.gen-")?;
+            }
+            create(&self.client, &self.client.queue(&name)?, &declare).await?
+        };
+        let reply = Reply::DeclareQueueOk {
+            name: &name,
+            messages: counts.ready,
+            consumers: counts.consumers.into(),
+        };
+        self.reply_unless(declare.no_wait, reply);
+        self.last_queue = Some(name);
+        Ok(())
+    }
+
+    /// Returns the number of messages that were removed.
+    pub(super) async fn purge(&mut self, name: &str) -> Result<u64, Fault> {
+        let queue = self.find_queue(name).await?.address;
+        let (client, caller) = (&self.client, self.client.caller().at_most_once());
+        match client.cluster.purge_as_consumer(&caller, &queue).await {
+            Ok(purged) => Ok(purged.removed),
+            Err(refusal) => Err(client.refused(&queue, &refusal)),
+        }
+    }
+
+    pub(super) async fn delete_queue(&mut self, delete: DeleteQueue) -> Result<(), Fault> {
+        let queue = self.client.queue(&self.queue_name(&delete.name)?)?;
+        let (client, caller) = (&self.client, self.client.caller());
+        let counts = match client.cluster.queue_counts(&caller, &queue).await {
+            Ok(counts) => counts,
+            Err(refusal) if is_missing(&refusal) => {
+                self.reply_unless(delete.no_wait, Reply::DeleteQueueOk(0));
+                return Ok(());
+            }
+            Err(refusal) => return Err(client.refused(&queue, &refusal)),
+        };
+        if delete.if_unused && counts.consumers > 0 {
+            let text = format!("{} in use", client.describe(&queue));
+            return Err(Fault::precondition(text));
+        }
+        let deletion = match delete.if_empty {
+            true => Deletion::IfEmpty,
+            false => Deletion::WithMessages,
+        };
+        let addresses = [queue.to_string()];
+        let deleted = client.cluster.delete(&caller, &addresses, deletion).await;
+        deleted.map_err(|refusal| not_removed(client, &queue, &refusal))?;
+        client.locks.release(&queue);
+        self.reply_unless(delete.no_wait, Reply::DeleteQueueOk(counts.ready));
+        Ok(())
+    }
+
+    /// An empty name stands for the queue that the channel has declared last.
+    pub(super) fn queue_name(&self, name: &str) -> Result<String, Fault> {
+        match (name, &self.last_queue) {
+            ("", None) => Err(Fault::new(Code::NotFound, "no previously declared queue")),
+            ("", Some(last)) => Ok(last.clone()),
+            (name, _) => Ok(name.replace(['\r', '\n'], "")),
+        }
+    }
+
+    /// Finds a queue to read, which may be the dead-letter queue of another one.
+    pub(super) async fn find_queue(&mut self, name: &str) -> Result<QueueDeclaration, Fault> {
+        let (client, name) = (&self.client, self.queue_name(name)?);
+        let queue = client.queue(&name)?;
+        let parent = name.strip_suffix(DEAD_SUFFIX).map(|it| client.queue(it));
+        let dead = parent.and_then(|parent| parent.ok()?.dead_letter());
+        let addresses: Vec<Address> = std::iter::once(queue.clone()).chain(dead).collect();
+        let caller = client.caller();
+        let found = client.cluster.declaration(&caller, &addresses, |_| true);
+        found.await.map_err(|it| client.refused(&queue, &it))
+    }
+}
+
+/// Creates a queue, or compares the one that exists.
+async fn create(
+    client: &Client,
+    queue: &Address,
+    declare: &DeclareQueue,
+) -> Result<QueueCounts, Fault> {
+    let described = client.describe(queue);
+    let settings = QueueSettings::parse(declare, &client.terms.namespace, &described)?;
+    let compare = |existing: &QueueDeclaration| {
+        if existing.spec.owner.is_some() != declare.exclusive {
+            return Err(client.locked(queue));
+        }
+        settings.compare(existing, &described)
+    };
+    let (cluster, caller, mut repeats) = (&client.cluster, client.caller(), 0);
+    loop {
+        let request = millrace_cluster::DeclareQueue {
+            address: queue.clone(),
+            asked: settings.asked.clone(),
+            defaults: settings.whole.clone(),
+            exclusive: declare.exclusive,
+        };
+        let counts = match cluster.declare_queue(&caller, request).await {
+            Ok(existing) => {
+                compare(&existing)?;
+                if declare.exclusive && !declare.name.is_empty() {
+                    client.locks.note(queue, &client.outbox);
+                }
+                cluster.queue_counts(&caller, queue).await
+            }
+            Err(refusal) => Err(refusal),
+        };
+        let refusal = match counts {
+            Ok(counts) => return Ok(counts),
+            Err(refusal) => refusal,
+        };
+        if refusal.code == ErrorCode::DeclaredDifferently {
+            // RabbitMQ's text is better, if the arguments explain the difference.
+            let found = cluster.declaration(&caller, std::slice::from_ref(queue), |_| true);
+            found.await.map_or(Ok(()), |existing| compare(&existing))?;
+        }
+        if repeats == REPEATS_MAX || !(refusal.code == ErrorCode::InUse || is_missing(&refusal)) {
+            return Err(client.refused(queue, &refusal));
+        }
+        repeats += 1;
+        client.locks.probe(queue);
+        sleep(REPEAT_AFTER).await;
+    }
+}
+
+pub(super) fn reserved(kind: &str, name: &str) -> Fault {
+    let text = format!("{kind} name '{name}' contains reserved prefix 'amq.*'");
+    Fault::new(Code::AccessRefused, text)
+}
+
+/// Translates the refusal to remove something. What YAML declares is protected from clients.
+pub(super) fn not_removed(client: &Client, address: &Address, refusal: &Refusal) -> Fault {
+    let fault = client.refused(address, refusal);
+    // A refusal with a namespace says that its clients may not change anything.
+    if refusal.code != ErrorCode::NotAllowed || refusal.metadata.contains_key("namespace") {
+        return fault;
+    }
+    let (object, why) = (client.describe(address), &refusal.message);
+    let text = format!("Cannot delete protected {object}: {why}");
+    Fault::new(Code::ResourceLocked, text)
+}

@@ -1,0 +1,241 @@
+//! What the tasks of one connection share: the client's identity and virtual host, the way to its
+//! socket, and the signals that end the connection.
+
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use millrace_cluster::{Caller, Cluster, Kind, LeaderWait, QueueOwner, RepeatingPublisher};
+use millrace_front::Link;
+use millrace_types::{Address, ErrorCode, Refusal};
+use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::connection::Locks;
+use crate::fault::{Code, Fault};
+use crate::lock::lock;
+use crate::names;
+use crate::outbox::Outbox;
+use crate::wire::Reply;
+
+/// Clients of AMQP repeat no method, so a call waits this long for a leader.
+const LEADER_WAIT: LeaderWait = LeaderWait::up_to(Duration::from_secs(60)).at_least_once();
+
+#[derive(Debug)]
+pub(crate) struct Client {
+    pub(crate) cluster: Cluster,
+    pub(crate) link: Link,
+    pub(crate) outbox: Arc<Outbox>,
+    pub(crate) terms: Terms,
+    pub(crate) publisher: RepeatingPublisher,
+    pub(crate) locks: Locks,
+    /// Changes when the client sends a new secret.
+    pub(crate) callers: watch::Sender<Caller>,
+    /// Cancelled when the client is gone, or its channels have had their time to finish.
+    pub(crate) lost: CancellationToken,
+    /// Number of messages that wait in transactions.
+    pub(crate) uncommitted: AtomicUsize,
+    pub(crate) alarms: Alarms,
+}
+
+/// The result of the handshake.
+#[derive(Debug)]
+pub(crate) struct Terms {
+    /// The proven user; the name of the login if rights are not enforced.
+    pub(crate) user: String,
+    pub(crate) virtual_host: String,
+    pub(crate) namespace: String,
+    pub(crate) channel_max: u16,
+    pub(crate) frame_bytes_max: usize,
+    pub(crate) heartbeat: Option<Duration>,
+    pub(crate) takes_cancel: bool,
+    pub(crate) takes_blocked: bool,
+    /// True for Celery's client, which changes its prefetch count while it consumes.
+    pub(crate) changes_running_consumers: bool,
+}
+
+/// What the tasks of a connection report about it.
+#[derive(Debug, Default)]
+pub(crate) struct Alarms {
+    fault: OnceLock<Fault>,
+    failed: Notify,
+    /// Number of tasks whose publishes wait for resources.
+    blocks: Mutex<usize>,
+}
+
+/// The client is told that it is blocked while one of these exists.
+#[derive(Debug)]
+pub(crate) struct Block(Arc<Client>);
+
+/// Prepares the caller of a login for the calls of a connection.
+pub(crate) fn patient(caller: Caller, owner: &QueueOwner) -> Caller {
+    caller.awaiting_leader(LEADER_WAIT).with_owner(owner)
+}
+
+impl Client {
+    pub(crate) fn caller(&self) -> Caller {
+        self.callers.borrow().clone()
+    }
+
+    /// Runs a task until it ends, or the node does.
+    pub(crate) fn spawn(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let stop = self.cluster.tasks().stop().clone();
+        self.cluster.tasks().spawn(Kind::Stream, name, async move {
+            tokio::select! {
+                biased;
+                () = task => {}
+                () = stop.ended() => {}
+            }
+            Ok::<(), Refusal>(())
+        });
+    }
+
+    /// Has the connection closed. The first fault counts.
+    pub(crate) fn fail(&self, fault: Fault) {
+        self.alarms.fault.get_or_init(|| fault);
+        self.alarms.failed.notify_one();
+    }
+
+    /// The fault for which the connection has to close, if a task has reported one.
+    pub(crate) fn failure(&self) -> Option<Fault> {
+        self.alarms.fault.get().cloned()
+    }
+
+    /// Waits for a call of [`Client::fail`]. Cancel-safe; for one task only.
+    pub(crate) async fn failed(&self) -> Fault {
+        loop {
+            match self.failure() {
+                Some(fault) => return fault,
+                None => self.alarms.failed.notified().await,
+            }
+        }
+    }
+
+    pub(crate) fn block(self: &Arc<Self>, reason: &str) -> Block {
+        let mut blocks = lock(&self.alarms.blocks);
+        if *blocks == 0 && self.terms.takes_blocked {
+            self.outbox.reply(0, Reply::Blocked(reason));
+        }
+        *blocks += 1;
+        Block(Arc::clone(self))
+    }
+
+    pub(crate) fn queue(&self, name: &str) -> Result<Address, Fault> {
+        names::queue(&self.terms.namespace, name).ok_or_else(|| bad_name("queue", name))
+    }
+
+    pub(crate) fn exchange(&self, name: &str) -> Result<Address, Fault> {
+        if name.is_empty() {
+            let text = "operation not permitted on the default exchange";
+            return Err(Fault::new(Code::AccessRefused, text));
+        }
+        names::exchange(&self.terms.namespace, name).ok_or_else(|| bad_name("exchange", name))
+    }
+
+    /// A queue or exchange as RabbitMQ names it in errors.
+    pub(crate) fn describe(&self, address: &Address) -> String {
+        let kind = if address.is_queue() {
+            "queue"
+        } else {
+            "exchange"
+        };
+        let (name, host) = (names::of(address), &self.terms.virtual_host);
+        format!("{kind} '{name}' in vhost '{host}'")
+    }
+
+    pub(crate) fn locked(&self, queue: &Address) -> Fault {
+        let text = format!(
+            "cannot obtain exclusive access to locked {}. It could be originally declared on \
+             another connection or the exclusive property value does not match that of the \
+             original declaration.",
+            self.describe(queue)
+        );
+        Fault::new(Code::ResourceLocked, text)
+    }
+
+    /// Counts and translates the refusal of a call about a queue or exchange. The refusal may name
+    /// another one.
+    pub(crate) fn refused(&self, about: &Address, refusal: &Refusal) -> Fault {
+        self.link.count_refusals(refusal.code, 1);
+        let detail = |key: &str| refusal.metadata.get(key).map(String::as_str);
+        let named: Option<Address> = detail("address").and_then(|text| text.parse().ok());
+        let address = named.as_ref().unwrap_or(about);
+        let (object, why) = (self.describe(address), &refusal.message);
+        let (code, text) = match refusal.code {
+            _ if is_missing(refusal) => (Code::NotFound, format!("no {object}")),
+            ErrorCode::NoSuchQueue | ErrorCode::NoSuchTopic | ErrorCode::Forbidden => {
+                let user = &self.terms.user;
+                let text = format!("access to {object} refused for user '{user}': {why}");
+                (Code::AccessRefused, text)
+            }
+            ErrorCode::InUse => match detail("reason") {
+                Some("owner") => return self.locked(address),
+                Some("consumer") => (Code::AccessRefused, format!("{object} in exclusive use")),
+                _ => (Code::PreconditionFailed, format!("{object} in use")),
+            },
+            ErrorCode::NotEmpty => (Code::PreconditionFailed, format!("{object} not empty")),
+            _ => return general_fault(refusal),
+        };
+        Fault::new(code, text)
+    }
+}
+
+impl Drop for Block {
+    fn drop(&mut self) {
+        let mut blocks = lock(&self.0.alarms.blocks);
+        *blocks -= 1;
+        if *blocks == 0 && self.0.terms.takes_blocked {
+            self.0.outbox.reply(0, Reply::Unblocked);
+        }
+    }
+}
+
+/// True if the queue or exchange does not exist. A caller without any right to it gets the same
+/// code whether it exists or not, and its messages must not be confirmed as unroutable.
+pub(crate) fn is_missing(refusal: &Refusal) -> bool {
+    matches!(
+        refusal.code,
+        ErrorCode::NoSuchQueue | ErrorCode::NoSuchTopic
+    ) && !refusal.metadata.contains_key("principal")
+}
+
+/// Translates a refusal for which RabbitMQ has no text. Temporary ones close the connection,
+/// because that is what clients recover from by themselves.
+pub(crate) fn general_fault(refusal: &Refusal) -> Fault {
+    let code = match refusal.code {
+        ErrorCode::Draining => return Fault::shutdown(),
+        ErrorCode::Orphaned => Code::NotFound,
+        ErrorCode::NotAllowed | ErrorCode::Forbidden => Code::AccessRefused,
+        ErrorCode::DiskFull | ErrorCode::Overloaded => Code::ResourceError,
+        ErrorCode::Internal => Code::InternalError,
+        ErrorCode::Unauthenticated
+        | ErrorCode::CredentialExpired
+        | ErrorCode::AuthorizationUnavailable
+        | ErrorCode::NotLeader
+        | ErrorCode::ShardUnavailable
+        | ErrorCode::RetryTooLate
+        | ErrorCode::SessionExpired => Code::ConnectionForced,
+        _ => Code::PreconditionFailed,
+    };
+    Fault::new(code, refusal.message.clone())
+}
+
+fn bad_name(kind: &str, name: &str) -> Fault {
+    Fault::precondition(format!("{kind} name {name:?} has control characters"))
+}
+
+/// A name that nobody can guess.
+pub(crate) fn random_name(prefix: &str) -> Result<String, Fault> {
+    use base64::Engine as _;
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).map_err(|error| {
+        let text = format!("the system gives no random numbers: {error}");
+        Fault::new(Code::InternalError, text)
+    })?;
+    let text = base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(bytes);
+    Ok(format!("{prefix}{text}"))
+}

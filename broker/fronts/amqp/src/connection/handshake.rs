@@ -1,0 +1,297 @@
+//! Opens a connection: protocol header, login, limits, and the virtual host.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_cluster::{Lapse, LoggedIn, Login, QueueOwner};
+use millrace_front::{Link, ListenerSettings};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::Ending;
+use super::socket::FrameSource;
+use crate::client::{Alarms, Client, Terms, general_fault, patient};
+use crate::fault::{Code, Fault};
+use crate::names;
+use crate::outbox::{Outbox, Traffic};
+use crate::server::AmqpFront;
+use crate::wire::{FrameKind, Method, MethodId, PROTOCOL_HEADER, Reply, Table, Tuning, Value};
+
+/// RabbitMQ's defaults.
+const OFFER: Tuning = Tuning {
+    channel_max: 2047,
+    frame_bytes_max: 128 << 10,
+    heartbeat_seconds: 60,
+};
+/// The least that the specification allows.
+const FRAME_BYTES_MIN: u32 = 4096;
+/// The extensions that the broker honours.
+const CAPABILITIES: [&str; 9] = [
+    "publisher_confirms",
+    "exchange_exchange_bindings",
+    "basic.nack",
+    "consumer_cancel_notify",
+    "connection.blocked",
+    "consumer_priorities",
+    "authentication_failure_close",
+    "per_consumer_qos",
+    "direct_reply_to",
+];
+const START_OK: MethodId = MethodId(10, 11);
+const TUNE_OK: MethodId = MethodId(10, 31);
+const OPEN: MethodId = MethodId(10, 40);
+
+/// A connection before its handshake.
+#[derive(Debug)]
+pub(super) struct Greeting {
+    pub(super) front: AmqpFront,
+    pub(super) settings: Arc<ListenerSettings>,
+    pub(super) link: Link,
+    pub(super) outbox: Arc<Outbox>,
+    pub(super) lost: CancellationToken,
+}
+
+/// A connection after its handshake.
+#[derive(Debug)]
+pub(super) struct Welcome {
+    pub(super) client: Arc<Client>,
+    /// Has the connection's exclusive queues.
+    pub(super) owner: QueueOwner,
+    pub(super) lapse: Lapse,
+    /// The name that a new secret belongs to.
+    pub(super) login_name: String,
+}
+
+/// A client that has logged in.
+struct Visitor {
+    logged_in: LoggedIn,
+    name: String,
+    properties: Table,
+}
+
+impl Greeting {
+    /// The listener bounds the time that this takes.
+    pub(super) async fn shake_hands(self, source: &mut FrameSource) -> Result<Welcome, Ending> {
+        if !source.has_protocol_header().await? {
+            let header = |out: &mut bytes::BytesMut| out.extend_from_slice(PROTOCOL_HEADER);
+            self.outbox.put(Traffic::Replies, header);
+            return Err(Ending::Lost);
+        }
+        let visitor = self.login(source).await?;
+        self.outbox.reply(0, Reply::Tune(OFFER));
+        let Method::TuneOk(asked) = method(source).await? else {
+            return Err(expected("connection.tune-ok"));
+        };
+        let tuning = negotiate(asked).map_err(|fault| fault.of(TUNE_OK))?;
+        let Method::Open { virtual_host } = method(source).await? else {
+            return Err(expected("connection.open"));
+        };
+        let terms = self.terms(&visitor, tuning, virtual_host)?;
+        source.frame_bytes_max = terms.frame_bytes_max;
+        let AmqpFront { cluster, locks } = self.front;
+        let owner = cluster.queue_owner();
+        let caller = patient(visitor.logged_in.caller, &owner);
+        let publisher = cluster.repeating_publisher(&caller).await;
+        let publisher = publisher.map_err(|refusal| general_fault(&refusal).of(OPEN))?;
+        self.link.greeted();
+        if let Some(heartbeat) = terms.heartbeat {
+            self.outbox.beat_after(heartbeat / 2);
+        }
+        self.outbox.reply(0, Reply::OpenOk);
+        let client = Client {
+            cluster,
+            link: self.link,
+            outbox: self.outbox,
+            terms,
+            publisher,
+            locks,
+            callers: watch::Sender::new(caller),
+            lost: self.lost,
+            uncommitted: AtomicUsize::new(0),
+            alarms: Alarms::default(),
+        };
+        Ok(Welcome {
+            client: Arc::new(client),
+            owner,
+            lapse: visitor.logged_in.lapse,
+            login_name: visitor.name,
+        })
+    }
+
+    async fn login(&self, source: &mut FrameSource) -> Result<Visitor, Ending> {
+        let certificate = self.link.certificate().cloned();
+        let mechanisms = match certificate {
+            Some(_) => "PLAIN AMQPLAIN EXTERNAL",
+            None => "PLAIN AMQPLAIN",
+        };
+        let start = Reply::Start {
+            properties: &own_properties(),
+            mechanisms,
+        };
+        self.outbox.reply(0, start);
+        let Method::StartOk {
+            properties,
+            mechanism,
+            response,
+        } = method(source).await?
+        else {
+            return Err(expected("connection.start-ok"));
+        };
+        let named = ["connection_name", "product"].map(|key| properties.get(key));
+        if let Some(name) = named.into_iter().flatten().find_map(Value::text) {
+            self.link.name_client(name.as_bytes());
+        }
+        if !mechanisms.split(' ').any(|offered| offered == mechanism) {
+            let text = format!("unknown authentication mechanism '{mechanism}'");
+            return Err(Fault::new(Code::CommandInvalid, text).of(START_OK).into());
+        }
+        let (name, password) = credentials(&mechanism, response).ok_or_else(|| {
+            let text = format!("the response to {mechanism} has no name and password");
+            Fault::new(Code::SyntaxError, text).of(START_OK)
+        })?;
+        let login = Login {
+            name: &name,
+            password: &password,
+            certificate,
+        };
+        let refusal = match self.front.cluster.login(self.link.caller(), login).await {
+            Ok(logged_in) => {
+                return Ok(Visitor {
+                    logged_in,
+                    name,
+                    properties,
+                });
+            }
+            Err(refusal) => refusal,
+        };
+        self.link.count_refusals(refusal.code, 1);
+        if refusal.code.is_retryable() {
+            return Err(general_fault(&refusal).into());
+        }
+        if !can(&properties, "authentication_failure_close") {
+            return Err(Ending::Lost);
+        }
+        let why = refusal.message;
+        let text = format!("Login was refused using authentication mechanism {mechanism}: {why}");
+        Err(Fault::new(Code::AccessRefused, text).into())
+    }
+
+    fn terms(&self, visitor: &Visitor, tuning: Tuning, host: String) -> Result<Terms, Fault> {
+        let principal = visitor.logged_in.principal.as_deref();
+        let namespace = if matches!(host.as_str(), "" | "/") {
+            let own = principal.and_then(|principal| principal.namespace());
+            own.unwrap_or(&self.settings.namespace).to_owned()
+        } else {
+            names::namespace(&host).ok_or_else(|| {
+                let text = format!(
+                    "vhost {host} not found: a virtual host is / or a namespace, of up to 63 \
+                     characters [a-z0-9-]"
+                );
+                Fault::new(Code::NotAllowed, text).of(OPEN)
+            })?
+        };
+        let product = visitor.properties.get("product").and_then(Value::text);
+        let heartbeat = Duration::from_secs(tuning.heartbeat_seconds.into());
+        Ok(Terms {
+            user: principal.map_or(&*visitor.name, |it| it.user()).to_owned(),
+            virtual_host: host,
+            namespace,
+            channel_max: tuning.channel_max,
+            frame_bytes_max: tuning.frame_bytes_max as usize,
+            heartbeat: Some(heartbeat).filter(|it| !it.is_zero()),
+            takes_cancel: can(&visitor.properties, "consumer_cancel_notify"),
+            takes_blocked: can(&visitor.properties, "connection.blocked"),
+            changes_running_consumers: product == Some("py-amqp"),
+        })
+    }
+}
+
+/// The next method of the handshake.
+async fn method(source: &mut FrameSource) -> Result<Method, Ending> {
+    loop {
+        let frame = source.next(None).await?;
+        match (frame.kind, frame.channel) {
+            (FrameKind::Heartbeat, _) => {}
+            (FrameKind::Method, 0) => {
+                return match Method::decode(frame.payload)?.1 {
+                    Method::Close => Err(Ending::Closed),
+                    method => Ok(method),
+                };
+            }
+            _ => return Err(expected("a method on channel 0")),
+        }
+    }
+}
+
+fn expected(what: &str) -> Ending {
+    Fault::new(Code::CommandInvalid, format!("expected {what}")).into()
+}
+
+fn own_properties() -> Table {
+    let capabilities = Table::from(CAPABILITIES.map(|name| (name, Value::Bool(true))));
+    Table::from([
+        ("capabilities", Value::Table(capabilities)),
+        ("cluster_name", "millrace".into()),
+        ("platform", "Rust".into()),
+        ("product", "Millrace".into()),
+        ("version", env!("CARGO_PKG_VERSION").into()),
+    ])
+}
+
+/// True if a client announces a capability.
+fn can(properties: &Table, capability: &str) -> bool {
+    let Some(Value::Table(capabilities)) = properties.get("capabilities") else {
+        return false;
+    };
+    capabilities.get(capability) == Some(&Value::Bool(true))
+}
+
+/// The name and the password in a client's response. `EXTERNAL` has neither.
+fn credentials(mechanism: &str, response: Bytes) -> Option<(String, Bytes)> {
+    match mechanism {
+        "PLAIN" => {
+            let mut parts = response.splitn(3, |byte| *byte == 0).skip(1);
+            let name = std::str::from_utf8(parts.next()?).ok()?;
+            Some((name.to_owned(), Bytes::copy_from_slice(parts.next()?)))
+        }
+        "AMQPLAIN" => {
+            let table = Table::decode_entries(response).ok()?;
+            let text = |key: &str| table.get(key)?.text().map(str::to_owned);
+            Some((text("LOGIN")?, text("PASSWORD")?.into()))
+        }
+        _ => Some(Default::default()),
+    }
+}
+
+/// The limits of a connection. A client that sets no limit gets the offer.
+fn negotiate(asked: Tuning) -> Result<Tuning, Fault> {
+    let check = |name: &str, value: u32, min: u32, max: u32| {
+        let (side, bound, limit) = match value {
+            1.. if value < min => ("lower", "minimum", min),
+            _ if value > max => ("higher", "maximum", max),
+            _ => return Ok(()),
+        };
+        let text = format!(
+            "negotiated {name} = {value} is {side} than the {bound} allowed value ({limit})"
+        );
+        Err(Fault::new(Code::NotAllowed, text))
+    };
+    let (channels, bytes) = (asked.channel_max, asked.frame_bytes_max);
+    check("channel_max", channels.into(), 1, OFFER.channel_max.into())?;
+    check("frame_max", bytes, FRAME_BYTES_MIN, OFFER.frame_bytes_max)?;
+    Ok(Tuning {
+        channel_max: if channels == 0 {
+            OFFER.channel_max
+        } else {
+            channels
+        },
+        frame_bytes_max: if bytes == 0 {
+            OFFER.frame_bytes_max
+        } else {
+            bytes
+        },
+        ..asked
+    })
+}

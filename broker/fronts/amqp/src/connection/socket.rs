@@ -1,0 +1,108 @@
+//! Reads frames from a socket. The buffer grows with the bytes that arrive, not with those that a
+//! frame announces.
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+use millrace_front::{Connection, Link};
+use tokio::io::{AsyncReadExt as _, ReadHalf};
+use tokio::time::timeout;
+use tracing::debug;
+
+use super::Ending;
+use crate::wire::{Frame, FrameKind, Method, PROTOCOL_HEADER};
+
+/// Upper bound for a frame of the handshake. It has room for the longest token.
+const GREETING_FRAME_BYTES_MAX: usize = 24 << 10;
+/// Size of a new buffer after a small read, and after a large one.
+const BUFFER_BYTES: [usize; 2] = [4 << 10, 64 << 10];
+/// A new buffer is taken when the old one has less room than this.
+const ROOM_BYTES_MIN: usize = 1 << 10;
+
+#[derive(Debug)]
+pub(super) struct FrameSource {
+    socket: ReadHalf<Connection>,
+    link: Link,
+    buffer: BytesMut,
+    /// True if the last read has filled the buffer.
+    is_busy: bool,
+    pub(super) frame_bytes_max: usize,
+}
+
+impl FrameSource {
+    pub(super) fn new(socket: ReadHalf<Connection>, link: Link) -> Self {
+        Self {
+            socket,
+            link,
+            buffer: BytesMut::new(),
+            is_busy: false,
+            frame_bytes_max: GREETING_FRAME_BYTES_MAX,
+        }
+    }
+
+    /// Reads the first bytes of a connection, and returns whether they ask for AMQP 0-9-1.
+    pub(super) async fn has_protocol_header(&mut self) -> Result<bool, Ending> {
+        while self.buffer.len() < PROTOCOL_HEADER.len() {
+            self.fill(None).await?;
+        }
+        Ok(self.buffer.split_to(PROTOCOL_HEADER.len())[..] == PROTOCOL_HEADER[..])
+    }
+
+    /// The next frame. The connection counts as lost if no byte arrives for `silence_max`.
+    /// Cancel-safe.
+    pub(super) async fn next(&mut self, silence_max: Option<Duration>) -> Result<Frame, Ending> {
+        loop {
+            if let Some(frame) = Frame::split(&mut self.buffer, self.frame_bytes_max)? {
+                self.link.consumed_all();
+                return Ok(frame);
+            }
+            self.fill(silence_max).await?;
+        }
+    }
+
+    /// Drops frames until the client has closed the connection, in words or otherwise.
+    pub(super) async fn skip_to_close(&mut self) {
+        loop {
+            match self.next(None).await {
+                Ok(frame) if frame.kind == FrameKind::Method && frame.channel == 0 => {
+                    if let Ok((_, Method::Close | Method::CloseOk)) = Method::decode(frame.payload)
+                    {
+                        return;
+                    }
+                }
+                Ok(_) => {}
+                Err(Ending::Failed(_)) => return self.skip_to_end().await,
+                Err(Ending::Closed | Ending::Lost) => return,
+            }
+        }
+    }
+
+    /// Drops bytes until the socket ends.
+    pub(super) async fn skip_to_end(&mut self) {
+        while self.fill(None).await.is_ok() {
+            self.buffer.clear();
+            self.link.consumed_all();
+        }
+    }
+
+    async fn fill(&mut self, silence_max: Option<Duration>) -> Result<(), Ending> {
+        if self.buffer.is_empty() && !self.is_busy && self.buffer.capacity() > BUFFER_BYTES[0] {
+            // An idle connection keeps only a small buffer.
+            self.buffer = BytesMut::new();
+        }
+        if self.buffer.capacity() - self.buffer.len() < ROOM_BYTES_MIN {
+            self.buffer.reserve(BUFFER_BYTES[usize::from(self.is_busy)]);
+        }
+        let read = self.socket.read_buf(&mut self.buffer);
+        match timeout(silence_max.unwrap_or(Duration::MAX), read).await {
+            Ok(Ok(1..)) => {
+                self.is_busy = self.buffer.len() == self.buffer.capacity();
+                return Ok(());
+            }
+            Ok(Ok(0)) => {}
+            Ok(Err(error)) => debug!(%error, "an AMQP connection has failed"),
+            Err(_) => debug!(client = %self.link.address(), "an AMQP client is silent"),
+        }
+        Err(Ending::Lost)
+    }
+}

@@ -1,0 +1,100 @@
+//! The reason for which the broker closes a channel or a connection. Clients read codes, method ids
+//! and texts, so these are RabbitMQ's wherever it has the same error.
+
+use std::fmt;
+
+use crate::wire::{Malformed, MethodId};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Code {
+    ConnectionForced = 320,
+    AccessRefused = 403,
+    NotFound = 404,
+    ResourceLocked = 405,
+    PreconditionFailed = 406,
+    FrameError = 501,
+    SyntaxError = 502,
+    CommandInvalid = 503,
+    ChannelError = 504,
+    UnexpectedFrame = 505,
+    ResourceError = 506,
+    NotAllowed = 530,
+    NotImplemented = 540,
+    InternalError = 541,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Fault {
+    pub(crate) code: Code,
+    text: String,
+    /// The method that has failed.
+    pub(crate) method: MethodId,
+}
+
+impl Fault {
+    pub(crate) fn new(code: Code, text: impl Into<String>) -> Self {
+        Self {
+            code,
+            text: text.into(),
+            method: MethodId::default(),
+        }
+    }
+
+    pub(crate) fn precondition(text: impl Into<String>) -> Self {
+        Self::new(Code::PreconditionFailed, text)
+    }
+
+    /// The fault of a node that drains.
+    pub(crate) fn shutdown() -> Self {
+        let text = "broker forced connection closure with reason 'shutdown'";
+        Self::new(Code::ConnectionForced, text)
+    }
+
+    /// Names the method that has failed, unless one is named already.
+    pub(crate) fn of(mut self, method: MethodId) -> Self {
+        if self.method == MethodId::default() {
+            self.method = method;
+        }
+        self
+    }
+
+    /// True if the whole connection is closed, and not only the channel.
+    pub(crate) fn ends_connection(&self) -> bool {
+        !(400..500).contains(&(self.code as u16))
+    }
+}
+
+impl From<Malformed> for Fault {
+    fn from(malformed: Malformed) -> Self {
+        let text = malformed.to_string();
+        match malformed {
+            Malformed::Method(class, method) => {
+                Self::new(Code::CommandInvalid, text).of(MethodId(class, method))
+            }
+            Malformed::NotText | Malformed::TooDeep(_) => Self::new(Code::SyntaxError, text),
+            _ => Self::new(Code::FrameError, text),
+        }
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = match self.code {
+            Code::ConnectionForced => "CONNECTION_FORCED",
+            Code::AccessRefused => "ACCESS_REFUSED",
+            Code::NotFound => "NOT_FOUND",
+            Code::ResourceLocked => "RESOURCE_LOCKED",
+            Code::PreconditionFailed => "PRECONDITION_FAILED",
+            Code::FrameError => "FRAME_ERROR",
+            Code::SyntaxError => "SYNTAX_ERROR",
+            Code::CommandInvalid => "COMMAND_INVALID",
+            Code::ChannelError => "CHANNEL_ERROR",
+            Code::UnexpectedFrame => "UNEXPECTED_FRAME",
+            Code::ResourceError => "RESOURCE_ERROR",
+            Code::NotAllowed => "NOT_ALLOWED",
+            Code::NotImplemented => "NOT_IMPLEMENTED",
+            Code::InternalError => "INTERNAL_ERROR",
+        };
+        write!(f, "{name} - {}", self.text)
+    }
+}

@@ -1,0 +1,81 @@
+//! Translates between the names that clients use in a virtual host, and addresses. Pure.
+
+use millrace_types::{Address, NAME_BYTES_MAX};
+
+/// The queue that a client consumes to get direct replies, and names as `reply-to`.
+pub(crate) const DIRECT_REPLY: &str = "amq.rabbitmq.reply-to";
+/// Beginning of names that only the broker gives.
+pub(crate) const RESERVED_PREFIX: &str = "amq.";
+/// Appended to the name of a queue, this names its own dead-letter queue, as in SQS.
+pub(crate) const DEAD_SUFFIX: &str = "--dead";
+
+const REPLY_PREFIX: &str = "reply/";
+
+/// The namespace that a virtual host names, with or without a slash before it.
+pub(crate) fn namespace(virtual_host: &str) -> Option<String> {
+    let namespace = virtual_host.strip_prefix('/').unwrap_or(virtual_host);
+    let address: Address = format!("topic/{namespace}/any").parse().ok()?;
+    (address.namespace() == namespace).then(|| namespace.to_owned())
+}
+
+/// `None` if no queue can have the name.
+pub(crate) fn queue(namespace: &str, name: &str) -> Option<Address> {
+    is_name(name).then(|| Address::Queue {
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+    })
+}
+
+/// `None` if no exchange can have the name.
+pub(crate) fn exchange(namespace: &str, name: &str) -> Option<Address> {
+    is_name(name).then(|| Address::Topic {
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+    })
+}
+
+/// The name of a queue or exchange for a client.
+pub(crate) fn of(address: &Address) -> String {
+    match address {
+        Address::DeadLetter { name, .. } => format!("{name}{DEAD_SUFFIX}"),
+        Address::Queue { name, .. } | Address::Topic { name, .. } => name.clone(),
+    }
+}
+
+/// The same for an address as text. The empty text is the default exchange.
+pub(crate) fn of_text(address: &str) -> String {
+    if address.is_empty() {
+        return String::new();
+    }
+    let parsed = address.parse::<Address>();
+    parsed.map_or_else(|_| address.to_owned(), |address| of(&address))
+}
+
+/// The address of the reply inbox that a routing key names, if it names one.
+pub(crate) fn reply_inbox(routing_key: &str) -> Option<String> {
+    let inbox = routing_key.strip_prefix(DIRECT_REPLY)?.strip_prefix('.')?;
+    Some(format!("{REPLY_PREFIX}{}", inbox.replace('.', "/")))
+}
+
+/// The native `reply_to` for that of an AMQP client.
+pub(crate) fn native_reply_to(namespace: &str, reply_to: &str) -> Option<String> {
+    reply_inbox(reply_to).or_else(|| Some(queue(namespace, reply_to)?.to_string()))
+}
+
+/// The routing key by which a client of a namespace reaches a native `reply_to`.
+pub(crate) fn reply_key(namespace: &str, reply_to: &str) -> String {
+    if let Some(inbox) = reply_to.strip_prefix(REPLY_PREFIX) {
+        return format!("{DIRECT_REPLY}.{}", inbox.replace('/', "."));
+    }
+    match reply_to.parse::<Address>() {
+        Ok(Address::Queue {
+            namespace: own,
+            name,
+        }) if own == namespace => name,
+        _ => reply_to.to_owned(),
+    }
+}
+
+fn is_name(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control)
+}

@@ -1,0 +1,94 @@
+//! Programs that use pika, a client of RabbitMQ, with only their address changed.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+use millrace_client::{Header, PublisherOptions, Value};
+use millrace_cluster_tests::python::Environment;
+use millrace_test_kit::broker::Node;
+use millrace_test_kit::nodes::Nodes;
+use millrace_test_kit::{ports, program};
+
+use crate::given;
+
+const TOPOLOGY: &str = r#"
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: orders}
+spec: {}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: results}
+spec: {}
+"#;
+
+/// A script of the folder `python`, with the ports of these addresses as its first argument.
+pub(crate) async fn pika(script: &str, addresses: &[SocketAddr]) -> Result<Command> {
+    let ports: Vec<String> = addresses.iter().map(|it| it.port().to_string()).collect();
+    let mut command = Command::new(Environment::Pika.interpreter().await?);
+    command.arg("-Wignore::DeprecationWarning");
+    command.arg(
+        Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("python")
+            .join(script),
+    );
+    command.arg(ports.join(","));
+    Ok(command)
+}
+
+async fn passes(script: &str, addresses: &[SocketAddr]) -> Result<()> {
+    let said = program::run(pika(script, addresses).await?, "").await?;
+    assert_eq!(said.code, Some(0), "{}", said.stderr);
+    assert_eq!(said.lines, ["all good"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pika_finds_what_it_expects_of_rabbitmq_at_any_of_three_nodes() -> Result<()> {
+    let mut nodes = Nodes::new(3, TOPOLOGY, &[["--client-objects", "1000"]]).await?;
+    let addresses = [ports::free()?, ports::free()?, ports::free()?];
+    for (node, address) in addresses.iter().enumerate() {
+        nodes
+            .disk(node)
+            .set(["--amqp-listen", &address.to_string()]);
+    }
+    nodes.start_all().await?;
+    nodes.whole().await?;
+    passes("amqp_cases.py", &addresses).await?;
+    nodes.all_run()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_pass_between_pika_and_grpc_with_their_properties() -> Result<()> {
+    let address = ports::free()?;
+    let mut node = Node::new(TOPOLOGY)?.with(["--amqp-listen", &address.to_string()]);
+    node.set(["--client-objects", "10"]);
+    let broker = node.start().await?;
+    let client = broker.client()?;
+    let mut message = given::message("from gRPC");
+    (message.key, message.subject) = ("k".into(), "order.placed".into());
+    (message.correlation_id, message.reply_to) = ("c-1".into(), "queue/default/results".into());
+    message.headers.push(Header {
+        name: "count".into(),
+        value: Some(Value::Integer(7)),
+    });
+    let publisher = client.publisher("queue/default/orders", PublisherOptions::default());
+    publisher.publish(message).await?;
+
+    passes("amqp_neighbour.py", &[address]).await?;
+
+    let taken = given::take(&client, "queue/default/results").await?.message;
+    assert_eq!(taken.payload, "from pika");
+    let texts = [taken.key, taken.subject, taken.content_type, taken.reply_to];
+    assert_eq!(
+        texts,
+        ["k-2", "results", "text/plain", "queue/default/orders"]
+    );
+    assert_eq!(taken.priority, Some(3));
+    assert_eq!(taken.produced_at.map(|time| time.seconds), Some(1000));
+    assert!(matches!(taken.headers[0].value, Some(Value::List(_))));
+    Ok(())
+}
