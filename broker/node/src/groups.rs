@@ -6,3 +6,5 @@ pub(crate) mod coordinator;
 mod meeting;
 mod member_ids;
 pub(crate) mod subscription;
+#[cfg(test)]
+mod tests;

@@ -7,6 +7,7 @@
 mod access;
 mod consume;
 mod declare;
+mod groups;
 mod manage;
 mod node;
 mod ports;

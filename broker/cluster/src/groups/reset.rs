@@ -14,8 +14,8 @@ impl Cluster {
     /// Sets cursors to `to`, all in one command; `request.to` is ignored.
     ///
     /// # Errors
-    /// `IN_USE` if the group has members, also in a dry run; `OFFSET_OUT_OF_RANGE` beyond the end of
-    /// a partition; `NO_SUCH_TOPIC`, `NO_SUCH_PARTITION`; `NO_SUCH_GROUP` if no topic is named.
+    /// `IN_USE` if the group has members, also in a dry run; `OFFSET_OUT_OF_RANGE` beyond the end;
+    /// `NO_SUCH_TOPIC`, `NO_SUCH_PARTITION`; `NO_SUCH_GROUP` if no topic is named.
     pub async fn reset_group(
         &self,
         caller: &Caller,

@@ -126,7 +126,7 @@ impl Cluster {
     /// begins after one of these, so its token names nothing hidden.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`; `NOT_LEADER` or `SHARD_UNAVAILABLE` if one of the shards does not answer.
+    /// `INVALID_ARGUMENT`; `NOT_LEADER` or `SHARD_UNAVAILABLE` if a shard does not answer.
     pub async fn list_groups(
         &self,
         caller: &Caller,

@@ -17,6 +17,7 @@ mod expiry;
 mod fields;
 mod formats;
 mod freezing;
+mod groups;
 mod leases;
 mod limits;
 mod model_dedup;
