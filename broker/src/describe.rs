@@ -21,7 +21,7 @@ use crate::json::time;
 use crate::list::{ListFormat, declared_by, state, summary};
 use crate::table::{age, bytes, table};
 use crate::target::Target;
-use crate::{call, output, terminal};
+use crate::{call, groups, output, terminal};
 
 /// Options of `millrace describe`.
 #[derive(Debug, clap::Args)]
@@ -41,9 +41,20 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let address = call::reach(&client, &args.target, Duration::ZERO).await?;
     let described = client.admin().describe(&address.to_string()).await;
     let described = described.map_err(|error| Failure::call(&address, client.url(), &error))?;
+    let readers = groups::of_topic(&client, &address).await;
     match args.output {
-        ListFormat::Json => output::text(&format!("{:#}", value(&described))),
-        ListFormat::Table => output::text(&text(&described)),
+        ListFormat::Json => {
+            let mut json = value(&described);
+            if !readers.is_empty() {
+                json["groups"] = readers.iter().map(groups::summary_json).collect();
+            }
+            output::text(&format!("{json:#}"))
+        }
+        ListFormat::Table => {
+            let mut fields = FieldTable(text(&described));
+            fields.section("Consumer groups", &groups::groups_table(&readers));
+            output::text(&fields.0)
+        }
     }
 }
 

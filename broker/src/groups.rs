@@ -6,14 +6,17 @@ use clap::ValueEnum;
 use millrace_client::{Client, Error, Position};
 use millrace_crds::DEFAULT_NAMESPACE;
 use millrace_proto::v1::{
-    DeleteGroupRequest, DescribeGroupRequest, ListGroupsRequest, ResetGroupRequest,
+    DeleteGroupRequest, DescribeGroupRequest, GroupSummary, ListGroupsRequest, ResetGroupRequest,
 };
+use millrace_types::Address;
 use serde_json::Value;
 
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::list::ListFormat;
 use crate::{output, read, target, tell, terminal};
+
+pub(crate) use shown::{groups_table, summary_json};
 
 /// What `millrace groups` does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -136,6 +139,33 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             Ok(())
         }
     }
+}
+
+/// The groups with a cursor in a topic, each with its lag in that topic alone. A failure is only
+/// told, since the rest of a description is still of use.
+pub(crate) async fn of_topic(client: &Client, address: &Address) -> Vec<GroupSummary> {
+    if address.is_queue() {
+        return Vec::new();
+    }
+    let topic = address.to_string();
+    let request = ListGroupsRequest {
+        topic: topic.clone(),
+        with_topics: true,
+        ..ListGroupsRequest::default()
+    };
+    let mut groups = match client.groups(request).await {
+        Ok(listed) => listed.groups,
+        Err(error) if error.metadata.contains_key("feature_level") => Vec::new(),
+        Err(error) => {
+            let why = terminal::inline(&error.message);
+            tell::line(format_args!("consumer groups are not shown: {why}"));
+            Vec::new()
+        }
+    };
+    for group in &mut groups {
+        group.topics.retain(|it| it.address == topic);
+    }
+    groups
 }
 
 async fn list(

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::json::time;
 use crate::table::{age, table};
 
-pub(super) fn groups_table(groups: &[GroupSummary]) -> String {
+pub(crate) fn groups_table(groups: &[GroupSummary]) -> String {
     let head = [
         "GROUP",
         "STATE",
@@ -79,7 +79,7 @@ pub(super) fn resets_table(moved: &[CursorReset]) -> String {
     })
 }
 
-pub(super) fn summary_json(group: &GroupSummary) -> Value {
+pub(crate) fn summary_json(group: &GroupSummary) -> Value {
     let topic = |topic: &GroupTopic| json!({ "address": topic.address, "lag": topic.lag });
     json!({
         "namespace": group.namespace,

@@ -22,7 +22,7 @@ fn a_group_that_is_reset_shows_its_lag_until_it_is_deleted() {
 
     let found: Value = serde_json::from_str(&text("groups describe billing -o json")).unwrap();
     assert_eq!(found["cursors"][0]["lag"], 2);
-    for shown in [text("groups"), text("groups --topic topic/events")] {
+    for shown in [text("groups"), text("describe topic/events")] {
         let row = shown.lines().find(|it| it.contains("default/billing"));
         let cells: Vec<&str> = row.unwrap().split_whitespace().collect();
         assert_eq!(cells, ["default/billing", "Empty", "0", "-", "0", "1", "2"]);
