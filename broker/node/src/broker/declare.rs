@@ -220,7 +220,7 @@ impl Broker {
 
     /// Deletes queues of clients with their messages, each named by its address and log id. A queue
     /// that was declared anew or adopted since stays. All log ids have to be from the same view of
-    /// the catalogue.
+    /// the catalogue. A draining node does this too, for the connections that it closes.
     ///
     /// # Errors
     /// As `declare`.
@@ -232,7 +232,7 @@ impl Broker {
                 addresses: queues.iter().map(|(address, _)| address.clone()).collect(),
                 step: DeletionStep::RemoveSeen { last },
             };
-            revision = Attempts::begin(&self.node)?.order_surely(command).await?;
+            revision = Attempts::new(&self.node).order_surely(command).await?;
         }
         match revision {
             0 => Ok(()),
@@ -378,8 +378,13 @@ struct Attempts<'a> {
 impl<'a> Attempts<'a> {
     fn begin(node: &'a Node) -> Result<Self, Refusal> {
         node.check_serving()?;
+        Ok(Self::new(node))
+    }
+
+    /// A node that does not serve any more makes only one attempt.
+    fn new(node: &'a Node) -> Self {
         let until = node.host.now() + DECLARE_WAIT_MAX;
-        Ok(Self { node, until })
+        Self { node, until }
     }
 
     /// Proposes a change once. Returns the revision after it, or `None` if the caller has to read

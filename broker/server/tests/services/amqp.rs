@@ -5,12 +5,14 @@ mod wire;
 
 use std::net::SocketAddr;
 
+use millrace_cluster::ClientQuotas;
 use millrace_front::TlsMode;
 use millrace_proto::v1;
-use millrace_server::config::ListenerConfig;
+use millrace_server::config::{Config, ListenerConfig};
 use tokio::io::AsyncReadExt as _;
 
 use crate::access::using;
+use crate::elsewhere::{declared, founders};
 use crate::support::*;
 use wire::*;
 
@@ -20,11 +22,16 @@ users: [{name: ann, token: of-ann}, {name: eve, token: of-eve}]
 rights: [{users: [ann], verbs: [publish, consume], queues: ['test/*']}]
 ";
 
-async fn node() -> (Node, SocketAddr) {
+fn with_amqp(config: &mut Config) {
     let mut rows = millrace_crds::listeners::LISTENERS.iter();
     let mut listener = ListenerConfig::local(rows.find(|row| row.name == "amqp").unwrap());
     listener.settings.tls = TlsMode::Optional;
-    let node = Node::with(|config| config.listeners.push(listener)).await;
+    config.listeners.push(listener);
+    config.client_quotas = ClientQuotas::everywhere(10);
+}
+
+async fn node() -> (Node, SocketAddr) {
+    let node = Node::with(with_amqp).await;
     node.has_every_feature().await;
     node.declare(vec![queue("orders"), queue("results")]).await;
     let address = node.running().addresses().listeners["amqp"];
@@ -204,4 +211,23 @@ async fn a_drain_closes_connections_with_320_and_fails_no_message() {
     tokio::join!(node.stop(), told);
     node.start_again().await;
     assert_eq!(node.receive(ORDERS, 1).await[0].attempts, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_frees_the_names_of_exclusive_queues_for_the_clients_that_return() {
+    const EXCLUSIVE: u8 = 4;
+    let mut nodes = declared(founders(with_amqp).await).await;
+    let address = |node: &Node| node.running().addresses().listeners["amqp"];
+    let (mut first, mut second) = (
+        guest(address(&nodes[0])).await,
+        guest(address(&nodes[1])).await,
+    );
+    let declare: [&[u8]; 4] = [&[0, 0], &short("mine"), &[EXCLUSIVE], NO_TABLE];
+    first.call((50, 10), &declare).await;
+    let returning = async {
+        assert_eq!(first.code(CLOSE).await, 320);
+        first.send(&method((10, 51), &[])).await;
+        second.call((50, 10), &declare).await;
+    };
+    tokio::join!(nodes[0].stop(), returning);
 }

@@ -137,7 +137,13 @@ async fn create(
                 if declare.exclusive && !declare.name.is_empty() {
                     client.locks.note(queue, &client.outbox);
                 }
-                cluster.queue_counts(&caller, queue).await
+                match cluster.queue_counts(&caller, queue).await {
+                    // A queue with a very short `x-expires` is gone again each time.
+                    Err(it) if repeats == REPEATS_MAX && is_missing(&it) => {
+                        Ok(QueueCounts::default())
+                    }
+                    counts => counts,
+                }
             }
             Err(refusal) => Err(refusal),
         };
