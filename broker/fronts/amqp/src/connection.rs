@@ -84,7 +84,7 @@ pub(crate) async fn serve(
         });
         if let Ending::Failed(fault) = ending {
             debug!(reason = ?fault.to_string(), "closing an AMQP connection");
-            // A socket that is closed with unread bytes is reset, and the client may miss the reason.
+            // A socket with unread bytes is reset at its close, which may hide the reason.
             timeout(FAREWELL_MAX, source.skip_to_close()).await.ok();
         }
         is_over.cancel();

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use crate::lock::lock;
 use crate::wire::{HEARTBEAT, Reply};
 
-/// Consumers wait above this many unwritten bytes of deliveries, so that replies are not far behind.
+/// Consumers wait above this many unwritten bytes of deliveries, so that replies follow soon.
 const DELIVERY_BYTES_MAX: usize = 512 << 10;
 /// The client is not read above this many unwritten bytes of replies, returned messages included.
 const REPLY_BYTES_MAX: usize = 4 << 20;

@@ -1,5 +1,5 @@
-//! Transactions: publishes and acks wait for the commit. It stores the messages first, so a crash in
-//! its middle gives duplicates and no loss.
+//! Transactions: publishes and acks wait for the commit. It stores the messages first, so a crash
+//! in its middle gives duplicates and no loss.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
