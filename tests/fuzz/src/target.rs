@@ -2,7 +2,8 @@
 
 use crate::allocation;
 use crate::targets::{
-    amqp, catalogue, commands, directory, journal, peers, records, routing, tag, texts, wire, yaml,
+    amqp, catalogue, commands, directory, journal, kafka, peers, records, routing, tag, texts,
+    wire, yaml,
 };
 
 /// A function under test, and the promises that it checks.
@@ -28,7 +29,7 @@ const ALLOCATED_BASE: usize = 64 << 20;
 const ALLOCATED_PER_BYTE: usize = 4096;
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 16] = [
+pub const TARGETS: [Target; 18] = [
     Target {
         name: "journal_files",
         promises: "a journal with any content opens or returns an error, also the second time",
@@ -113,6 +114,21 @@ pub const TARGETS: [Target; 16] = [
         check: amqp::check,
         seeds: amqp::seeds,
         bytes_max: 2048,
+    },
+    Target {
+        name: "kafka_requests",
+        promises: "a request of Kafka is read or refused, and its batches as in `kafka_batch`",
+        check: kafka::requests,
+        seeds: kafka::request_seeds,
+        bytes_max: 4096,
+    },
+    Target {
+        name: "kafka_batch",
+        promises: "a batch of Kafka is refused, or gives valid messages that are the same after \
+                   they were written as a batch and read again",
+        check: kafka::batch,
+        seeds: kafka::batch_seeds,
+        bytes_max: 4096,
     },
     Target {
         name: "peers",

@@ -68,6 +68,8 @@ replay![
     wire,
     wire_topology,
     amqp,
+    kafka_requests,
+    kafka_batch,
     peers,
     tag,
     routing,

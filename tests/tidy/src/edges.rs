@@ -99,9 +99,11 @@ const ALLOWED: [(&str, &[&str]); 26] = [
         &[
             "millrace-crds",
             "millrace-engine",
+            "millrace-kafka",
             "millrace-node",
             "millrace-peers",
             "millrace-proto",
+            "millrace-records",
             "millrace-replica",
             "millrace-server",
             "millrace-storage",

@@ -12,6 +12,9 @@ mod connection;
 mod errors;
 mod fetch;
 mod frame;
+#[cfg(feature = "test-util")]
+#[doc(hidden)]
+pub mod fuzz;
 mod groups;
 mod list_offsets;
 mod metadata;
