@@ -16,6 +16,8 @@ pub enum Environment {
     Default,
     /// A boto3 that speaks the Query protocol of SQS.
     Boto3Of2022,
+    /// librdkafka.
+    Kafka,
     /// Celery with its transport for SQS.
     Celery,
     /// The clients for Kafka and RabbitMQ that the tests on Kubernetes run.
@@ -33,6 +35,7 @@ impl Environment {
         let name = match self {
             Self::Default => "default",
             Self::Boto3Of2022 => "boto3-2022",
+            Self::Kafka => "kafka",
             Self::Celery => "celery",
             Self::Kubernetes => "kubernetes",
             Self::Pika => "pika",

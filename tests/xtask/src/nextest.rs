@@ -57,7 +57,10 @@ const NEEDS: [(Need, &str); 8] = [
         Need::Node,
         "^node_client::|the_node_client|node_programs|javascript",
     ),
-    (Need::Python, "python|(^|:)sqs(_clients)?::"),
+    (
+        Need::Python,
+        "python|^fronts::kafka::|(^|:)sqs(_clients)?::",
+    ),
     (Need::Shellcheck, "shellcheck"),
     (Need::Mounts, "^full_disk::"),
     (Need::LoopDevices, "^power::"),

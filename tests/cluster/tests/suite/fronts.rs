@@ -2,4 +2,5 @@
 
 mod amqp;
 mod grpc;
+mod kafka;
 mod sqs;

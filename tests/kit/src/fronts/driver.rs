@@ -82,6 +82,8 @@ pub struct Connection {
     pub nodes: Vec<SocketAddr>,
     /// One address for all nodes, like that of a Service in Kubernetes.
     pub service: SocketAddr,
+    /// The URLs of all nodes for gRPC, separated by commas. For what a protocol cannot do.
+    pub grpc_urls: String,
     /// File with the token of a ServiceAccount; `None` for a client that does not log in.
     pub token_file: Option<PathBuf>,
 }

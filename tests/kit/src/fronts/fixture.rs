@@ -94,6 +94,7 @@ pub(super) struct Fixture<F> {
     pub(super) service: Service,
     /// The front's address at each node, which stays over restarts.
     pub(super) addresses: Vec<SocketAddr>,
+    grpc_urls: String,
     record: Rc<RefCell<Record>>,
     manager: Client,
     key: TestKey,
@@ -148,6 +149,7 @@ impl<F: Front> Fixture<F> {
         Ok(Self {
             service: Service::start(addresses.clone()).await?,
             addresses,
+            grpc_urls: urls.join(","),
             record: Rc::new(RefCell::new(record)),
             manager: manager(urls.join(","))?,
             key,
@@ -177,6 +179,7 @@ impl<F: Front> Fixture<F> {
         let connection = Connection {
             nodes: self.addresses.clone(),
             service: self.service.address(),
+            grpc_urls: self.grpc_urls.clone(),
             token_file,
         };
         Ok(Actor {

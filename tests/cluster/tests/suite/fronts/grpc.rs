@@ -25,7 +25,7 @@ millrace_test_kit::scenarios!(Grpc);
 /// How long `take` waits for the first message.
 const WAIT: Duration = Duration::from_millis(200);
 
-struct Grpc {
+pub(super) struct Grpc {
     /// Runs the tasks of the client, so that they can be ended all at once.
     runtime: Option<Runtime>,
     handle: Handle,
@@ -53,23 +53,7 @@ impl Front for Grpc {
     }
 
     async fn connect(connection: &Connection) -> Result<Self> {
-        let urls = connection.nodes.iter().map(|node| format!("http://{node}"));
-        let options = ClientOptions {
-            token_file: connection.token_file.clone(),
-            ..ClientOptions::new(urls.collect::<Vec<_>>().join(","))
-        };
-        let mut runtime = Builder::new_multi_thread();
-        let runtime = runtime.worker_threads(1).enable_all().build()?;
-        let handle = runtime.handle().clone();
-        let _inside = handle.enter();
-        Ok(Self {
-            client: Client::connect(options)?,
-            runtime: Some(runtime),
-            handle: handle.clone(),
-            publisher: None,
-            consumer: None,
-            held: BTreeMap::new(),
-        })
+        Self::new(connection)
     }
 }
 
@@ -151,6 +135,25 @@ impl Driver for Grpc {
 }
 
 impl Grpc {
+    pub(super) fn new(connection: &Connection) -> Result<Self> {
+        let options = ClientOptions {
+            token_file: connection.token_file.clone(),
+            ..ClientOptions::new(connection.grpc_urls.clone())
+        };
+        let mut runtime = Builder::new_multi_thread();
+        let runtime = runtime.worker_threads(1).enable_all().build()?;
+        let handle = runtime.handle().clone();
+        let _inside = handle.enter();
+        Ok(Self {
+            client: Client::connect(options)?,
+            runtime: Some(runtime),
+            handle: handle.clone(),
+            publisher: None,
+            consumer: None,
+            held: BTreeMap::new(),
+        })
+    }
+
     async fn settle(
         &mut self,
         receipts: &[Receipt],
