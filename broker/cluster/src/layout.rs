@@ -1,7 +1,7 @@
 //! Where partitions and nodes are, for protocols whose clients choose a node for each partition.
 //! All of it comes from this node's copy of the catalogue, so fronts can ask for each request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use millrace_node::{Object, Route};
@@ -30,7 +30,7 @@ pub struct NodeDirectory {
     pub cluster_id: String,
     /// Number of this node; `None` until it has registered.
     pub own: Option<u32>,
-    /// `HOST:PORT` of the listener at each node that has told it.
+    /// `HOST:PORT` of the listener at each node that has told it, and that leads or answers.
     pub addresses: BTreeMap<u32, String>,
     /// Shards without a known leader are missing.
     pub leaders: BTreeMap<ShardId, u32>,
@@ -144,7 +144,10 @@ impl Cluster {
         let map = self.map(caller).await?;
         let view = self.broker().catalogue().borrow().clone();
         let roster = view.roster();
-        let addresses = roster.nodes().filter_map(|(node, _)| {
+        let mut running = BTreeSet::from([map.node]);
+        running.extend(self.broker().answering_peers());
+        running.extend(map.leaders.values().map(|leader| leader.node));
+        let addresses = running.into_iter().filter_map(|node| {
             let mut all = roster.addresses(node).iter();
             let found = all.find(|it| it.network == network && it.protocol != "grpc")?;
             Some((roster.number(node)?, found.address.clone()))

@@ -1,6 +1,7 @@
 //! Reads partitions of topics. A reader that knows its offset can read from a replica on this node;
 //! all other reads go to the leader.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use millrace_access::Verb;
@@ -78,6 +79,21 @@ impl Cluster {
         let records = self.read_on(caller, read).await?.records;
         let found = records.first().filter(|record| record.offset == offset);
         Ok(found.map(|record| record.stored_at))
+    }
+
+    /// The offsets of a partition that this node's replica has; `None` if it has no replica. Reads
+    /// no message and asks no other node.
+    ///
+    /// # Errors
+    /// If the caller may not read the topic.
+    pub async fn local_offsets(
+        &self,
+        caller: &Caller,
+        address: &Address,
+        partition: u32,
+    ) -> Result<Option<Range<Offset>>, Refusal> {
+        self.admit_by(caller, &READING, address).await?;
+        Ok(self.broker().held(address, partition))
     }
 
     /// Waits until a partition may have messages from the offset `beyond` on.

@@ -107,7 +107,7 @@ impl Brokers {
         leader.into_iter().chain(others).collect()
     }
 
-    fn with_id(&self, id: i32) -> Option<&BrokerEntry> {
+    pub(crate) fn with_id(&self, id: i32) -> Option<&BrokerEntry> {
         self.all.iter().find(|entry| entry.id == id)
     }
 }

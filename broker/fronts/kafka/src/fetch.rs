@@ -143,7 +143,8 @@ impl Fetching<'_> {
         let cursor = &mut self.cursors[at];
         let left = self.bytes_max.saturating_sub(self.bytes);
         let (is_first, unread) = (self.bytes == 0, self.call.link.unread());
-        let wanted = left.min(cursor.room()) as u64;
+        let room = cursor.room();
+        let wanted = left.min(room) as u64;
         let memory = unread.and_then(|unread| match is_first {
             true => Some(unread.take_some(wanted)),
             false => unread.try_take(wanted),
@@ -155,6 +156,10 @@ impl Fetching<'_> {
         };
         let added = cursor.read(self.call, allowance).await;
         self.bytes += added;
+        if cursor.is_full() && allowance.bytes < room {
+            // The rest of the response is too small for a record, so nothing more is read for it.
+            self.bytes_max = self.bytes;
+        }
         self.is_final |= cursor.is_done() || self.bytes >= self.bytes_max.max(1);
         if added > 0 {
             self.memory.extend(memory.map(|it| it.fit(added as u64)));

@@ -172,6 +172,8 @@ fn found(brokers: &Brokers, name: TopicName, layout: &Layout) -> MetadataRespons
     let partitions = (0..).zip(&layout.partitions).map(|(index, (shard, _))| {
         let replicas = brokers.replicas_of(*shard).into_iter().map(BrokerId);
         let replicas: Vec<BrokerId> = replicas.collect();
+        let is_running = |id: &BrokerId| brokers.with_id(id.0).is_some();
+        let (running, offline) = replicas.iter().copied().partition(is_running);
         let (leader, error) = match brokers.leader_of(*shard) {
             Some(leader) => (leader.id, 0),
             None => (-1, ResponseError::LeaderNotAvailable.code()),
@@ -180,7 +182,8 @@ fn found(brokers: &Brokers, name: TopicName, layout: &Layout) -> MetadataRespons
             .with_partition_index(index)
             .with_error_code(error)
             .with_leader_id(BrokerId(leader))
-            .with_isr_nodes(replicas.clone())
+            .with_isr_nodes(running)
+            .with_offline_replicas(offline)
             .with_replica_nodes(replicas)
     });
     MetadataResponseTopic::default()

@@ -13,7 +13,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{InitProducerIdResponse, ProduceResponse, ProducerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use millrace_front::Reservation;
+use millrace_front::{Portion, Reservation};
 use millrace_records::BatchError;
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
 use tokio::time::Instant;
@@ -35,6 +35,12 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// Upper bound for the pause that a response asks for. The request has waited already, and a quota
 /// saves up for a second only.
 const THROTTLE_MAX: Duration = Duration::from_secs(1);
+
+/// Approximate memory for the result of one batch, with the text of a refusal.
+const RESULT_BYTES: usize = 512;
+/// Results up to this size are outside of the memory budget, so that slow consumers cannot hold up
+/// usual producers.
+const UNCOUNTED_BYTES_MAX: usize = 64 << 10;
 
 /// The records for each partition of a topic, by the partition's index.
 type TopicRecords = (String, Vec<(i32, Bytes)>);
@@ -116,6 +122,7 @@ pub(crate) async fn produce(
 ) -> Result<Response, Malformed> {
     let query = ProduceQuery::read(call.version, &mut request.body)?;
     let (acks, correlation_id) = (query.acks, request.correlation_id);
+    let response_memory = response_memory(&call, &query).await;
     let until = Instant::now() + query.timeout;
     let mut producing = Producing {
         call: &call,
@@ -149,6 +156,7 @@ pub(crate) async fn produce(
     let mut response = ProduceResponse::default();
     response.throttle_time_ms = throttled.try_into().unwrap_or(0);
     Ok(Box::pin(async move {
+        let _memory = response_memory;
         for (name, sent, timed) in topics {
             let mut topic = decided(&call, sent, until).await;
             if let Some(address) = timed.filter(|_| acks != 0) {
@@ -185,6 +193,16 @@ pub(crate) async fn init_producer_id(
     Ok(response
         .with_error_code(error.code())
         .with_producer_epoch(-1))
+}
+
+/// The results of a request with very many partitions take far more memory than the request.
+async fn response_memory(call: &Call, query: &ProduceQuery) -> Option<Portion> {
+    let size =
+        |(name, partitions): &TopicRecords| name.len() + RESULT_BYTES * (1 + partitions.len());
+    let bytes: usize = query.topics.iter().map(size).sum();
+    let unread = call.link.unread().filter(|_| bytes > UNCOUNTED_BYTES_MAX)?;
+    unread.roomy().await;
+    Some(unread.enter(bytes as u64))
 }
 
 async fn decided(

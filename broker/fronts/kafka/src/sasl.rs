@@ -240,7 +240,9 @@ impl Identity {
 
     /// A login proves nothing in mode `Open`, but a client's namespace must not depend on the mode.
     async fn proven(cluster: &Cluster, mut client: LoggedIn) -> Self {
-        if cluster.access().mode() == Mode::Open {
+        let access = cluster.access();
+        let knows_accounts = !access.audiences().is_empty() || access.accepts_certificates();
+        if access.mode() == Mode::Open && knows_accounts {
             client.principal = cluster.identity(&client.caller).await.ok();
         }
         Self::new(client)

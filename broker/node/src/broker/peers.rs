@@ -55,6 +55,12 @@ impl Broker {
         self.node.wall_clock.heard(node, wall, self.node.host.now());
     }
 
+    /// The other nodes that have answered a ping within the last ten seconds.
+    #[must_use]
+    pub fn answering_peers(&self) -> Vec<NodeId> {
+        self.node.wall_clock.witnesses(self.node.host.now())
+    }
+
     /// Answers a question of another node.
     #[must_use]
     pub fn answer(&self, from: NodeId, request: Bytes) -> BoxFuture<'static, Bytes> {

@@ -29,7 +29,7 @@ use crate::support::*;
 type Identity = (CertificateDer<'static>, PrivateKeyDer<'static>);
 
 /// A certificate of a user, and of a ServiceAccount if there is an id.
-fn identity(by: &Authority, user: &str, id: Option<&str>) -> Identity {
+pub(crate) fn identity(by: &Authority, user: &str, id: Option<&str>) -> Identity {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, user);
@@ -108,7 +108,7 @@ async fn send_message(node: &Node, trusted: &Authority, own: Identity) -> String
 }
 
 /// An access file that lists these authorities.
-fn accepting(authorities: &[&Authority]) -> String {
+pub(crate) fn accepting(authorities: &[&Authority]) -> String {
     let listed = authorities.iter().enumerate().map(|(at, authority)| {
         json!({
             "authority": authority.pem(),

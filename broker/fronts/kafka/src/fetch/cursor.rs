@@ -62,6 +62,10 @@ impl PartitionCursor {
         self.wanted.bytes_max.saturating_sub(self.batches.len())
     }
 
+    pub(super) const fn is_full(&self) -> bool {
+        self.is_full
+    }
+
     /// True if waiting adds nothing.
     pub(super) const fn is_done(&self) -> bool {
         self.is_full || self.source.is_err()
@@ -90,7 +94,19 @@ impl PartitionCursor {
         let (Ok((address, partition)), false) = (&self.source, self.is_full) else {
             return 0;
         };
-        // Even without room, a read finds the end of the partition for the response.
+        // Without room, the response needs only the end of the partition. A read finds that too,
+        // but loads a message.
+        if allowance.bytes == 0
+            && !allowance.is_first
+            && let Ok(Some(held)) = call
+                .cluster
+                .local_offsets(&call.caller, address, *partition)
+                .await
+        {
+            self.is_full = held.end > self.next;
+            self.available = held;
+            return 0;
+        }
         let read = Read {
             address: address.clone(),
             partition: *partition,

@@ -16,7 +16,7 @@ use millrace_cluster::{
 use millrace_front::{Budget, Reservation, Share};
 use millrace_proto::v1;
 use millrace_records::{KafkaBatch, ProducerSequence};
-use millrace_types::{ErrorCode, Offset, Refusal};
+use millrace_types::{ErrorCode, NAME_BYTES_MAX, NAMESPACE_BYTES_MAX, Offset, Refusal};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -28,6 +28,9 @@ use crate::call::{Call, partition};
 /// Bounds of one pause for a quota. A limit that is raised meanwhile takes effect after it.
 const PAUSE_MS_MIN: u64 = 10;
 const PAUSE_MS_MAX: u64 = 1_000;
+
+/// No topic has a longer name with its namespace, so a longer one is not remembered.
+const TOPIC_BYTES_MAX: usize = NAMESPACE_BYTES_MAX + 1 + NAME_BYTES_MAX;
 
 /// The request whose batches are being sent.
 pub(super) struct Producing<'a> {
@@ -103,7 +106,7 @@ impl Appender {
         records: Bytes,
     ) -> Result<Appended, BatchFault> {
         let batch = KafkaBatch::parse(records)?;
-        let Some(first) = batch.producer else {
+        let Some(first) = batch.producer.filter(|_| to.name.len() <= TOPIC_BYTES_MAX) else {
             return self.send(request, to, &batch, None).await;
         };
         let pair = Pair {

@@ -102,6 +102,11 @@ impl WallClock {
         self.lock().witnesses.note(node, wall, now);
     }
 
+    /// The other nodes that have reported their clocks lately.
+    pub(crate) fn witnesses(&self, now: Instant) -> Vec<NodeId> {
+        self.lock().witnesses.nodes(now).collect()
+    }
+
     /// The time of day now, while the system's clock shows `system`.
     pub(crate) fn read(&self, now: Instant, system: SystemTime) -> TimeOfDay {
         let mut state = self.lock();

@@ -57,6 +57,12 @@ impl Witnesses {
         self.walls(now).filter(|told| is_near(*told, wall)).count()
     }
 
+    /// The nodes whose clocks are compared, because they have reported them lately.
+    pub(super) fn nodes(&self, now: Instant) -> impl Iterator<Item = NodeId> {
+        let all = self.0.iter();
+        all.filter_map(move |(node, told)| (!told.is_older(HEARD_WITHIN, now)).then_some(*node))
+    }
+
     fn walls(&self, now: Instant) -> impl Iterator<Item = Wall> {
         let heard = self.0.values();
         let heard = heard.filter(move |told| !told.is_older(HEARD_WITHIN, now));

@@ -3,12 +3,14 @@
 use bytes::Bytes;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
+use millrace_proto::membership::v1::RestoreRequest;
+use millrace_proto::membership::v1::membership_client::MembershipClient;
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
 
 use super::wire::{Wire, batch, fetch, name, records, values};
 use super::{connect, node};
-use crate::support::{eventually, keyed, topic};
+use crate::support::{channel, eventually, keyed, topic};
 
 /// Error code, offset and time that ListOffsets has for partition 0 of `events`.
 async fn offset_at(wire: &mut Wire, version: i16, time: i64) -> (i16, i64, i64) {
@@ -137,4 +139,28 @@ async fn an_offset_outside_of_the_partition_is_out_of_range() {
     }
     assert_eq!(wire.fetch("events", 0, 2).await.log_start_offset, 2);
     assert_eq!(wire.fetch("events", 1, 0).await.error_code, 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn consumers_reach_the_end_after_a_restore_and_follow_its_jump() {
+    let node = node(vec![topic("events", 1)]).await;
+    let mut wire = connect(&node).await;
+    wire.produce("events", 0, batch(&["before"])).await;
+    let control = channel(node.running().addresses().control.to_string()).await;
+    let mut membership = MembershipClient::new(control);
+    membership.restore(RestoreRequest::default()).await.unwrap();
+
+    assert_eq!(offset_at(&mut wire, 7, -1).await, (0, 1, -1));
+    let lost = wire.fetch("events", 0, 5).await;
+    assert_eq!((lost.error_code, lost.high_watermark), (0, 5));
+    let (_, jumped) = wire.produce("events", 0, batch(&["after"])).await;
+    assert!(jumped > 1 << 40, "{jumped}");
+    assert_eq!(values(&wire.fetch("events", 0, 0).await), ["before"]);
+    for offset in [1, 5, jumped] {
+        let data = wire.fetch("events", 0, offset).await;
+        assert_eq!(
+            (records(&data)[0].offset, data.log_start_offset),
+            (jumped, 0)
+        );
+    }
 }

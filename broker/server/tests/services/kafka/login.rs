@@ -9,9 +9,11 @@ use millrace_access::issuer::TestKey;
 
 use super::metadata::{about, listed};
 use super::wire::{Wire, batch, produce};
-use super::{connect, node};
+use super::{address, connect, node};
 use crate::access::{accepting, using};
-use crate::support::topic;
+use crate::client_certificates::{self, identity, open};
+use crate::encryption::{authority, certify};
+use crate::support::{queue, topic};
 
 const USERS: &str = "
 users:
@@ -143,4 +145,24 @@ async fn a_service_account_has_its_own_namespace_and_logs_in_again_as_itself() {
     }
     let other = log_in(&mut wire, "OAUTHBEARER", &token("other")).await;
     assert_eq!((other.error_code, wire.frame().await), (58, None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_logs_its_client_in_without_sasl() {
+    let node = node(vec![queue("jobs")]).await;
+    let (of_nodes, of_clients) = (authority(), authority());
+    certify(&node, &of_nodes, &[&of_nodes]).await;
+    using(&node, &client_certificates::accepting(&[&of_clients]));
+    let connect = async |user: Option<&str>| {
+        let own = user.map(|user| identity(&of_clients, user, None));
+        Wire::over(open(address(&node), &of_nodes, (own, b"kafka")).await)
+    };
+    let large = "x".repeat(100_000);
+    for (user, expected) in [("ann", (0, 0)), ("eve", (3, -1))] {
+        let mut wire = connect(Some(user)).await;
+        assert_eq!(wire.produce("jobs", 0, batch(&[&large])).await, expected);
+    }
+    let mut wire = connect(None).await;
+    wire.send(12, &about(&[])).await;
+    assert_eq!(wire.frame().await, None);
 }

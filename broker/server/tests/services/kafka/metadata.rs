@@ -5,8 +5,8 @@ use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest, Metadata
 use millrace_cluster::ClientQuotas;
 
 use super::wire::{batch, name};
-use super::{address, connect, node};
-use crate::support::{queue, topic};
+use super::{address, connect, listening, node};
+use crate::support::{Node, queue, topic};
 
 pub(super) fn about(topics: &[&str]) -> MetadataRequest {
     let topic = |it: &&str| MetadataRequestTopic::default().with_name(Some(name(it)));
@@ -107,4 +107,17 @@ async fn a_topic_is_created_at_its_first_use_where_clients_may_create() {
         listed(&wire.call(12, &about(&["new"])).await),
         [("new", 0, 1)]
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listener_can_forbid_creation_at_first_use() {
+    let node = Node::with(|config| {
+        listening(config);
+        config.listeners[0].settings.creates_topics = false;
+        config.client_quotas = ClientQuotas::everywhere(5);
+    });
+    let node = node.await;
+    node.has_every_feature().await;
+    let response = connect(&node).await.call(12, &about(&["new"])).await;
+    assert_eq!(listed(&response), [("new", 3, 0)]);
 }

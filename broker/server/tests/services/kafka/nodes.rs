@@ -87,3 +87,15 @@ async fn every_node_serves_every_partition_at_a_single_address() {
         assert_eq!(values(&response.responses[0].partitions[0]), [value]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_node_names_all_that_run() {
+    for node in &three().await {
+        eventually("three brokers are in sync", || async {
+            let response = connect(node).await.call(12, &about(&["events"])).await;
+            let partition = response.topics.first().and_then(|it| it.partitions.first());
+            response.brokers.len() == 3 && partition.is_some_and(|it| it.isr_nodes.len() == 3)
+        })
+        .await;
+    }
+}

@@ -13,13 +13,17 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, Str
 use kafka_protocol::records::{
     Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::support::within;
 
+trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for T {}
+
 pub(crate) struct Wire {
-    socket: TcpStream,
+    socket: Box<dyn Socket>,
     last_id: i32,
 }
 
@@ -27,6 +31,13 @@ impl Wire {
     pub(crate) async fn connect(address: SocketAddr) -> Self {
         let socket = TcpStream::connect(address).await.unwrap();
         socket.set_nodelay(true).unwrap();
+        Self::over(socket)
+    }
+
+    pub(crate) fn over(
+        socket: impl AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static,
+    ) -> Self {
+        let socket = Box::new(socket);
         Self { socket, last_id: 0 }
     }
 
