@@ -88,10 +88,13 @@ impl Cluster {
             }
         }
         match self.layout(caller, first).await {
-            Err(missing) if is_missing(&missing) => match self.layout(caller, second).await {
-                Err(refusal) if is_missing(&refusal) => Err(missing),
-                found => found,
-            },
+            // A look at a `second` that does not exist would be a refusal in the audit log.
+            Err(missing) if is_missing(&missing) && is_known(second) => {
+                match self.layout(caller, second).await {
+                    Err(refusal) if is_missing(&refusal) => Err(missing),
+                    found => found,
+                }
+            }
             found => found,
         }
     }
