@@ -446,6 +446,19 @@ def a_quorum_queue_limits_redeliveries() -> None:
 
 
 @case
+def closing_a_channel_counts_towards_the_delivery_limit() -> None:
+    channel = connect()
+    channel.confirm_delivery()
+    publish(channel, to := queue(channel, queue_type="quorum", delivery_limit=2), "a")
+    for failures in range(2):
+        worker = channel.connection.channel()
+        got = consume(worker, to)
+        until(got.copy, worker)
+        assert (got[0][1].headers or {}).get("x-delivery-count", 0) == failures
+        worker.close()
+
+
+@case
 def a_transaction_holds_publishes_and_acks_until_its_commit() -> None:
     channel, other = connect(), connect()
     to = queue(channel)

@@ -48,6 +48,7 @@ channel.basic_publish("later", "", "delayed", Properties(headers={"x-delay": 500
 assert next(channel.consume(own))[2] == b"delayed" and time.monotonic() - began > 0.45
 
 assert refusal(lambda it: it.queue_delete("orders")) == 405
+assert refusal(lambda it: it.queue_delete("orders--dead")) == 405
 assert refusal(lambda it: it.queue_declare("orders", arguments={"x-max-length": 1})) == 406
 assert refusal(lambda it: it.queue_declare("new", arguments={"x-queue-type": "stream"})) == 540
 print("all good")

@@ -118,9 +118,14 @@ impl Channel {
         {
             self.client.fail(fault.clone());
         }
+        self.discard_transaction();
+        let is_draining = self.client.cluster.tasks().stop().is_draining();
+        if served.is_some() && !is_draining && self.client.failure().is_none() {
+            // A worker that closes its channel after each exception must reach the delivery limit.
+            self.holders.fail_all();
+        }
         let finished = timeout(SALVAGE_MAX, self.publishes.finished());
         drop(tokio::join!(finished, self.holders.close()));
-        self.transaction = None;
         match served {
             Some(Ok(())) => {}
             Some(Err(fault)) if !fault.ends_connection() => {

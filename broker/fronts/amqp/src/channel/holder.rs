@@ -179,10 +179,27 @@ impl Holders {
         }
     }
 
+    /// Gives all deliveries back, which does not count as a failure.
     pub(super) fn requeue_all(&mut self) {
+        self.settle_all(release);
+    }
+
+    /// Gives all deliveries back at once, each as failed.
+    pub(super) fn fail_all(&mut self) {
+        self.settle_all(|tag| SettleTag {
+            tag,
+            settle: Settle::Retry {
+                delay_ms: Some(0),
+                note: "the channel was closed".to_owned(),
+            },
+            lease: None,
+        });
+    }
+
+    fn settle_all(&mut self, settlement: impl Fn(Bytes) -> SettleTag) {
         let all = std::mem::take(&mut lock(&self.outlet.tags).unacked);
         for one in all.into_values() {
-            self.order(one.holder, Order::Settle(release(one.lease)));
+            self.order(one.holder, Order::Settle(settlement(one.lease)));
         }
     }
 

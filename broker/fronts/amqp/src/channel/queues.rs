@@ -62,6 +62,14 @@ impl Channel {
 
     pub(super) async fn delete_queue(&mut self, delete: DeleteQueue) -> Result<(), Fault> {
         let queue = self.client.queue(&self.queue_name(&delete.name)?)?;
+        if queue.name().ends_with(DEAD_SUFFIX) {
+            let found = self.find_queue(queue.name()).await;
+            if found.is_ok_and(|found| found.address != queue) {
+                let object = self.client.describe(&queue);
+                let text = format!("Cannot delete protected {object}: it goes with its queue");
+                return Err(Fault::new(Code::ResourceLocked, text));
+            }
+        }
         let (client, caller) = (&self.client, self.client.caller());
         let counts = match client.cluster.queue_counts(&caller, &queue).await {
             Ok(counts) => counts,

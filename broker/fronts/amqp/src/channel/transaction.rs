@@ -90,6 +90,15 @@ impl Channel {
         Ok(())
     }
 
+    /// Drops what is not committed, at the end of the channel.
+    pub(super) fn discard_transaction(&mut self) {
+        if let Some(mut transaction) = self.transaction.take() {
+            for (taken, _) in transaction.settlements.drain(..) {
+                self.holders.put_back(taken);
+            }
+        }
+    }
+
     pub(super) fn rollback(&mut self) -> Result<(), Fault> {
         let transaction = self.transaction.as_mut().ok_or_else(not_transactional)?;
         transaction.take_publishes();
