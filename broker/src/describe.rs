@@ -228,6 +228,9 @@ fn rules(fields: &mut FieldTable, spec: &QueueSpec) {
             format_args!("{} %", spec.delivery.oldest_percent),
         );
     }
+    if spec.limits.exclude_in_flight.is_some() {
+        fields.add("Limits leave out", "messages in flight");
+    }
     if spec.limits.overflow != Overflow::Reject {
         fields.add("Overflow", format_args!("{:?}", spec.limits.overflow));
     }

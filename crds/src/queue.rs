@@ -420,6 +420,10 @@ pub struct QueueLimits {
     /// consumer holds are dropped or become dead letters. Default: Reject.
     #[serde(default)]
     pub overflow: Overflow,
+    /// Whether `maxMessages` and `maxBytes` leave out the messages that consumers hold, as in
+    /// RabbitMQ. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exclude_in_flight: Option<bool>,
 }
 
 /// The observed state of a Queue.
@@ -512,6 +516,7 @@ impl Default for QueueLimits {
             max_bytes: None,
             max_message_bytes: one_mebibyte(),
             overflow: Overflow::default(),
+            exclude_in_flight: None,
         }
     }
 }

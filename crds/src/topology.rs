@@ -298,6 +298,7 @@ fn rules(spec: &QueueSpec) -> Result<Option<v1::QueueRules>, CompileError> {
         .into(),
         oldest_percent: delivery.oldest_percent,
         priorities: delivery.priorities,
+        exclude_in_flight: spec.limits.exclude_in_flight.unwrap_or_default(),
         single_consumer: delivery.single_consumer,
         park_failed: delivery.on_failure == OnFailure::Park,
         ordering: match spec.ordering {

@@ -180,6 +180,7 @@ fn queue_rules(field: &str, rules: Option<&v1::QueueRules>) -> Result<QueueRules
         single_consumer: rules.single_consumer,
         ordering,
         parks_failed: rules.park_failed,
+        excludes_in_flight: rules.exclude_in_flight,
         priorities: priorities(&part("priorities"), rules.priorities)?,
         ..QueueRules::default()
     })
@@ -236,6 +237,7 @@ mod tests {
             single_consumer: true,
             ordering: 0,
             park_failed: false,
+            exclude_in_flight: false,
             priorities: Some(31),
         };
         let rules = QueueRules {

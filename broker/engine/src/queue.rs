@@ -173,7 +173,7 @@ struct Notes {
     settled: Vec<Offset>,
     /// Ranges of messages that were removed together.
     removed: Vec<Range<Offset>>,
-    /// True if a pause may have ended.
+    /// True if a pause may have ended, or a delivery may have made room.
     reopened: bool,
     lost: BTreeMap<SessionId, Vec<LeaseId>>,
     closed: Vec<SessionId>,
@@ -284,6 +284,9 @@ impl Queue {
             self.notes().woken = true;
         }
         let deliveries = self.deliver(stamp);
+        if self.starved && !deliveries.is_empty() {
+            self.note_delivered();
+        }
         self.ledger.tidy();
         let mut notes = self.notes.take().unwrap_or_default();
         let queue = self.log;

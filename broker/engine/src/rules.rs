@@ -42,6 +42,8 @@ pub struct QueueRules {
     pub drops_dead: bool,
     /// The highest priority that the queue tells apart; `None` stands for `PRIORITY_MAX`.
     pub priorities: Option<u8>,
+    /// Whether the limits of the queue leave out the messages in flight.
+    pub excludes_in_flight: bool,
     /// Whether the queue is abandoned when its last consumer goes.
     pub auto_delete: bool,
     /// The queue is abandoned after this much shard time without use; `None`: never.
@@ -76,6 +78,7 @@ numbered! { struct QueueRules {
     102: auto_delete since RULES_LEVEL,
     103: unused_ttl_ms since RULES_LEVEL,
     104: owner since RULES_LEVEL,
+    105: excludes_in_flight since RULES_LEVEL,
 } }
 
 /// What is paused in a queue.

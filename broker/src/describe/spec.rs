@@ -43,6 +43,7 @@ pub(crate) fn queue(wire: &v1::QueueSpec) -> QueueSpec {
             max_messages: count(limits.max_messages),
             max_bytes: size(limits.max_bytes),
             max_message_bytes: Size::of_bytes(limits.max_message_bytes),
+            exclude_in_flight: rules.exclude_in_flight.then_some(true),
             overflow: match rules.overflow() {
                 // A resource allows no other value without a limit, where it has no effect.
                 _ if limits.max_messages == 0 && limits.max_bytes == 0 => Overflow::Reject,

@@ -1306,6 +1306,10 @@ pub struct QueueRules {
     /// priorities are ignored. Unset: 9. Any other number than 9 needs feature level 4.
     #[prost(uint32, optional, tag = "10")]
     pub priorities: ::core::option::Option<u32>,
+    /// Messages in flight do not count against `max_messages` and `max_bytes`, as in RabbitMQ. Needs
+    /// feature level 4.
+    #[prost(bool, tag = "11")]
+    pub exclude_in_flight: bool,
 }
 /// Nested message and enum types in `QueueRules`.
 pub mod queue_rules {

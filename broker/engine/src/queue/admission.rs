@@ -77,6 +77,15 @@ pub(super) struct Load {
     pub(super) bytes: u64,
 }
 
+impl Load {
+    const fn without(self, part: Self) -> Self {
+        Self {
+            messages: self.messages.saturating_sub(part.messages),
+            bytes: self.bytes.saturating_sub(part.bytes),
+        }
+    }
+}
+
 impl Queue {
     pub(super) fn admit(&self, way: Way, batch: &BatchHeader) -> Admission {
         if let Err(refusal) = check_batch(batch) {
@@ -200,21 +209,29 @@ impl Queue {
     /// The messages that count against the limits. In a queue that displaces, those that are
     /// leaving count apart: otherwise a new dead letter would make no room.
     fn counted_load(&self) -> Load {
-        let (all, leaving) = (self.load(), self.ledger.leaving());
-        match self.displaces() {
-            true => Load {
-                messages: all.messages.saturating_sub(leaving.messages),
-                bytes: all.bytes.saturating_sub(leaving.bytes),
-            },
-            false => all,
+        let staying = match self.displaces() {
+            true => self.load().without(self.ledger.leaving()),
+            false => self.load(),
+        };
+        match self.spec.rules.excludes_in_flight {
+            true => staying.without(self.ledger.in_flight()),
+            false => staying,
         }
     }
 
     /// The part of the counted load that messages on this way cannot displace.
     fn fixed_load(&self, way: Way) -> Load {
         match self.displaces() && way.displaces() {
+            true if self.spec.rules.excludes_in_flight => Load::default(),
             true => self.ledger.in_flight(),
             false => self.counted_load(),
+        }
+    }
+
+    /// Notes that messages were delivered, which makes room if those in flight do not count.
+    pub(super) fn note_delivered(&mut self) {
+        if self.spec.rules.excludes_in_flight {
+            self.notes().reopened = true;
         }
     }
 

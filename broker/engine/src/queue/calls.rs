@@ -66,6 +66,9 @@ impl Queue {
         if !self.take_suspect(&mut call, stamp) {
             self.take_together(&mut call, stamp);
         }
+        if self.starved && !call.taken.is_empty() {
+            self.note_delivered();
+        }
         Outcome::Acquired(call.taken)
     }
 

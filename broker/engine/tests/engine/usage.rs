@@ -3,7 +3,7 @@
 use millrace_engine::command::{Command, Settle, Sharing, Usage};
 use millrace_engine::marks::{Mark, Marks};
 use millrace_engine::outcome::{Applied, Effect, Outcome};
-use millrace_engine::spec::{ConnectionId, DeadLetters, QueueRules, QueueSpec};
+use millrace_engine::spec::{ConnectionId, DeadLetters, Overflow, QueueRules, QueueSpec};
 use millrace_engine::{Exit, Semantics, Shard};
 use millrace_types::{ErrorCode, NodeId, SessionId, Wall};
 
@@ -175,6 +175,27 @@ fn a_queue_that_begins_to_drop_also_drops_the_dead_letters_that_wait() {
 
     let stats = bench.queue().stats();
     assert_eq!((stats.dying, stats.removed.by(Exit::Dropped)), (0, 2));
+}
+
+#[test]
+fn messages_in_flight_take_no_room_where_the_limits_leave_them_out() {
+    let mut latest = spec(|rules| {
+        (rules.excludes_in_flight, rules.overflow) = (true, Overflow::DropOldest);
+    });
+    latest.messages_max = Some(2);
+    let mut bench = with(|_| {});
+    let command = configure(QUEUE, "queue/test/jobs", 2, latest);
+    check_after(with(|_| {}), "excludes_in_flight", 4, &command);
+    bench.apply(command);
+    bench.open(1, window(2));
+
+    for _ in 0..6 {
+        assert!(matches!(bench.publish(1).outcome, Outcome::Appended(_)));
+    }
+
+    let stats = bench.queue().stats();
+    let displaced = stats.removed.by(Exit::Displaced);
+    assert_eq!((stats.in_flight, stats.ready, displaced), (2, 2, 2));
 }
 
 #[test]

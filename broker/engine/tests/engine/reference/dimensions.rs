@@ -33,6 +33,7 @@ dimensions! {
     Backoff: ["none", "constant", "growing"],
     Messages: ["unlimited", "5"],
     Bytes: ["unlimited", "600"],
+    Counted: ["all", "not in flight"],
     MessageBytes: ["large", "100"],
     Dedup: ["no ids", "short", "long"],
     Pause: ["nothing", "publishing", "delivery", "everything"],
@@ -146,6 +147,7 @@ impl Row {
                 parks_failed: self.pick(D::Order, &[false, false, true]),
                 drops_dead: self.pick(D::DeadQueue, &[false, false, false, false, true]),
                 priorities: self.pick(D::Priorities, &[None, Some(0), Some(31)]),
+                excludes_in_flight: self.has(D::Counted),
                 auto_delete: self.pick(D::Life, &[false, true, false]),
                 unused_ttl_ms: self.pick(D::Life, &[None, None, Some(15)]),
                 // A data shard decides nothing by the owner.

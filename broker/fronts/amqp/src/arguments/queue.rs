@@ -166,7 +166,11 @@ fn with_defaults(
     spec.limits.get_or_insert_default().max_message_bytes = MESSAGE_BYTES_MAX.into();
     let has_target = spec.dead_letter.is_some();
     spec.dead_letter.get_or_insert_default().drop = !has_target;
+    let has_limit = spec
+        .limits
+        .is_some_and(|it| it.max_messages > 0 || it.max_bytes > 0);
     let rules = spec.rules.get_or_insert_default();
+    rules.exclude_in_flight = has_limit;
     rules.bury_expired = has_target;
     rules
         .priorities

@@ -281,7 +281,7 @@ fn queue_spec(kinds: &mut Kinds, spec: &QueueSpec) {
     settings!(kinds, QueueRules = rules, 3: [
         paused, delay_ms, ttl_ms, buries_expired, overflow, oldest_percent, single_consumer,
         ordering, parks_failed,
-    ], 4: [drops_dead, priorities, auto_delete, unused_ttl_ms, owner]);
+    ], 4: [drops_dead, priorities, auto_delete, unused_ttl_ms, owner, excludes_in_flight]);
     variants!(kinds, paused, 3: [
         Paused::Nothing, Paused::Publishing, Paused::Delivery, Paused::Everything,
     ]);

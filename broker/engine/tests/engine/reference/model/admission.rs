@@ -13,7 +13,9 @@ impl Model {
 
     /// Leaving messages count apart in a queue that displaces. Their own limit is out of reach.
     fn counts(&self, message: &Message) -> bool {
-        self.spec.rules.overflow == Overflow::Reject || message.route().is_none()
+        let rules = &self.spec.rules;
+        let is_excluded = rules.excludes_in_flight && message.lease().is_some();
+        !is_excluded && (rules.overflow == Overflow::Reject || message.route().is_none())
     }
 
     /// The limits that a batch would exceed beside some of the messages.
@@ -80,6 +82,9 @@ impl Model {
         if self.pauses(Paused::Publishing) {
             self.effects.insert(Dimension::Pause);
             return;
+        }
+        if self.messages.iter().any(|it| it.lease().is_some()) {
+            self.effects.insert(Dimension::Counted);
         }
         for limit in self.exceeded(batch, |_| true) {
             self.effects.extend([limit, Dimension::Full]);
