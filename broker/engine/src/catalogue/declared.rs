@@ -82,6 +82,7 @@ pub struct Removed {
 
 /// The declared settings of a queue or topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "most objects are queues")]
 pub enum DeclaredSpec {
     /// Settings of a queue.
     Queue(DeclaredQueue),

@@ -184,6 +184,7 @@ struct DeclaredV1 {
 
 /// `DeclaredSpec` in version 1.
 #[derive(Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "most objects are queues")]
 pub(crate) enum ObjectSpec {
     Queue(ObjectQueue),
     Topic(ObjectTopic),
