@@ -4,14 +4,14 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use millrace_cluster::{
-    ANSWER_BYTES_MAX, ConsumerOptions, Credit, FailurePolicy, LeaderChange, OpenConsumer, Receive,
+    ANSWER_BYTES_MAX, ConsumerOptions, FailurePolicy, LeaderChange, OpenConsumer, Receive,
     SETTLE_TAGS_MAX, Window,
 };
 use millrace_types::TEXT_BYTES_MAX;
 use tokio::sync::oneshot;
 
 use super::holder::{Delivery, HolderId, Notice, Order, settlement};
-use super::subscription::{SESSION_TTL, Subscription, Wishes};
+use super::subscription::{CREDIT, SESSION_TTL, Subscription, Wishes};
 use super::{Channel, leases, replies};
 use crate::arguments::{self, ConsumerArguments};
 use crate::client::{general_fault, random_name};
@@ -22,11 +22,6 @@ use crate::wire::{Consume, Get, Qos, Reply, Verdict};
 
 /// Upper bound for the consumers of a channel, each of which has a task and a session.
 const CONSUMERS_MAX: usize = 10_000;
-/// The window alone limits deliveries, so this credit is never used up.
-const CREDIT: Credit = Credit {
-    messages: 1 << 60,
-    bytes: 0,
-};
 
 /// The consumers of a channel that are not cancelled.
 #[derive(Debug, Default)]
