@@ -1,8 +1,9 @@
 //! Counts the deaths of a message for each pair of queue and reason, and recognises cycles by them.
 
-use millrace_proto::v1::{Death, DeathCount, Message, death};
+use millrace_proto::v1::header::Value;
+use millrace_proto::v1::{Death, DeathCount, Header, Message, death};
 use millrace_storage::records::framed_bytes;
-use millrace_types::BATCH_BYTES_MAX;
+use millrace_types::{Address, BATCH_BYTES_MAX};
 use prost::Message as _;
 use prost::encoding::message;
 
@@ -83,6 +84,42 @@ pub(super) fn is_cycle(counts: &[DeathCount], queue: &str) -> bool {
     counts.iter().any(|it| it.queue == queue && !it.handled)
 }
 
+/// The headers by which an exchange routes a dead letter: its own, and `x-first-death-*` and
+/// `x-last-death-*` as RabbitMQ's clients see them. These are not stored.
+pub(super) fn routing_headers(letter: &Message) -> Vec<Header> {
+    let counts = &letter.death_counts;
+    let mut headers = letter.headers.clone();
+    headers.retain(|header| !header.name.starts_with("x-last-death-"));
+    let has_first = headers.iter().any(|it| it.name == "x-first-death-queue");
+    let first = counts.iter().find(|count| count.first && !has_first);
+    for (which, count) in [("first", first), ("last", counts.first())] {
+        let Some(count) = count else { continue };
+        let reason = match count.reason() {
+            death::Reason::MaxDeliveries => "delivery_limit",
+            death::Reason::Expired => "expired",
+            death::Reason::Displaced => "maxlen",
+            death::Reason::Rejected | death::Reason::Unspecified => "rejected",
+        };
+        for (field, text) in [
+            ("queue", name_in(&count.queue)),
+            ("reason", reason.to_owned()),
+            ("exchange", name_in(&count.published_to)),
+        ] {
+            headers.push(Header {
+                name: format!("x-{which}-death-{field}"),
+                value: Some(Value::Text(text)),
+            });
+        }
+    }
+    headers
+}
+
+/// The name of a queue or topic without its namespace; empty if there is no address.
+fn name_in(address: &str) -> String {
+    let address = address.parse::<Address>().ok();
+    address.map_or_else(String::new, |address| address.name().to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -135,6 +172,22 @@ mod tests {
             ..twice
         };
         assert!(!is_cycle(&die(&redriven, "a", Expired).death_counts, "b"));
+    }
+
+    #[test]
+    fn exchanges_see_the_first_and_the_last_death_as_headers() {
+        let once = die(&Message::default(), "queue/t/a", Expired);
+        let headers = routing_headers(&die(&once, "queue/t/b", Rejected));
+        for (name, text) in [
+            ("x-first-death-queue", "a"),
+            ("x-first-death-reason", "expired"),
+            ("x-last-death-queue", "b"),
+            ("x-last-death-reason", "rejected"),
+            ("x-last-death-exchange", ""),
+        ] {
+            let header = headers.iter().find(|it| it.name == name).unwrap();
+            assert_eq!(header.value, Some(Value::Text(text.to_owned())), "{name}");
+        }
     }
 
     #[test]

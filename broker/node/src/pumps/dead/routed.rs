@@ -19,7 +19,7 @@ use millrace_storage::records::{framed_bytes, push_record};
 use millrace_types::{Address, Count, ErrorCode, LogId, Refusal, ShardId};
 use prost::Message as _;
 
-use super::super::death_counts::is_cycle;
+use super::super::death_counts::{is_cycle, routing_headers};
 use super::super::{Job, PumpEnd, Pumps, STEP_BYTES_MAX, message};
 use super::{Outbox, accept, order};
 use crate::catalogue::view::{CatalogueView, Object};
@@ -170,7 +170,7 @@ fn targets(
     } else {
         &route.to
     };
-    let mut targets = view.route(start, &keys, &letter.headers)?;
+    let mut targets = view.route(start, &keys, &routing_headers(letter))?;
     targets.retain(|target| !is_cycle(&letter.death_counts, &target.to_string()));
     Ok(targets.into_iter().cloned().collect())
 }
