@@ -179,6 +179,14 @@ spec:
                 default: {}
                 description: Where messages go that were rejected or failed too often.
                 properties:
+                  bySubject:
+                    description: |-
+                      In place of `topicRef`: each dead letter goes to the queue whose name is its subject, as
+                      with the default exchange of RabbitMQ. Letters are dropped as with `topicRef`.
+                    type: boolean
+                  drop:
+                    description: "Whether messages that would become dead letters are dropped instead. Default: false."
+                    type: boolean
                   limits:
                     description: |-
                       Limits of the queue's own dead-letter queue; not allowed with `queueRef`. While that queue
@@ -216,11 +224,51 @@ spec:
                     required:
                     - name
                     type: object
+                  subject:
+                    description: |-
+                      With `topicRef` or `bySubject`: the new subject of dead letters, at most 255 bytes. Default:
+                      each keeps its own.
+                    maxLength: 255
+                    type: string
+                    x-kubernetes-validations:
+                    - message: at most 255 bytes
+                      rule: size(bytes(self)) <= 255
+                  topicRef:
+                    description: |-
+                      An exchange that routes each dead letter, or a stored topic. It may be created later, and
+                      dead letters wait until then. A letter that no binding matches is dropped, and so is one
+                      that would return to a queue without a rejection on its way.
+                    properties:
+                      name:
+                        description: |-
+                          Name of a topic in the same namespace: the `spec.name` of the Topic, or the name of the
+                          resource if it has none. 1 to 255 characters.
+                        maxLength: 255
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: must have at most 255 bytes and no control characters
+                          rule: size(bytes(self)) <= 255 && !self.matches('\\p{Cc}')
+                    required:
+                    - name
+                    type: object
                 type: object
                 x-kubernetes-validations:
                 - fieldPath: .limits
                   message: are those of the queue's own dead-letter queue; not with queueRef
                   rule: "!has(self.queueRef) || !has(self.limits)"
+                - fieldPath: .topicRef
+                  message: goes without queueRef and limits
+                  rule: "!has(self.topicRef) || !(has(self.queueRef) || has(self.limits))"
+                - fieldPath: .subject
+                  message: needs topicRef or bySubject
+                  rule: "!has(self.subject) || has(self.topicRef) || has(self.bySubject)"
+                - fieldPath: .bySubject
+                  message: can only be true, and goes without queueRef, topicRef and limits
+                  rule: "!has(self.bySubject) || (self.bySubject && !(has(self.queueRef) || has(self.topicRef) || has(self.limits)))"
+                - fieldPath: .drop
+                  message: goes without queueRef, topicRef, bySubject and limits
+                  rule: "!has(self.drop) || !self.drop || !(has(self.queueRef) || has(self.topicRef) || has(self.bySubject) || has(self.limits))"
               dedup:
                 default:
                   window: 2m
@@ -374,6 +422,13 @@ spec:
                     - Continue
                     - Park
                     type: string
+                  priorities:
+                    description: |-
+                      The highest priority that the queue tells apart; higher ones count as this one. With 0,
+                      priorities are ignored. A change holds for new messages. 0 to 31, default 9.
+                    maximum: 31.0
+                    minimum: 0.0
+                    type: integer
                   receiveWait:
                     description: |-
                       How long a client that takes messages by single calls waits for the first one, if its call
@@ -421,17 +476,18 @@ spec:
                   after:
                     description: |-
                       A message ends this long after its arrival, as a duration, unless it has been accepted. With
-                      `delivery.delay`, the time begins after the delay. 1ms to 10 years. Default: never, unless
-                      the message has a time to live of its own.
+                      `delivery.delay`, the time begins after the delay. 0s to 10 years; with 0s, a message only
+                      goes to a consumer that is ready for it. Default: never, unless the message has a time to
+                      live of its own.
                     maxLength: 20
                     type: string
                     x-kubernetes-validations:
                     - message: >-
-                        must be 1ms to 87600h, in hours, minutes and seconds like 36h, 1h30m or 500ms
-                        (a day is 24h, a week 168h)
+                        must be 0s to 87600h, in hours, minutes and seconds like 36h, 1h30m or 500ms (a
+                        day is 24h, a week 168h)
                       rule: >-
                         self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
-                        duration('1ms') && duration(self) <= duration('87600h')
+                        duration('0s') && duration(self) <= duration('87600h')
                 type: object
               limits:
                 default:
@@ -441,6 +497,11 @@ spec:
                   Limits of the queue. When one is reached, publishes are refused and bindings
                   wait.
                 properties:
+                  excludeInFlight:
+                    description: |-
+                      Whether `maxMessages` and `maxBytes` leave out the messages that consumers hold, as in
+                      RabbitMQ. Default: false.
+                    type: boolean
                   maxBytes:
                     description: "Upper bound for the bytes of unsettled messages. A quantity, at least 1. Default: no limit."
                     maxLength: 21

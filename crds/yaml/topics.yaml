@@ -52,6 +52,24 @@ spec:
             default: {}
             description: The desired state of a Topic.
             properties:
+              alternateRef:
+                description: |-
+                  With `storage: None`: another topic, which gets the messages that no binding matches. It may
+                  be created later. Default: such messages are dropped.
+                properties:
+                  name:
+                    description: |-
+                      Name of a topic in the same namespace: the `spec.name` of the Topic, or the name of the
+                      resource if it has none. 1 to 255 characters.
+                    maxLength: 255
+                    minLength: 1
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must have at most 255 bytes and no control characters
+                      rule: size(bytes(self)) <= 255 && !self.matches('\\p{Cc}')
+                required:
+                - name
+                type: object
               clusterRef:
                 description: |-
                   The BrokerCluster that holds the topic. Default: the only one in the namespace. Cannot be
@@ -98,6 +116,11 @@ spec:
                         self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
                         duration('1s') && duration(self) <= duration('168h')
                 type: object
+              delayed:
+                description: |-
+                  With `storage: None`: whether the header `x-delay` of a published message, in milliseconds,
+                  delays its delivery. Default: false.
+                type: boolean
               deletionPolicy:
                 default: Orphan
                 description: "What happens to the messages when the Topic is deleted. Default: Orphan."
@@ -117,6 +140,11 @@ spec:
                 - Synced
                 - Replicated
                 type: string
+              internal:
+                description: |-
+                  With `storage: None`: whether clients are refused, so that only other exchanges and dead
+                  letters send messages here. Default: false.
+                type: boolean
               limits:
                 default:
                   maxMessageBytes: 1Mi
@@ -156,12 +184,19 @@ spec:
                   rule: >-
                     self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
                     duration('1s') && duration(self) <= duration('87600h')
+              partitioner:
+                description: The hash of a key that chooses its partition.
+                enum:
+                - Fnv
+                - Murmur2
+                - Crc32
+                type: string
               partitions:
                 default: 1
                 description: |-
                   Number of partitions. Messages are ordered within a partition, and all messages with the
-                  same key are in the same one. 1 to 256, default 1; can only be raised.
-                maximum: 256.0
+                  same key are in the same one. 1 to 1024, default 1; can only be raised.
+                maximum: 1024.0
                 minimum: 1.0
                 type: integer
                 x-kubernetes-validations:
@@ -209,6 +244,24 @@ spec:
                     minimum: 1.0
                     type: integer
                 type: object
+              storage:
+                default: Log
+                description: |-
+                  `Log`: the topic keeps its messages. `None`: it is an exchange, which keeps nothing and
+                  passes each message on when it is published. Cannot be changed. Default: Log.
+                enum:
+                - Log
+                - None
+                type: string
+              type:
+                description: How an exchange compares the subject of a binding with that of a message.
+                enum:
+                - Topic
+                - Direct
+                - Fanout
+                - Headers
+                - ConsistentHash
+                type: string
             type: object
             x-kubernetes-validations:
             - fieldPath: .name
@@ -224,6 +277,25 @@ spec:
             - fieldPath: .orphanTTL
               message: is for deletionPolicy Orphan
               rule: "!has(self.orphanTTL) || self.deletionPolicy == 'Orphan'"
+            - fieldPath: .storage
+              message: storage cannot be changed, added or removed
+              rule: >-
+                has(self.storage) == has(oldSelf.storage) && (!has(self.storage) ||
+                self.storage == oldSelf.storage)
+            - fieldPath: .storage
+              message: must be None with type, alternateRef, internal or delayed
+              rule: >-
+                self.storage == 'None' || !(has(self.type) || has(self.alternateRef) ||
+                has(self.internal) || has(self.delayed))
+            - fieldPath: .storage
+              message: >-
+                must be Log with partitions, partitioner, retention, replication, durability or
+                dedup
+              rule: >-
+                self.storage == 'Log' || (self.partitions == 1 && !has(self.retention.age) &&
+                !has(self.retention.bytes) && !has(self.retention.messages) &&
+                !has(self.replication) && !has(self.partitioner) && self.durability == 'Synced' && self.dedup.window
+                == '2m')
           status:
             default: {}
             description: The observed state of a Topic.

@@ -69,6 +69,7 @@ public final class Generate {
           Map.entry(BYTES, new Scalar("byte[]", "byte[]", "blob", 2, "WireReader.NO_BYTES")),
           Map.entry(13, new Scalar("int", "Integer", "integer", 0, "0")),
           Map.entry(14, new Scalar("int", "Integer", "integer", 0, "0")),
+          Map.entry(17, new Scalar("long", "Long", "zigzag", 0, "0")),
           Map.entry(18, new Scalar("long", "Long", "zigzag", 0, "0")));
 
   private static final Scalar NAME = new Scalar("String", "String", "name", 2, "\"\"");

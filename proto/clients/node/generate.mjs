@@ -55,6 +55,7 @@ const SCALARS = {
   12: ["Uint8Array", "blob", 2, "NO_BYTES"],
   13: ["number", "number", 0, "0"],
   14: ["number", "number", 0, "0"],
+  17: ["bigint", "zigzag", 0, "0n"],
   18: ["bigint", "zigzag", 0, "0n"],
 };
 

@@ -177,7 +177,7 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::ConfirmRouted { .. },
             Command::Group { .. },
             Command::OpenSession { sharing: Sharing { is_exclusive: true, .. }, .. },
-            Command::OpenSession { sharing: Sharing { priority: ..0 | 1.., .. }, .. },
+            Command::OpenSession { sharing: Sharing { priority: ..=-1 | 1.., .. }, .. },
             Command::NoteUse { usage: Some(Usage::Cancelled(_)), .. }, Command::NoteUse { .. },
         ],
         3: [

@@ -153,7 +153,8 @@ spec:
                     default: Allow
                     description: |-
                       Whether ServiceAccounts may publish to, consume from and browse the queues and topics of
-                      their own namespace without a RoleBinding. Default: Allow.
+                      their own namespace without a RoleBinding. With a listener for Kafka or AMQP, they may also
+                      declare them. Default: Allow.
                     enum:
                     - Allow
                     - Deny
@@ -291,6 +292,151 @@ spec:
                 default: {}
                 description: Ports for clients of other protocols than gRPC.
                 properties:
+                  amqp:
+                    description: |-
+                      Port for clients of RabbitMQ (AMQP 0-9-1), usually 5672; `tls` is RequiredInEnforce unless it is set.
+                      The brokers restart when it is added or removed. Default: no such port.
+                    properties:
+                      maxConnections:
+                        description: |-
+                          Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
+                          4096.
+                        maximum: 1048576.0
+                        minimum: 1.0
+                        type: integer
+                      port:
+                        description: >-
+                          Port of the Service that clients connect to. Can be changed at any time. 1 to
+                          65535.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                        x-kubernetes-validations:
+                        - message: is the port for gRPC
+                          rule: self != 7070
+                      tls:
+                        description: Whether clients have to use TLS.
+                        enum:
+                        - Optional
+                        - Required
+                        - RequiredInEnforce
+                        type: string
+                      tlsPort:
+                        description: |-
+                          A second port of the Service, for clients that expect TLS at a port of its own. Both lead to
+                          the same listener. 1 to 65535. Default: none.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                    required:
+                    - port
+                    type: object
+                  kafka:
+                    description: |-
+                      Port for clients of Apache Kafka, usually 9092; `tls` is RequiredInEnforce unless it is set.
+                      The brokers restart when it is added or removed. Default: no such port.
+                    properties:
+                      createTopics:
+                        description: |-
+                          Whether a topic is created when a client first uses it, if the client may declare it. The
+                          brokers restart when it changes. Default: true.
+                        type: boolean
+                      maxConnections:
+                        description: |-
+                          Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
+                          4096.
+                        maximum: 1048576.0
+                        minimum: 1.0
+                        type: integer
+                      port:
+                        description: >-
+                          Port of the Service that clients connect to. Can be changed at any time. 1 to
+                          65535.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                        x-kubernetes-validations:
+                        - message: is the port for gRPC
+                          rule: self != 7070
+                      tls:
+                        description: Whether clients have to use TLS.
+                        enum:
+                        - Optional
+                        - Required
+                        - RequiredInEnforce
+                        type: string
+                      tlsPort:
+                        description: |-
+                          A second port of the Service, for clients that expect TLS at a port of its own. Both lead to
+                          the same listener. 1 to 65535. Default: none.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                    required:
+                    - port
+                    type: object
+                  kafkasingle:
+                    description: |-
+                      Port for clients of Apache Kafka behind one address, usually 9094; `tls` is RequiredInEnforce unless it is set.
+                      The brokers restart when it is added or removed. Default: no such port.
+                    properties:
+                      advertisedHost:
+                        description: |-
+                          DNS name or IP address at which clients reach the Service, such as that of its load
+                          balancer, or `localhost` for a forwarded port. The certificates of the brokers get it. The
+                          brokers restart when it changes.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: >-
+                          ^([a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*|[0-9a-f]*:[0-9a-f]*:[0-9a-f:]*)$
+                        type: string
+                      advertisedPort:
+                        description: |-
+                          Port at which clients reach `advertisedHost`. The brokers restart when it changes. 1 to
+                          65535. Default: `port`.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                      createTopics:
+                        description: |-
+                          Whether a topic is created when a client first uses it, if the client may declare it. The
+                          brokers restart when it changes. Default: true.
+                        type: boolean
+                      maxConnections:
+                        description: |-
+                          Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
+                          4096.
+                        maximum: 1048576.0
+                        minimum: 1.0
+                        type: integer
+                      port:
+                        description: >-
+                          Port of the Service that clients connect to. Can be changed at any time. 1 to
+                          65535.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                        x-kubernetes-validations:
+                        - message: is the port for gRPC
+                          rule: self != 7070
+                      tls:
+                        description: Whether clients have to use TLS.
+                        enum:
+                        - Optional
+                        - Required
+                        - RequiredInEnforce
+                        type: string
+                      tlsPort:
+                        description: |-
+                          A second port of the Service, for clients that expect TLS at a port of its own. Both lead to
+                          the same listener. 1 to 65535. Default: none.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                    required:
+                    - advertisedHost
+                    - port
+                    type: object
                   sqs:
                     description: |-
                       Port for clients of Amazon SQS, usually 9324; `tls` is Optional unless it is set.
@@ -2239,16 +2385,17 @@ spec:
                       rule: has(self.selector) == (self.from == 'Selector')
                   clientObjects:
                     description: |-
-                      Lets clients declare queues and topics while they run, without resources. Every client that
-                      reaches the brokers may do that. The brokers restart when this is added or removed, and take
-                      over other changes within two minutes. Default: clients cannot declare anything.
+                      Lets clients with the right `declare` create queues and topics while they run, without
+                      resources. The brokers restart when this is turned on or off, and take over other changes
+                      within two minutes. Default: with a listener for Kafka or AMQP, 10000 in each of
+                      `allowedNamespaces`; otherwise clients cannot declare anything.
                     properties:
                       max:
                         description: >-
-                          Upper bound for the queues and topics that clients have in one namespace. 1 to
+                          Upper bound for the queues and topics that clients have in one namespace. 0 to
                           100000.
                         maximum: 100000.0
-                        minimum: 1.0
+                        minimum: 0.0
                         type: integer
                       namespaces:
                         description: |-
@@ -2347,6 +2494,18 @@ spec:
                   same, and connections without TLS are still accepted. Default: certificates of the cluster's
                   own authority.
                 properties:
+                  extraHosts:
+                    description: |-
+                      Further DNS names and IP addresses in the certificates of `nodes`, for clients outside the
+                      Kubernetes cluster. Can be changed at any time, without a restart. At most 16.
+                    items:
+                      maxLength: 253
+                      minLength: 1
+                      pattern: >-
+                        ^([a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*|[0-9a-f]*:[0-9a-f]*:[0-9a-f:]*)$
+                      type: string
+                    maxItems: 16
+                    type: array
                   nodes:
                     description: |-
                       With `Managed`, the cluster has an authority of its own, and the operator gives each broker
@@ -2602,6 +2761,29 @@ spec:
                 description: Image of the brokers. It stays the same when the operator is upgraded.
                 maxLength: 512
                 type: string
+              listeners:
+                description: Addresses for clients of the protocols in `spec.listeners`.
+                items:
+                  description: Where clients reach a listener.
+                  properties:
+                    endpoint:
+                      description: "Address for clients: `HOST:PORT`."
+                      maxLength: 320
+                      type: string
+                    name:
+                      description: Name of the field in `spec.listeners`.
+                      maxLength: 16
+                      type: string
+                    tlsRequired:
+                      description: Whether connections without TLS are closed.
+                      type: boolean
+                  required:
+                  - endpoint
+                  - name
+                  - tlsRequired
+                  type: object
+                maxItems: 16
+                type: array
               nodes:
                 description: The brokers, by the names of their pods.
                 items:

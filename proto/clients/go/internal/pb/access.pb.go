@@ -29,9 +29,12 @@ type DecideRequest struct {
 	Wait *durationpb.Duration `protobuf:"bytes,2,opt,name=wait,proto3" json:"wait,omitempty"`
 	// The issuers whose tokens count, with their newest keys. Empty: they stay as they are. The next
 	// access file replaces them.
-	Issuers       []*TokenIssuer `protobuf:"bytes,3,rep,name=issuers,proto3" json:"issuers,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Issuers []*TokenIssuer `protobuf:"bytes,3,rep,name=issuers,proto3" json:"issuers,omitempty"`
+	// The caller answers questions with the verb `declare`, and about `groups`. Operators before 0.3.0
+	// do not: they get no such question, and the broker takes the right as refused.
+	KnowsDeclareAndGroups bool `protobuf:"varint,4,opt,name=knows_declare_and_groups,json=knowsDeclareAndGroups,proto3" json:"knows_declare_and_groups,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *DecideRequest) Reset() {
@@ -83,6 +86,13 @@ func (x *DecideRequest) GetIssuers() []*TokenIssuer {
 		return x.Issuers
 	}
 	return nil
+}
+
+func (x *DecideRequest) GetKnowsDeclareAndGroups() bool {
+	if x != nil {
+		return x.KnowsDeclareAndGroups
+	}
+	return false
 }
 
 type DecideResponse struct {
@@ -199,9 +209,10 @@ type AccessQuestion struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	User   string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
 	Groups []string               `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`
-	// `publish`, `consume`, `browse` or `manage`.
+	// `publish`, `consume`, `browse`, `declare` or `manage`.
 	Verb string `protobuf:"bytes,3,opt,name=verb,proto3" json:"verb,omitempty"`
-	// `queues` or `topics`, of the API group millrace.dev; the subresource is `messages`.
+	// Of the API group millrace.dev: `queues` or `topics` with the subresource `messages`, or `groups`
+	// with the subresource `members`.
 	Resource  string `protobuf:"bytes,4,opt,name=resource,proto3" json:"resource,omitempty"`
 	Namespace string `protobuf:"bytes,5,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Empty: everything in the namespace.
@@ -431,7 +442,9 @@ type ServiceAccountKey struct {
 	Namespace      string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	ServiceAccount string `protobuf:"bytes,3,opt,name=service_account,json=serviceAccount,proto3" json:"service_account,omitempty"`
 	// A day has several while a password is being replaced.
-	Days          []*DaySigningKey `protobuf:"bytes,4,rep,name=days,proto3" json:"days,omitempty"`
+	Days []*DaySigningKey `protobuf:"bytes,4,rep,name=days,proto3" json:"days,omitempty"`
+	// One for each mechanism and password; none in a cluster without a listener for Kafka.
+	Scram         []*ScramKeys `protobuf:"bytes,5,rep,name=scram,proto3" json:"scram,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -494,6 +507,76 @@ func (x *ServiceAccountKey) GetDays() []*DaySigningKey {
 	return nil
 }
 
+func (x *ServiceAccountKey) GetScram() []*ScramKeys {
+	if x != nil {
+		return x.Scram
+	}
+	return nil
+}
+
+// Verifies logins by SCRAM (RFC 5802) with 4096 iterations. The salt is the first 16 bytes of the
+// SHA-256 of "millrace.dev/scram/" and the id of the access key.
+type ScramKeys struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `SCRAM-SHA-256` or `SCRAM-SHA-512`. A broker ignores the keys of other mechanisms.
+	Mechanism     string `protobuf:"bytes,1,opt,name=mechanism,proto3" json:"mechanism,omitempty"`
+	StoredKey     []byte `protobuf:"bytes,2,opt,name=stored_key,json=storedKey,proto3" json:"stored_key,omitempty"`
+	ServerKey     []byte `protobuf:"bytes,3,opt,name=server_key,json=serverKey,proto3" json:"server_key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScramKeys) Reset() {
+	*x = ScramKeys{}
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScramKeys) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScramKeys) ProtoMessage() {}
+
+func (x *ScramKeys) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScramKeys.ProtoReflect.Descriptor instead.
+func (*ScramKeys) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ScramKeys) GetMechanism() string {
+	if x != nil {
+		return x.Mechanism
+	}
+	return ""
+}
+
+func (x *ScramKeys) GetStoredKey() []byte {
+	if x != nil {
+		return x.StoredKey
+	}
+	return nil
+}
+
+func (x *ScramKeys) GetServerKey() []byte {
+	if x != nil {
+		return x.ServerKey
+	}
+	return nil
+}
+
 // Verifies the signatures of one day (AWS Signature Version 4), for all regions and services.
 type DaySigningKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -507,7 +590,7 @@ type DaySigningKey struct {
 
 func (x *DaySigningKey) Reset() {
 	*x = DaySigningKey{}
-	mi := &file_millrace_go_client_v1_access_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -519,7 +602,7 @@ func (x *DaySigningKey) String() string {
 func (*DaySigningKey) ProtoMessage() {}
 
 func (x *DaySigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_access_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -532,7 +615,7 @@ func (x *DaySigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DaySigningKey.ProtoReflect.Descriptor instead.
 func (*DaySigningKey) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{8}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DaySigningKey) GetDate() string {
@@ -563,7 +646,7 @@ type CheckAccountsRequest struct {
 
 func (x *CheckAccountsRequest) Reset() {
 	*x = CheckAccountsRequest{}
-	mi := &file_millrace_go_client_v1_access_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -575,7 +658,7 @@ func (x *CheckAccountsRequest) String() string {
 func (*CheckAccountsRequest) ProtoMessage() {}
 
 func (x *CheckAccountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_access_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -588,7 +671,7 @@ func (x *CheckAccountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckAccountsRequest.ProtoReflect.Descriptor instead.
 func (*CheckAccountsRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{9}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CheckAccountsRequest) GetValid() []*AccountId {
@@ -622,7 +705,7 @@ type CheckAccountsResponse struct {
 
 func (x *CheckAccountsResponse) Reset() {
 	*x = CheckAccountsResponse{}
-	mi := &file_millrace_go_client_v1_access_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -634,7 +717,7 @@ func (x *CheckAccountsResponse) String() string {
 func (*CheckAccountsResponse) ProtoMessage() {}
 
 func (x *CheckAccountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_access_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -647,7 +730,7 @@ func (x *CheckAccountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckAccountsResponse.ProtoReflect.Descriptor instead.
 func (*CheckAccountsResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{10}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CheckAccountsResponse) GetAccounts() []*AccountId {
@@ -668,7 +751,7 @@ type AccountId struct {
 
 func (x *AccountId) Reset() {
 	*x = AccountId{}
-	mi := &file_millrace_go_client_v1_access_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -680,7 +763,7 @@ func (x *AccountId) String() string {
 func (*AccountId) ProtoMessage() {}
 
 func (x *AccountId) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_access_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -693,7 +776,7 @@ func (x *AccountId) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccountId.ProtoReflect.Descriptor instead.
 func (*AccountId) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{11}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AccountId) GetNamespace() string {
@@ -721,7 +804,7 @@ type ReviewTokensRequest struct {
 
 func (x *ReviewTokensRequest) Reset() {
 	*x = ReviewTokensRequest{}
-	mi := &file_millrace_go_client_v1_access_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -733,7 +816,7 @@ func (x *ReviewTokensRequest) String() string {
 func (*ReviewTokensRequest) ProtoMessage() {}
 
 func (x *ReviewTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_access_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -746,7 +829,7 @@ func (x *ReviewTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReviewTokensRequest.ProtoReflect.Descriptor instead.
 func (*ReviewTokensRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{12}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReviewTokensRequest) GetVerdicts() []*TokenVerdict {
@@ -775,7 +858,7 @@ type ReviewTokensResponse struct {
 
 func (x *ReviewTokensResponse) Reset() {
 	*x = ReviewTokensResponse{}
-	mi := &file_millrace_go_client_v1_access_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -787,7 +870,7 @@ func (x *ReviewTokensResponse) String() string {
 func (*ReviewTokensResponse) ProtoMessage() {}
 
 func (x *ReviewTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_access_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -800,7 +883,7 @@ func (x *ReviewTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReviewTokensResponse.ProtoReflect.Descriptor instead.
 func (*ReviewTokensResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{13}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReviewTokensResponse) GetTokens() []string {
@@ -828,7 +911,7 @@ type TokenVerdict struct {
 
 func (x *TokenVerdict) Reset() {
 	*x = TokenVerdict{}
-	mi := &file_millrace_go_client_v1_access_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -840,7 +923,7 @@ func (x *TokenVerdict) String() string {
 func (*TokenVerdict) ProtoMessage() {}
 
 func (x *TokenVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_access_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_access_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -853,7 +936,7 @@ func (x *TokenVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenVerdict.ProtoReflect.Descriptor instead.
 func (*TokenVerdict) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{14}
+	return file_millrace_go_client_v1_access_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TokenVerdict) GetToken() string {
@@ -874,11 +957,12 @@ var File_millrace_go_client_v1_access_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_access_proto_rawDesc = "" +
 	"\n" +
-	"\"millrace_go_client/v1/access.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\"\xc1\x01\n" +
+	"\"millrace_go_client/v1/access.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\"\xfa\x01\n" +
 	"\rDecideRequest\x12C\n" +
 	"\tdecisions\x18\x01 \x03(\v2%.millrace_go_client.v1.AccessDecisionR\tdecisions\x12-\n" +
 	"\x04wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12<\n" +
-	"\aissuers\x18\x03 \x03(\v2\".millrace_go_client.v1.TokenIssuerR\aissuers\"t\n" +
+	"\aissuers\x18\x03 \x03(\v2\".millrace_go_client.v1.TokenIssuerR\aissuers\x127\n" +
+	"\x18knows_declare_and_groups\x18\x04 \x01(\bR\x15knowsDeclareAndGroups\"t\n" +
 	"\x0eDecideResponse\x12C\n" +
 	"\tquestions\x18\x01 \x03(\v2%.millrace_go_client.v1.AccessQuestionR\tquestions\x12\x1d\n" +
 	"\n" +
@@ -899,12 +983,19 @@ const file_millrace_go_client_v1_access_proto_rawDesc = "" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\"T\n" +
 	"\x14SetAccessKeysRequest\x12<\n" +
 	"\x04keys\x18\x01 \x03(\v2(.millrace_go_client.v1.ServiceAccountKeyR\x04keys\"\x17\n" +
-	"\x15SetAccessKeysResponse\"\xa4\x01\n" +
+	"\x15SetAccessKeysResponse\"\xdc\x01\n" +
 	"\x11ServiceAccountKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12'\n" +
 	"\x0fservice_account\x18\x03 \x01(\tR\x0eserviceAccount\x128\n" +
-	"\x04days\x18\x04 \x03(\v2$.millrace_go_client.v1.DaySigningKeyR\x04days\"5\n" +
+	"\x04days\x18\x04 \x03(\v2$.millrace_go_client.v1.DaySigningKeyR\x04days\x126\n" +
+	"\x05scram\x18\x05 \x03(\v2 .millrace_go_client.v1.ScramKeysR\x05scram\"g\n" +
+	"\tScramKeys\x12\x1c\n" +
+	"\tmechanism\x18\x01 \x01(\tR\tmechanism\x12\x1d\n" +
+	"\n" +
+	"stored_key\x18\x02 \x01(\fR\tstoredKey\x12\x1d\n" +
+	"\n" +
+	"server_key\x18\x03 \x01(\fR\tserverKey\"5\n" +
 	"\rDaySigningKey\x12\x12\n" +
 	"\x04date\x18\x01 \x01(\tR\x04date\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\"\xb9\x01\n" +
@@ -944,7 +1035,7 @@ func file_millrace_go_client_v1_access_proto_rawDescGZIP() []byte {
 	return file_millrace_go_client_v1_access_proto_rawDescData
 }
 
-var file_millrace_go_client_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_millrace_go_client_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_millrace_go_client_v1_access_proto_goTypes = []any{
 	(*DecideRequest)(nil),         // 0: millrace_go_client.v1.DecideRequest
 	(*DecideResponse)(nil),        // 1: millrace_go_client.v1.DecideResponse
@@ -954,42 +1045,44 @@ var file_millrace_go_client_v1_access_proto_goTypes = []any{
 	(*SetAccessKeysRequest)(nil),  // 5: millrace_go_client.v1.SetAccessKeysRequest
 	(*SetAccessKeysResponse)(nil), // 6: millrace_go_client.v1.SetAccessKeysResponse
 	(*ServiceAccountKey)(nil),     // 7: millrace_go_client.v1.ServiceAccountKey
-	(*DaySigningKey)(nil),         // 8: millrace_go_client.v1.DaySigningKey
-	(*CheckAccountsRequest)(nil),  // 9: millrace_go_client.v1.CheckAccountsRequest
-	(*CheckAccountsResponse)(nil), // 10: millrace_go_client.v1.CheckAccountsResponse
-	(*AccountId)(nil),             // 11: millrace_go_client.v1.AccountId
-	(*ReviewTokensRequest)(nil),   // 12: millrace_go_client.v1.ReviewTokensRequest
-	(*ReviewTokensResponse)(nil),  // 13: millrace_go_client.v1.ReviewTokensResponse
-	(*TokenVerdict)(nil),          // 14: millrace_go_client.v1.TokenVerdict
-	(*durationpb.Duration)(nil),   // 15: google.protobuf.Duration
+	(*ScramKeys)(nil),             // 8: millrace_go_client.v1.ScramKeys
+	(*DaySigningKey)(nil),         // 9: millrace_go_client.v1.DaySigningKey
+	(*CheckAccountsRequest)(nil),  // 10: millrace_go_client.v1.CheckAccountsRequest
+	(*CheckAccountsResponse)(nil), // 11: millrace_go_client.v1.CheckAccountsResponse
+	(*AccountId)(nil),             // 12: millrace_go_client.v1.AccountId
+	(*ReviewTokensRequest)(nil),   // 13: millrace_go_client.v1.ReviewTokensRequest
+	(*ReviewTokensResponse)(nil),  // 14: millrace_go_client.v1.ReviewTokensResponse
+	(*TokenVerdict)(nil),          // 15: millrace_go_client.v1.TokenVerdict
+	(*durationpb.Duration)(nil),   // 16: google.protobuf.Duration
 }
 var file_millrace_go_client_v1_access_proto_depIdxs = []int32{
 	4,  // 0: millrace_go_client.v1.DecideRequest.decisions:type_name -> millrace_go_client.v1.AccessDecision
-	15, // 1: millrace_go_client.v1.DecideRequest.wait:type_name -> google.protobuf.Duration
+	16, // 1: millrace_go_client.v1.DecideRequest.wait:type_name -> google.protobuf.Duration
 	2,  // 2: millrace_go_client.v1.DecideRequest.issuers:type_name -> millrace_go_client.v1.TokenIssuer
 	3,  // 3: millrace_go_client.v1.DecideResponse.questions:type_name -> millrace_go_client.v1.AccessQuestion
 	3,  // 4: millrace_go_client.v1.AccessDecision.question:type_name -> millrace_go_client.v1.AccessQuestion
 	7,  // 5: millrace_go_client.v1.SetAccessKeysRequest.keys:type_name -> millrace_go_client.v1.ServiceAccountKey
-	8,  // 6: millrace_go_client.v1.ServiceAccountKey.days:type_name -> millrace_go_client.v1.DaySigningKey
-	11, // 7: millrace_go_client.v1.CheckAccountsRequest.valid:type_name -> millrace_go_client.v1.AccountId
-	11, // 8: millrace_go_client.v1.CheckAccountsRequest.deleted:type_name -> millrace_go_client.v1.AccountId
-	15, // 9: millrace_go_client.v1.CheckAccountsRequest.wait:type_name -> google.protobuf.Duration
-	11, // 10: millrace_go_client.v1.CheckAccountsResponse.accounts:type_name -> millrace_go_client.v1.AccountId
-	14, // 11: millrace_go_client.v1.ReviewTokensRequest.verdicts:type_name -> millrace_go_client.v1.TokenVerdict
-	15, // 12: millrace_go_client.v1.ReviewTokensRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 13: millrace_go_client.v1.Access.Decide:input_type -> millrace_go_client.v1.DecideRequest
-	5,  // 14: millrace_go_client.v1.Access.SetAccessKeys:input_type -> millrace_go_client.v1.SetAccessKeysRequest
-	9,  // 15: millrace_go_client.v1.Access.CheckAccounts:input_type -> millrace_go_client.v1.CheckAccountsRequest
-	12, // 16: millrace_go_client.v1.Access.ReviewTokens:input_type -> millrace_go_client.v1.ReviewTokensRequest
-	1,  // 17: millrace_go_client.v1.Access.Decide:output_type -> millrace_go_client.v1.DecideResponse
-	6,  // 18: millrace_go_client.v1.Access.SetAccessKeys:output_type -> millrace_go_client.v1.SetAccessKeysResponse
-	10, // 19: millrace_go_client.v1.Access.CheckAccounts:output_type -> millrace_go_client.v1.CheckAccountsResponse
-	13, // 20: millrace_go_client.v1.Access.ReviewTokens:output_type -> millrace_go_client.v1.ReviewTokensResponse
-	17, // [17:21] is the sub-list for method output_type
-	13, // [13:17] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	9,  // 6: millrace_go_client.v1.ServiceAccountKey.days:type_name -> millrace_go_client.v1.DaySigningKey
+	8,  // 7: millrace_go_client.v1.ServiceAccountKey.scram:type_name -> millrace_go_client.v1.ScramKeys
+	12, // 8: millrace_go_client.v1.CheckAccountsRequest.valid:type_name -> millrace_go_client.v1.AccountId
+	12, // 9: millrace_go_client.v1.CheckAccountsRequest.deleted:type_name -> millrace_go_client.v1.AccountId
+	16, // 10: millrace_go_client.v1.CheckAccountsRequest.wait:type_name -> google.protobuf.Duration
+	12, // 11: millrace_go_client.v1.CheckAccountsResponse.accounts:type_name -> millrace_go_client.v1.AccountId
+	15, // 12: millrace_go_client.v1.ReviewTokensRequest.verdicts:type_name -> millrace_go_client.v1.TokenVerdict
+	16, // 13: millrace_go_client.v1.ReviewTokensRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 14: millrace_go_client.v1.Access.Decide:input_type -> millrace_go_client.v1.DecideRequest
+	5,  // 15: millrace_go_client.v1.Access.SetAccessKeys:input_type -> millrace_go_client.v1.SetAccessKeysRequest
+	10, // 16: millrace_go_client.v1.Access.CheckAccounts:input_type -> millrace_go_client.v1.CheckAccountsRequest
+	13, // 17: millrace_go_client.v1.Access.ReviewTokens:input_type -> millrace_go_client.v1.ReviewTokensRequest
+	1,  // 18: millrace_go_client.v1.Access.Decide:output_type -> millrace_go_client.v1.DecideResponse
+	6,  // 19: millrace_go_client.v1.Access.SetAccessKeys:output_type -> millrace_go_client.v1.SetAccessKeysResponse
+	11, // 20: millrace_go_client.v1.Access.CheckAccounts:output_type -> millrace_go_client.v1.CheckAccountsResponse
+	14, // 21: millrace_go_client.v1.Access.ReviewTokens:output_type -> millrace_go_client.v1.ReviewTokensResponse
+	18, // [18:22] is the sub-list for method output_type
+	14, // [14:18] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_access_proto_init() }
@@ -1003,7 +1096,7 @@ func file_millrace_go_client_v1_access_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_access_proto_rawDesc), len(file_millrace_go_client_v1_access_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

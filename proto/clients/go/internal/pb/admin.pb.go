@@ -9,6 +9,7 @@ package pb
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -68,7 +69,7 @@ func (x ListRequest_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ListRequest_Kind.Descriptor instead.
 func (ListRequest_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{13, 0}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{19, 0}
 }
 
 type Redrive_State int32
@@ -126,7 +127,304 @@ func (x Redrive_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Redrive_State.Descriptor instead.
 func (Redrive_State) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{26, 0}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{32, 0}
+}
+
+// Fields that are not set stay as they are.
+type ChangeTopicRequest struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Address string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	// The number can only grow.
+	Partitions *uint32 `protobuf:"varint,2,opt,name=partitions,proto3,oneof" json:"partitions,omitempty"`
+	// The bounds of `TopicSpec.Retention`; 0 removes one.
+	RetentionAge      *durationpb.Duration `protobuf:"bytes,3,opt,name=retention_age,json=retentionAge,proto3" json:"retention_age,omitempty"`
+	RetentionBytes    *uint64              `protobuf:"varint,4,opt,name=retention_bytes,json=retentionBytes,proto3,oneof" json:"retention_bytes,omitempty"`
+	RetentionMessages *uint64              `protobuf:"varint,5,opt,name=retention_messages,json=retentionMessages,proto3,oneof" json:"retention_messages,omitempty"`
+	MaxMessageBytes   *uint64              `protobuf:"varint,6,opt,name=max_message_bytes,json=maxMessageBytes,proto3,oneof" json:"max_message_bytes,omitempty"`
+	Partitioner       *Partitioner         `protobuf:"varint,7,opt,name=partitioner,proto3,enum=millrace_go_client.v1.Partitioner,oneof" json:"partitioner,omitempty"`
+	// Added, or replacing those with the same names.
+	Labels []*Label `protobuf:"bytes,8,rep,name=labels,proto3" json:"labels,omitempty"`
+	// Names of labels that are removed first.
+	RemovedLabels []string `protobuf:"bytes,9,rep,name=removed_labels,json=removedLabels,proto3" json:"removed_labels,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeTopicRequest) Reset() {
+	*x = ChangeTopicRequest{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeTopicRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeTopicRequest) ProtoMessage() {}
+
+func (x *ChangeTopicRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeTopicRequest.ProtoReflect.Descriptor instead.
+func (*ChangeTopicRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ChangeTopicRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *ChangeTopicRequest) GetPartitions() uint32 {
+	if x != nil && x.Partitions != nil {
+		return *x.Partitions
+	}
+	return 0
+}
+
+func (x *ChangeTopicRequest) GetRetentionAge() *durationpb.Duration {
+	if x != nil {
+		return x.RetentionAge
+	}
+	return nil
+}
+
+func (x *ChangeTopicRequest) GetRetentionBytes() uint64 {
+	if x != nil && x.RetentionBytes != nil {
+		return *x.RetentionBytes
+	}
+	return 0
+}
+
+func (x *ChangeTopicRequest) GetRetentionMessages() uint64 {
+	if x != nil && x.RetentionMessages != nil {
+		return *x.RetentionMessages
+	}
+	return 0
+}
+
+func (x *ChangeTopicRequest) GetMaxMessageBytes() uint64 {
+	if x != nil && x.MaxMessageBytes != nil {
+		return *x.MaxMessageBytes
+	}
+	return 0
+}
+
+func (x *ChangeTopicRequest) GetPartitioner() Partitioner {
+	if x != nil && x.Partitioner != nil {
+		return *x.Partitioner
+	}
+	return Partitioner_FNV
+}
+
+func (x *ChangeTopicRequest) GetLabels() []*Label {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *ChangeTopicRequest) GetRemovedLabels() []string {
+	if x != nil {
+		return x.RemovedLabels
+	}
+	return nil
+}
+
+type ChangeTopicResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeTopicResponse) Reset() {
+	*x = ChangeTopicResponse{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeTopicResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeTopicResponse) ProtoMessage() {}
+
+func (x *ChangeTopicResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeTopicResponse.ProtoReflect.Descriptor instead.
+func (*ChangeTopicResponse) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{1}
+}
+
+type TrimRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `topic/NAMESPACE/NAME`.
+	Address   string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Partition uint32 `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
+	// Required.
+	//
+	// Types that are valid to be assigned to Extent:
+	//
+	//	*TrimRequest_Before
+	//	*TrimRequest_All_
+	Extent        isTrimRequest_Extent `protobuf_oneof:"extent"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrimRequest) Reset() {
+	*x = TrimRequest{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrimRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrimRequest) ProtoMessage() {}
+
+func (x *TrimRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrimRequest.ProtoReflect.Descriptor instead.
+func (*TrimRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *TrimRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *TrimRequest) GetPartition() uint32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *TrimRequest) GetExtent() isTrimRequest_Extent {
+	if x != nil {
+		return x.Extent
+	}
+	return nil
+}
+
+func (x *TrimRequest) GetBefore() uint64 {
+	if x != nil {
+		if x, ok := x.Extent.(*TrimRequest_Before); ok {
+			return x.Before
+		}
+	}
+	return 0
+}
+
+func (x *TrimRequest) GetAll() *TrimRequest_All {
+	if x != nil {
+		if x, ok := x.Extent.(*TrimRequest_All_); ok {
+			return x.All
+		}
+	}
+	return nil
+}
+
+type isTrimRequest_Extent interface {
+	isTrimRequest_Extent()
+}
+
+type TrimRequest_Before struct {
+	// The messages below this offset, which is at most the end of the partition.
+	Before uint64 `protobuf:"varint,3,opt,name=before,proto3,oneof"`
+}
+
+type TrimRequest_All_ struct {
+	// All messages that were acknowledged before the call.
+	All *TrimRequest_All `protobuf:"bytes,4,opt,name=all,proto3,oneof"`
+}
+
+func (*TrimRequest_Before) isTrimRequest_Extent() {}
+
+func (*TrimRequest_All_) isTrimRequest_Extent() {}
+
+type TrimResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The offset with which the partition begins now.
+	First         uint64 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrimResponse) Reset() {
+	*x = TrimResponse{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrimResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrimResponse) ProtoMessage() {}
+
+func (x *TrimResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrimResponse.ProtoReflect.Descriptor instead.
+func (*TrimResponse) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *TrimResponse) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
 }
 
 type DeclareRequest struct {
@@ -140,7 +438,7 @@ type DeclareRequest struct {
 
 func (x *DeclareRequest) Reset() {
 	*x = DeclareRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -152,7 +450,7 @@ func (x *DeclareRequest) String() string {
 func (*DeclareRequest) ProtoMessage() {}
 
 func (x *DeclareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -165,7 +463,7 @@ func (x *DeclareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareRequest.ProtoReflect.Descriptor instead.
 func (*DeclareRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *DeclareRequest) GetObjects() []*TopologyObject {
@@ -185,7 +483,7 @@ type DeclareResponse struct {
 
 func (x *DeclareResponse) Reset() {
 	*x = DeclareResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -197,7 +495,7 @@ func (x *DeclareResponse) String() string {
 func (*DeclareResponse) ProtoMessage() {}
 
 func (x *DeclareResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -210,7 +508,7 @@ func (x *DeclareResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareResponse.ProtoReflect.Descriptor instead.
 func (*DeclareResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DeclareResponse) GetWarnings() []*Warning {
@@ -234,7 +532,7 @@ type Warning struct {
 
 func (x *Warning) Reset() {
 	*x = Warning{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -246,7 +544,7 @@ func (x *Warning) String() string {
 func (*Warning) ProtoMessage() {}
 
 func (x *Warning) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -259,7 +557,7 @@ func (x *Warning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Warning.ProtoReflect.Descriptor instead.
 func (*Warning) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Warning) GetAddress() string {
@@ -295,7 +593,7 @@ type DeleteRequest struct {
 
 func (x *DeleteRequest) Reset() {
 	*x = DeleteRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -307,7 +605,7 @@ func (x *DeleteRequest) String() string {
 func (*DeleteRequest) ProtoMessage() {}
 
 func (x *DeleteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -320,7 +618,7 @@ func (x *DeleteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DeleteRequest) GetAddresses() []string {
@@ -347,7 +645,7 @@ type DeleteResponse struct {
 
 func (x *DeleteResponse) Reset() {
 	*x = DeleteResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -359,7 +657,7 @@ func (x *DeleteResponse) String() string {
 func (*DeleteResponse) ProtoMessage() {}
 
 func (x *DeleteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -372,7 +670,7 @@ func (x *DeleteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteResponse.ProtoReflect.Descriptor instead.
 func (*DeleteResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DeleteResponse) GetDeleted() []string {
@@ -394,7 +692,7 @@ type BindRequest struct {
 
 func (x *BindRequest) Reset() {
 	*x = BindRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -406,7 +704,7 @@ func (x *BindRequest) String() string {
 func (*BindRequest) ProtoMessage() {}
 
 func (x *BindRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -419,7 +717,7 @@ func (x *BindRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindRequest.ProtoReflect.Descriptor instead.
 func (*BindRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *BindRequest) GetBindings() []*QueueBinding {
@@ -438,9 +736,9 @@ func (x *BindRequest) GetRemoved() []*QueueBinding {
 
 type QueueBinding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Address of a queue.
+	// Address of a queue. In a binding to an exchange, it can also be that of any topic.
 	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
-	// Its topic is in the namespace of the queue. An empty pattern stands for `#`.
+	// Its topic is in the namespace of the queue. For a stored topic, an empty pattern stands for `#`.
 	Binding       *Binding `protobuf:"bytes,2,opt,name=binding,proto3" json:"binding,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -448,7 +746,7 @@ type QueueBinding struct {
 
 func (x *QueueBinding) Reset() {
 	*x = QueueBinding{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -460,7 +758,7 @@ func (x *QueueBinding) String() string {
 func (*QueueBinding) ProtoMessage() {}
 
 func (x *QueueBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -473,7 +771,7 @@ func (x *QueueBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueBinding.ProtoReflect.Descriptor instead.
 func (*QueueBinding) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *QueueBinding) GetQueue() string {
@@ -490,6 +788,105 @@ func (x *QueueBinding) GetBinding() *Binding {
 	return nil
 }
 
+type RouteRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Address of an exchange.
+	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	// Only its subject and headers count.
+	Message       *Message `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RouteRequest) Reset() {
+	*x = RouteRequest{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouteRequest) ProtoMessage() {}
+
+func (x *RouteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouteRequest.ProtoReflect.Descriptor instead.
+func (*RouteRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *RouteRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *RouteRequest) GetMessage() *Message {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
+type RouteResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In order of their addresses.
+	Targets       []string `protobuf:"bytes,1,rep,name=targets,proto3" json:"targets,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RouteResponse) Reset() {
+	*x = RouteResponse{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouteResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouteResponse) ProtoMessage() {}
+
+func (x *RouteResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouteResponse.ProtoReflect.Descriptor instead.
+func (*RouteResponse) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *RouteResponse) GetTargets() []string {
+	if x != nil {
+		return x.Targets
+	}
+	return nil
+}
+
 type BindResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// About the queues that the request binds; the bindings are made nevertheless.
@@ -502,7 +899,7 @@ type BindResponse struct {
 
 func (x *BindResponse) Reset() {
 	*x = BindResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -514,7 +911,7 @@ func (x *BindResponse) String() string {
 func (*BindResponse) ProtoMessage() {}
 
 func (x *BindResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -527,7 +924,7 @@ func (x *BindResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindResponse.ProtoReflect.Descriptor instead.
 func (*BindResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *BindResponse) GetWarnings() []*Warning {
@@ -557,7 +954,7 @@ type Replay struct {
 
 func (x *Replay) Reset() {
 	*x = Replay{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -569,7 +966,7 @@ func (x *Replay) String() string {
 func (*Replay) ProtoMessage() {}
 
 func (x *Replay) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -582,7 +979,7 @@ func (x *Replay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replay.ProtoReflect.Descriptor instead.
 func (*Replay) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Replay) GetQueue() string {
@@ -616,7 +1013,7 @@ type QuotasRequest struct {
 
 func (x *QuotasRequest) Reset() {
 	*x = QuotasRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -628,7 +1025,7 @@ func (x *QuotasRequest) String() string {
 func (*QuotasRequest) ProtoMessage() {}
 
 func (x *QuotasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -641,7 +1038,7 @@ func (x *QuotasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotasRequest.ProtoReflect.Descriptor instead.
 func (*QuotasRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *QuotasRequest) GetNamespace() string {
@@ -661,7 +1058,7 @@ type QuotasResponse struct {
 
 func (x *QuotasResponse) Reset() {
 	*x = QuotasResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -673,7 +1070,7 @@ func (x *QuotasResponse) String() string {
 func (*QuotasResponse) ProtoMessage() {}
 
 func (x *QuotasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -686,7 +1083,7 @@ func (x *QuotasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotasResponse.ProtoReflect.Descriptor instead.
 func (*QuotasResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *QuotasResponse) GetNamespaces() []*NamespaceQuotas {
@@ -712,7 +1109,7 @@ type NamespaceQuotas struct {
 
 func (x *NamespaceQuotas) Reset() {
 	*x = NamespaceQuotas{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -724,7 +1121,7 @@ func (x *NamespaceQuotas) String() string {
 func (*NamespaceQuotas) ProtoMessage() {}
 
 func (x *NamespaceQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -737,7 +1134,7 @@ func (x *NamespaceQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceQuotas.ProtoReflect.Descriptor instead.
 func (*NamespaceQuotas) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *NamespaceQuotas) GetNamespace() string {
@@ -779,7 +1176,7 @@ type QuotaLevel struct {
 
 func (x *QuotaLevel) Reset() {
 	*x = QuotaLevel{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -791,7 +1188,7 @@ func (x *QuotaLevel) String() string {
 func (*QuotaLevel) ProtoMessage() {}
 
 func (x *QuotaLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -804,7 +1201,7 @@ func (x *QuotaLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLevel.ProtoReflect.Descriptor instead.
 func (*QuotaLevel) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *QuotaLevel) GetUsed() uint64 {
@@ -839,7 +1236,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -851,7 +1248,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -864,7 +1261,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListRequest) GetKind() ListRequest_Kind {
@@ -917,7 +1314,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -929,7 +1326,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -942,7 +1339,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListResponse) GetItems() []*Summary {
@@ -987,7 +1384,7 @@ type Summary struct {
 
 func (x *Summary) Reset() {
 	*x = Summary{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -999,7 +1396,7 @@ func (x *Summary) String() string {
 func (*Summary) ProtoMessage() {}
 
 func (x *Summary) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1012,7 +1409,7 @@ func (x *Summary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Summary.ProtoReflect.Descriptor instead.
 func (*Summary) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Summary) GetAddress() string {
@@ -1116,7 +1513,7 @@ type QueueStats struct {
 
 func (x *QueueStats) Reset() {
 	*x = QueueStats{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[16]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1128,7 +1525,7 @@ func (x *QueueStats) String() string {
 func (*QueueStats) ProtoMessage() {}
 
 func (x *QueueStats) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[16]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1141,7 +1538,7 @@ func (x *QueueStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueStats.ProtoReflect.Descriptor instead.
 func (*QueueStats) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *QueueStats) GetReady() uint64 {
@@ -1235,7 +1632,7 @@ type RemovedMessages struct {
 
 func (x *RemovedMessages) Reset() {
 	*x = RemovedMessages{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[17]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1247,7 +1644,7 @@ func (x *RemovedMessages) String() string {
 func (*RemovedMessages) ProtoMessage() {}
 
 func (x *RemovedMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[17]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1260,7 +1657,7 @@ func (x *RemovedMessages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovedMessages.ProtoReflect.Descriptor instead.
 func (*RemovedMessages) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RemovedMessages) GetAccepted() uint64 {
@@ -1320,17 +1717,18 @@ func (x *RemovedMessages) GetDropped() uint64 {
 }
 
 type TopicStats struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Partitions    uint32                 `protobuf:"varint,1,opt,name=partitions,proto3" json:"partitions,omitempty"`
-	Messages      uint64                 `protobuf:"varint,2,opt,name=messages,proto3" json:"messages,omitempty"`
-	Bytes         uint64                 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 0 for an exchange.
+	Partitions    uint32 `protobuf:"varint,1,opt,name=partitions,proto3" json:"partitions,omitempty"`
+	Messages      uint64 `protobuf:"varint,2,opt,name=messages,proto3" json:"messages,omitempty"`
+	Bytes         uint64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TopicStats) Reset() {
 	*x = TopicStats{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[18]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1342,7 +1740,7 @@ func (x *TopicStats) String() string {
 func (*TopicStats) ProtoMessage() {}
 
 func (x *TopicStats) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[18]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1355,7 +1753,7 @@ func (x *TopicStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicStats.ProtoReflect.Descriptor instead.
 func (*TopicStats) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TopicStats) GetPartitions() uint32 {
@@ -1388,7 +1786,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[19]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1400,7 +1798,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[19]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1413,7 +1811,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DescribeRequest) GetAddress() string {
@@ -1436,13 +1834,18 @@ type DescribeResponse struct {
 	// that it stood for, and a start that was ignored is left out.
 	DeclaredBindings []*Binding `protobuf:"bytes,40,rep,name=declared_bindings,json=declaredBindings,proto3" json:"declared_bindings,omitempty"`
 	Warnings         []*Warning `protobuf:"bytes,41,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Of an exchange, its bindings. Of a queue or stored topic, those to exchanges that clients have made
+	// for it. At most 1000, and 1 MiB.
+	ExchangeBindings []*QueueBinding `protobuf:"bytes,110,rep,name=exchange_bindings,json=exchangeBindings,proto3" json:"exchange_bindings,omitempty"`
+	// Their number, with those that are left out.
+	ExchangeBindingCount uint64 `protobuf:"varint,111,opt,name=exchange_binding_count,json=exchangeBindingCount,proto3" json:"exchange_binding_count,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *DescribeResponse) Reset() {
 	*x = DescribeResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[20]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1857,7 @@ func (x *DescribeResponse) String() string {
 func (*DescribeResponse) ProtoMessage() {}
 
 func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[20]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1870,7 @@ func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeResponse.ProtoReflect.Descriptor instead.
 func (*DescribeResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DescribeResponse) GetSummary() *Summary {
@@ -1526,6 +1929,20 @@ func (x *DescribeResponse) GetWarnings() []*Warning {
 	return nil
 }
 
+func (x *DescribeResponse) GetExchangeBindings() []*QueueBinding {
+	if x != nil {
+		return x.ExchangeBindings
+	}
+	return nil
+}
+
+func (x *DescribeResponse) GetExchangeBindingCount() uint64 {
+	if x != nil {
+		return x.ExchangeBindingCount
+	}
+	return 0
+}
+
 // What a queue does at the moment, besides its figures.
 type QueueCondition struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1541,7 +1958,7 @@ type QueueCondition struct {
 
 func (x *QueueCondition) Reset() {
 	*x = QueueCondition{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[21]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1553,7 +1970,7 @@ func (x *QueueCondition) String() string {
 func (*QueueCondition) ProtoMessage() {}
 
 func (x *QueueCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[21]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1566,7 +1983,7 @@ func (x *QueueCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueCondition.ProtoReflect.Descriptor instead.
 func (*QueueCondition) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *QueueCondition) GetPaused() Paused {
@@ -1603,7 +2020,7 @@ type ConsumerInfo struct {
 
 func (x *ConsumerInfo) Reset() {
 	*x = ConsumerInfo{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[22]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1615,7 +2032,7 @@ func (x *ConsumerInfo) String() string {
 func (*ConsumerInfo) ProtoMessage() {}
 
 func (x *ConsumerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[22]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1628,7 +2045,7 @@ func (x *ConsumerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerInfo.ProtoReflect.Descriptor instead.
 func (*ConsumerInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ConsumerInfo) GetName() string {
@@ -1676,7 +2093,7 @@ type BindingInfo struct {
 
 func (x *BindingInfo) Reset() {
 	*x = BindingInfo{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[23]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1688,7 +2105,7 @@ func (x *BindingInfo) String() string {
 func (*BindingInfo) ProtoMessage() {}
 
 func (x *BindingInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[23]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1701,7 +2118,7 @@ func (x *BindingInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindingInfo.ProtoReflect.Descriptor instead.
 func (*BindingInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *BindingInfo) GetTopic() string {
@@ -1752,7 +2169,7 @@ type PartitionInfo struct {
 
 func (x *PartitionInfo) Reset() {
 	*x = PartitionInfo{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[24]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1764,7 +2181,7 @@ func (x *PartitionInfo) String() string {
 func (*PartitionInfo) ProtoMessage() {}
 
 func (x *PartitionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[24]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1777,7 +2194,7 @@ func (x *PartitionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionInfo.ProtoReflect.Descriptor instead.
 func (*PartitionInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PartitionInfo) GetPartition() uint32 {
@@ -1844,7 +2261,7 @@ type StartRedriveRequest struct {
 
 func (x *StartRedriveRequest) Reset() {
 	*x = StartRedriveRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[25]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1856,7 +2273,7 @@ func (x *StartRedriveRequest) String() string {
 func (*StartRedriveRequest) ProtoMessage() {}
 
 func (x *StartRedriveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[25]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1869,7 +2286,7 @@ func (x *StartRedriveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRedriveRequest.ProtoReflect.Descriptor instead.
 func (*StartRedriveRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *StartRedriveRequest) GetAddress() string {
@@ -1956,7 +2373,7 @@ type Redrive struct {
 
 func (x *Redrive) Reset() {
 	*x = Redrive{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[26]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1968,7 +2385,7 @@ func (x *Redrive) String() string {
 func (*Redrive) ProtoMessage() {}
 
 func (x *Redrive) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[26]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1981,7 +2398,7 @@ func (x *Redrive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redrive.ProtoReflect.Descriptor instead.
 func (*Redrive) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Redrive) GetId() string {
@@ -2053,7 +2470,7 @@ type RedriveTarget struct {
 
 func (x *RedriveTarget) Reset() {
 	*x = RedriveTarget{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[27]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2065,7 +2482,7 @@ func (x *RedriveTarget) String() string {
 func (*RedriveTarget) ProtoMessage() {}
 
 func (x *RedriveTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[27]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2078,7 +2495,7 @@ func (x *RedriveTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveTarget.ProtoReflect.Descriptor instead.
 func (*RedriveTarget) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RedriveTarget) GetAddress() string {
@@ -2114,7 +2531,7 @@ type ListRedrivesRequest struct {
 
 func (x *ListRedrivesRequest) Reset() {
 	*x = ListRedrivesRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[28]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2126,7 +2543,7 @@ func (x *ListRedrivesRequest) String() string {
 func (*ListRedrivesRequest) ProtoMessage() {}
 
 func (x *ListRedrivesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[28]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2139,7 +2556,7 @@ func (x *ListRedrivesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRedrivesRequest.ProtoReflect.Descriptor instead.
 func (*ListRedrivesRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ListRedrivesRequest) GetAddress() string {
@@ -2169,7 +2586,7 @@ type ListRedrivesResponse struct {
 
 func (x *ListRedrivesResponse) Reset() {
 	*x = ListRedrivesResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[29]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2181,7 +2598,7 @@ func (x *ListRedrivesResponse) String() string {
 func (*ListRedrivesResponse) ProtoMessage() {}
 
 func (x *ListRedrivesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[29]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2194,7 +2611,7 @@ func (x *ListRedrivesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRedrivesResponse.ProtoReflect.Descriptor instead.
 func (*ListRedrivesResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ListRedrivesResponse) GetRedrives() []*Redrive {
@@ -2220,7 +2637,7 @@ type CancelRedriveRequest struct {
 
 func (x *CancelRedriveRequest) Reset() {
 	*x = CancelRedriveRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[30]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2232,7 +2649,7 @@ func (x *CancelRedriveRequest) String() string {
 func (*CancelRedriveRequest) ProtoMessage() {}
 
 func (x *CancelRedriveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[30]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2245,7 +2662,7 @@ func (x *CancelRedriveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRedriveRequest.ProtoReflect.Descriptor instead.
 func (*CancelRedriveRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CancelRedriveRequest) GetId() string {
@@ -2265,7 +2682,7 @@ type CancelRedriveResponse struct {
 
 func (x *CancelRedriveResponse) Reset() {
 	*x = CancelRedriveResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[31]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2277,7 +2694,7 @@ func (x *CancelRedriveResponse) String() string {
 func (*CancelRedriveResponse) ProtoMessage() {}
 
 func (x *CancelRedriveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[31]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2290,7 +2707,7 @@ func (x *CancelRedriveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRedriveResponse.ProtoReflect.Descriptor instead.
 func (*CancelRedriveResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CancelRedriveResponse) GetRedrive() *Redrive {
@@ -2316,7 +2733,7 @@ type PurgeRequest struct {
 
 func (x *PurgeRequest) Reset() {
 	*x = PurgeRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[32]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2328,7 +2745,7 @@ func (x *PurgeRequest) String() string {
 func (*PurgeRequest) ProtoMessage() {}
 
 func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[32]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2341,7 +2758,7 @@ func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PurgeRequest) GetAddress() string {
@@ -2383,7 +2800,7 @@ type PurgeResponse struct {
 
 func (x *PurgeResponse) Reset() {
 	*x = PurgeResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[33]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2395,7 +2812,7 @@ func (x *PurgeResponse) String() string {
 func (*PurgeResponse) ProtoMessage() {}
 
 func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[33]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2408,7 +2825,7 @@ func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeResponse.ProtoReflect.Descriptor instead.
 func (*PurgeResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PurgeResponse) GetRemoved() uint64 {
@@ -2436,7 +2853,7 @@ type PauseRequest struct {
 
 func (x *PauseRequest) Reset() {
 	*x = PauseRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[34]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2448,7 +2865,7 @@ func (x *PauseRequest) String() string {
 func (*PauseRequest) ProtoMessage() {}
 
 func (x *PauseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[34]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2461,7 +2878,7 @@ func (x *PauseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRequest.ProtoReflect.Descriptor instead.
 func (*PauseRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PauseRequest) GetAddress() string {
@@ -2486,7 +2903,7 @@ type PauseResponse struct {
 
 func (x *PauseResponse) Reset() {
 	*x = PauseResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[35]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2498,7 +2915,7 @@ func (x *PauseResponse) String() string {
 func (*PauseResponse) ProtoMessage() {}
 
 func (x *PauseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[35]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2511,7 +2928,7 @@ func (x *PauseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseResponse.ProtoReflect.Descriptor instead.
 func (*PauseResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{35}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{41}
 }
 
 type CancelRequest struct {
@@ -2525,7 +2942,7 @@ type CancelRequest struct {
 
 func (x *CancelRequest) Reset() {
 	*x = CancelRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[36]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2537,7 +2954,7 @@ func (x *CancelRequest) String() string {
 func (*CancelRequest) ProtoMessage() {}
 
 func (x *CancelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[36]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2550,7 +2967,7 @@ func (x *CancelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRequest.ProtoReflect.Descriptor instead.
 func (*CancelRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{36}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CancelRequest) GetAddress() string {
@@ -2577,7 +2994,7 @@ type CancelResponse struct {
 
 func (x *CancelResponse) Reset() {
 	*x = CancelResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2589,7 +3006,7 @@ func (x *CancelResponse) String() string {
 func (*CancelResponse) ProtoMessage() {}
 
 func (x *CancelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2602,7 +3019,7 @@ func (x *CancelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResponse.ProtoReflect.Descriptor instead.
 func (*CancelResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CancelResponse) GetMissed() []uint64 {
@@ -2623,7 +3040,7 @@ type RetryRequest struct {
 
 func (x *RetryRequest) Reset() {
 	*x = RetryRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2635,7 +3052,7 @@ func (x *RetryRequest) String() string {
 func (*RetryRequest) ProtoMessage() {}
 
 func (x *RetryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2648,7 +3065,7 @@ func (x *RetryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
 func (*RetryRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{38}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RetryRequest) GetAddress() string {
@@ -2676,7 +3093,7 @@ type RetryResponse struct {
 
 func (x *RetryResponse) Reset() {
 	*x = RetryResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2688,7 +3105,7 @@ func (x *RetryResponse) String() string {
 func (*RetryResponse) ProtoMessage() {}
 
 func (x *RetryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2701,7 +3118,7 @@ func (x *RetryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResponse.ProtoReflect.Descriptor instead.
 func (*RetryResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{39}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RetryResponse) GetRetried() uint64 {
@@ -2731,7 +3148,7 @@ type SendRequest struct {
 
 func (x *SendRequest) Reset() {
 	*x = SendRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2743,7 +3160,7 @@ func (x *SendRequest) String() string {
 func (*SendRequest) ProtoMessage() {}
 
 func (x *SendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2756,7 +3173,7 @@ func (x *SendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendRequest.ProtoReflect.Descriptor instead.
 func (*SendRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{40}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SendRequest) GetAddress() string {
@@ -2790,7 +3207,7 @@ type SendResponse struct {
 
 func (x *SendResponse) Reset() {
 	*x = SendResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2802,7 +3219,7 @@ func (x *SendResponse) String() string {
 func (*SendResponse) ProtoMessage() {}
 
 func (x *SendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2815,7 +3232,7 @@ func (x *SendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendResponse.ProtoReflect.Descriptor instead.
 func (*SendResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{41}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SendResponse) GetSent() uint64 {
@@ -2825,11 +3242,74 @@ func (x *SendResponse) GetSent() uint64 {
 	return 0
 }
 
+type TrimRequest_All struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrimRequest_All) Reset() {
+	*x = TrimRequest_All{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrimRequest_All) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrimRequest_All) ProtoMessage() {}
+
+func (x *TrimRequest_All) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrimRequest_All.ProtoReflect.Descriptor instead.
+func (*TrimRequest_All) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{2, 0}
+}
+
 var File_millrace_go_client_v1_admin_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"!millrace_go_client/v1/admin.proto\x12\x15millrace_go_client.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a$millrace_go_client/v1/topology.proto\"Q\n" +
+	"!millrace_go_client/v1/admin.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a$millrace_go_client/v1/topology.proto\"\xae\x04\n" +
+	"\x12ChangeTopicRequest\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12#\n" +
+	"\n" +
+	"partitions\x18\x02 \x01(\rH\x00R\n" +
+	"partitions\x88\x01\x01\x12>\n" +
+	"\rretention_age\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\fretentionAge\x12,\n" +
+	"\x0fretention_bytes\x18\x04 \x01(\x04H\x01R\x0eretentionBytes\x88\x01\x01\x122\n" +
+	"\x12retention_messages\x18\x05 \x01(\x04H\x02R\x11retentionMessages\x88\x01\x01\x12/\n" +
+	"\x11max_message_bytes\x18\x06 \x01(\x04H\x03R\x0fmaxMessageBytes\x88\x01\x01\x12I\n" +
+	"\vpartitioner\x18\a \x01(\x0e2\".millrace_go_client.v1.PartitionerH\x04R\vpartitioner\x88\x01\x01\x124\n" +
+	"\x06labels\x18\b \x03(\v2\x1c.millrace_go_client.v1.LabelR\x06labels\x12%\n" +
+	"\x0eremoved_labels\x18\t \x03(\tR\rremovedLabelsB\r\n" +
+	"\v_partitionsB\x12\n" +
+	"\x10_retention_bytesB\x15\n" +
+	"\x13_retention_messagesB\x14\n" +
+	"\x12_max_message_bytesB\x0e\n" +
+	"\f_partitioner\"\x15\n" +
+	"\x13ChangeTopicResponse\"\xac\x01\n" +
+	"\vTrimRequest\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1c\n" +
+	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x18\n" +
+	"\x06before\x18\x03 \x01(\x04H\x00R\x06before\x12:\n" +
+	"\x03all\x18\x04 \x01(\v2&.millrace_go_client.v1.TrimRequest.AllH\x00R\x03all\x1a\x05\n" +
+	"\x03AllB\b\n" +
+	"\x06extent\"$\n" +
+	"\fTrimResponse\x12\x14\n" +
+	"\x05first\x18\x01 \x01(\x04R\x05first\"Q\n" +
 	"\x0eDeclareRequest\x12?\n" +
 	"\aobjects\x18\x01 \x03(\v2%.millrace_go_client.v1.TopologyObjectR\aobjects\"M\n" +
 	"\x0fDeclareResponse\x12:\n" +
@@ -2848,7 +3328,12 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\aremoved\x18\x02 \x03(\v2#.millrace_go_client.v1.QueueBindingR\aremoved\"^\n" +
 	"\fQueueBinding\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x128\n" +
-	"\abinding\x18\x02 \x01(\v2\x1e.millrace_go_client.v1.BindingR\abinding\"\x83\x01\n" +
+	"\abinding\x18\x02 \x01(\v2\x1e.millrace_go_client.v1.BindingR\abinding\"b\n" +
+	"\fRouteRequest\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x128\n" +
+	"\amessage\x18\x02 \x01(\v2\x1e.millrace_go_client.v1.MessageR\amessage\")\n" +
+	"\rRouteResponse\x12\x18\n" +
+	"\atargets\x18\x01 \x03(\tR\atargets\"\x83\x01\n" +
 	"\fBindResponse\x12:\n" +
 	"\bwarnings\x18( \x03(\v2\x1e.millrace_go_client.v1.WarningR\bwarnings\x127\n" +
 	"\areplays\x18) \x03(\v2\x1d.millrace_go_client.v1.ReplayR\areplays\"b\n" +
@@ -2927,7 +3412,7 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\bmessages\x18\x02 \x01(\x04R\bmessages\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\"+\n" +
 	"\x0fDescribeRequest\x12\x18\n" +
-	"\aaddress\x18\x01 \x01(\tR\aaddress\"\xa6\x04\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\"\xae\x05\n" +
 	"\x10DescribeResponse\x128\n" +
 	"\asummary\x18\x01 \x01(\v2\x1e.millrace_go_client.v1.SummaryR\asummary\x12A\n" +
 	"\bdeclared\x18\x02 \x01(\v2%.millrace_go_client.v1.TopologyObjectR\bdeclared\x12A\n" +
@@ -2939,7 +3424,9 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\tcondition\x18\n" +
 	" \x01(\v2%.millrace_go_client.v1.QueueConditionR\tcondition\x12K\n" +
 	"\x11declared_bindings\x18( \x03(\v2\x1e.millrace_go_client.v1.BindingR\x10declaredBindings\x12:\n" +
-	"\bwarnings\x18) \x03(\v2\x1e.millrace_go_client.v1.WarningR\bwarnings\"}\n" +
+	"\bwarnings\x18) \x03(\v2\x1e.millrace_go_client.v1.WarningR\bwarnings\x12P\n" +
+	"\x11exchange_bindings\x18n \x03(\v2#.millrace_go_client.v1.QueueBindingR\x10exchangeBindings\x124\n" +
+	"\x16exchange_binding_count\x18o \x01(\x04R\x14exchangeBindingCount\"}\n" +
 	"\x0eQueueCondition\x125\n" +
 	"\x06paused\x18\x01 \x01(\x0e2\x1d.millrace_go_client.v1.PausedR\x06paused\x12\x18\n" +
 	"\ablocked\x18\x02 \x01(\x04R\ablocked\x12\x1a\n" +
@@ -3039,14 +3526,17 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x18\n" +
 	"\aoffsets\x18\x03 \x03(\x04R\aoffsets\"\"\n" +
 	"\fSendResponse\x12\x12\n" +
-	"\x04sent\x18\x01 \x01(\x04R\x04sent2\x8e\x04\n" +
+	"\x04sent\x18\x01 \x01(\x04R\x04sent2\x99\x06\n" +
 	"\x05Admin\x12O\n" +
 	"\x04List\x12\".millrace_go_client.v1.ListRequest\x1a#.millrace_go_client.v1.ListResponse\x12[\n" +
 	"\bDescribe\x12&.millrace_go_client.v1.DescribeRequest\x1a'.millrace_go_client.v1.DescribeResponse\x12X\n" +
 	"\aDeclare\x12%.millrace_go_client.v1.DeclareRequest\x1a&.millrace_go_client.v1.DeclareResponse\x12U\n" +
 	"\x06Delete\x12$.millrace_go_client.v1.DeleteRequest\x1a%.millrace_go_client.v1.DeleteResponse\x12O\n" +
-	"\x04Bind\x12\".millrace_go_client.v1.BindRequest\x1a#.millrace_go_client.v1.BindResponse\x12U\n" +
-	"\x06Quotas\x12$.millrace_go_client.v1.QuotasRequest\x1a%.millrace_go_client.v1.QuotasResponse2\xdd\x05\n" +
+	"\x04Bind\x12\".millrace_go_client.v1.BindRequest\x1a#.millrace_go_client.v1.BindResponse\x12R\n" +
+	"\x05Route\x12#.millrace_go_client.v1.RouteRequest\x1a$.millrace_go_client.v1.RouteResponse\x12U\n" +
+	"\x06Quotas\x12$.millrace_go_client.v1.QuotasRequest\x1a%.millrace_go_client.v1.QuotasResponse\x12d\n" +
+	"\vChangeTopic\x12).millrace_go_client.v1.ChangeTopicRequest\x1a*.millrace_go_client.v1.ChangeTopicResponse\x12O\n" +
+	"\x04Trim\x12\".millrace_go_client.v1.TrimRequest\x1a#.millrace_go_client.v1.TrimResponse2\xdd\x05\n" +
 	"\x06Queues\x12R\n" +
 	"\x05Purge\x12#.millrace_go_client.v1.PurgeRequest\x1a$.millrace_go_client.v1.PurgeResponse\x12R\n" +
 	"\x05Pause\x12#.millrace_go_client.v1.PauseRequest\x1a$.millrace_go_client.v1.PauseResponse\x12U\n" +
@@ -3070,136 +3560,159 @@ func file_millrace_go_client_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_millrace_go_client_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_millrace_go_client_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_millrace_go_client_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_millrace_go_client_v1_admin_proto_goTypes = []any{
 	(ListRequest_Kind)(0),         // 0: millrace_go_client.v1.ListRequest.Kind
 	(Redrive_State)(0),            // 1: millrace_go_client.v1.Redrive.State
-	(*DeclareRequest)(nil),        // 2: millrace_go_client.v1.DeclareRequest
-	(*DeclareResponse)(nil),       // 3: millrace_go_client.v1.DeclareResponse
-	(*Warning)(nil),               // 4: millrace_go_client.v1.Warning
-	(*DeleteRequest)(nil),         // 5: millrace_go_client.v1.DeleteRequest
-	(*DeleteResponse)(nil),        // 6: millrace_go_client.v1.DeleteResponse
-	(*BindRequest)(nil),           // 7: millrace_go_client.v1.BindRequest
-	(*QueueBinding)(nil),          // 8: millrace_go_client.v1.QueueBinding
-	(*BindResponse)(nil),          // 9: millrace_go_client.v1.BindResponse
-	(*Replay)(nil),                // 10: millrace_go_client.v1.Replay
-	(*QuotasRequest)(nil),         // 11: millrace_go_client.v1.QuotasRequest
-	(*QuotasResponse)(nil),        // 12: millrace_go_client.v1.QuotasResponse
-	(*NamespaceQuotas)(nil),       // 13: millrace_go_client.v1.NamespaceQuotas
-	(*QuotaLevel)(nil),            // 14: millrace_go_client.v1.QuotaLevel
-	(*ListRequest)(nil),           // 15: millrace_go_client.v1.ListRequest
-	(*ListResponse)(nil),          // 16: millrace_go_client.v1.ListResponse
-	(*Summary)(nil),               // 17: millrace_go_client.v1.Summary
-	(*QueueStats)(nil),            // 18: millrace_go_client.v1.QueueStats
-	(*RemovedMessages)(nil),       // 19: millrace_go_client.v1.RemovedMessages
-	(*TopicStats)(nil),            // 20: millrace_go_client.v1.TopicStats
-	(*DescribeRequest)(nil),       // 21: millrace_go_client.v1.DescribeRequest
-	(*DescribeResponse)(nil),      // 22: millrace_go_client.v1.DescribeResponse
-	(*QueueCondition)(nil),        // 23: millrace_go_client.v1.QueueCondition
-	(*ConsumerInfo)(nil),          // 24: millrace_go_client.v1.ConsumerInfo
-	(*BindingInfo)(nil),           // 25: millrace_go_client.v1.BindingInfo
-	(*PartitionInfo)(nil),         // 26: millrace_go_client.v1.PartitionInfo
-	(*StartRedriveRequest)(nil),   // 27: millrace_go_client.v1.StartRedriveRequest
-	(*Redrive)(nil),               // 28: millrace_go_client.v1.Redrive
-	(*RedriveTarget)(nil),         // 29: millrace_go_client.v1.RedriveTarget
-	(*ListRedrivesRequest)(nil),   // 30: millrace_go_client.v1.ListRedrivesRequest
-	(*ListRedrivesResponse)(nil),  // 31: millrace_go_client.v1.ListRedrivesResponse
-	(*CancelRedriveRequest)(nil),  // 32: millrace_go_client.v1.CancelRedriveRequest
-	(*CancelRedriveResponse)(nil), // 33: millrace_go_client.v1.CancelRedriveResponse
-	(*PurgeRequest)(nil),          // 34: millrace_go_client.v1.PurgeRequest
-	(*PurgeResponse)(nil),         // 35: millrace_go_client.v1.PurgeResponse
-	(*PauseRequest)(nil),          // 36: millrace_go_client.v1.PauseRequest
-	(*PauseResponse)(nil),         // 37: millrace_go_client.v1.PauseResponse
-	(*CancelRequest)(nil),         // 38: millrace_go_client.v1.CancelRequest
-	(*CancelResponse)(nil),        // 39: millrace_go_client.v1.CancelResponse
-	(*RetryRequest)(nil),          // 40: millrace_go_client.v1.RetryRequest
-	(*RetryResponse)(nil),         // 41: millrace_go_client.v1.RetryResponse
-	(*SendRequest)(nil),           // 42: millrace_go_client.v1.SendRequest
-	(*SendResponse)(nil),          // 43: millrace_go_client.v1.SendResponse
-	(*TopologyObject)(nil),        // 44: millrace_go_client.v1.TopologyObject
-	(*Binding)(nil),               // 45: millrace_go_client.v1.Binding
-	(DeclaredBy)(0),               // 46: millrace_go_client.v1.DeclaredBy
-	(*timestamppb.Timestamp)(nil), // 47: google.protobuf.Timestamp
-	(Paused)(0),                   // 48: millrace_go_client.v1.Paused
-	(*OffsetRange)(nil),           // 49: millrace_go_client.v1.OffsetRange
-	(Death_Reason)(0),             // 50: millrace_go_client.v1.Death.Reason
-	(*Error)(nil),                 // 51: millrace_go_client.v1.Error
+	(*ChangeTopicRequest)(nil),    // 2: millrace_go_client.v1.ChangeTopicRequest
+	(*ChangeTopicResponse)(nil),   // 3: millrace_go_client.v1.ChangeTopicResponse
+	(*TrimRequest)(nil),           // 4: millrace_go_client.v1.TrimRequest
+	(*TrimResponse)(nil),          // 5: millrace_go_client.v1.TrimResponse
+	(*DeclareRequest)(nil),        // 6: millrace_go_client.v1.DeclareRequest
+	(*DeclareResponse)(nil),       // 7: millrace_go_client.v1.DeclareResponse
+	(*Warning)(nil),               // 8: millrace_go_client.v1.Warning
+	(*DeleteRequest)(nil),         // 9: millrace_go_client.v1.DeleteRequest
+	(*DeleteResponse)(nil),        // 10: millrace_go_client.v1.DeleteResponse
+	(*BindRequest)(nil),           // 11: millrace_go_client.v1.BindRequest
+	(*QueueBinding)(nil),          // 12: millrace_go_client.v1.QueueBinding
+	(*RouteRequest)(nil),          // 13: millrace_go_client.v1.RouteRequest
+	(*RouteResponse)(nil),         // 14: millrace_go_client.v1.RouteResponse
+	(*BindResponse)(nil),          // 15: millrace_go_client.v1.BindResponse
+	(*Replay)(nil),                // 16: millrace_go_client.v1.Replay
+	(*QuotasRequest)(nil),         // 17: millrace_go_client.v1.QuotasRequest
+	(*QuotasResponse)(nil),        // 18: millrace_go_client.v1.QuotasResponse
+	(*NamespaceQuotas)(nil),       // 19: millrace_go_client.v1.NamespaceQuotas
+	(*QuotaLevel)(nil),            // 20: millrace_go_client.v1.QuotaLevel
+	(*ListRequest)(nil),           // 21: millrace_go_client.v1.ListRequest
+	(*ListResponse)(nil),          // 22: millrace_go_client.v1.ListResponse
+	(*Summary)(nil),               // 23: millrace_go_client.v1.Summary
+	(*QueueStats)(nil),            // 24: millrace_go_client.v1.QueueStats
+	(*RemovedMessages)(nil),       // 25: millrace_go_client.v1.RemovedMessages
+	(*TopicStats)(nil),            // 26: millrace_go_client.v1.TopicStats
+	(*DescribeRequest)(nil),       // 27: millrace_go_client.v1.DescribeRequest
+	(*DescribeResponse)(nil),      // 28: millrace_go_client.v1.DescribeResponse
+	(*QueueCondition)(nil),        // 29: millrace_go_client.v1.QueueCondition
+	(*ConsumerInfo)(nil),          // 30: millrace_go_client.v1.ConsumerInfo
+	(*BindingInfo)(nil),           // 31: millrace_go_client.v1.BindingInfo
+	(*PartitionInfo)(nil),         // 32: millrace_go_client.v1.PartitionInfo
+	(*StartRedriveRequest)(nil),   // 33: millrace_go_client.v1.StartRedriveRequest
+	(*Redrive)(nil),               // 34: millrace_go_client.v1.Redrive
+	(*RedriveTarget)(nil),         // 35: millrace_go_client.v1.RedriveTarget
+	(*ListRedrivesRequest)(nil),   // 36: millrace_go_client.v1.ListRedrivesRequest
+	(*ListRedrivesResponse)(nil),  // 37: millrace_go_client.v1.ListRedrivesResponse
+	(*CancelRedriveRequest)(nil),  // 38: millrace_go_client.v1.CancelRedriveRequest
+	(*CancelRedriveResponse)(nil), // 39: millrace_go_client.v1.CancelRedriveResponse
+	(*PurgeRequest)(nil),          // 40: millrace_go_client.v1.PurgeRequest
+	(*PurgeResponse)(nil),         // 41: millrace_go_client.v1.PurgeResponse
+	(*PauseRequest)(nil),          // 42: millrace_go_client.v1.PauseRequest
+	(*PauseResponse)(nil),         // 43: millrace_go_client.v1.PauseResponse
+	(*CancelRequest)(nil),         // 44: millrace_go_client.v1.CancelRequest
+	(*CancelResponse)(nil),        // 45: millrace_go_client.v1.CancelResponse
+	(*RetryRequest)(nil),          // 46: millrace_go_client.v1.RetryRequest
+	(*RetryResponse)(nil),         // 47: millrace_go_client.v1.RetryResponse
+	(*SendRequest)(nil),           // 48: millrace_go_client.v1.SendRequest
+	(*SendResponse)(nil),          // 49: millrace_go_client.v1.SendResponse
+	(*TrimRequest_All)(nil),       // 50: millrace_go_client.v1.TrimRequest.All
+	(*durationpb.Duration)(nil),   // 51: google.protobuf.Duration
+	(Partitioner)(0),              // 52: millrace_go_client.v1.Partitioner
+	(*Label)(nil),                 // 53: millrace_go_client.v1.Label
+	(*TopologyObject)(nil),        // 54: millrace_go_client.v1.TopologyObject
+	(*Binding)(nil),               // 55: millrace_go_client.v1.Binding
+	(*Message)(nil),               // 56: millrace_go_client.v1.Message
+	(DeclaredBy)(0),               // 57: millrace_go_client.v1.DeclaredBy
+	(*timestamppb.Timestamp)(nil), // 58: google.protobuf.Timestamp
+	(Paused)(0),                   // 59: millrace_go_client.v1.Paused
+	(*OffsetRange)(nil),           // 60: millrace_go_client.v1.OffsetRange
+	(Death_Reason)(0),             // 61: millrace_go_client.v1.Death.Reason
+	(*Error)(nil),                 // 62: millrace_go_client.v1.Error
 }
 var file_millrace_go_client_v1_admin_proto_depIdxs = []int32{
-	44, // 0: millrace_go_client.v1.DeclareRequest.objects:type_name -> millrace_go_client.v1.TopologyObject
-	4,  // 1: millrace_go_client.v1.DeclareResponse.warnings:type_name -> millrace_go_client.v1.Warning
-	8,  // 2: millrace_go_client.v1.BindRequest.bindings:type_name -> millrace_go_client.v1.QueueBinding
-	8,  // 3: millrace_go_client.v1.BindRequest.removed:type_name -> millrace_go_client.v1.QueueBinding
-	45, // 4: millrace_go_client.v1.QueueBinding.binding:type_name -> millrace_go_client.v1.Binding
-	4,  // 5: millrace_go_client.v1.BindResponse.warnings:type_name -> millrace_go_client.v1.Warning
-	10, // 6: millrace_go_client.v1.BindResponse.replays:type_name -> millrace_go_client.v1.Replay
-	13, // 7: millrace_go_client.v1.QuotasResponse.namespaces:type_name -> millrace_go_client.v1.NamespaceQuotas
-	14, // 8: millrace_go_client.v1.NamespaceQuotas.bytes:type_name -> millrace_go_client.v1.QuotaLevel
-	14, // 9: millrace_go_client.v1.NamespaceQuotas.messages_per_second:type_name -> millrace_go_client.v1.QuotaLevel
-	14, // 10: millrace_go_client.v1.NamespaceQuotas.connections:type_name -> millrace_go_client.v1.QuotaLevel
-	0,  // 11: millrace_go_client.v1.ListRequest.kind:type_name -> millrace_go_client.v1.ListRequest.Kind
-	17, // 12: millrace_go_client.v1.ListResponse.items:type_name -> millrace_go_client.v1.Summary
-	18, // 13: millrace_go_client.v1.Summary.queue:type_name -> millrace_go_client.v1.QueueStats
-	20, // 14: millrace_go_client.v1.Summary.topic:type_name -> millrace_go_client.v1.TopicStats
-	46, // 15: millrace_go_client.v1.Summary.declared_by:type_name -> millrace_go_client.v1.DeclaredBy
-	45, // 16: millrace_go_client.v1.Summary.client_bindings:type_name -> millrace_go_client.v1.Binding
-	44, // 17: millrace_go_client.v1.Summary.declared:type_name -> millrace_go_client.v1.TopologyObject
-	47, // 18: millrace_go_client.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
-	19, // 19: millrace_go_client.v1.QueueStats.removed:type_name -> millrace_go_client.v1.RemovedMessages
-	17, // 20: millrace_go_client.v1.DescribeResponse.summary:type_name -> millrace_go_client.v1.Summary
-	44, // 21: millrace_go_client.v1.DescribeResponse.declared:type_name -> millrace_go_client.v1.TopologyObject
-	24, // 22: millrace_go_client.v1.DescribeResponse.consumers:type_name -> millrace_go_client.v1.ConsumerInfo
-	25, // 23: millrace_go_client.v1.DescribeResponse.bindings:type_name -> millrace_go_client.v1.BindingInfo
-	26, // 24: millrace_go_client.v1.DescribeResponse.partitions:type_name -> millrace_go_client.v1.PartitionInfo
-	23, // 25: millrace_go_client.v1.DescribeResponse.condition:type_name -> millrace_go_client.v1.QueueCondition
-	45, // 26: millrace_go_client.v1.DescribeResponse.declared_bindings:type_name -> millrace_go_client.v1.Binding
-	4,  // 27: millrace_go_client.v1.DescribeResponse.warnings:type_name -> millrace_go_client.v1.Warning
-	48, // 28: millrace_go_client.v1.QueueCondition.paused:type_name -> millrace_go_client.v1.Paused
-	49, // 29: millrace_go_client.v1.PartitionInfo.offsets:type_name -> millrace_go_client.v1.OffsetRange
-	47, // 30: millrace_go_client.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
-	50, // 31: millrace_go_client.v1.StartRedriveRequest.reason:type_name -> millrace_go_client.v1.Death.Reason
-	27, // 32: millrace_go_client.v1.Redrive.request:type_name -> millrace_go_client.v1.StartRedriveRequest
-	1,  // 33: millrace_go_client.v1.Redrive.state:type_name -> millrace_go_client.v1.Redrive.State
-	47, // 34: millrace_go_client.v1.Redrive.started_at:type_name -> google.protobuf.Timestamp
-	29, // 35: millrace_go_client.v1.Redrive.targets:type_name -> millrace_go_client.v1.RedriveTarget
-	51, // 36: millrace_go_client.v1.Redrive.error:type_name -> millrace_go_client.v1.Error
-	51, // 37: millrace_go_client.v1.RedriveTarget.error:type_name -> millrace_go_client.v1.Error
-	28, // 38: millrace_go_client.v1.ListRedrivesResponse.redrives:type_name -> millrace_go_client.v1.Redrive
-	28, // 39: millrace_go_client.v1.CancelRedriveResponse.redrive:type_name -> millrace_go_client.v1.Redrive
-	48, // 40: millrace_go_client.v1.PauseRequest.paused:type_name -> millrace_go_client.v1.Paused
-	15, // 41: millrace_go_client.v1.Admin.List:input_type -> millrace_go_client.v1.ListRequest
-	21, // 42: millrace_go_client.v1.Admin.Describe:input_type -> millrace_go_client.v1.DescribeRequest
-	2,  // 43: millrace_go_client.v1.Admin.Declare:input_type -> millrace_go_client.v1.DeclareRequest
-	5,  // 44: millrace_go_client.v1.Admin.Delete:input_type -> millrace_go_client.v1.DeleteRequest
-	7,  // 45: millrace_go_client.v1.Admin.Bind:input_type -> millrace_go_client.v1.BindRequest
-	11, // 46: millrace_go_client.v1.Admin.Quotas:input_type -> millrace_go_client.v1.QuotasRequest
-	34, // 47: millrace_go_client.v1.Queues.Purge:input_type -> millrace_go_client.v1.PurgeRequest
-	36, // 48: millrace_go_client.v1.Queues.Pause:input_type -> millrace_go_client.v1.PauseRequest
-	38, // 49: millrace_go_client.v1.Queues.Cancel:input_type -> millrace_go_client.v1.CancelRequest
-	40, // 50: millrace_go_client.v1.Queues.Retry:input_type -> millrace_go_client.v1.RetryRequest
-	42, // 51: millrace_go_client.v1.Queues.Send:input_type -> millrace_go_client.v1.SendRequest
-	27, // 52: millrace_go_client.v1.Queues.StartRedrive:input_type -> millrace_go_client.v1.StartRedriveRequest
-	30, // 53: millrace_go_client.v1.Queues.ListRedrives:input_type -> millrace_go_client.v1.ListRedrivesRequest
-	32, // 54: millrace_go_client.v1.Queues.CancelRedrive:input_type -> millrace_go_client.v1.CancelRedriveRequest
-	16, // 55: millrace_go_client.v1.Admin.List:output_type -> millrace_go_client.v1.ListResponse
-	22, // 56: millrace_go_client.v1.Admin.Describe:output_type -> millrace_go_client.v1.DescribeResponse
-	3,  // 57: millrace_go_client.v1.Admin.Declare:output_type -> millrace_go_client.v1.DeclareResponse
-	6,  // 58: millrace_go_client.v1.Admin.Delete:output_type -> millrace_go_client.v1.DeleteResponse
-	9,  // 59: millrace_go_client.v1.Admin.Bind:output_type -> millrace_go_client.v1.BindResponse
-	12, // 60: millrace_go_client.v1.Admin.Quotas:output_type -> millrace_go_client.v1.QuotasResponse
-	35, // 61: millrace_go_client.v1.Queues.Purge:output_type -> millrace_go_client.v1.PurgeResponse
-	37, // 62: millrace_go_client.v1.Queues.Pause:output_type -> millrace_go_client.v1.PauseResponse
-	39, // 63: millrace_go_client.v1.Queues.Cancel:output_type -> millrace_go_client.v1.CancelResponse
-	41, // 64: millrace_go_client.v1.Queues.Retry:output_type -> millrace_go_client.v1.RetryResponse
-	43, // 65: millrace_go_client.v1.Queues.Send:output_type -> millrace_go_client.v1.SendResponse
-	28, // 66: millrace_go_client.v1.Queues.StartRedrive:output_type -> millrace_go_client.v1.Redrive
-	31, // 67: millrace_go_client.v1.Queues.ListRedrives:output_type -> millrace_go_client.v1.ListRedrivesResponse
-	33, // 68: millrace_go_client.v1.Queues.CancelRedrive:output_type -> millrace_go_client.v1.CancelRedriveResponse
-	55, // [55:69] is the sub-list for method output_type
-	41, // [41:55] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	51, // 0: millrace_go_client.v1.ChangeTopicRequest.retention_age:type_name -> google.protobuf.Duration
+	52, // 1: millrace_go_client.v1.ChangeTopicRequest.partitioner:type_name -> millrace_go_client.v1.Partitioner
+	53, // 2: millrace_go_client.v1.ChangeTopicRequest.labels:type_name -> millrace_go_client.v1.Label
+	50, // 3: millrace_go_client.v1.TrimRequest.all:type_name -> millrace_go_client.v1.TrimRequest.All
+	54, // 4: millrace_go_client.v1.DeclareRequest.objects:type_name -> millrace_go_client.v1.TopologyObject
+	8,  // 5: millrace_go_client.v1.DeclareResponse.warnings:type_name -> millrace_go_client.v1.Warning
+	12, // 6: millrace_go_client.v1.BindRequest.bindings:type_name -> millrace_go_client.v1.QueueBinding
+	12, // 7: millrace_go_client.v1.BindRequest.removed:type_name -> millrace_go_client.v1.QueueBinding
+	55, // 8: millrace_go_client.v1.QueueBinding.binding:type_name -> millrace_go_client.v1.Binding
+	56, // 9: millrace_go_client.v1.RouteRequest.message:type_name -> millrace_go_client.v1.Message
+	8,  // 10: millrace_go_client.v1.BindResponse.warnings:type_name -> millrace_go_client.v1.Warning
+	16, // 11: millrace_go_client.v1.BindResponse.replays:type_name -> millrace_go_client.v1.Replay
+	19, // 12: millrace_go_client.v1.QuotasResponse.namespaces:type_name -> millrace_go_client.v1.NamespaceQuotas
+	20, // 13: millrace_go_client.v1.NamespaceQuotas.bytes:type_name -> millrace_go_client.v1.QuotaLevel
+	20, // 14: millrace_go_client.v1.NamespaceQuotas.messages_per_second:type_name -> millrace_go_client.v1.QuotaLevel
+	20, // 15: millrace_go_client.v1.NamespaceQuotas.connections:type_name -> millrace_go_client.v1.QuotaLevel
+	0,  // 16: millrace_go_client.v1.ListRequest.kind:type_name -> millrace_go_client.v1.ListRequest.Kind
+	23, // 17: millrace_go_client.v1.ListResponse.items:type_name -> millrace_go_client.v1.Summary
+	24, // 18: millrace_go_client.v1.Summary.queue:type_name -> millrace_go_client.v1.QueueStats
+	26, // 19: millrace_go_client.v1.Summary.topic:type_name -> millrace_go_client.v1.TopicStats
+	57, // 20: millrace_go_client.v1.Summary.declared_by:type_name -> millrace_go_client.v1.DeclaredBy
+	55, // 21: millrace_go_client.v1.Summary.client_bindings:type_name -> millrace_go_client.v1.Binding
+	54, // 22: millrace_go_client.v1.Summary.declared:type_name -> millrace_go_client.v1.TopologyObject
+	58, // 23: millrace_go_client.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
+	25, // 24: millrace_go_client.v1.QueueStats.removed:type_name -> millrace_go_client.v1.RemovedMessages
+	23, // 25: millrace_go_client.v1.DescribeResponse.summary:type_name -> millrace_go_client.v1.Summary
+	54, // 26: millrace_go_client.v1.DescribeResponse.declared:type_name -> millrace_go_client.v1.TopologyObject
+	30, // 27: millrace_go_client.v1.DescribeResponse.consumers:type_name -> millrace_go_client.v1.ConsumerInfo
+	31, // 28: millrace_go_client.v1.DescribeResponse.bindings:type_name -> millrace_go_client.v1.BindingInfo
+	32, // 29: millrace_go_client.v1.DescribeResponse.partitions:type_name -> millrace_go_client.v1.PartitionInfo
+	29, // 30: millrace_go_client.v1.DescribeResponse.condition:type_name -> millrace_go_client.v1.QueueCondition
+	55, // 31: millrace_go_client.v1.DescribeResponse.declared_bindings:type_name -> millrace_go_client.v1.Binding
+	8,  // 32: millrace_go_client.v1.DescribeResponse.warnings:type_name -> millrace_go_client.v1.Warning
+	12, // 33: millrace_go_client.v1.DescribeResponse.exchange_bindings:type_name -> millrace_go_client.v1.QueueBinding
+	59, // 34: millrace_go_client.v1.QueueCondition.paused:type_name -> millrace_go_client.v1.Paused
+	60, // 35: millrace_go_client.v1.PartitionInfo.offsets:type_name -> millrace_go_client.v1.OffsetRange
+	58, // 36: millrace_go_client.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
+	61, // 37: millrace_go_client.v1.StartRedriveRequest.reason:type_name -> millrace_go_client.v1.Death.Reason
+	33, // 38: millrace_go_client.v1.Redrive.request:type_name -> millrace_go_client.v1.StartRedriveRequest
+	1,  // 39: millrace_go_client.v1.Redrive.state:type_name -> millrace_go_client.v1.Redrive.State
+	58, // 40: millrace_go_client.v1.Redrive.started_at:type_name -> google.protobuf.Timestamp
+	35, // 41: millrace_go_client.v1.Redrive.targets:type_name -> millrace_go_client.v1.RedriveTarget
+	62, // 42: millrace_go_client.v1.Redrive.error:type_name -> millrace_go_client.v1.Error
+	62, // 43: millrace_go_client.v1.RedriveTarget.error:type_name -> millrace_go_client.v1.Error
+	34, // 44: millrace_go_client.v1.ListRedrivesResponse.redrives:type_name -> millrace_go_client.v1.Redrive
+	34, // 45: millrace_go_client.v1.CancelRedriveResponse.redrive:type_name -> millrace_go_client.v1.Redrive
+	59, // 46: millrace_go_client.v1.PauseRequest.paused:type_name -> millrace_go_client.v1.Paused
+	21, // 47: millrace_go_client.v1.Admin.List:input_type -> millrace_go_client.v1.ListRequest
+	27, // 48: millrace_go_client.v1.Admin.Describe:input_type -> millrace_go_client.v1.DescribeRequest
+	6,  // 49: millrace_go_client.v1.Admin.Declare:input_type -> millrace_go_client.v1.DeclareRequest
+	9,  // 50: millrace_go_client.v1.Admin.Delete:input_type -> millrace_go_client.v1.DeleteRequest
+	11, // 51: millrace_go_client.v1.Admin.Bind:input_type -> millrace_go_client.v1.BindRequest
+	13, // 52: millrace_go_client.v1.Admin.Route:input_type -> millrace_go_client.v1.RouteRequest
+	17, // 53: millrace_go_client.v1.Admin.Quotas:input_type -> millrace_go_client.v1.QuotasRequest
+	2,  // 54: millrace_go_client.v1.Admin.ChangeTopic:input_type -> millrace_go_client.v1.ChangeTopicRequest
+	4,  // 55: millrace_go_client.v1.Admin.Trim:input_type -> millrace_go_client.v1.TrimRequest
+	40, // 56: millrace_go_client.v1.Queues.Purge:input_type -> millrace_go_client.v1.PurgeRequest
+	42, // 57: millrace_go_client.v1.Queues.Pause:input_type -> millrace_go_client.v1.PauseRequest
+	44, // 58: millrace_go_client.v1.Queues.Cancel:input_type -> millrace_go_client.v1.CancelRequest
+	46, // 59: millrace_go_client.v1.Queues.Retry:input_type -> millrace_go_client.v1.RetryRequest
+	48, // 60: millrace_go_client.v1.Queues.Send:input_type -> millrace_go_client.v1.SendRequest
+	33, // 61: millrace_go_client.v1.Queues.StartRedrive:input_type -> millrace_go_client.v1.StartRedriveRequest
+	36, // 62: millrace_go_client.v1.Queues.ListRedrives:input_type -> millrace_go_client.v1.ListRedrivesRequest
+	38, // 63: millrace_go_client.v1.Queues.CancelRedrive:input_type -> millrace_go_client.v1.CancelRedriveRequest
+	22, // 64: millrace_go_client.v1.Admin.List:output_type -> millrace_go_client.v1.ListResponse
+	28, // 65: millrace_go_client.v1.Admin.Describe:output_type -> millrace_go_client.v1.DescribeResponse
+	7,  // 66: millrace_go_client.v1.Admin.Declare:output_type -> millrace_go_client.v1.DeclareResponse
+	10, // 67: millrace_go_client.v1.Admin.Delete:output_type -> millrace_go_client.v1.DeleteResponse
+	15, // 68: millrace_go_client.v1.Admin.Bind:output_type -> millrace_go_client.v1.BindResponse
+	14, // 69: millrace_go_client.v1.Admin.Route:output_type -> millrace_go_client.v1.RouteResponse
+	18, // 70: millrace_go_client.v1.Admin.Quotas:output_type -> millrace_go_client.v1.QuotasResponse
+	3,  // 71: millrace_go_client.v1.Admin.ChangeTopic:output_type -> millrace_go_client.v1.ChangeTopicResponse
+	5,  // 72: millrace_go_client.v1.Admin.Trim:output_type -> millrace_go_client.v1.TrimResponse
+	41, // 73: millrace_go_client.v1.Queues.Purge:output_type -> millrace_go_client.v1.PurgeResponse
+	43, // 74: millrace_go_client.v1.Queues.Pause:output_type -> millrace_go_client.v1.PauseResponse
+	45, // 75: millrace_go_client.v1.Queues.Cancel:output_type -> millrace_go_client.v1.CancelResponse
+	47, // 76: millrace_go_client.v1.Queues.Retry:output_type -> millrace_go_client.v1.RetryResponse
+	49, // 77: millrace_go_client.v1.Queues.Send:output_type -> millrace_go_client.v1.SendResponse
+	34, // 78: millrace_go_client.v1.Queues.StartRedrive:output_type -> millrace_go_client.v1.Redrive
+	37, // 79: millrace_go_client.v1.Queues.ListRedrives:output_type -> millrace_go_client.v1.ListRedrivesResponse
+	39, // 80: millrace_go_client.v1.Queues.CancelRedrive:output_type -> millrace_go_client.v1.CancelRedriveResponse
+	64, // [64:81] is the sub-list for method output_type
+	47, // [47:64] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_admin_proto_init() }
@@ -3210,20 +3723,25 @@ func file_millrace_go_client_v1_admin_proto_init() {
 	file_millrace_go_client_v1_error_proto_init()
 	file_millrace_go_client_v1_message_proto_init()
 	file_millrace_go_client_v1_topology_proto_init()
-	file_millrace_go_client_v1_admin_proto_msgTypes[8].OneofWrappers = []any{}
-	file_millrace_go_client_v1_admin_proto_msgTypes[12].OneofWrappers = []any{}
-	file_millrace_go_client_v1_admin_proto_msgTypes[15].OneofWrappers = []any{
+	file_millrace_go_client_v1_admin_proto_msgTypes[0].OneofWrappers = []any{}
+	file_millrace_go_client_v1_admin_proto_msgTypes[2].OneofWrappers = []any{
+		(*TrimRequest_Before)(nil),
+		(*TrimRequest_All_)(nil),
+	}
+	file_millrace_go_client_v1_admin_proto_msgTypes[14].OneofWrappers = []any{}
+	file_millrace_go_client_v1_admin_proto_msgTypes[18].OneofWrappers = []any{}
+	file_millrace_go_client_v1_admin_proto_msgTypes[21].OneofWrappers = []any{
 		(*Summary_Queue)(nil),
 		(*Summary_Topic)(nil),
 	}
-	file_millrace_go_client_v1_admin_proto_msgTypes[25].OneofWrappers = []any{}
+	file_millrace_go_client_v1_admin_proto_msgTypes[31].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_admin_proto_rawDesc), len(file_millrace_go_client_v1_admin_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   42,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

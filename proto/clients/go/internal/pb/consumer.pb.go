@@ -348,7 +348,13 @@ type ConsumeFrame struct {
 	Begun [][]byte `protobuf:"bytes,6,rep,name=begun,proto3" json:"begun,omitempty"`
 	// Set by brokers only, when they forward a stream: the client has vanished. If a forwarded stream
 	// ends without this, the forwarding broker has vanished, and no delivery counts as failed.
-	ClientGone    bool `protobuf:"varint,7,opt,name=client_gone,json=clientGone,proto3" json:"client_gone,omitempty"`
+	ClientGone bool `protobuf:"varint,7,opt,name=client_gone,json=clientGone,proto3" json:"client_gone,omitempty"`
+	// May be set in any frame but the first: replaces `ConsumeOpen.in_flight_max`. Messages that are
+	// in flight stay so. This and the next field need feature level 4.
+	InFlightMax *uint32 `protobuf:"varint,8,opt,name=in_flight_max,json=inFlightMax,proto3,oneof" json:"in_flight_max,omitempty"`
+	// May be set in any frame but the first: the session gets no more messages and does not count as a
+	// consumer any more. It can still settle the messages that it holds.
+	Cancel        bool `protobuf:"varint,9,opt,name=cancel,proto3" json:"cancel,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -449,6 +455,20 @@ func (x *ConsumeFrame) GetClientGone() bool {
 	return false
 }
 
+func (x *ConsumeFrame) GetInFlightMax() uint32 {
+	if x != nil && x.InFlightMax != nil {
+		return *x.InFlightMax
+	}
+	return 0
+}
+
+func (x *ConsumeFrame) GetCancel() bool {
+	if x != nil {
+		return x.Cancel
+	}
+	return false
+}
+
 type isConsumeFrame_Frame interface {
 	isConsumeFrame_Frame()
 }
@@ -514,6 +534,14 @@ type ConsumeOpen struct {
 	// What it means that leases end without a settlement. Any but `SUSPECT` needs feature level 4. Has
 	// to be set again when the session is resumed.
 	FailurePolicy FailurePolicy `protobuf:"varint,30,opt,name=failure_policy,json=failurePolicy,proto3,enum=millrace_go_client.v1.FailurePolicy" json:"failure_policy,omitempty"`
+	// A shorter time to live for the session than the broker's 30 s, at least 1 s. Has to be set again
+	// when the session is resumed. This and the next two fields need feature level 4.
+	SessionTtl *durationpb.Duration `protobuf:"bytes,31,opt,name=session_ttl,json=sessionTtl,proto3" json:"session_ttl,omitempty"`
+	// The session is the queue's only consumer: it is refused with IN_USE if the queue has another one,
+	// and so are others while it lasts. `Receive` still works.
+	Exclusive bool `protobuf:"varint,32,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	// The session gets a message only if no session with a higher priority has room for it.
+	Priority      int32 `protobuf:"zigzag32,33,opt,name=priority,proto3" json:"priority,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -616,6 +644,27 @@ func (x *ConsumeOpen) GetFailurePolicy() FailurePolicy {
 		return x.FailurePolicy
 	}
 	return FailurePolicy_FAILURE_POLICY_UNSPECIFIED
+}
+
+func (x *ConsumeOpen) GetSessionTtl() *durationpb.Duration {
+	if x != nil {
+		return x.SessionTtl
+	}
+	return nil
+}
+
+func (x *ConsumeOpen) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
+	}
+	return false
+}
+
+func (x *ConsumeOpen) GetPriority() int32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
 }
 
 // Messages and bytes that the server may send in addition to the credit granted before. If the next
@@ -1355,6 +1404,8 @@ type ReceiveRequest struct {
 	Lease *durationpb.Duration `protobuf:"bytes,5,opt,name=lease,proto3" json:"lease,omitempty"`
 	// What it means that the leases end without a settlement. Brokers before version 0.3.0 ignore it.
 	FailurePolicy FailurePolicy `protobuf:"varint,6,opt,name=failure_policy,json=failurePolicy,proto3,enum=millrace_go_client.v1.FailurePolicy" json:"failure_policy,omitempty"`
+	// Asks for `ReceiveResponse.ready`. Needs feature level 4.
+	CountReady    bool `protobuf:"varint,7,opt,name=count_ready,json=countReady,proto3" json:"count_ready,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1431,9 +1482,18 @@ func (x *ReceiveRequest) GetFailurePolicy() FailurePolicy {
 	return FailurePolicy_FAILURE_POLICY_UNSPECIFIED
 }
 
+func (x *ReceiveRequest) GetCountReady() bool {
+	if x != nil {
+		return x.CountReady
+	}
+	return false
+}
+
 type ReceiveResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Deliveries    []*Delivery            `protobuf:"bytes,1,rep,name=deliveries,proto3" json:"deliveries,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Deliveries []*Delivery            `protobuf:"bytes,1,rep,name=deliveries,proto3" json:"deliveries,omitempty"`
+	// With `count_ready`: the messages that are still ready after this call.
+	Ready         uint64 `protobuf:"varint,2,opt,name=ready,proto3" json:"ready,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1473,6 +1533,13 @@ func (x *ReceiveResponse) GetDeliveries() []*Delivery {
 		return x.Deliveries
 	}
 	return nil
+}
+
+func (x *ReceiveResponse) GetReady() uint64 {
+	if x != nil {
+		return x.Ready
+	}
+	return 0
 }
 
 type SettleRequest struct {
@@ -1803,7 +1870,7 @@ const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"enqueuedAt\x12/\n" +
 	"\x05lease\x18\a \x01(\v2\x19.google.protobuf.DurationR\x05lease\x126\n" +
 	"\ttime_left\x18( \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\x12H\n" +
-	"\x12first_delivered_at\x18\x1e \x01(\v2\x1a.google.protobuf.TimestampR\x10firstDeliveredAt\"\xf6\x02\n" +
+	"\x12first_delivered_at\x18\x1e \x01(\v2\x1a.google.protobuf.TimestampR\x10firstDeliveredAt\"\xc9\x03\n" +
 	"\fConsumeFrame\x128\n" +
 	"\x04open\x18\x01 \x01(\v2\".millrace_go_client.v1.ConsumeOpenH\x00R\x04open\x12>\n" +
 	"\x06credit\x18\x02 \x01(\v2$.millrace_go_client.v1.ConsumeCreditH\x00R\x06credit\x12<\n" +
@@ -1812,8 +1879,11 @@ const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"\x05close\x18\x05 \x01(\v2#.millrace_go_client.v1.ConsumeCloseH\x00R\x05close\x12\x14\n" +
 	"\x05begun\x18\x06 \x03(\fR\x05begun\x12\x1f\n" +
 	"\vclient_gone\x18\a \x01(\bR\n" +
-	"clientGoneB\a\n" +
-	"\x05frame\"\xb9\x03\n" +
+	"clientGone\x12'\n" +
+	"\rin_flight_max\x18\b \x01(\rH\x01R\vinFlightMax\x88\x01\x01\x12\x16\n" +
+	"\x06cancel\x18\t \x01(\bR\x06cancelB\a\n" +
+	"\x05frameB\x10\n" +
+	"\x0e_in_flight_max\"\xaf\x04\n" +
 	"\vConsumeOpen\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1a\n" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12\x18\n" +
@@ -1824,7 +1894,11 @@ const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"\x13in_flight_bytes_max\x18\a \x01(\x04R\x10inFlightBytesMax\x12/\n" +
 	"\x05lease\x18\b \x01(\v2\x19.google.protobuf.DurationR\x05lease\x127\n" +
 	"\x18lease_until_session_ends\x18\t \x01(\bR\x15leaseUntilSessionEnds\x12K\n" +
-	"\x0efailure_policy\x18\x1e \x01(\x0e2$.millrace_go_client.v1.FailurePolicyR\rfailurePolicy\"A\n" +
+	"\x0efailure_policy\x18\x1e \x01(\x0e2$.millrace_go_client.v1.FailurePolicyR\rfailurePolicy\x12:\n" +
+	"\vsession_ttl\x18\x1f \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"sessionTtl\x12\x1c\n" +
+	"\texclusive\x18  \x01(\bR\texclusive\x12\x1a\n" +
+	"\bpriority\x18! \x01(\x11R\bpriority\"A\n" +
 	"\rConsumeCredit\x12\x1a\n" +
 	"\bmessages\x18\x01 \x01(\rR\bmessages\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\xc8\x02\n" +
@@ -1881,18 +1955,21 @@ const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"\x04Ping\" \n" +
 	"\n" +
 	"LeasesLost\x12\x12\n" +
-	"\x04tags\x18\x01 \x03(\fR\x04tags\"\x97\x02\n" +
+	"\x04tags\x18\x01 \x03(\fR\x04tags\"\xb8\x02\n" +
 	"\x0eReceiveRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12!\n" +
 	"\fmessages_max\x18\x02 \x01(\rR\vmessagesMax\x12\x1b\n" +
 	"\tbytes_max\x18\x03 \x01(\x04R\bbytesMax\x12-\n" +
 	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12/\n" +
 	"\x05lease\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12K\n" +
-	"\x0efailure_policy\x18\x06 \x01(\x0e2$.millrace_go_client.v1.FailurePolicyR\rfailurePolicy\"R\n" +
+	"\x0efailure_policy\x18\x06 \x01(\x0e2$.millrace_go_client.v1.FailurePolicyR\rfailurePolicy\x12\x1f\n" +
+	"\vcount_ready\x18\a \x01(\bR\n" +
+	"countReady\"h\n" +
 	"\x0fReceiveResponse\x12?\n" +
 	"\n" +
 	"deliveries\x18\x01 \x03(\v2\x1f.millrace_go_client.v1.DeliveryR\n" +
-	"deliveries\"n\n" +
+	"deliveries\x12\x14\n" +
+	"\x05ready\x18\x02 \x01(\x04R\x05ready\"n\n" +
 	"\rSettleRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12C\n" +
 	"\vsettlements\x18\x02 \x03(\v2!.millrace_go_client.v1.SettlementR\vsettlements\"j\n" +
@@ -1996,43 +2073,44 @@ var file_millrace_go_client_v1_consumer_proto_depIdxs = []int32{
 	6,  // 10: millrace_go_client.v1.ConsumeOpen.credit:type_name -> millrace_go_client.v1.ConsumeCredit
 	27, // 11: millrace_go_client.v1.ConsumeOpen.lease:type_name -> google.protobuf.Duration
 	0,  // 12: millrace_go_client.v1.ConsumeOpen.failure_policy:type_name -> millrace_go_client.v1.FailurePolicy
-	1,  // 13: millrace_go_client.v1.Settlement.outcome:type_name -> millrace_go_client.v1.Settlement.Outcome
-	27, // 14: millrace_go_client.v1.Settlement.delay:type_name -> google.protobuf.Duration
-	27, // 15: millrace_go_client.v1.Settlement.lease:type_name -> google.protobuf.Duration
-	7,  // 16: millrace_go_client.v1.SettleBatch.settlements:type_name -> millrace_go_client.v1.Settlement
-	10, // 17: millrace_go_client.v1.SettleResults.refused:type_name -> millrace_go_client.v1.SettleRefusal
-	28, // 18: millrace_go_client.v1.SettleRefusal.error:type_name -> millrace_go_client.v1.Error
-	14, // 19: millrace_go_client.v1.ConsumeReply.opened:type_name -> millrace_go_client.v1.ConsumeOpened
-	15, // 20: millrace_go_client.v1.ConsumeReply.deliveries:type_name -> millrace_go_client.v1.Deliveries
-	9,  // 21: millrace_go_client.v1.ConsumeReply.results:type_name -> millrace_go_client.v1.SettleResults
-	16, // 22: millrace_go_client.v1.ConsumeReply.ping:type_name -> millrace_go_client.v1.Ping
-	17, // 23: millrace_go_client.v1.ConsumeReply.lost:type_name -> millrace_go_client.v1.LeasesLost
-	29, // 24: millrace_go_client.v1.ConsumeReply.drain:type_name -> millrace_go_client.v1.Drain
-	27, // 25: millrace_go_client.v1.ConsumeOpened.session_ttl:type_name -> google.protobuf.Duration
-	3,  // 26: millrace_go_client.v1.Deliveries.deliveries:type_name -> millrace_go_client.v1.Delivery
-	27, // 27: millrace_go_client.v1.ReceiveRequest.wait:type_name -> google.protobuf.Duration
-	27, // 28: millrace_go_client.v1.ReceiveRequest.lease:type_name -> google.protobuf.Duration
-	0,  // 29: millrace_go_client.v1.ReceiveRequest.failure_policy:type_name -> millrace_go_client.v1.FailurePolicy
-	3,  // 30: millrace_go_client.v1.ReceiveResponse.deliveries:type_name -> millrace_go_client.v1.Delivery
-	7,  // 31: millrace_go_client.v1.SettleRequest.settlements:type_name -> millrace_go_client.v1.Settlement
-	10, // 32: millrace_go_client.v1.SettleResponse.refused:type_name -> millrace_go_client.v1.SettleRefusal
-	24, // 33: millrace_go_client.v1.PeekResponse.messages:type_name -> millrace_go_client.v1.PeekedMessage
-	25, // 34: millrace_go_client.v1.PeekedMessage.message:type_name -> millrace_go_client.v1.Message
-	2,  // 35: millrace_go_client.v1.PeekedMessage.state:type_name -> millrace_go_client.v1.PeekedMessage.State
-	26, // 36: millrace_go_client.v1.PeekedMessage.enqueued_at:type_name -> google.protobuf.Timestamp
-	4,  // 37: millrace_go_client.v1.Consumer.Consume:input_type -> millrace_go_client.v1.ConsumeFrame
-	18, // 38: millrace_go_client.v1.Consumer.Receive:input_type -> millrace_go_client.v1.ReceiveRequest
-	20, // 39: millrace_go_client.v1.Consumer.Settle:input_type -> millrace_go_client.v1.SettleRequest
-	22, // 40: millrace_go_client.v1.Consumer.Peek:input_type -> millrace_go_client.v1.PeekRequest
-	13, // 41: millrace_go_client.v1.Consumer.Consume:output_type -> millrace_go_client.v1.ConsumeReply
-	19, // 42: millrace_go_client.v1.Consumer.Receive:output_type -> millrace_go_client.v1.ReceiveResponse
-	21, // 43: millrace_go_client.v1.Consumer.Settle:output_type -> millrace_go_client.v1.SettleResponse
-	23, // 44: millrace_go_client.v1.Consumer.Peek:output_type -> millrace_go_client.v1.PeekResponse
-	41, // [41:45] is the sub-list for method output_type
-	37, // [37:41] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	27, // 13: millrace_go_client.v1.ConsumeOpen.session_ttl:type_name -> google.protobuf.Duration
+	1,  // 14: millrace_go_client.v1.Settlement.outcome:type_name -> millrace_go_client.v1.Settlement.Outcome
+	27, // 15: millrace_go_client.v1.Settlement.delay:type_name -> google.protobuf.Duration
+	27, // 16: millrace_go_client.v1.Settlement.lease:type_name -> google.protobuf.Duration
+	7,  // 17: millrace_go_client.v1.SettleBatch.settlements:type_name -> millrace_go_client.v1.Settlement
+	10, // 18: millrace_go_client.v1.SettleResults.refused:type_name -> millrace_go_client.v1.SettleRefusal
+	28, // 19: millrace_go_client.v1.SettleRefusal.error:type_name -> millrace_go_client.v1.Error
+	14, // 20: millrace_go_client.v1.ConsumeReply.opened:type_name -> millrace_go_client.v1.ConsumeOpened
+	15, // 21: millrace_go_client.v1.ConsumeReply.deliveries:type_name -> millrace_go_client.v1.Deliveries
+	9,  // 22: millrace_go_client.v1.ConsumeReply.results:type_name -> millrace_go_client.v1.SettleResults
+	16, // 23: millrace_go_client.v1.ConsumeReply.ping:type_name -> millrace_go_client.v1.Ping
+	17, // 24: millrace_go_client.v1.ConsumeReply.lost:type_name -> millrace_go_client.v1.LeasesLost
+	29, // 25: millrace_go_client.v1.ConsumeReply.drain:type_name -> millrace_go_client.v1.Drain
+	27, // 26: millrace_go_client.v1.ConsumeOpened.session_ttl:type_name -> google.protobuf.Duration
+	3,  // 27: millrace_go_client.v1.Deliveries.deliveries:type_name -> millrace_go_client.v1.Delivery
+	27, // 28: millrace_go_client.v1.ReceiveRequest.wait:type_name -> google.protobuf.Duration
+	27, // 29: millrace_go_client.v1.ReceiveRequest.lease:type_name -> google.protobuf.Duration
+	0,  // 30: millrace_go_client.v1.ReceiveRequest.failure_policy:type_name -> millrace_go_client.v1.FailurePolicy
+	3,  // 31: millrace_go_client.v1.ReceiveResponse.deliveries:type_name -> millrace_go_client.v1.Delivery
+	7,  // 32: millrace_go_client.v1.SettleRequest.settlements:type_name -> millrace_go_client.v1.Settlement
+	10, // 33: millrace_go_client.v1.SettleResponse.refused:type_name -> millrace_go_client.v1.SettleRefusal
+	24, // 34: millrace_go_client.v1.PeekResponse.messages:type_name -> millrace_go_client.v1.PeekedMessage
+	25, // 35: millrace_go_client.v1.PeekedMessage.message:type_name -> millrace_go_client.v1.Message
+	2,  // 36: millrace_go_client.v1.PeekedMessage.state:type_name -> millrace_go_client.v1.PeekedMessage.State
+	26, // 37: millrace_go_client.v1.PeekedMessage.enqueued_at:type_name -> google.protobuf.Timestamp
+	4,  // 38: millrace_go_client.v1.Consumer.Consume:input_type -> millrace_go_client.v1.ConsumeFrame
+	18, // 39: millrace_go_client.v1.Consumer.Receive:input_type -> millrace_go_client.v1.ReceiveRequest
+	20, // 40: millrace_go_client.v1.Consumer.Settle:input_type -> millrace_go_client.v1.SettleRequest
+	22, // 41: millrace_go_client.v1.Consumer.Peek:input_type -> millrace_go_client.v1.PeekRequest
+	13, // 42: millrace_go_client.v1.Consumer.Consume:output_type -> millrace_go_client.v1.ConsumeReply
+	19, // 43: millrace_go_client.v1.Consumer.Receive:output_type -> millrace_go_client.v1.ReceiveResponse
+	21, // 44: millrace_go_client.v1.Consumer.Settle:output_type -> millrace_go_client.v1.SettleResponse
+	23, // 45: millrace_go_client.v1.Consumer.Peek:output_type -> millrace_go_client.v1.PeekResponse
+	42, // [42:46] is the sub-list for method output_type
+	38, // [38:42] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_consumer_proto_init() }

@@ -123,7 +123,7 @@ func (x RecordBatch_Codec) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RecordBatch_Codec.Descriptor instead.
 func (RecordBatch_Codec) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{5, 0}
+	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{6, 0}
 }
 
 // What clients publish. The broker stores the encoded message as it came and never looks into the
@@ -185,6 +185,12 @@ type Message struct {
 	NoPayload bool `protobuf:"varint,22,opt,name=no_payload,json=noPayload,proto3" json:"no_payload,omitempty"`
 	// The deaths before `death`, the latest first, at most 15. Set by the broker; refused in a publish.
 	EarlierDeaths []*Death `protobuf:"bytes,23,rep,name=earlier_deaths,json=earlierDeaths,proto3" json:"earlier_deaths,omitempty"`
+	// Address of the exchange that routed the message last. An exchange sets it, and nothing verifies it
+	// in other publishes.
+	PublishedTo string `protobuf:"bytes,24,opt,name=published_to,json=publishedTo,proto3" json:"published_to,omitempty"`
+	// The deaths of the message by queue and reason, the latest first, at most 64. Set by the broker from
+	// feature level 4 on. The counts of a message that is published with them go on.
+	DeathCounts   []*DeathCount `protobuf:"bytes,25,rep,name=death_counts,json=deathCounts,proto3" json:"death_counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -376,6 +382,20 @@ func (x *Message) GetNoPayload() bool {
 func (x *Message) GetEarlierDeaths() []*Death {
 	if x != nil {
 		return x.EarlierDeaths
+	}
+	return nil
+}
+
+func (x *Message) GetPublishedTo() string {
+	if x != nil {
+		return x.PublishedTo
+	}
+	return ""
+}
+
+func (x *Message) GetDeathCounts() []*DeathCount {
+	if x != nil {
+		return x.DeathCounts
 	}
 	return nil
 }
@@ -798,6 +818,121 @@ func (x *Death) GetFirstDeliveredAt() *timestamppb.Timestamp {
 	return nil
 }
 
+// How often a message has died in one queue for one reason.
+type DeathCount struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `queue/NAMESPACE/NAME`.
+	Queue  string       `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	Reason Death_Reason `protobuf:"varint,2,opt,name=reason,proto3,enum=millrace_go_client.v1.Death_Reason" json:"reason,omitempty"`
+	Count  uint64       `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	// The first of these deaths: its time, and what the message had before it.
+	DiedAt      *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=died_at,json=diedAt,proto3" json:"died_at,omitempty"`
+	PublishedTo string                 `protobuf:"bytes,5,opt,name=published_to,json=publishedTo,proto3" json:"published_to,omitempty"`
+	Subject     string                 `protobuf:"bytes,6,opt,name=subject,proto3" json:"subject,omitempty"`
+	// Unset if the message was a dead letter, whose time to live is void.
+	Ttl *durationpb.Duration `protobuf:"bytes,7,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// The first of all deaths of the message is one of these.
+	First bool `protobuf:"varint,8,opt,name=first,proto3" json:"first,omitempty"`
+	// A client has rejected, published or redriven the message at or after the last of these deaths. The
+	// message may then return to the queue as a dead letter.
+	Handled       bool `protobuf:"varint,9,opt,name=handled,proto3" json:"handled,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeathCount) Reset() {
+	*x = DeathCount{}
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeathCount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeathCount) ProtoMessage() {}
+
+func (x *DeathCount) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeathCount.ProtoReflect.Descriptor instead.
+func (*DeathCount) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *DeathCount) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *DeathCount) GetReason() Death_Reason {
+	if x != nil {
+		return x.Reason
+	}
+	return Death_REASON_UNSPECIFIED
+}
+
+func (x *DeathCount) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *DeathCount) GetDiedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.DiedAt
+	}
+	return nil
+}
+
+func (x *DeathCount) GetPublishedTo() string {
+	if x != nil {
+		return x.PublishedTo
+	}
+	return ""
+}
+
+func (x *DeathCount) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *DeathCount) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
+}
+
+func (x *DeathCount) GetFirst() bool {
+	if x != nil {
+		return x.First
+	}
+	return false
+}
+
+func (x *DeathCount) GetHandled() bool {
+	if x != nil {
+		return x.Handled
+	}
+	return false
+}
+
 // Many messages as one opaque unit: the broker checks it, stores it and hands it out without
 // encoding it anew.
 type RecordBatch struct {
@@ -822,7 +957,7 @@ type RecordBatch struct {
 
 func (x *RecordBatch) Reset() {
 	*x = RecordBatch{}
-	mi := &file_millrace_go_client_v1_message_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -834,7 +969,7 @@ func (x *RecordBatch) String() string {
 func (*RecordBatch) ProtoMessage() {}
 
 func (x *RecordBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_message_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -847,7 +982,7 @@ func (x *RecordBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBatch.ProtoReflect.Descriptor instead.
 func (*RecordBatch) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RecordBatch) GetCount() uint32 {
@@ -898,17 +1033,21 @@ type Producer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Random, made anew by each life of a producer: 1..=64 bytes.
 	Id []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// The producer's number for the batch, counted for each address. There may be gaps.
+	// The producer's number for the batch, counted for each address. There may be gaps. With `order`,
+	// it is the number of the batch's first message.
 	Sequence uint64 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// All batches below are decided: the producer will send none of them again. At most `sequence`.
-	Floor         uint64 `protobuf:"varint,3,opt,name=floor,proto3" json:"floor,omitempty"`
+	Floor uint64 `protobuf:"varint,3,opt,name=floor,proto3" json:"floor,omitempty"`
+	// Makes this an ordered producer; `floor` is 0 then, and `age_ms` is not looked at. Needs feature
+	// level 4: see `RoutingState.feature_level`. Earlier brokers ignore it.
+	Order         *ProducerOrder `protobuf:"bytes,4,opt,name=order,proto3" json:"order,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Producer) Reset() {
 	*x = Producer{}
-	mi := &file_millrace_go_client_v1_message_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -920,7 +1059,7 @@ func (x *Producer) String() string {
 func (*Producer) ProtoMessage() {}
 
 func (x *Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_message_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -933,7 +1072,7 @@ func (x *Producer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Producer.ProtoReflect.Descriptor instead.
 func (*Producer) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Producer) GetId() []byte {
@@ -957,6 +1096,73 @@ func (x *Producer) GetFloor() uint64 {
 	return 0
 }
 
+func (x *Producer) GetOrder() *ProducerOrder {
+	if x != nil {
+		return x.Order
+	}
+	return nil
+}
+
+// An ordered producer numbers its messages for each queue or partition without gaps, from 0 to
+// 2147483647 and then from 0 again. A batch that does not begin with the next number is refused with
+// OUT_OF_SEQUENCE, unless it is one of the last five: that one is acknowledged as a duplicate. A
+// producer is known for a day after its last batch. An unknown one may begin with any number, so it
+// waits for the answer to its first batch. A publish to a topic sets `partition` and `ignore_keys`.
+type ProducerOrder struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A higher epoch begins with the number 0. Lower ones are then refused with STALE_PRODUCER.
+	Epoch uint32 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// The batch is a further part of the one before it, and all parts count as one of the five. A
+	// duplicate of such a part is answered with offsets that are counted from the first part.
+	Continues     bool `protobuf:"varint,2,opt,name=continues,proto3" json:"continues,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProducerOrder) Reset() {
+	*x = ProducerOrder{}
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProducerOrder) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProducerOrder) ProtoMessage() {}
+
+func (x *ProducerOrder) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProducerOrder.ProtoReflect.Descriptor instead.
+func (*ProducerOrder) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ProducerOrder) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *ProducerOrder) GetContinues() bool {
+	if x != nil {
+		return x.Continues
+	}
+	return false
+}
+
 // A range of offsets, `first..end`.
 type OffsetRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -968,7 +1174,7 @@ type OffsetRange struct {
 
 func (x *OffsetRange) Reset() {
 	*x = OffsetRange{}
-	mi := &file_millrace_go_client_v1_message_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -980,7 +1186,7 @@ func (x *OffsetRange) String() string {
 func (*OffsetRange) ProtoMessage() {}
 
 func (x *OffsetRange) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_message_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_message_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -993,7 +1199,7 @@ func (x *OffsetRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetRange.ProtoReflect.Descriptor instead.
 func (*OffsetRange) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_message_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *OffsetRange) GetFirst() uint64 {
@@ -1014,7 +1220,7 @@ var File_millrace_go_client_v1_message_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_message_proto_rawDesc = "" +
 	"\n" +
-	"#millrace_go_client/v1/message.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfe\x06\n" +
+	"#millrace_go_client/v1/message.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe7\a\n" +
 	"\aMessage\x12\x18\n" +
 	"\apayload\x18\x01 \x01(\fR\apayload\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x18\n" +
@@ -1043,7 +1249,9 @@ const file_millrace_go_client_v1_message_proto_rawDesc = "" +
 	"binary_key\x18\x15 \x01(\fH\x01R\tbinaryKey\x88\x01\x01\x12\x1d\n" +
 	"\n" +
 	"no_payload\x18\x16 \x01(\bR\tnoPayload\x12C\n" +
-	"\x0eearlier_deaths\x18\x17 \x03(\v2\x1c.millrace_go_client.v1.DeathR\rearlierDeathsB\v\n" +
+	"\x0eearlier_deaths\x18\x17 \x03(\v2\x1c.millrace_go_client.v1.DeathR\rearlierDeaths\x12!\n" +
+	"\fpublished_to\x18\x18 \x01(\tR\vpublishedTo\x12D\n" +
+	"\fdeath_counts\x18\x19 \x03(\v2!.millrace_go_client.v1.DeathCountR\vdeathCountsB\v\n" +
 	"\t_priorityB\r\n" +
 	"\v_binary_key\"\xcf\x02\n" +
 	"\x06Header\x12\x12\n" +
@@ -1081,7 +1289,18 @@ const file_millrace_go_client_v1_message_proto_rawDesc = "" +
 	"\x0eMAX_DELIVERIES\x10\x01\x12\f\n" +
 	"\bREJECTED\x10\x02\x12\v\n" +
 	"\aEXPIRED\x10\x03\x12\r\n" +
-	"\tDISPLACED\x10\x04\"\xfc\x01\n" +
+	"\tDISPLACED\x10\x04\"\xc4\x02\n" +
+	"\n" +
+	"DeathCount\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x12;\n" +
+	"\x06reason\x18\x02 \x01(\x0e2#.millrace_go_client.v1.Death.ReasonR\x06reason\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\x04R\x05count\x123\n" +
+	"\adied_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x06diedAt\x12!\n" +
+	"\fpublished_to\x18\x05 \x01(\tR\vpublishedTo\x12\x18\n" +
+	"\asubject\x18\x06 \x01(\tR\asubject\x12+\n" +
+	"\x03ttl\x18\a \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x14\n" +
+	"\x05first\x18\b \x01(\bR\x05first\x12\x18\n" +
+	"\ahandled\x18\t \x01(\bR\ahandled\"\xfc\x01\n" +
 	"\vRecordBatch\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x16\n" +
 	"\x06crc32c\x18\x02 \x01(\aR\x06crc32c\x12\x18\n" +
@@ -1090,11 +1309,15 @@ const file_millrace_go_client_v1_message_proto_rawDesc = "" +
 	"\bproducer\x18\x05 \x01(\v2\x1f.millrace_go_client.v1.ProducerR\bproducer\x12\x15\n" +
 	"\x06age_ms\x18\x06 \x01(\x04R\x05ageMs\"\x11\n" +
 	"\x05Codec\x12\b\n" +
-	"\x04NONE\x10\x00\"L\n" +
+	"\x04NONE\x10\x00\"\x88\x01\n" +
 	"\bProducer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x14\n" +
-	"\x05floor\x18\x03 \x01(\x04R\x05floor\"5\n" +
+	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12:\n" +
+	"\x05order\x18\x04 \x01(\v2$.millrace_go_client.v1.ProducerOrderR\x05order\"C\n" +
+	"\rProducerOrder\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\rR\x05epoch\x12\x1c\n" +
+	"\tcontinues\x18\x02 \x01(\bR\tcontinues\"5\n" +
 	"\vOffsetRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x04R\x03endB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
@@ -1112,7 +1335,7 @@ func file_millrace_go_client_v1_message_proto_rawDescGZIP() []byte {
 }
 
 var file_millrace_go_client_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_millrace_go_client_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_millrace_go_client_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_millrace_go_client_v1_message_proto_goTypes = []any{
 	(Death_Reason)(0),             // 0: millrace_go_client.v1.Death.Reason
 	(RecordBatch_Codec)(0),        // 1: millrace_go_client.v1.RecordBatch.Codec
@@ -1121,35 +1344,42 @@ var file_millrace_go_client_v1_message_proto_goTypes = []any{
 	(*HeaderList)(nil),            // 4: millrace_go_client.v1.HeaderList
 	(*Origin)(nil),                // 5: millrace_go_client.v1.Origin
 	(*Death)(nil),                 // 6: millrace_go_client.v1.Death
-	(*RecordBatch)(nil),           // 7: millrace_go_client.v1.RecordBatch
-	(*Producer)(nil),              // 8: millrace_go_client.v1.Producer
-	(*OffsetRange)(nil),           // 9: millrace_go_client.v1.OffsetRange
-	(*durationpb.Duration)(nil),   // 10: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
+	(*DeathCount)(nil),            // 7: millrace_go_client.v1.DeathCount
+	(*RecordBatch)(nil),           // 8: millrace_go_client.v1.RecordBatch
+	(*Producer)(nil),              // 9: millrace_go_client.v1.Producer
+	(*ProducerOrder)(nil),         // 10: millrace_go_client.v1.ProducerOrder
+	(*OffsetRange)(nil),           // 11: millrace_go_client.v1.OffsetRange
+	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
 }
 var file_millrace_go_client_v1_message_proto_depIdxs = []int32{
 	3,  // 0: millrace_go_client.v1.Message.headers:type_name -> millrace_go_client.v1.Header
-	10, // 1: millrace_go_client.v1.Message.ttl:type_name -> google.protobuf.Duration
-	11, // 2: millrace_go_client.v1.Message.deliver_at:type_name -> google.protobuf.Timestamp
-	11, // 3: millrace_go_client.v1.Message.produced_at:type_name -> google.protobuf.Timestamp
+	12, // 1: millrace_go_client.v1.Message.ttl:type_name -> google.protobuf.Duration
+	13, // 2: millrace_go_client.v1.Message.deliver_at:type_name -> google.protobuf.Timestamp
+	13, // 3: millrace_go_client.v1.Message.produced_at:type_name -> google.protobuf.Timestamp
 	5,  // 4: millrace_go_client.v1.Message.origin:type_name -> millrace_go_client.v1.Origin
 	6,  // 5: millrace_go_client.v1.Message.death:type_name -> millrace_go_client.v1.Death
 	6,  // 6: millrace_go_client.v1.Message.earlier_deaths:type_name -> millrace_go_client.v1.Death
-	11, // 7: millrace_go_client.v1.Header.time:type_name -> google.protobuf.Timestamp
-	4,  // 8: millrace_go_client.v1.Header.list:type_name -> millrace_go_client.v1.HeaderList
-	4,  // 9: millrace_go_client.v1.Header.table:type_name -> millrace_go_client.v1.HeaderList
-	3,  // 10: millrace_go_client.v1.HeaderList.entries:type_name -> millrace_go_client.v1.Header
-	0,  // 11: millrace_go_client.v1.Death.reason:type_name -> millrace_go_client.v1.Death.Reason
-	11, // 12: millrace_go_client.v1.Death.died_at:type_name -> google.protobuf.Timestamp
-	11, // 13: millrace_go_client.v1.Death.first_stored_at:type_name -> google.protobuf.Timestamp
-	11, // 14: millrace_go_client.v1.Death.first_delivered_at:type_name -> google.protobuf.Timestamp
-	1,  // 15: millrace_go_client.v1.RecordBatch.codec:type_name -> millrace_go_client.v1.RecordBatch.Codec
-	8,  // 16: millrace_go_client.v1.RecordBatch.producer:type_name -> millrace_go_client.v1.Producer
-	17, // [17:17] is the sub-list for method output_type
-	17, // [17:17] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	7,  // 7: millrace_go_client.v1.Message.death_counts:type_name -> millrace_go_client.v1.DeathCount
+	13, // 8: millrace_go_client.v1.Header.time:type_name -> google.protobuf.Timestamp
+	4,  // 9: millrace_go_client.v1.Header.list:type_name -> millrace_go_client.v1.HeaderList
+	4,  // 10: millrace_go_client.v1.Header.table:type_name -> millrace_go_client.v1.HeaderList
+	3,  // 11: millrace_go_client.v1.HeaderList.entries:type_name -> millrace_go_client.v1.Header
+	0,  // 12: millrace_go_client.v1.Death.reason:type_name -> millrace_go_client.v1.Death.Reason
+	13, // 13: millrace_go_client.v1.Death.died_at:type_name -> google.protobuf.Timestamp
+	13, // 14: millrace_go_client.v1.Death.first_stored_at:type_name -> google.protobuf.Timestamp
+	13, // 15: millrace_go_client.v1.Death.first_delivered_at:type_name -> google.protobuf.Timestamp
+	0,  // 16: millrace_go_client.v1.DeathCount.reason:type_name -> millrace_go_client.v1.Death.Reason
+	13, // 17: millrace_go_client.v1.DeathCount.died_at:type_name -> google.protobuf.Timestamp
+	12, // 18: millrace_go_client.v1.DeathCount.ttl:type_name -> google.protobuf.Duration
+	1,  // 19: millrace_go_client.v1.RecordBatch.codec:type_name -> millrace_go_client.v1.RecordBatch.Codec
+	9,  // 20: millrace_go_client.v1.RecordBatch.producer:type_name -> millrace_go_client.v1.Producer
+	10, // 21: millrace_go_client.v1.Producer.order:type_name -> millrace_go_client.v1.ProducerOrder
+	22, // [22:22] is the sub-list for method output_type
+	22, // [22:22] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_message_proto_init() }
@@ -1174,7 +1404,7 @@ func file_millrace_go_client_v1_message_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_message_proto_rawDesc), len(file_millrace_go_client_v1_message_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   8,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -92,7 +92,10 @@ type PublishRequest struct {
 	Partition *uint32 `protobuf:"varint,10,opt,name=partition,proto3,oneof" json:"partition,omitempty"`
 	// For topics: messages with a key go to `partition`, too. Needs feature level 3: brokers of
 	// version 0.1.0 ignore it.
-	IgnoreKeys    bool `protobuf:"varint,11,opt,name=ignore_keys,json=ignoreKeys,proto3" json:"ignore_keys,omitempty"`
+	IgnoreKeys bool `protobuf:"varint,11,opt,name=ignore_keys,json=ignoreKeys,proto3" json:"ignore_keys,omitempty"`
+	// For exchanges: a message that nothing would get is refused with UNROUTABLE, and so is a batch
+	// with such a message. Otherwise it is acknowledged and dropped.
+	RequireRoute  bool `protobuf:"varint,12,opt,name=require_route,json=requireRoute,proto3" json:"require_route,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -165,6 +168,13 @@ func (x *PublishRequest) GetPartition() uint32 {
 func (x *PublishRequest) GetIgnoreKeys() bool {
 	if x != nil {
 		return x.IgnoreKeys
+	}
+	return false
+}
+
+func (x *PublishRequest) GetRequireRoute() bool {
+	if x != nil {
+		return x.RequireRoute
 	}
 	return false
 }
@@ -309,7 +319,10 @@ type Acknowledgement struct {
 	Duplicate bool `protobuf:"varint,4,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
 	// Number of the shard's voting replicas at that time. `MAJORITY_SYNCED` means at least 2 disks if
 	// there are 3 replicas, and one disk if there is 1.
-	Replicas      uint32 `protobuf:"varint,5,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	Replicas uint32 `protobuf:"varint,5,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	// Only for exchanges: the number of copies that queues and stored topics took. There are no
+	// `offsets` then, and the other fields describe the least durable copy.
+	Routed        *uint32 `protobuf:"varint,6,opt,name=routed,proto3,oneof" json:"routed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -379,6 +392,13 @@ func (x *Acknowledgement) GetReplicas() uint32 {
 	return 0
 }
 
+func (x *Acknowledgement) GetRouted() uint32 {
+	if x != nil && x.Routed != nil {
+		return *x.Routed
+	}
+	return 0
+}
+
 type PublishFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Chosen by the client, 1 higher with each frame of the stream, starting at 1.
@@ -391,7 +411,9 @@ type PublishFrame struct {
 	// As in `PublishRequest`.
 	Partition *uint32 `protobuf:"varint,10,opt,name=partition,proto3,oneof" json:"partition,omitempty"`
 	// As in `PublishRequest`.
-	IgnoreKeys    bool `protobuf:"varint,11,opt,name=ignore_keys,json=ignoreKeys,proto3" json:"ignore_keys,omitempty"`
+	IgnoreKeys bool `protobuf:"varint,11,opt,name=ignore_keys,json=ignoreKeys,proto3" json:"ignore_keys,omitempty"`
+	// As in `PublishRequest`.
+	RequireRoute  bool `protobuf:"varint,12,opt,name=require_route,json=requireRoute,proto3" json:"require_route,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -471,6 +493,13 @@ func (x *PublishFrame) GetPartition() uint32 {
 func (x *PublishFrame) GetIgnoreKeys() bool {
 	if x != nil {
 		return x.IgnoreKeys
+	}
+	return false
+}
+
+func (x *PublishFrame) GetRequireRoute() bool {
+	if x != nil {
+		return x.RequireRoute
 	}
 	return false
 }
@@ -729,7 +758,7 @@ var File_millrace_go_client_v1_publisher_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_publisher_proto_rawDesc = "" +
 	"\n" +
-	"%millrace_go_client/v1/publisher.proto\x12\x15millrace_go_client.v1\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\"\xc2\x02\n" +
+	"%millrace_go_client/v1/publisher.proto\x12\x15millrace_go_client.v1\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\"\xe7\x02\n" +
 	"\x0ePublishRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12:\n" +
 	"\bmessages\x18\x02 \x03(\v2\x1e.millrace_go_client.v1.MessageR\bmessages\x12<\n" +
@@ -738,7 +767,8 @@ const file_millrace_go_client_v1_publisher_proto_rawDesc = "" +
 	"\tpartition\x18\n" +
 	" \x01(\rH\x00R\tpartition\x88\x01\x01\x12\x1f\n" +
 	"\vignore_keys\x18\v \x01(\bR\n" +
-	"ignoreKeysB\f\n" +
+	"ignoreKeys\x12#\n" +
+	"\rrequire_route\x18\f \x01(\bR\frequireRouteB\f\n" +
 	"\n" +
 	"_partitionJ\x04\b\x05\x10\n" +
 	"\"Q\n" +
@@ -747,7 +777,7 @@ const file_millrace_go_client_v1_publisher_proto_rawDesc = "" +
 	"\rPublishResult\x12L\n" +
 	"\facknowledged\x18\x01 \x01(\v2&.millrace_go_client.v1.AcknowledgementH\x00R\facknowledged\x128\n" +
 	"\arefused\x18\x02 \x01(\v2\x1c.millrace_go_client.v1.ErrorH\x00R\arefusedB\t\n" +
-	"\aoutcome\"\xea\x01\n" +
+	"\aoutcome\"\x92\x02\n" +
 	"\x0fAcknowledgement\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12<\n" +
 	"\aoffsets\x18\x02 \x01(\v2\".millrace_go_client.v1.OffsetRangeR\aoffsets\x12A\n" +
@@ -755,7 +785,9 @@ const file_millrace_go_client_v1_publisher_proto_rawDesc = "" +
 	"durability\x18\x03 \x01(\x0e2!.millrace_go_client.v1.DurabilityR\n" +
 	"durability\x12\x1c\n" +
 	"\tduplicate\x18\x04 \x01(\bR\tduplicate\x12\x1a\n" +
-	"\breplicas\x18\x05 \x01(\rR\breplicas\"\xdc\x02\n" +
+	"\breplicas\x18\x05 \x01(\rR\breplicas\x12\x1b\n" +
+	"\x06routed\x18\x06 \x01(\rH\x00R\x06routed\x88\x01\x01B\t\n" +
+	"\a_routed\"\x81\x03\n" +
 	"\fPublishFrame\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12:\n" +
@@ -765,7 +797,8 @@ const file_millrace_go_client_v1_publisher_proto_rawDesc = "" +
 	"\tpartition\x18\n" +
 	" \x01(\rH\x00R\tpartition\x88\x01\x01\x12\x1f\n" +
 	"\vignore_keys\x18\v \x01(\bR\n" +
-	"ignoreKeysB\f\n" +
+	"ignoreKeys\x12#\n" +
+	"\rrequire_route\x18\f \x01(\bR\frequireRouteB\f\n" +
 	"\n" +
 	"_partitionJ\x04\b\x06\x10\n" +
 	"\"\xd3\x01\n" +
@@ -861,6 +894,7 @@ func file_millrace_go_client_v1_publisher_proto_init() {
 		(*PublishResult_Acknowledged)(nil),
 		(*PublishResult_Refused)(nil),
 	}
+	file_millrace_go_client_v1_publisher_proto_msgTypes[3].OneofWrappers = []any{}
 	file_millrace_go_client_v1_publisher_proto_msgTypes[4].OneofWrappers = []any{}
 	file_millrace_go_client_v1_publisher_proto_msgTypes[5].OneofWrappers = []any{
 		(*PublishReply_Credit)(nil),

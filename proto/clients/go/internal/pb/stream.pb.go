@@ -30,6 +30,8 @@ type Position struct {
 	//	*Position_Latest_
 	//	*Position_Offset
 	//	*Position_Time
+	//	*Position_Produced
+	//	*Position_LastProduced_
 	At            isPosition_At `protobuf_oneof:"at"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -108,6 +110,24 @@ func (x *Position) GetTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Position) GetProduced() *timestamppb.Timestamp {
+	if x != nil {
+		if x, ok := x.At.(*Position_Produced); ok {
+			return x.Produced
+		}
+	}
+	return nil
+}
+
+func (x *Position) GetLastProduced() *Position_LastProduced {
+	if x != nil {
+		if x, ok := x.At.(*Position_LastProduced_); ok {
+			return x.LastProduced
+		}
+	}
+	return nil
+}
+
 type isPosition_At interface {
 	isPosition_At()
 }
@@ -131,6 +151,17 @@ type Position_Time struct {
 	Time *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3,oneof"`
 }
 
+type Position_Produced struct {
+	// The first message whose `produced_at` is this time or later. A message without one counts with
+	// the time at which it was stored. Needs feature level 4, as `last_produced` does.
+	Produced *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=produced,proto3,oneof"`
+}
+
+type Position_LastProduced_ struct {
+	// The first of the messages with the latest such time.
+	LastProduced *Position_LastProduced `protobuf:"bytes,6,opt,name=last_produced,json=lastProduced,proto3,oneof"`
+}
+
 func (*Position_Earliest_) isPosition_At() {}
 
 func (*Position_Latest_) isPosition_At() {}
@@ -138,6 +169,10 @@ func (*Position_Latest_) isPosition_At() {}
 func (*Position_Offset) isPosition_At() {}
 
 func (*Position_Time) isPosition_At() {}
+
+func (*Position_Produced) isPosition_At() {}
+
+func (*Position_LastProduced_) isPosition_At() {}
 
 type ReadRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -970,19 +1005,58 @@ func (*Position_Latest) Descriptor() ([]byte, []int) {
 	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{0, 1}
 }
 
+type Position_LastProduced struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Position_LastProduced) Reset() {
+	*x = Position_LastProduced{}
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Position_LastProduced) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Position_LastProduced) ProtoMessage() {}
+
+func (x *Position_LastProduced) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Position_LastProduced.ProtoReflect.Descriptor instead.
+func (*Position_LastProduced) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{0, 2}
+}
+
 var File_millrace_go_client_v1_stream_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\"millrace_go_client/v1/stream.proto\x12\x15millrace_go_client.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/consumer.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a%millrace_go_client/v1/publisher.proto\"\xfc\x01\n" +
+	"\"millrace_go_client/v1/stream.proto\x12\x15millrace_go_client.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/consumer.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a%millrace_go_client/v1/publisher.proto\"\x9b\x03\n" +
 	"\bPosition\x12F\n" +
 	"\bearliest\x18\x01 \x01(\v2(.millrace_go_client.v1.Position.EarliestH\x00R\bearliest\x12@\n" +
 	"\x06latest\x18\x02 \x01(\v2&.millrace_go_client.v1.Position.LatestH\x00R\x06latest\x12\x18\n" +
 	"\x06offset\x18\x03 \x01(\x04H\x00R\x06offset\x120\n" +
-	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x04time\x1a\n" +
+	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x04time\x128\n" +
+	"\bproduced\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\bproduced\x12S\n" +
+	"\rlast_produced\x18\x06 \x01(\v2,.millrace_go_client.v1.Position.LastProducedH\x00R\flastProduced\x1a\n" +
 	"\n" +
 	"\bEarliest\x1a\b\n" +
-	"\x06LatestB\x04\n" +
+	"\x06Latest\x1a\x0e\n" +
+	"\fLastProducedB\x04\n" +
 	"\x02at\"\xba\x01\n" +
 	"\vReadRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1c\n" +
@@ -1050,7 +1124,7 @@ func file_millrace_go_client_v1_stream_proto_rawDescGZIP() []byte {
 	return file_millrace_go_client_v1_stream_proto_rawDescData
 }
 
-var file_millrace_go_client_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_millrace_go_client_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_millrace_go_client_v1_stream_proto_goTypes = []any{
 	(*Position)(nil),              // 0: millrace_go_client.v1.Position
 	(*ReadRequest)(nil),           // 1: millrace_go_client.v1.ReadRequest
@@ -1066,47 +1140,50 @@ var file_millrace_go_client_v1_stream_proto_goTypes = []any{
 	(*Gap)(nil),                   // 11: millrace_go_client.v1.Gap
 	(*Position_Earliest)(nil),     // 12: millrace_go_client.v1.Position.Earliest
 	(*Position_Latest)(nil),       // 13: millrace_go_client.v1.Position.Latest
-	(*timestamppb.Timestamp)(nil), // 14: google.protobuf.Timestamp
-	(*OffsetRange)(nil),           // 15: millrace_go_client.v1.OffsetRange
-	(*Message)(nil),               // 16: millrace_go_client.v1.Message
-	(*ConsumeCredit)(nil),         // 17: millrace_go_client.v1.ConsumeCredit
-	(*Pong)(nil),                  // 18: millrace_go_client.v1.Pong
-	(*Ping)(nil),                  // 19: millrace_go_client.v1.Ping
-	(*Drain)(nil),                 // 20: millrace_go_client.v1.Drain
+	(*Position_LastProduced)(nil), // 14: millrace_go_client.v1.Position.LastProduced
+	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
+	(*OffsetRange)(nil),           // 16: millrace_go_client.v1.OffsetRange
+	(*Message)(nil),               // 17: millrace_go_client.v1.Message
+	(*ConsumeCredit)(nil),         // 18: millrace_go_client.v1.ConsumeCredit
+	(*Pong)(nil),                  // 19: millrace_go_client.v1.Pong
+	(*Ping)(nil),                  // 20: millrace_go_client.v1.Ping
+	(*Drain)(nil),                 // 21: millrace_go_client.v1.Drain
 }
 var file_millrace_go_client_v1_stream_proto_depIdxs = []int32{
 	12, // 0: millrace_go_client.v1.Position.earliest:type_name -> millrace_go_client.v1.Position.Earliest
 	13, // 1: millrace_go_client.v1.Position.latest:type_name -> millrace_go_client.v1.Position.Latest
-	14, // 2: millrace_go_client.v1.Position.time:type_name -> google.protobuf.Timestamp
-	0,  // 3: millrace_go_client.v1.ReadRequest.from:type_name -> millrace_go_client.v1.Position
-	3,  // 4: millrace_go_client.v1.ReadResponse.messages:type_name -> millrace_go_client.v1.StreamMessage
-	15, // 5: millrace_go_client.v1.ReadResponse.available:type_name -> millrace_go_client.v1.OffsetRange
-	16, // 6: millrace_go_client.v1.StreamMessage.message:type_name -> millrace_go_client.v1.Message
-	14, // 7: millrace_go_client.v1.StreamMessage.stored_at:type_name -> google.protobuf.Timestamp
-	5,  // 8: millrace_go_client.v1.SubscribeFrame.open:type_name -> millrace_go_client.v1.SubscribeOpen
-	17, // 9: millrace_go_client.v1.SubscribeFrame.credit:type_name -> millrace_go_client.v1.ConsumeCredit
-	18, // 10: millrace_go_client.v1.SubscribeFrame.pong:type_name -> millrace_go_client.v1.Pong
-	6,  // 11: millrace_go_client.v1.SubscribeOpen.partitions:type_name -> millrace_go_client.v1.PartitionStart
-	0,  // 12: millrace_go_client.v1.SubscribeOpen.from:type_name -> millrace_go_client.v1.Position
-	17, // 13: millrace_go_client.v1.SubscribeOpen.credit:type_name -> millrace_go_client.v1.ConsumeCredit
-	0,  // 14: millrace_go_client.v1.PartitionStart.from:type_name -> millrace_go_client.v1.Position
-	8,  // 15: millrace_go_client.v1.SubscribeReply.opened:type_name -> millrace_go_client.v1.SubscribeOpened
-	10, // 16: millrace_go_client.v1.SubscribeReply.messages:type_name -> millrace_go_client.v1.StreamMessages
-	19, // 17: millrace_go_client.v1.SubscribeReply.ping:type_name -> millrace_go_client.v1.Ping
-	11, // 18: millrace_go_client.v1.SubscribeReply.gap:type_name -> millrace_go_client.v1.Gap
-	20, // 19: millrace_go_client.v1.SubscribeReply.drain:type_name -> millrace_go_client.v1.Drain
-	9,  // 20: millrace_go_client.v1.SubscribeOpened.partitions:type_name -> millrace_go_client.v1.PartitionOpened
-	3,  // 21: millrace_go_client.v1.StreamMessages.messages:type_name -> millrace_go_client.v1.StreamMessage
-	15, // 22: millrace_go_client.v1.Gap.missing:type_name -> millrace_go_client.v1.OffsetRange
-	1,  // 23: millrace_go_client.v1.StreamReader.Read:input_type -> millrace_go_client.v1.ReadRequest
-	4,  // 24: millrace_go_client.v1.StreamReader.Subscribe:input_type -> millrace_go_client.v1.SubscribeFrame
-	2,  // 25: millrace_go_client.v1.StreamReader.Read:output_type -> millrace_go_client.v1.ReadResponse
-	7,  // 26: millrace_go_client.v1.StreamReader.Subscribe:output_type -> millrace_go_client.v1.SubscribeReply
-	25, // [25:27] is the sub-list for method output_type
-	23, // [23:25] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	15, // 2: millrace_go_client.v1.Position.time:type_name -> google.protobuf.Timestamp
+	15, // 3: millrace_go_client.v1.Position.produced:type_name -> google.protobuf.Timestamp
+	14, // 4: millrace_go_client.v1.Position.last_produced:type_name -> millrace_go_client.v1.Position.LastProduced
+	0,  // 5: millrace_go_client.v1.ReadRequest.from:type_name -> millrace_go_client.v1.Position
+	3,  // 6: millrace_go_client.v1.ReadResponse.messages:type_name -> millrace_go_client.v1.StreamMessage
+	16, // 7: millrace_go_client.v1.ReadResponse.available:type_name -> millrace_go_client.v1.OffsetRange
+	17, // 8: millrace_go_client.v1.StreamMessage.message:type_name -> millrace_go_client.v1.Message
+	15, // 9: millrace_go_client.v1.StreamMessage.stored_at:type_name -> google.protobuf.Timestamp
+	5,  // 10: millrace_go_client.v1.SubscribeFrame.open:type_name -> millrace_go_client.v1.SubscribeOpen
+	18, // 11: millrace_go_client.v1.SubscribeFrame.credit:type_name -> millrace_go_client.v1.ConsumeCredit
+	19, // 12: millrace_go_client.v1.SubscribeFrame.pong:type_name -> millrace_go_client.v1.Pong
+	6,  // 13: millrace_go_client.v1.SubscribeOpen.partitions:type_name -> millrace_go_client.v1.PartitionStart
+	0,  // 14: millrace_go_client.v1.SubscribeOpen.from:type_name -> millrace_go_client.v1.Position
+	18, // 15: millrace_go_client.v1.SubscribeOpen.credit:type_name -> millrace_go_client.v1.ConsumeCredit
+	0,  // 16: millrace_go_client.v1.PartitionStart.from:type_name -> millrace_go_client.v1.Position
+	8,  // 17: millrace_go_client.v1.SubscribeReply.opened:type_name -> millrace_go_client.v1.SubscribeOpened
+	10, // 18: millrace_go_client.v1.SubscribeReply.messages:type_name -> millrace_go_client.v1.StreamMessages
+	20, // 19: millrace_go_client.v1.SubscribeReply.ping:type_name -> millrace_go_client.v1.Ping
+	11, // 20: millrace_go_client.v1.SubscribeReply.gap:type_name -> millrace_go_client.v1.Gap
+	21, // 21: millrace_go_client.v1.SubscribeReply.drain:type_name -> millrace_go_client.v1.Drain
+	9,  // 22: millrace_go_client.v1.SubscribeOpened.partitions:type_name -> millrace_go_client.v1.PartitionOpened
+	3,  // 23: millrace_go_client.v1.StreamMessages.messages:type_name -> millrace_go_client.v1.StreamMessage
+	16, // 24: millrace_go_client.v1.Gap.missing:type_name -> millrace_go_client.v1.OffsetRange
+	1,  // 25: millrace_go_client.v1.StreamReader.Read:input_type -> millrace_go_client.v1.ReadRequest
+	4,  // 26: millrace_go_client.v1.StreamReader.Subscribe:input_type -> millrace_go_client.v1.SubscribeFrame
+	2,  // 27: millrace_go_client.v1.StreamReader.Read:output_type -> millrace_go_client.v1.ReadResponse
+	7,  // 28: millrace_go_client.v1.StreamReader.Subscribe:output_type -> millrace_go_client.v1.SubscribeReply
+	27, // [27:29] is the sub-list for method output_type
+	25, // [25:27] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_stream_proto_init() }
@@ -1123,6 +1200,8 @@ func file_millrace_go_client_v1_stream_proto_init() {
 		(*Position_Latest_)(nil),
 		(*Position_Offset)(nil),
 		(*Position_Time)(nil),
+		(*Position_Produced)(nil),
+		(*Position_LastProduced_)(nil),
 	}
 	file_millrace_go_client_v1_stream_proto_msgTypes[4].OneofWrappers = []any{
 		(*SubscribeFrame_Open)(nil),
@@ -1142,7 +1221,7 @@ func file_millrace_go_client_v1_stream_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_stream_proto_rawDesc), len(file_millrace_go_client_v1_stream_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -78,6 +78,59 @@ func (Paused) EnumDescriptor() ([]byte, []int) {
 	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{0}
 }
 
+// The hash of a key's bytes that, modulo the number of partitions, is the key's partition.
+type Partitioner int32
+
+const (
+	// 64-bit FNV-1a.
+	Partitioner_FNV Partitioner = 0
+	// 32-bit MurmurHash2 without its highest bit, as in Kafka's client for Java.
+	Partitioner_MURMUR2 Partitioner = 1
+	// CRC-32, as in librdkafka.
+	Partitioner_CRC32 Partitioner = 2
+)
+
+// Enum value maps for Partitioner.
+var (
+	Partitioner_name = map[int32]string{
+		0: "FNV",
+		1: "MURMUR2",
+		2: "CRC32",
+	}
+	Partitioner_value = map[string]int32{
+		"FNV":     0,
+		"MURMUR2": 1,
+		"CRC32":   2,
+	}
+)
+
+func (x Partitioner) Enum() *Partitioner {
+	p := new(Partitioner)
+	*p = x
+	return p
+}
+
+func (x Partitioner) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Partitioner) Descriptor() protoreflect.EnumDescriptor {
+	return file_millrace_go_client_v1_topology_proto_enumTypes[1].Descriptor()
+}
+
+func (Partitioner) Type() protoreflect.EnumType {
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[1]
+}
+
+func (x Partitioner) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Partitioner.Descriptor instead.
+func (Partitioner) EnumDescriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{1}
+}
+
 // What becomes of the messages when the resource is removed.
 type DeletionPolicy int32
 
@@ -113,11 +166,11 @@ func (x DeletionPolicy) String() string {
 }
 
 func (DeletionPolicy) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[1].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[2].Descriptor()
 }
 
 func (DeletionPolicy) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[1]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[2]
 }
 
 func (x DeletionPolicy) Number() protoreflect.EnumNumber {
@@ -126,7 +179,7 @@ func (x DeletionPolicy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeletionPolicy.Descriptor instead.
 func (DeletionPolicy) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{2}
 }
 
 // Who declared a queue or topic.
@@ -169,11 +222,11 @@ func (x DeclaredBy) String() string {
 }
 
 func (DeclaredBy) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[2].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[3].Descriptor()
 }
 
 func (DeclaredBy) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[2]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[3]
 }
 
 func (x DeclaredBy) Number() protoreflect.EnumNumber {
@@ -182,7 +235,7 @@ func (x DeclaredBy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeclaredBy.Descriptor instead.
 func (DeclaredBy) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{3}
 }
 
 // What happens to a publish when the queue is full.
@@ -222,11 +275,11 @@ func (x QueueRules_Overflow) String() string {
 }
 
 func (QueueRules_Overflow) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[3].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[4].Descriptor()
 }
 
 func (QueueRules_Overflow) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[3]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[4]
 }
 
 func (x QueueRules_Overflow) Number() protoreflect.EnumNumber {
@@ -235,7 +288,7 @@ func (x QueueRules_Overflow) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use QueueRules_Overflow.Descriptor instead.
 func (QueueRules_Overflow) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{2, 0}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{3, 0}
 }
 
 // Which messages have to wait for each other.
@@ -270,11 +323,11 @@ func (x QueueRules_Ordering) String() string {
 }
 
 func (QueueRules_Ordering) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[4].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[5].Descriptor()
 }
 
 func (QueueRules_Ordering) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[4]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[5]
 }
 
 func (x QueueRules_Ordering) Number() protoreflect.EnumNumber {
@@ -283,7 +336,7 @@ func (x QueueRules_Ordering) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use QueueRules_Ordering.Descriptor instead.
 func (QueueRules_Ordering) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{2, 1}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{3, 1}
 }
 
 type Binding_Start int32
@@ -321,11 +374,11 @@ func (x Binding_Start) String() string {
 }
 
 func (Binding_Start) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[5].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[6].Descriptor()
 }
 
 func (Binding_Start) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[5]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[6]
 }
 
 func (x Binding_Start) Number() protoreflect.EnumNumber {
@@ -334,7 +387,7 @@ func (x Binding_Start) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Binding_Start.Descriptor instead.
 func (Binding_Start) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{4, 0}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{5, 0}
 }
 
 type Binding_Match int32
@@ -343,6 +396,12 @@ const (
 	Binding_MATCH_UNSPECIFIED Binding_Match = 0
 	Binding_ALL               Binding_Match = 1
 	Binding_ANY               Binding_Match = 2
+	// The others are only for the bindings that clients make to exchanges. As `ALL` and `ANY`, without
+	// the conditions whose names begin with `x-`.
+	Binding_ALL_BUT_X Binding_Match = 3
+	Binding_ANY_BUT_X Binding_Match = 4
+	// The conditions only tell the binding from others.
+	Binding_NOT_COMPARED Binding_Match = 5
 )
 
 // Enum value maps for Binding_Match.
@@ -351,11 +410,17 @@ var (
 		0: "MATCH_UNSPECIFIED",
 		1: "ALL",
 		2: "ANY",
+		3: "ALL_BUT_X",
+		4: "ANY_BUT_X",
+		5: "NOT_COMPARED",
 	}
 	Binding_Match_value = map[string]int32{
 		"MATCH_UNSPECIFIED": 0,
 		"ALL":               1,
 		"ANY":               2,
+		"ALL_BUT_X":         3,
+		"ANY_BUT_X":         4,
+		"NOT_COMPARED":      5,
 	}
 )
 
@@ -370,11 +435,11 @@ func (x Binding_Match) String() string {
 }
 
 func (Binding_Match) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[6].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[7].Descriptor()
 }
 
 func (Binding_Match) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[6]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[7]
 }
 
 func (x Binding_Match) Number() protoreflect.EnumNumber {
@@ -383,7 +448,68 @@ func (x Binding_Match) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Binding_Match.Descriptor instead.
 func (Binding_Match) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{4, 1}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{5, 1}
+}
+
+// How the pattern of a binding is compared with the subject of a message.
+type Exchange_Type int32
+
+const (
+	// With wildcards.
+	Exchange_TOPIC Exchange_Type = 0
+	// Both have to be equal.
+	Exchange_DIRECT Exchange_Type = 1
+	// Not at all.
+	Exchange_FANOUT Exchange_Type = 2
+	// Not at all. The arguments of AMQP bindings are conditions on headers.
+	Exchange_HEADERS Exchange_Type = 3
+	// The pattern is a weight of 1 to 1000, and each subject has one destination.
+	Exchange_CONSISTENT_HASH Exchange_Type = 4
+)
+
+// Enum value maps for Exchange_Type.
+var (
+	Exchange_Type_name = map[int32]string{
+		0: "TOPIC",
+		1: "DIRECT",
+		2: "FANOUT",
+		3: "HEADERS",
+		4: "CONSISTENT_HASH",
+	}
+	Exchange_Type_value = map[string]int32{
+		"TOPIC":           0,
+		"DIRECT":          1,
+		"FANOUT":          2,
+		"HEADERS":         3,
+		"CONSISTENT_HASH": 4,
+	}
+)
+
+func (x Exchange_Type) Enum() *Exchange_Type {
+	p := new(Exchange_Type)
+	*p = x
+	return p
+}
+
+func (x Exchange_Type) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Exchange_Type) Descriptor() protoreflect.EnumDescriptor {
+	return file_millrace_go_client_v1_topology_proto_enumTypes[8].Descriptor()
+}
+
+func (Exchange_Type) Type() protoreflect.EnumType {
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[8]
+}
+
+func (x Exchange_Type) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Exchange_Type.Descriptor instead.
+func (Exchange_Type) EnumDescriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{8, 0}
 }
 
 type QueueSpec struct {
@@ -412,7 +538,20 @@ type QueueSpec struct {
 	// all.
 	ReceiveWait *durationpb.Duration `protobuf:"bytes,13,opt,name=receive_wait,json=receiveWait,proto3" json:"receive_wait,omitempty"`
 	// Names and values for people and their tools, at most 50. Brokers only keep them.
-	Labels        []*Label `protobuf:"bytes,14,rep,name=labels,proto3" json:"labels,omitempty"`
+	Labels []*Label `protobuf:"bytes,14,rep,name=labels,proto3" json:"labels,omitempty"`
+	// The flags and arguments with which a client of another protocol has declared the queue, as its
+	// front encodes them; at most 4 KiB. Brokers only keep them.
+	ClientArguments []byte `protobuf:"bytes,15,opt,name=client_arguments,json=clientArguments,proto3" json:"client_arguments,omitempty"`
+	// The queue is deleted with its messages when its last consumer goes; never, if it had none. Only
+	// for queues of clients. This and the next two fields need feature level 4.
+	AutoDelete bool `protobuf:"varint,16,opt,name=auto_delete,json=autoDelete,proto3" json:"auto_delete,omitempty"`
+	// The queue is deleted with its messages when it has had no consumer, no `Receive` and no
+	// declaration for this long, 1 ms to 10 years. Only time in which its shard runs counts. Only for
+	// queues of clients.
+	UnusedTtl *durationpb.Duration `protobuf:"bytes,17,opt,name=unused_ttl,json=unusedTtl,proto3" json:"unused_ttl,omitempty"`
+	// Set by the broker alone: the only connection that may use the queue, other than by publishing.
+	// The queue is deleted when that connection ends.
+	Owner         *QueueOwner `protobuf:"bytes,18,opt,name=owner,proto3" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -531,6 +670,98 @@ func (x *QueueSpec) GetLabels() []*Label {
 	return nil
 }
 
+func (x *QueueSpec) GetClientArguments() []byte {
+	if x != nil {
+		return x.ClientArguments
+	}
+	return nil
+}
+
+func (x *QueueSpec) GetAutoDelete() bool {
+	if x != nil {
+		return x.AutoDelete
+	}
+	return false
+}
+
+func (x *QueueSpec) GetUnusedTtl() *durationpb.Duration {
+	if x != nil {
+		return x.UnusedTtl
+	}
+	return nil
+}
+
+func (x *QueueSpec) GetOwner() *QueueOwner {
+	if x != nil {
+		return x.Owner
+	}
+	return nil
+}
+
+// The connection that has a queue for itself.
+type QueueOwner struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The broker to which the client is connected.
+	Node uint64 `protobuf:"fixed64,1,opt,name=node,proto3" json:"node,omitempty"`
+	// A random number that differs for each start of that broker.
+	Start uint64 `protobuf:"fixed64,2,opt,name=start,proto3" json:"start,omitempty"`
+	// Number of the connection since that start, from 1.
+	Connection    uint64 `protobuf:"varint,3,opt,name=connection,proto3" json:"connection,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueueOwner) Reset() {
+	*x = QueueOwner{}
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueueOwner) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueueOwner) ProtoMessage() {}
+
+func (x *QueueOwner) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueueOwner.ProtoReflect.Descriptor instead.
+func (*QueueOwner) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *QueueOwner) GetNode() uint64 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *QueueOwner) GetStart() uint64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *QueueOwner) GetConnection() uint64 {
+	if x != nil {
+		return x.Connection
+	}
+	return 0
+}
+
 // A name with a value. Names are unique and in order.
 type Label struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -542,7 +773,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -554,7 +785,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -567,7 +798,7 @@ func (x *Label) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Label.ProtoReflect.Descriptor instead.
 func (*Label) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Label) GetName() string {
@@ -590,7 +821,8 @@ type QueueRules struct {
 	Paused Paused `protobuf:"varint,1,opt,name=paused,proto3,enum=millrace_go_client.v1.Paused" json:"paused,omitempty"`
 	// Each message waits this long before its first delivery.
 	Delay *durationpb.Duration `protobuf:"bytes,2,opt,name=delay,proto3" json:"delay,omitempty"`
-	// A message that has not been accepted ends after this time; unset: never by itself.
+	// A message that has not been accepted ends after this time; unset: never by itself. With 0
+	// it only goes to a consumer that is ready for it.
 	Ttl *durationpb.Duration `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// Messages whose time is over become dead letters; otherwise they are dropped.
 	BuryExpired bool                `protobuf:"varint,4,opt,name=bury_expired,json=buryExpired,proto3" json:"bury_expired,omitempty"`
@@ -603,14 +835,20 @@ type QueueRules struct {
 	// Only with `KEY`: a message that has failed as often as the queue allows, or that was rejected,
 	// stays in the queue and holds back its key until it is retried or cancelled. Otherwise it becomes
 	// a dead letter, and its key goes on.
-	ParkFailed    bool `protobuf:"varint,9,opt,name=park_failed,json=parkFailed,proto3" json:"park_failed,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ParkFailed bool `protobuf:"varint,9,opt,name=park_failed,json=parkFailed,proto3" json:"park_failed,omitempty"`
+	// The highest priority that the queue tells apart, 0 to 31; higher ones count as this one. With 0,
+	// priorities are ignored. Unset: 9. Any other number than 9 needs feature level 4.
+	Priorities *uint32 `protobuf:"varint,10,opt,name=priorities,proto3,oneof" json:"priorities,omitempty"`
+	// Messages in flight do not count against `max_messages` and `max_bytes`, as in RabbitMQ. Needs
+	// feature level 4.
+	ExcludeInFlight bool `protobuf:"varint,11,opt,name=exclude_in_flight,json=excludeInFlight,proto3" json:"exclude_in_flight,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *QueueRules) Reset() {
 	*x = QueueRules{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -622,7 +860,7 @@ func (x *QueueRules) String() string {
 func (*QueueRules) ProtoMessage() {}
 
 func (x *QueueRules) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -635,7 +873,7 @@ func (x *QueueRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRules.ProtoReflect.Descriptor instead.
 func (*QueueRules) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *QueueRules) GetPaused() Paused {
@@ -701,6 +939,20 @@ func (x *QueueRules) GetParkFailed() bool {
 	return false
 }
 
+func (x *QueueRules) GetPriorities() uint32 {
+	if x != nil && x.Priorities != nil {
+		return *x.Priorities
+	}
+	return 0
+}
+
+func (x *QueueRules) GetExcludeInFlight() bool {
+	if x != nil {
+		return x.ExcludeInFlight
+	}
+	return false
+}
+
 type QueueLimits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 0: no limit.
@@ -713,7 +965,7 @@ type QueueLimits struct {
 
 func (x *QueueLimits) Reset() {
 	*x = QueueLimits{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -725,7 +977,7 @@ func (x *QueueLimits) String() string {
 func (*QueueLimits) ProtoMessage() {}
 
 func (x *QueueLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -738,7 +990,7 @@ func (x *QueueLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueLimits.ProtoReflect.Descriptor instead.
 func (*QueueLimits) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *QueueLimits) GetMaxMessages() uint64 {
@@ -766,7 +1018,8 @@ type Binding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// `topic/NAMESPACE/NAME`.
 	Topic string `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
-	// Subject pattern: `*` one word, `#` any number of words, also none.
+	// Subject pattern: `*` one word, `#` any number of words, also none. The type of an exchange gives
+	// it another meaning.
 	Pattern string         `protobuf:"bytes,2,opt,name=pattern,proto3" json:"pattern,omitempty"`
 	Headers []*HeaderMatch `protobuf:"bytes,3,rep,name=headers,proto3" json:"headers,omitempty"`
 	Match   Binding_Match  `protobuf:"varint,4,opt,name=match,proto3,enum=millrace_go_client.v1.Binding_Match" json:"match,omitempty"`
@@ -781,7 +1034,7 @@ type Binding struct {
 
 func (x *Binding) Reset() {
 	*x = Binding{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -793,7 +1046,7 @@ func (x *Binding) String() string {
 func (*Binding) ProtoMessage() {}
 
 func (x *Binding) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -806,7 +1059,7 @@ func (x *Binding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Binding.ProtoReflect.Descriptor instead.
 func (*Binding) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Binding) GetTopic() string {
@@ -855,14 +1108,17 @@ type HeaderMatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Unset: the header only has to be there.
-	Value         *string `protobuf:"bytes,2,opt,name=value,proto3,oneof" json:"value,omitempty"`
+	Value *string `protobuf:"bytes,2,opt,name=value,proto3,oneof" json:"value,omitempty"`
+	// In place of `value`, for the bindings that clients make to exchanges: the header has to have this
+	// value with this type. The name is empty.
+	Typed         *Header `protobuf:"bytes,3,opt,name=typed,proto3" json:"typed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HeaderMatch) Reset() {
 	*x = HeaderMatch{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -874,7 +1130,7 @@ func (x *HeaderMatch) String() string {
 func (*HeaderMatch) ProtoMessage() {}
 
 func (x *HeaderMatch) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -887,7 +1143,7 @@ func (x *HeaderMatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeaderMatch.ProtoReflect.Descriptor instead.
 func (*HeaderMatch) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *HeaderMatch) GetName() string {
@@ -902,6 +1158,13 @@ func (x *HeaderMatch) GetValue() string {
 		return *x.Value
 	}
 	return ""
+}
+
+func (x *HeaderMatch) GetTyped() *Header {
+	if x != nil {
+		return x.Typed
+	}
+	return nil
 }
 
 type TopicSpec struct {
@@ -920,14 +1183,22 @@ type TopicSpec struct {
 	// As of a queue, and under the same number: who only wants to know this reads nothing else.
 	Durability Durability `protobuf:"varint,8,opt,name=durability,proto3,enum=millrace_go_client.v1.Durability" json:"durability,omitempty"`
 	// As of a queue.
-	OrphanTtl     *durationpb.Duration `protobuf:"bytes,9,opt,name=orphan_ttl,json=orphanTtl,proto3" json:"orphan_ttl,omitempty"`
+	OrphanTtl *durationpb.Duration `protobuf:"bytes,9,opt,name=orphan_ttl,json=orphanTtl,proto3" json:"orphan_ttl,omitempty"`
+	// How a key chooses its partition. All but `FNV` need feature level 4, as more than 256 partitions
+	// do.
+	Partitioner Partitioner `protobuf:"varint,10,opt,name=partitioner,proto3,enum=millrace_go_client.v1.Partitioner" json:"partitioner,omitempty"`
+	// As of a queue. The settings of Kafka's clients that Millrace has no field for are kept here.
+	Labels []*Label `protobuf:"bytes,11,rep,name=labels,proto3" json:"labels,omitempty"`
+	// Makes the topic an exchange, which keeps nothing. Of the other fields, it has only
+	// `max_message_bytes`, `deletion_policy` and `orphan_ttl`. Needs feature level 4.
+	Exchange      *Exchange `protobuf:"bytes,20,opt,name=exchange,proto3" json:"exchange,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TopicSpec) Reset() {
 	*x = TopicSpec{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -939,7 +1210,7 @@ func (x *TopicSpec) String() string {
 func (*TopicSpec) ProtoMessage() {}
 
 func (x *TopicSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -952,7 +1223,7 @@ func (x *TopicSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicSpec.ProtoReflect.Descriptor instead.
 func (*TopicSpec) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TopicSpec) GetPartitions() uint32 {
@@ -1011,6 +1282,119 @@ func (x *TopicSpec) GetOrphanTtl() *durationpb.Duration {
 	return nil
 }
 
+func (x *TopicSpec) GetPartitioner() Partitioner {
+	if x != nil {
+		return x.Partitioner
+	}
+	return Partitioner_FNV
+}
+
+func (x *TopicSpec) GetLabels() []*Label {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *TopicSpec) GetExchange() *Exchange {
+	if x != nil {
+		return x.Exchange
+	}
+	return nil
+}
+
+// A topic that routes each message when it is published, to the destinations of the bindings that
+// match. Each namespace has `amq.direct`, `amq.fanout`, `amq.topic`, `amq.headers` and `amq.match`.
+type Exchange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Type  Exchange_Type          `protobuf:"varint,1,opt,name=type,proto3,enum=millrace_go_client.v1.Exchange_Type" json:"type,omitempty"`
+	// Address of the exchange or stored topic of the same namespace that gets the messages which no
+	// binding matches.
+	Alternate string `protobuf:"bytes,2,opt,name=alternate,proto3" json:"alternate,omitempty"`
+	// Clients cannot publish here.
+	Internal bool `protobuf:"varint,3,opt,name=internal,proto3" json:"internal,omitempty"`
+	// Only for clients: the exchange is deleted when its last binding is removed.
+	AutoDelete bool `protobuf:"varint,4,opt,name=auto_delete,json=autoDelete,proto3" json:"auto_delete,omitempty"`
+	// The header `x-delay`, in milliseconds, sets `deliver_at` of a message that is published here.
+	Delayed bool `protobuf:"varint,5,opt,name=delayed,proto3" json:"delayed,omitempty"`
+	// What the front of another protocol keeps with the exchange; at most 4 KiB.
+	ClientData    []byte `protobuf:"bytes,6,opt,name=client_data,json=clientData,proto3" json:"client_data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Exchange) Reset() {
+	*x = Exchange{}
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Exchange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Exchange) ProtoMessage() {}
+
+func (x *Exchange) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Exchange.ProtoReflect.Descriptor instead.
+func (*Exchange) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Exchange) GetType() Exchange_Type {
+	if x != nil {
+		return x.Type
+	}
+	return Exchange_TOPIC
+}
+
+func (x *Exchange) GetAlternate() string {
+	if x != nil {
+		return x.Alternate
+	}
+	return ""
+}
+
+func (x *Exchange) GetInternal() bool {
+	if x != nil {
+		return x.Internal
+	}
+	return false
+}
+
+func (x *Exchange) GetAutoDelete() bool {
+	if x != nil {
+		return x.AutoDelete
+	}
+	return false
+}
+
+func (x *Exchange) GetDelayed() bool {
+	if x != nil {
+		return x.Delayed
+	}
+	return false
+}
+
+func (x *Exchange) GetClientData() []byte {
+	if x != nil {
+		return x.ClientData
+	}
+	return nil
+}
+
 type TopologyObject struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// `queue/NAMESPACE/NAME` or `topic/NAMESPACE/NAME`.
@@ -1030,7 +1414,7 @@ type TopologyObject struct {
 
 func (x *TopologyObject) Reset() {
 	*x = TopologyObject{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1426,7 @@ func (x *TopologyObject) String() string {
 func (*TopologyObject) ProtoMessage() {}
 
 func (x *TopologyObject) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1439,7 @@ func (x *TopologyObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopologyObject.ProtoReflect.Descriptor instead.
 func (*TopologyObject) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TopologyObject) GetAddress() string {
@@ -1133,7 +1517,7 @@ type QueueSpec_Delivery struct {
 
 func (x *QueueSpec_Delivery) Reset() {
 	*x = QueueSpec_Delivery{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1145,7 +1529,7 @@ func (x *QueueSpec_Delivery) String() string {
 func (*QueueSpec_Delivery) ProtoMessage() {}
 
 func (x *QueueSpec_Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1201,7 +1585,7 @@ type QueueSpec_Backoff struct {
 
 func (x *QueueSpec_Backoff) Reset() {
 	*x = QueueSpec_Backoff{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1213,7 +1597,7 @@ func (x *QueueSpec_Backoff) String() string {
 func (*QueueSpec_Backoff) ProtoMessage() {}
 
 func (x *QueueSpec_Backoff) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1255,14 +1639,26 @@ type QueueSpec_DeadLetter struct {
 	// Address of the queue dead letters go to. Empty: the implicit one, `queue/NS/NAME/dead`.
 	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
 	// Limits of the implicit dead-letter queue.
-	Limits        *QueueLimits `protobuf:"bytes,2,opt,name=limits,proto3" json:"limits,omitempty"`
+	Limits *QueueLimits `protobuf:"bytes,2,opt,name=limits,proto3" json:"limits,omitempty"`
+	// Messages that would become dead letters are dropped. Not with a target. Needs feature level 4.
+	Drop bool `protobuf:"varint,3,opt,name=drop,proto3" json:"drop,omitempty"`
+	// Address of an exchange or stored topic of the same namespace that routes the dead letters, in
+	// place of `queue`. They wait until it is declared. A letter without a route is dropped, and so
+	// is one that would return to a queue without a rejection on its way. This field and the next
+	// two need feature level 4.
+	Topic string `protobuf:"bytes,6,opt,name=topic,proto3" json:"topic,omitempty"`
+	// With `topic` or `by_subject`: the new subject of dead letters; unset: each keeps its own.
+	Subject *string `protobuf:"bytes,7,opt,name=subject,proto3,oneof" json:"subject,omitempty"`
+	// In place of `queue` and `topic`: each dead letter goes to the queue of this namespace whose name
+	// is its subject, as with the default exchange of AMQP. It is dropped as with `topic`.
+	BySubject     bool `protobuf:"varint,8,opt,name=by_subject,json=bySubject,proto3" json:"by_subject,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueSpec_DeadLetter) Reset() {
 	*x = QueueSpec_DeadLetter{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1274,7 +1670,7 @@ func (x *QueueSpec_DeadLetter) String() string {
 func (*QueueSpec_DeadLetter) ProtoMessage() {}
 
 func (x *QueueSpec_DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1304,6 +1700,34 @@ func (x *QueueSpec_DeadLetter) GetLimits() *QueueLimits {
 	return nil
 }
 
+func (x *QueueSpec_DeadLetter) GetDrop() bool {
+	if x != nil {
+		return x.Drop
+	}
+	return false
+}
+
+func (x *QueueSpec_DeadLetter) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *QueueSpec_DeadLetter) GetSubject() string {
+	if x != nil && x.Subject != nil {
+		return *x.Subject
+	}
+	return ""
+}
+
+func (x *QueueSpec_DeadLetter) GetBySubject() bool {
+	if x != nil {
+		return x.BySubject
+	}
+	return false
+}
+
 // For each partition; unset or 0: no bound.
 type TopicSpec_Retention struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1316,7 +1740,7 @@ type TopicSpec_Retention struct {
 
 func (x *TopicSpec_Retention) Reset() {
 	*x = TopicSpec_Retention{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1328,7 +1752,7 @@ func (x *TopicSpec_Retention) String() string {
 func (*TopicSpec_Retention) ProtoMessage() {}
 
 func (x *TopicSpec_Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1341,7 +1765,7 @@ func (x *TopicSpec_Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicSpec_Retention.ProtoReflect.Descriptor instead.
 func (*TopicSpec_Retention) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{6, 0}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{7, 0}
 }
 
 func (x *TopicSpec_Retention) GetAge() *durationpb.Duration {
@@ -1369,7 +1793,7 @@ var File_millrace_go_client_v1_topology_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\n" +
-	"$millrace_go_client/v1/topology.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!millrace_go_client/v1/error.proto\"\xd2\t\n" +
+	"$millrace_go_client/v1/topology.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\"\x86\f\n" +
 	"\tQueueSpec\x12:\n" +
 	"\bbindings\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.BindingR\bbindings\x12E\n" +
 	"\bdelivery\x18\x02 \x01(\v2).millrace_go_client.v1.QueueSpec.DeliveryR\bdelivery\x12:\n" +
@@ -1386,7 +1810,13 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"orphan_ttl\x18\t \x01(\v2\x19.google.protobuf.DurationR\torphanTtl\x127\n" +
 	"\x05rules\x18\f \x01(\v2!.millrace_go_client.v1.QueueRulesR\x05rules\x12<\n" +
 	"\freceive_wait\x18\r \x01(\v2\x19.google.protobuf.DurationR\vreceiveWait\x124\n" +
-	"\x06labels\x18\x0e \x03(\v2\x1c.millrace_go_client.v1.LabelR\x06labels\x1a\xd7\x01\n" +
+	"\x06labels\x18\x0e \x03(\v2\x1c.millrace_go_client.v1.LabelR\x06labels\x12)\n" +
+	"\x10client_arguments\x18\x0f \x01(\fR\x0fclientArguments\x12\x1f\n" +
+	"\vauto_delete\x18\x10 \x01(\bR\n" +
+	"autoDelete\x128\n" +
+	"\n" +
+	"unused_ttl\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\tunusedTtl\x127\n" +
+	"\x05owner\x18\x12 \x01(\v2!.millrace_go_client.v1.QueueOwnerR\x05owner\x1a\xd7\x01\n" +
 	"\bDelivery\x12<\n" +
 	"\fack_deadline\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\vackDeadline\x12\"\n" +
 	"\rmax_in_flight\x18\x02 \x01(\rR\vmaxInFlight\x12%\n" +
@@ -1395,15 +1825,29 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\aBackoff\x123\n" +
 	"\ainitial\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\ainitial\x12+\n" +
 	"\x03max\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03max\x12!\n" +
-	"\ffactor_milli\x18\x03 \x01(\rR\vfactorMilli\x1a^\n" +
+	"\ffactor_milli\x18\x03 \x01(\rR\vfactorMilli\x1a\xd2\x01\n" +
 	"\n" +
 	"DeadLetter\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12:\n" +
-	"\x06limits\x18\x02 \x01(\v2\".millrace_go_client.v1.QueueLimitsR\x06limitsB\x0e\n" +
-	"\f_replication\"1\n" +
+	"\x06limits\x18\x02 \x01(\v2\".millrace_go_client.v1.QueueLimitsR\x06limits\x12\x12\n" +
+	"\x04drop\x18\x03 \x01(\bR\x04drop\x12\x14\n" +
+	"\x05topic\x18\x06 \x01(\tR\x05topic\x12\x1d\n" +
+	"\asubject\x18\a \x01(\tH\x00R\asubject\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"by_subject\x18\b \x01(\bR\tbySubjectB\n" +
+	"\n" +
+	"\b_subjectB\x0e\n" +
+	"\f_replication\"V\n" +
+	"\n" +
+	"QueueOwner\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\x06R\x04node\x12\x14\n" +
+	"\x05start\x18\x02 \x01(\x06R\x05start\x12\x1e\n" +
+	"\n" +
+	"connection\x18\x03 \x01(\x04R\n" +
+	"connection\"1\n" +
 	"\x05Label\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value\"\x9e\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\xfe\x04\n" +
 	"\n" +
 	"QueueRules\x125\n" +
 	"\x06paused\x18\x01 \x01(\x0e2\x1d.millrace_go_client.v1.PausedR\x06paused\x12/\n" +
@@ -1415,7 +1859,12 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\x0fsingle_consumer\x18\a \x01(\bR\x0esingleConsumer\x12F\n" +
 	"\bordering\x18\b \x01(\x0e2*.millrace_go_client.v1.QueueRules.OrderingR\bordering\x12\x1f\n" +
 	"\vpark_failed\x18\t \x01(\bR\n" +
-	"parkFailed\"8\n" +
+	"parkFailed\x12#\n" +
+	"\n" +
+	"priorities\x18\n" +
+	" \x01(\rH\x00R\n" +
+	"priorities\x88\x01\x01\x12*\n" +
+	"\x11exclude_in_flight\x18\v \x01(\bR\x0fexcludeInFlight\"8\n" +
 	"\bOverflow\x12\n" +
 	"\n" +
 	"\x06REJECT\x10\x00\x12\x0f\n" +
@@ -1423,11 +1872,12 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\vDEAD_LETTER\x10\x02\"\x1d\n" +
 	"\bOrdering\x12\b\n" +
 	"\x04NONE\x10\x00\x12\a\n" +
-	"\x03KEY\x10\x01\"y\n" +
+	"\x03KEY\x10\x01B\r\n" +
+	"\v_priorities\"y\n" +
 	"\vQueueLimits\x12!\n" +
 	"\fmax_messages\x18\x01 \x01(\x04R\vmaxMessages\x12\x1b\n" +
 	"\tmax_bytes\x18\x02 \x01(\x04R\bmaxBytes\x12*\n" +
-	"\x11max_message_bytes\x18\x03 \x01(\x04R\x0fmaxMessageBytes\"\x92\x03\n" +
+	"\x11max_message_bytes\x18\x03 \x01(\x04R\x0fmaxMessageBytes\"\xc2\x03\n" +
 	"\aBinding\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12<\n" +
@@ -1438,15 +1888,19 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\x05Start\x12\x12\n" +
 	"\x0eSTART_EARLIEST\x10\x00\x12\r\n" +
 	"\tSTART_NOW\x10\x01\x12\f\n" +
-	"\bSTART_AT\x10\x02\"0\n" +
+	"\bSTART_AT\x10\x02\"`\n" +
 	"\x05Match\x12\x15\n" +
 	"\x11MATCH_UNSPECIFIED\x10\x00\x12\a\n" +
 	"\x03ALL\x10\x01\x12\a\n" +
-	"\x03ANY\x10\x02\"F\n" +
+	"\x03ANY\x10\x02\x12\r\n" +
+	"\tALL_BUT_X\x10\x03\x12\r\n" +
+	"\tANY_BUT_X\x10\x04\x12\x10\n" +
+	"\fNOT_COMPARED\x10\x05\"{\n" +
 	"\vHeaderMatch\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
-	"\x05value\x18\x02 \x01(\tH\x00R\x05value\x88\x01\x01B\b\n" +
-	"\x06_value\"\xcf\x04\n" +
+	"\x05value\x18\x02 \x01(\tH\x00R\x05value\x88\x01\x01\x123\n" +
+	"\x05typed\x18\x03 \x01(\v2\x1d.millrace_go_client.v1.HeaderR\x05typedB\b\n" +
+	"\x06_value\"\x88\x06\n" +
 	"\tTopicSpec\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x01 \x01(\rR\n" +
@@ -1460,12 +1914,33 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"durability\x18\b \x01(\x0e2!.millrace_go_client.v1.DurabilityR\n" +
 	"durability\x128\n" +
 	"\n" +
-	"orphan_ttl\x18\t \x01(\v2\x19.google.protobuf.DurationR\torphanTtl\x1aj\n" +
+	"orphan_ttl\x18\t \x01(\v2\x19.google.protobuf.DurationR\torphanTtl\x12D\n" +
+	"\vpartitioner\x18\n" +
+	" \x01(\x0e2\".millrace_go_client.v1.PartitionerR\vpartitioner\x124\n" +
+	"\x06labels\x18\v \x03(\v2\x1c.millrace_go_client.v1.LabelR\x06labels\x12;\n" +
+	"\bexchange\x18\x14 \x01(\v2\x1f.millrace_go_client.v1.ExchangeR\bexchange\x1aj\n" +
 	"\tRetention\x12+\n" +
 	"\x03age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x1a\n" +
 	"\bmessages\x18\x03 \x01(\x04R\bmessagesB\x0e\n" +
-	"\f_replication\"\xd8\x01\n" +
+	"\f_replication\"\xa7\x02\n" +
+	"\bExchange\x128\n" +
+	"\x04type\x18\x01 \x01(\x0e2$.millrace_go_client.v1.Exchange.TypeR\x04type\x12\x1c\n" +
+	"\talternate\x18\x02 \x01(\tR\talternate\x12\x1a\n" +
+	"\binternal\x18\x03 \x01(\bR\binternal\x12\x1f\n" +
+	"\vauto_delete\x18\x04 \x01(\bR\n" +
+	"autoDelete\x12\x18\n" +
+	"\adelayed\x18\x05 \x01(\bR\adelayed\x12\x1f\n" +
+	"\vclient_data\x18\x06 \x01(\fR\n" +
+	"clientData\"K\n" +
+	"\x04Type\x12\t\n" +
+	"\x05TOPIC\x10\x00\x12\n" +
+	"\n" +
+	"\x06DIRECT\x10\x01\x12\n" +
+	"\n" +
+	"\x06FANOUT\x10\x02\x12\v\n" +
+	"\aHEADERS\x10\x03\x12\x13\n" +
+	"\x0fCONSISTENT_HASH\x10\x04\"\xd8\x01\n" +
 	"\x0eTopologyObject\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\tR\x03uid\x12\x1e\n" +
@@ -1479,7 +1954,11 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\x0eNOTHING_PAUSED\x10\x00\x12\x15\n" +
 	"\x11PUBLISHING_PAUSED\x10\x01\x12\x13\n" +
 	"\x0fDELIVERY_PAUSED\x10\x02\x12\x15\n" +
-	"\x11EVERYTHING_PAUSED\x10\x03*I\n" +
+	"\x11EVERYTHING_PAUSED\x10\x03*.\n" +
+	"\vPartitioner\x12\a\n" +
+	"\x03FNV\x10\x00\x12\v\n" +
+	"\aMURMUR2\x10\x01\x12\t\n" +
+	"\x05CRC32\x10\x02*I\n" +
 	"\x0eDeletionPolicy\x12\x1f\n" +
 	"\x1bDELETION_POLICY_UNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
@@ -1505,71 +1984,83 @@ func file_millrace_go_client_v1_topology_proto_rawDescGZIP() []byte {
 	return file_millrace_go_client_v1_topology_proto_rawDescData
 }
 
-var file_millrace_go_client_v1_topology_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_millrace_go_client_v1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_millrace_go_client_v1_topology_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
+var file_millrace_go_client_v1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_millrace_go_client_v1_topology_proto_goTypes = []any{
 	(Paused)(0),                   // 0: millrace_go_client.v1.Paused
-	(DeletionPolicy)(0),           // 1: millrace_go_client.v1.DeletionPolicy
-	(DeclaredBy)(0),               // 2: millrace_go_client.v1.DeclaredBy
-	(QueueRules_Overflow)(0),      // 3: millrace_go_client.v1.QueueRules.Overflow
-	(QueueRules_Ordering)(0),      // 4: millrace_go_client.v1.QueueRules.Ordering
-	(Binding_Start)(0),            // 5: millrace_go_client.v1.Binding.Start
-	(Binding_Match)(0),            // 6: millrace_go_client.v1.Binding.Match
-	(*QueueSpec)(nil),             // 7: millrace_go_client.v1.QueueSpec
-	(*Label)(nil),                 // 8: millrace_go_client.v1.Label
-	(*QueueRules)(nil),            // 9: millrace_go_client.v1.QueueRules
-	(*QueueLimits)(nil),           // 10: millrace_go_client.v1.QueueLimits
-	(*Binding)(nil),               // 11: millrace_go_client.v1.Binding
-	(*HeaderMatch)(nil),           // 12: millrace_go_client.v1.HeaderMatch
-	(*TopicSpec)(nil),             // 13: millrace_go_client.v1.TopicSpec
-	(*TopologyObject)(nil),        // 14: millrace_go_client.v1.TopologyObject
-	(*QueueSpec_Delivery)(nil),    // 15: millrace_go_client.v1.QueueSpec.Delivery
-	(*QueueSpec_Backoff)(nil),     // 16: millrace_go_client.v1.QueueSpec.Backoff
-	(*QueueSpec_DeadLetter)(nil),  // 17: millrace_go_client.v1.QueueSpec.DeadLetter
-	(*TopicSpec_Retention)(nil),   // 18: millrace_go_client.v1.TopicSpec.Retention
-	(*durationpb.Duration)(nil),   // 19: google.protobuf.Duration
-	(Durability)(0),               // 20: millrace_go_client.v1.Durability
-	(*timestamppb.Timestamp)(nil), // 21: google.protobuf.Timestamp
+	(Partitioner)(0),              // 1: millrace_go_client.v1.Partitioner
+	(DeletionPolicy)(0),           // 2: millrace_go_client.v1.DeletionPolicy
+	(DeclaredBy)(0),               // 3: millrace_go_client.v1.DeclaredBy
+	(QueueRules_Overflow)(0),      // 4: millrace_go_client.v1.QueueRules.Overflow
+	(QueueRules_Ordering)(0),      // 5: millrace_go_client.v1.QueueRules.Ordering
+	(Binding_Start)(0),            // 6: millrace_go_client.v1.Binding.Start
+	(Binding_Match)(0),            // 7: millrace_go_client.v1.Binding.Match
+	(Exchange_Type)(0),            // 8: millrace_go_client.v1.Exchange.Type
+	(*QueueSpec)(nil),             // 9: millrace_go_client.v1.QueueSpec
+	(*QueueOwner)(nil),            // 10: millrace_go_client.v1.QueueOwner
+	(*Label)(nil),                 // 11: millrace_go_client.v1.Label
+	(*QueueRules)(nil),            // 12: millrace_go_client.v1.QueueRules
+	(*QueueLimits)(nil),           // 13: millrace_go_client.v1.QueueLimits
+	(*Binding)(nil),               // 14: millrace_go_client.v1.Binding
+	(*HeaderMatch)(nil),           // 15: millrace_go_client.v1.HeaderMatch
+	(*TopicSpec)(nil),             // 16: millrace_go_client.v1.TopicSpec
+	(*Exchange)(nil),              // 17: millrace_go_client.v1.Exchange
+	(*TopologyObject)(nil),        // 18: millrace_go_client.v1.TopologyObject
+	(*QueueSpec_Delivery)(nil),    // 19: millrace_go_client.v1.QueueSpec.Delivery
+	(*QueueSpec_Backoff)(nil),     // 20: millrace_go_client.v1.QueueSpec.Backoff
+	(*QueueSpec_DeadLetter)(nil),  // 21: millrace_go_client.v1.QueueSpec.DeadLetter
+	(*TopicSpec_Retention)(nil),   // 22: millrace_go_client.v1.TopicSpec.Retention
+	(*durationpb.Duration)(nil),   // 23: google.protobuf.Duration
+	(Durability)(0),               // 24: millrace_go_client.v1.Durability
+	(*timestamppb.Timestamp)(nil), // 25: google.protobuf.Timestamp
+	(*Header)(nil),                // 26: millrace_go_client.v1.Header
 }
 var file_millrace_go_client_v1_topology_proto_depIdxs = []int32{
-	11, // 0: millrace_go_client.v1.QueueSpec.bindings:type_name -> millrace_go_client.v1.Binding
-	15, // 1: millrace_go_client.v1.QueueSpec.delivery:type_name -> millrace_go_client.v1.QueueSpec.Delivery
-	10, // 2: millrace_go_client.v1.QueueSpec.limits:type_name -> millrace_go_client.v1.QueueLimits
-	17, // 3: millrace_go_client.v1.QueueSpec.dead_letter:type_name -> millrace_go_client.v1.QueueSpec.DeadLetter
-	1,  // 4: millrace_go_client.v1.QueueSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
-	19, // 5: millrace_go_client.v1.QueueSpec.dedup_window:type_name -> google.protobuf.Duration
-	20, // 6: millrace_go_client.v1.QueueSpec.durability:type_name -> millrace_go_client.v1.Durability
-	19, // 7: millrace_go_client.v1.QueueSpec.orphan_ttl:type_name -> google.protobuf.Duration
-	9,  // 8: millrace_go_client.v1.QueueSpec.rules:type_name -> millrace_go_client.v1.QueueRules
-	19, // 9: millrace_go_client.v1.QueueSpec.receive_wait:type_name -> google.protobuf.Duration
-	8,  // 10: millrace_go_client.v1.QueueSpec.labels:type_name -> millrace_go_client.v1.Label
-	0,  // 11: millrace_go_client.v1.QueueRules.paused:type_name -> millrace_go_client.v1.Paused
-	19, // 12: millrace_go_client.v1.QueueRules.delay:type_name -> google.protobuf.Duration
-	19, // 13: millrace_go_client.v1.QueueRules.ttl:type_name -> google.protobuf.Duration
-	3,  // 14: millrace_go_client.v1.QueueRules.overflow:type_name -> millrace_go_client.v1.QueueRules.Overflow
-	4,  // 15: millrace_go_client.v1.QueueRules.ordering:type_name -> millrace_go_client.v1.QueueRules.Ordering
-	12, // 16: millrace_go_client.v1.Binding.headers:type_name -> millrace_go_client.v1.HeaderMatch
-	6,  // 17: millrace_go_client.v1.Binding.match:type_name -> millrace_go_client.v1.Binding.Match
-	5,  // 18: millrace_go_client.v1.Binding.start:type_name -> millrace_go_client.v1.Binding.Start
-	21, // 19: millrace_go_client.v1.Binding.start_at:type_name -> google.protobuf.Timestamp
-	18, // 20: millrace_go_client.v1.TopicSpec.retention:type_name -> millrace_go_client.v1.TopicSpec.Retention
-	1,  // 21: millrace_go_client.v1.TopicSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
-	19, // 22: millrace_go_client.v1.TopicSpec.dedup_window:type_name -> google.protobuf.Duration
-	20, // 23: millrace_go_client.v1.TopicSpec.durability:type_name -> millrace_go_client.v1.Durability
-	19, // 24: millrace_go_client.v1.TopicSpec.orphan_ttl:type_name -> google.protobuf.Duration
-	7,  // 25: millrace_go_client.v1.TopologyObject.queue:type_name -> millrace_go_client.v1.QueueSpec
-	13, // 26: millrace_go_client.v1.TopologyObject.topic:type_name -> millrace_go_client.v1.TopicSpec
-	19, // 27: millrace_go_client.v1.QueueSpec.Delivery.ack_deadline:type_name -> google.protobuf.Duration
-	16, // 28: millrace_go_client.v1.QueueSpec.Delivery.backoff:type_name -> millrace_go_client.v1.QueueSpec.Backoff
-	19, // 29: millrace_go_client.v1.QueueSpec.Backoff.initial:type_name -> google.protobuf.Duration
-	19, // 30: millrace_go_client.v1.QueueSpec.Backoff.max:type_name -> google.protobuf.Duration
-	10, // 31: millrace_go_client.v1.QueueSpec.DeadLetter.limits:type_name -> millrace_go_client.v1.QueueLimits
-	19, // 32: millrace_go_client.v1.TopicSpec.Retention.age:type_name -> google.protobuf.Duration
-	33, // [33:33] is the sub-list for method output_type
-	33, // [33:33] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	14, // 0: millrace_go_client.v1.QueueSpec.bindings:type_name -> millrace_go_client.v1.Binding
+	19, // 1: millrace_go_client.v1.QueueSpec.delivery:type_name -> millrace_go_client.v1.QueueSpec.Delivery
+	13, // 2: millrace_go_client.v1.QueueSpec.limits:type_name -> millrace_go_client.v1.QueueLimits
+	21, // 3: millrace_go_client.v1.QueueSpec.dead_letter:type_name -> millrace_go_client.v1.QueueSpec.DeadLetter
+	2,  // 4: millrace_go_client.v1.QueueSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
+	23, // 5: millrace_go_client.v1.QueueSpec.dedup_window:type_name -> google.protobuf.Duration
+	24, // 6: millrace_go_client.v1.QueueSpec.durability:type_name -> millrace_go_client.v1.Durability
+	23, // 7: millrace_go_client.v1.QueueSpec.orphan_ttl:type_name -> google.protobuf.Duration
+	12, // 8: millrace_go_client.v1.QueueSpec.rules:type_name -> millrace_go_client.v1.QueueRules
+	23, // 9: millrace_go_client.v1.QueueSpec.receive_wait:type_name -> google.protobuf.Duration
+	11, // 10: millrace_go_client.v1.QueueSpec.labels:type_name -> millrace_go_client.v1.Label
+	23, // 11: millrace_go_client.v1.QueueSpec.unused_ttl:type_name -> google.protobuf.Duration
+	10, // 12: millrace_go_client.v1.QueueSpec.owner:type_name -> millrace_go_client.v1.QueueOwner
+	0,  // 13: millrace_go_client.v1.QueueRules.paused:type_name -> millrace_go_client.v1.Paused
+	23, // 14: millrace_go_client.v1.QueueRules.delay:type_name -> google.protobuf.Duration
+	23, // 15: millrace_go_client.v1.QueueRules.ttl:type_name -> google.protobuf.Duration
+	4,  // 16: millrace_go_client.v1.QueueRules.overflow:type_name -> millrace_go_client.v1.QueueRules.Overflow
+	5,  // 17: millrace_go_client.v1.QueueRules.ordering:type_name -> millrace_go_client.v1.QueueRules.Ordering
+	15, // 18: millrace_go_client.v1.Binding.headers:type_name -> millrace_go_client.v1.HeaderMatch
+	7,  // 19: millrace_go_client.v1.Binding.match:type_name -> millrace_go_client.v1.Binding.Match
+	6,  // 20: millrace_go_client.v1.Binding.start:type_name -> millrace_go_client.v1.Binding.Start
+	25, // 21: millrace_go_client.v1.Binding.start_at:type_name -> google.protobuf.Timestamp
+	26, // 22: millrace_go_client.v1.HeaderMatch.typed:type_name -> millrace_go_client.v1.Header
+	22, // 23: millrace_go_client.v1.TopicSpec.retention:type_name -> millrace_go_client.v1.TopicSpec.Retention
+	2,  // 24: millrace_go_client.v1.TopicSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
+	23, // 25: millrace_go_client.v1.TopicSpec.dedup_window:type_name -> google.protobuf.Duration
+	24, // 26: millrace_go_client.v1.TopicSpec.durability:type_name -> millrace_go_client.v1.Durability
+	23, // 27: millrace_go_client.v1.TopicSpec.orphan_ttl:type_name -> google.protobuf.Duration
+	1,  // 28: millrace_go_client.v1.TopicSpec.partitioner:type_name -> millrace_go_client.v1.Partitioner
+	11, // 29: millrace_go_client.v1.TopicSpec.labels:type_name -> millrace_go_client.v1.Label
+	17, // 30: millrace_go_client.v1.TopicSpec.exchange:type_name -> millrace_go_client.v1.Exchange
+	8,  // 31: millrace_go_client.v1.Exchange.type:type_name -> millrace_go_client.v1.Exchange.Type
+	9,  // 32: millrace_go_client.v1.TopologyObject.queue:type_name -> millrace_go_client.v1.QueueSpec
+	16, // 33: millrace_go_client.v1.TopologyObject.topic:type_name -> millrace_go_client.v1.TopicSpec
+	23, // 34: millrace_go_client.v1.QueueSpec.Delivery.ack_deadline:type_name -> google.protobuf.Duration
+	20, // 35: millrace_go_client.v1.QueueSpec.Delivery.backoff:type_name -> millrace_go_client.v1.QueueSpec.Backoff
+	23, // 36: millrace_go_client.v1.QueueSpec.Backoff.initial:type_name -> google.protobuf.Duration
+	23, // 37: millrace_go_client.v1.QueueSpec.Backoff.max:type_name -> google.protobuf.Duration
+	13, // 38: millrace_go_client.v1.QueueSpec.DeadLetter.limits:type_name -> millrace_go_client.v1.QueueLimits
+	23, // 39: millrace_go_client.v1.TopicSpec.Retention.age:type_name -> google.protobuf.Duration
+	40, // [40:40] is the sub-list for method output_type
+	40, // [40:40] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_topology_proto_init() }
@@ -1578,20 +2069,23 @@ func file_millrace_go_client_v1_topology_proto_init() {
 		return
 	}
 	file_millrace_go_client_v1_error_proto_init()
+	file_millrace_go_client_v1_message_proto_init()
 	file_millrace_go_client_v1_topology_proto_msgTypes[0].OneofWrappers = []any{}
-	file_millrace_go_client_v1_topology_proto_msgTypes[5].OneofWrappers = []any{}
+	file_millrace_go_client_v1_topology_proto_msgTypes[3].OneofWrappers = []any{}
 	file_millrace_go_client_v1_topology_proto_msgTypes[6].OneofWrappers = []any{}
-	file_millrace_go_client_v1_topology_proto_msgTypes[7].OneofWrappers = []any{
+	file_millrace_go_client_v1_topology_proto_msgTypes[7].OneofWrappers = []any{}
+	file_millrace_go_client_v1_topology_proto_msgTypes[9].OneofWrappers = []any{
 		(*TopologyObject_Queue)(nil),
 		(*TopologyObject_Topic)(nil),
 	}
+	file_millrace_go_client_v1_topology_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_topology_proto_rawDesc), len(file_millrace_go_client_v1_topology_proto_rawDesc)),
-			NumEnums:      7,
-			NumMessages:   12,
+			NumEnums:      9,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

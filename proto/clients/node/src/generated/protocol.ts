@@ -88,6 +88,7 @@ export interface Acknowledgement {
   durability: number;
   duplicate: boolean;
   replicas: number;
+  routed: number | undefined;
 }
 
 export function readAcknowledgement(from: Reader, end: number): Acknowledgement {
@@ -97,6 +98,7 @@ export function readAcknowledgement(from: Reader, end: number): Acknowledgement 
     durability: 0,
     duplicate: false,
     replicas: 0,
+    routed: undefined,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -116,6 +118,9 @@ export function readAcknowledgement(from: Reader, end: number): Acknowledgement 
       case 40:
         made.replicas = from.number();
         break;
+      case 48:
+        made.routed = from.number();
+        break;
       default:
         from.skip(tag);
     }
@@ -125,6 +130,9 @@ export function readAcknowledgement(from: Reader, end: number): Acknowledgement 
 }
 
 export function writeAcknowledgement(to: Writer, message: Draft<Acknowledgement>): void {
+  if (message.routed !== undefined) {
+    to.number(48, message.routed);
+  }
   if (message.replicas) {
     to.number(40, message.replicas);
   }
@@ -340,6 +348,8 @@ export interface ConsumeFrame {
   close: ConsumeClose | undefined;
   begun: string[];
   clientGone: boolean;
+  inFlightMax: number | undefined;
+  cancel: boolean;
 }
 
 export function readConsumeFrame(from: Reader, end: number): ConsumeFrame {
@@ -351,6 +361,8 @@ export function readConsumeFrame(from: Reader, end: number): ConsumeFrame {
     close: undefined,
     begun: [],
     clientGone: false,
+    inFlightMax: undefined,
+    cancel: false,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -376,6 +388,12 @@ export function readConsumeFrame(from: Reader, end: number): ConsumeFrame {
       case 56:
         made.clientGone = from.boolean();
         break;
+      case 64:
+        made.inFlightMax = from.number();
+        break;
+      case 72:
+        made.cancel = from.boolean();
+        break;
       default:
         from.skip(tag);
     }
@@ -385,6 +403,12 @@ export function readConsumeFrame(from: Reader, end: number): ConsumeFrame {
 }
 
 export function writeConsumeFrame(to: Writer, message: Draft<ConsumeFrame>): void {
+  if (message.cancel) {
+    to.boolean(72, message.cancel);
+  }
+  if (message.inFlightMax !== undefined) {
+    to.number(64, message.inFlightMax);
+  }
   if (message.clientGone) {
     to.boolean(56, message.clientGone);
   }
@@ -429,6 +453,9 @@ export interface ConsumeOpen {
   lease: Duration | undefined;
   leaseUntilSessionEnds: boolean;
   failurePolicy: number;
+  sessionTtl: Duration | undefined;
+  exclusive: boolean;
+  priority: bigint;
 }
 
 export function readConsumeOpen(from: Reader, end: number): ConsumeOpen {
@@ -443,6 +470,9 @@ export function readConsumeOpen(from: Reader, end: number): ConsumeOpen {
     lease: undefined,
     leaseUntilSessionEnds: false,
     failurePolicy: 0,
+    sessionTtl: undefined,
+    exclusive: false,
+    priority: 0n,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -477,6 +507,15 @@ export function readConsumeOpen(from: Reader, end: number): ConsumeOpen {
       case 240:
         made.failurePolicy = from.number();
         break;
+      case 250:
+        made.sessionTtl = readDuration(from, from.end());
+        break;
+      case 256:
+        made.exclusive = from.boolean();
+        break;
+      case 264:
+        made.priority = from.zigzag();
+        break;
       default:
         from.skip(tag);
     }
@@ -486,6 +525,17 @@ export function readConsumeOpen(from: Reader, end: number): ConsumeOpen {
 }
 
 export function writeConsumeOpen(to: Writer, message: Draft<ConsumeOpen>): void {
+  if (message.priority) {
+    to.zigzag(264, message.priority);
+  }
+  if (message.exclusive) {
+    to.boolean(256, message.exclusive);
+  }
+  if (message.sessionTtl !== undefined) {
+    const before = to.length;
+    writeDuration(to, message.sessionTtl);
+    to.nest(250, before);
+  }
   if (message.failurePolicy) {
     to.number(240, message.failurePolicy);
   }
@@ -769,6 +819,102 @@ export const DeathReason = {
   EXPIRED: 3,
   DISPLACED: 4,
 } as const;
+
+export interface DeathCount {
+  queue: string;
+  reason: number;
+  count: bigint;
+  diedAt: Timestamp | undefined;
+  publishedTo: string;
+  subject: string;
+  ttl: Duration | undefined;
+  first: boolean;
+  handled: boolean;
+}
+
+export function readDeathCount(from: Reader, end: number): DeathCount {
+  const made: DeathCount = {
+    queue: "",
+    reason: 0,
+    count: 0n,
+    diedAt: undefined,
+    publishedTo: "",
+    subject: "",
+    ttl: undefined,
+    first: false,
+    handled: false,
+  };
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      case 10:
+        made.queue = from.string();
+        break;
+      case 16:
+        made.reason = from.number();
+        break;
+      case 24:
+        made.count = from.big();
+        break;
+      case 34:
+        made.diedAt = readTimestamp(from, from.end());
+        break;
+      case 42:
+        made.publishedTo = from.string();
+        break;
+      case 50:
+        made.subject = from.string();
+        break;
+      case 58:
+        made.ttl = readDuration(from, from.end());
+        break;
+      case 64:
+        made.first = from.boolean();
+        break;
+      case 72:
+        made.handled = from.boolean();
+        break;
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeDeathCount(to: Writer, message: Draft<DeathCount>): void {
+  if (message.handled) {
+    to.boolean(72, message.handled);
+  }
+  if (message.first) {
+    to.boolean(64, message.first);
+  }
+  if (message.ttl !== undefined) {
+    const before = to.length;
+    writeDuration(to, message.ttl);
+    to.nest(58, before);
+  }
+  if (message.subject) {
+    to.string(50, message.subject);
+  }
+  if (message.publishedTo) {
+    to.string(42, message.publishedTo);
+  }
+  if (message.diedAt !== undefined) {
+    const before = to.length;
+    writeTimestamp(to, message.diedAt);
+    to.nest(34, before);
+  }
+  if (message.count) {
+    to.big(24, message.count);
+  }
+  if (message.reason) {
+    to.number(16, message.reason);
+  }
+  if (message.queue) {
+    to.string(10, message.queue);
+  }
+}
 
 export interface Deliveries {
   deliveries: Delivery[];
@@ -1363,6 +1509,8 @@ export interface Message {
   binaryKey: Uint8Array | undefined;
   noPayload: boolean;
   earlierDeaths: Death[];
+  publishedTo: string;
+  deathCounts: DeathCount[];
 }
 
 export function readMessage(from: Reader, end: number): Message {
@@ -1390,6 +1538,8 @@ export function readMessage(from: Reader, end: number): Message {
     binaryKey: undefined,
     noPayload: false,
     earlierDeaths: [],
+    publishedTo: "",
+    deathCounts: [],
   };
   while (from.at < end) {
     const tag = from.number();
@@ -1463,6 +1613,12 @@ export function readMessage(from: Reader, end: number): Message {
       case 186:
         made.earlierDeaths.push(readDeath(from, from.end()));
         break;
+      case 194:
+        made.publishedTo = from.string();
+        break;
+      case 202:
+        made.deathCounts.push(readDeathCount(from, from.end()));
+        break;
       default:
         from.skip(tag);
     }
@@ -1472,6 +1628,14 @@ export function readMessage(from: Reader, end: number): Message {
 }
 
 export function writeMessage(to: Writer, message: Draft<Message>): void {
+  for (const one of (message.deathCounts ?? []).toReversed()) {
+    const before = to.length;
+    writeDeathCount(to, one);
+    to.nest(202, before);
+  }
+  if (message.publishedTo) {
+    to.string(194, message.publishedTo);
+  }
   for (const one of (message.earlierDeaths ?? []).toReversed()) {
     const before = to.length;
     writeDeath(to, one);
@@ -1818,6 +1982,8 @@ export interface Position {
   latest: PositionLatest | undefined;
   offset: bigint | undefined;
   time: Timestamp | undefined;
+  produced: Timestamp | undefined;
+  lastProduced: PositionLastProduced | undefined;
 }
 
 export function readPosition(from: Reader, end: number): Position {
@@ -1826,6 +1992,8 @@ export function readPosition(from: Reader, end: number): Position {
     latest: undefined,
     offset: undefined,
     time: undefined,
+    produced: undefined,
+    lastProduced: undefined,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -1842,6 +2010,12 @@ export function readPosition(from: Reader, end: number): Position {
       case 34:
         made.time = readTimestamp(from, from.end());
         break;
+      case 42:
+        made.produced = readTimestamp(from, from.end());
+        break;
+      case 50:
+        made.lastProduced = readPositionLastProduced(from, from.end());
+        break;
       default:
         from.skip(tag);
     }
@@ -1851,6 +2025,16 @@ export function readPosition(from: Reader, end: number): Position {
 }
 
 export function writePosition(to: Writer, message: Draft<Position>): void {
+  if (message.lastProduced !== undefined) {
+    const before = to.length;
+    writePositionLastProduced(to, message.lastProduced);
+    to.nest(50, before);
+  }
+  if (message.produced !== undefined) {
+    const before = to.length;
+    writeTimestamp(to, message.produced);
+    to.nest(42, before);
+  }
   if (message.time !== undefined) {
     const before = to.length;
     writeTimestamp(to, message.time);
@@ -1890,6 +2074,25 @@ export function readPositionEarliest(from: Reader, end: number): PositionEarlies
 export function writePositionEarliest(_to: Writer, _message: Draft<PositionEarliest>): void {
 }
 
+export interface PositionLastProduced {
+}
+
+export function readPositionLastProduced(from: Reader, end: number): PositionLastProduced {
+  const made: PositionLastProduced = {};
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writePositionLastProduced(_to: Writer, _message: Draft<PositionLastProduced>): void {
+}
+
 export interface PositionLatest {
 }
 
@@ -1913,6 +2116,7 @@ export interface Producer {
   id: Uint8Array;
   sequence: number;
   floor: number;
+  order: ProducerOrder | undefined;
 }
 
 export function readProducer(from: Reader, end: number): Producer {
@@ -1920,6 +2124,7 @@ export function readProducer(from: Reader, end: number): Producer {
     id: NO_BYTES,
     sequence: 0,
     floor: 0,
+    order: undefined,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -1933,6 +2138,9 @@ export function readProducer(from: Reader, end: number): Producer {
       case 24:
         made.floor = from.number();
         break;
+      case 34:
+        made.order = readProducerOrder(from, from.end());
+        break;
       default:
         from.skip(tag);
     }
@@ -1942,6 +2150,11 @@ export function readProducer(from: Reader, end: number): Producer {
 }
 
 export function writeProducer(to: Writer, message: Draft<Producer>): void {
+  if (message.order !== undefined) {
+    const before = to.length;
+    writeProducerOrder(to, message.order);
+    to.nest(34, before);
+  }
   if (message.floor) {
     to.number(24, message.floor);
   }
@@ -1950,6 +2163,42 @@ export function writeProducer(to: Writer, message: Draft<Producer>): void {
   }
   if (message.id) {
     to.blob(10, message.id);
+  }
+}
+
+export interface ProducerOrder {
+  epoch: number;
+  continues: boolean;
+}
+
+export function readProducerOrder(from: Reader, end: number): ProducerOrder {
+  const made: ProducerOrder = {
+    epoch: 0,
+    continues: false,
+  };
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      case 8:
+        made.epoch = from.number();
+        break;
+      case 16:
+        made.continues = from.boolean();
+        break;
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeProducerOrder(to: Writer, message: Draft<ProducerOrder>): void {
+  if (message.continues) {
+    to.boolean(16, message.continues);
+  }
+  if (message.epoch) {
+    to.number(8, message.epoch);
   }
 }
 
@@ -2035,6 +2284,7 @@ export interface PublishFrame {
   acknowledge: number;
   partition: number | undefined;
   ignoreKeys: boolean;
+  requireRoute: boolean;
 }
 
 export function readPublishFrame(from: Reader, end: number): PublishFrame {
@@ -2046,6 +2296,7 @@ export function readPublishFrame(from: Reader, end: number): PublishFrame {
     acknowledge: 0,
     partition: undefined,
     ignoreKeys: false,
+    requireRoute: false,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -2071,6 +2322,9 @@ export function readPublishFrame(from: Reader, end: number): PublishFrame {
       case 88:
         made.ignoreKeys = from.boolean();
         break;
+      case 96:
+        made.requireRoute = from.boolean();
+        break;
       default:
         from.skip(tag);
     }
@@ -2080,6 +2334,9 @@ export function readPublishFrame(from: Reader, end: number): PublishFrame {
 }
 
 export function writePublishFrame(to: Writer, message: Draft<PublishFrame>): void {
+  if (message.requireRoute) {
+    to.boolean(96, message.requireRoute);
+  }
   if (message.ignoreKeys) {
     to.boolean(88, message.ignoreKeys);
   }
@@ -2164,6 +2421,7 @@ export interface PublishRequest {
   acknowledge: number;
   partition: number | undefined;
   ignoreKeys: boolean;
+  requireRoute: boolean;
 }
 
 export function readPublishRequest(from: Reader, end: number): PublishRequest {
@@ -2174,6 +2432,7 @@ export function readPublishRequest(from: Reader, end: number): PublishRequest {
     acknowledge: 0,
     partition: undefined,
     ignoreKeys: false,
+    requireRoute: false,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -2196,6 +2455,9 @@ export function readPublishRequest(from: Reader, end: number): PublishRequest {
       case 88:
         made.ignoreKeys = from.boolean();
         break;
+      case 96:
+        made.requireRoute = from.boolean();
+        break;
       default:
         from.skip(tag);
     }
@@ -2205,6 +2467,9 @@ export function readPublishRequest(from: Reader, end: number): PublishRequest {
 }
 
 export function writePublishRequest(to: Writer, message: Draft<PublishRequest>): void {
+  if (message.requireRoute) {
+    to.boolean(96, message.requireRoute);
+  }
   if (message.ignoreKeys) {
     to.boolean(88, message.ignoreKeys);
   }

@@ -25,6 +25,7 @@ final class Protocol {
     int durability;
     boolean duplicate;
     int replicas;
+    Integer routed;
 
     static Acknowledgement read(WireReader from, int end) {
       Acknowledgement made = new Acknowledgement();
@@ -36,6 +37,7 @@ final class Protocol {
           case 24 -> made.durability = from.integer();
           case 32 -> made.duplicate = from.bool();
           case 40 -> made.replicas = from.integer();
+          case 48 -> made.routed = from.integer();
           default -> from.skip(tag);
         }
       }
@@ -45,6 +47,9 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (routed != null) {
+        to.integer(48, routed);
+      }
       if (replicas != 0) {
         to.integer(40, replicas);
       }
@@ -219,6 +224,8 @@ final class Protocol {
     ConsumeClose close;
     final List<String> begun = new ArrayList<>();
     boolean clientGone;
+    Integer inFlightMax;
+    boolean cancel;
 
     static ConsumeFrame read(WireReader from, int end) {
       ConsumeFrame made = new ConsumeFrame();
@@ -232,6 +239,8 @@ final class Protocol {
           case 42 -> made.close = ConsumeClose.read(from, from.end());
           case 50 -> made.begun.add(from.name());
           case 56 -> made.clientGone = from.bool();
+          case 64 -> made.inFlightMax = from.integer();
+          case 72 -> made.cancel = from.bool();
           default -> from.skip(tag);
         }
       }
@@ -241,6 +250,12 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (cancel) {
+        to.bool(72, cancel);
+      }
+      if (inFlightMax != null) {
+        to.integer(64, inFlightMax);
+      }
       if (clientGone) {
         to.bool(56, clientGone);
       }
@@ -276,6 +291,9 @@ final class Protocol {
     Duration lease;
     boolean leaseUntilSessionEnds;
     int failurePolicy;
+    Duration sessionTtl;
+    boolean exclusive;
+    long priority;
 
     static ConsumeOpen read(WireReader from, int end) {
       ConsumeOpen made = new ConsumeOpen();
@@ -292,6 +310,9 @@ final class Protocol {
           case 66 -> made.lease = from.duration();
           case 72 -> made.leaseUntilSessionEnds = from.bool();
           case 240 -> made.failurePolicy = from.integer();
+          case 250 -> made.sessionTtl = from.duration();
+          case 256 -> made.exclusive = from.bool();
+          case 264 -> made.priority = from.zigzag();
           default -> from.skip(tag);
         }
       }
@@ -301,6 +322,15 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (priority != 0) {
+        to.zigzag(264, priority);
+      }
+      if (exclusive) {
+        to.bool(256, exclusive);
+      }
+      if (sessionTtl != null) {
+        to.duration(250, sessionTtl);
+      }
       if (failurePolicy != 0) {
         to.integer(240, failurePolicy);
       }
@@ -499,6 +529,70 @@ final class Protocol {
     static final int REJECTED = 2;
     static final int EXPIRED = 3;
     static final int DISPLACED = 4;
+  }
+
+  static final class DeathCount implements WireWriter.Part {
+    String queue = "";
+    int reason;
+    long count;
+    Instant diedAt;
+    String publishedTo = "";
+    String subject = "";
+    Duration ttl;
+    boolean first;
+    boolean handled;
+
+    static DeathCount read(WireReader from, int end) {
+      DeathCount made = new DeathCount();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          case 10 -> made.queue = from.string();
+          case 16 -> made.reason = from.integer();
+          case 24 -> made.count = from.number();
+          case 34 -> made.diedAt = from.instant();
+          case 42 -> made.publishedTo = from.string();
+          case 50 -> made.subject = from.string();
+          case 58 -> made.ttl = from.duration();
+          case 64 -> made.first = from.bool();
+          case 72 -> made.handled = from.bool();
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {
+      if (handled) {
+        to.bool(72, handled);
+      }
+      if (first) {
+        to.bool(64, first);
+      }
+      if (ttl != null) {
+        to.duration(58, ttl);
+      }
+      if (!subject.isEmpty()) {
+        to.string(50, subject);
+      }
+      if (!publishedTo.isEmpty()) {
+        to.string(42, publishedTo);
+      }
+      if (diedAt != null) {
+        to.instant(34, diedAt);
+      }
+      if (count != 0) {
+        to.number(24, count);
+      }
+      if (reason != 0) {
+        to.integer(16, reason);
+      }
+      if (!queue.isEmpty()) {
+        to.string(10, queue);
+      }
+    }
   }
 
   static final class Deliveries implements WireWriter.Part {
@@ -951,6 +1045,8 @@ final class Protocol {
     byte[] binaryKey;
     boolean noPayload;
     final List<Death> earlierDeaths = new ArrayList<>();
+    String publishedTo = "";
+    final List<DeathCount> deathCounts = new ArrayList<>();
 
     static Message read(WireReader from, int end) {
       Message made = new Message();
@@ -980,6 +1076,8 @@ final class Protocol {
           case 170 -> made.binaryKey = from.blob();
           case 176 -> made.noPayload = from.bool();
           case 186 -> made.earlierDeaths.add(Death.read(from, from.end()));
+          case 194 -> made.publishedTo = from.string();
+          case 202 -> made.deathCounts.add(DeathCount.read(from, from.end()));
           default -> from.skip(tag);
         }
       }
@@ -989,6 +1087,12 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      for (int place = deathCounts.size() - 1; place >= 0; place--) {
+        to.message(202, deathCounts.get(place));
+      }
+      if (!publishedTo.isEmpty()) {
+        to.string(194, publishedTo);
+      }
       for (int place = earlierDeaths.size() - 1; place >= 0; place--) {
         to.message(186, earlierDeaths.get(place));
       }
@@ -1276,6 +1380,8 @@ final class Protocol {
     PositionLatest latest;
     Long offset;
     Instant time;
+    Instant produced;
+    PositionLastProduced lastProduced;
 
     static Position read(WireReader from, int end) {
       Position made = new Position();
@@ -1286,6 +1392,8 @@ final class Protocol {
           case 18 -> made.latest = PositionLatest.read(from, from.end());
           case 24 -> made.offset = from.number();
           case 34 -> made.time = from.instant();
+          case 42 -> made.produced = from.instant();
+          case 50 -> made.lastProduced = PositionLastProduced.read(from, from.end());
           default -> from.skip(tag);
         }
       }
@@ -1295,6 +1403,12 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (lastProduced != null) {
+        to.message(50, lastProduced);
+      }
+      if (produced != null) {
+        to.instant(42, produced);
+      }
       if (time != null) {
         to.instant(34, time);
       }
@@ -1314,6 +1428,24 @@ final class Protocol {
 
     static PositionEarliest read(WireReader from, int end) {
       PositionEarliest made = new PositionEarliest();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {}
+  }
+
+  static final class PositionLastProduced implements WireWriter.Part {
+
+    static PositionLastProduced read(WireReader from, int end) {
+      PositionLastProduced made = new PositionLastProduced();
       while (from.at() < end) {
         int tag = from.integer();
         switch (tag) {
@@ -1350,6 +1482,7 @@ final class Protocol {
     byte[] id = WireReader.NO_BYTES;
     long sequence;
     long floor;
+    ProducerOrder order;
 
     static Producer read(WireReader from, int end) {
       Producer made = new Producer();
@@ -1359,6 +1492,7 @@ final class Protocol {
           case 10 -> made.id = from.blob();
           case 16 -> made.sequence = from.number();
           case 24 -> made.floor = from.number();
+          case 34 -> made.order = ProducerOrder.read(from, from.end());
           default -> from.skip(tag);
         }
       }
@@ -1368,6 +1502,9 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (order != null) {
+        to.message(34, order);
+      }
       if (floor != 0) {
         to.number(24, floor);
       }
@@ -1376,6 +1513,35 @@ final class Protocol {
       }
       if (id.length > 0) {
         to.blob(10, id);
+      }
+    }
+  }
+
+  static final class ProducerOrder implements WireWriter.Part {
+    int epoch;
+    boolean continues;
+
+    static ProducerOrder read(WireReader from, int end) {
+      ProducerOrder made = new ProducerOrder();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          case 8 -> made.epoch = from.integer();
+          case 16 -> made.continues = from.bool();
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {
+      if (continues) {
+        to.bool(16, continues);
+      }
+      if (epoch != 0) {
+        to.integer(8, epoch);
       }
     }
   }
@@ -1446,6 +1612,7 @@ final class Protocol {
     int acknowledge;
     Integer partition;
     boolean ignoreKeys;
+    boolean requireRoute;
 
     static PublishFrame read(WireReader from, int end) {
       PublishFrame made = new PublishFrame();
@@ -1459,6 +1626,7 @@ final class Protocol {
           case 40 -> made.acknowledge = from.integer();
           case 80 -> made.partition = from.integer();
           case 88 -> made.ignoreKeys = from.bool();
+          case 96 -> made.requireRoute = from.bool();
           default -> from.skip(tag);
         }
       }
@@ -1468,6 +1636,9 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (requireRoute) {
+        to.bool(96, requireRoute);
+      }
       if (ignoreKeys) {
         to.bool(88, ignoreKeys);
       }
@@ -1533,6 +1704,7 @@ final class Protocol {
     int acknowledge;
     Integer partition;
     boolean ignoreKeys;
+    boolean requireRoute;
 
     static PublishRequest read(WireReader from, int end) {
       PublishRequest made = new PublishRequest();
@@ -1545,6 +1717,7 @@ final class Protocol {
           case 32 -> made.acknowledge = from.integer();
           case 80 -> made.partition = from.integer();
           case 88 -> made.ignoreKeys = from.bool();
+          case 96 -> made.requireRoute = from.bool();
           default -> from.skip(tag);
         }
       }
@@ -1554,6 +1727,9 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (requireRoute) {
+        to.bool(96, requireRoute);
+      }
       if (ignoreKeys) {
         to.bool(88, ignoreKeys);
       }
