@@ -9,9 +9,9 @@ use millrace_client::{
     Client, Header, HeaderList, Message, Origin, PublisherOptions, ReceiveOptions, Settle,
     Settlement, Value,
 };
-use millrace_proto::v1::PublishRequest;
 use millrace_proto::v1::publish_result::Outcome;
 use millrace_proto::v1::publisher_client::PublisherClient;
+use millrace_proto::v1::{DeathCount, PublishRequest};
 use millrace_test_kit::chance::Chance;
 use millrace_test_kit::nodes::Nodes;
 use prost::Message as _;
@@ -100,6 +100,9 @@ async fn a_message_keeps_all_that_its_sender_said_wherever_it_goes() -> Result<(
     for message in dead.values_mut() {
         let death = message.death.take().context("a death")?;
         ensure!(death.note == "turn 1" && death.attempts == 2, "{death:?}");
+        ensure!(!message.death_counts.is_empty(), "the death is not counted");
+        let latest = message.death_counts.remove(0);
+        ensure!(latest.queue == QUEUE && latest.count == 1, "{latest:?}");
     }
     same(&sent, &dead).context("dead letters")?;
     nodes.all_run()?;
@@ -184,6 +187,17 @@ fn has_every_field(messages: &[Message]) -> Result<()> {
     Ok(())
 }
 
+/// The deaths in another queue, as a client publishes them again with a dead letter.
+fn earlier_count(chance: &mut Chance) -> DeathCount {
+    DeathCount {
+        queue: "queue/default/earlier".to_owned(),
+        count: 1 + chance.below(100),
+        first: true,
+        handled: true,
+        ..DeathCount::default()
+    }
+}
+
 /// A message in which each field has a random value or none. Only the id is always there.
 fn message(number: u64, chance: &mut Chance) -> Message {
     let mut message = Message {
@@ -221,6 +235,8 @@ fn message(number: u64, chance: &mut Chance) -> Message {
                 header: bytes(it, 500).into(),
             })
         }),
+        published_to: maybe(chance, |it| text(it, 200)),
+        death_counts: maybe(chance, |it| vec![earlier_count(it)]),
         ..Message::default()
     };
     match chance.below(4) {
