@@ -62,8 +62,36 @@ impl DecodeError {
 }
 
 fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
-    postcard::to_extend(value, Vec::from([version]))
+    let mut bytes = Vec::with_capacity(USUAL_ENTRY_BYTES);
+    bytes.push(version);
+    postcard::serialize_with_flavor(value, Appending(bytes))
         .expect("a vector grows and every collection knows its length")
+}
+
+/// An entry that publishes fits, so that encoding it allocates once.
+const USUAL_ENTRY_BYTES: usize = 56;
+
+/// Appends whole slices to a vector; `postcard::to_extend` takes each byte from an iterator.
+struct Appending(Vec<u8>);
+
+impl postcard::ser_flavors::Flavor for Appending {
+    type Output = Vec<u8>;
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<Vec<u8>> {
+        Ok(self.0)
+    }
 }
 
 /// Encodes a state. Its numbered fields are the sections behind what version 2 encodes.
