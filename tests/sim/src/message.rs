@@ -125,6 +125,10 @@ pub(crate) fn read(stored: &Bytes) -> Result<StoredMessage, String> {
     let earlier_death = earlier.into_iter().next();
     let last = death.as_ref().or(earlier_death.as_ref());
     let deaths = last.map_or(0, |death| death.count);
+    let by_queue = std::mem::take(&mut message.death_counts);
+    if by_queue.iter().map(|it| it.count).sum::<u64>() > u64::from(deaths) {
+        return Err("its counts by queue exceed its deaths".to_owned());
+    }
     let number = message.payload.first_chunk().copied();
     let number = number.ok_or("its payload is cut")?;
     let bytes = match is_untouched {
