@@ -58,8 +58,8 @@ impl From<v1::exchange::Type> for ExchangeType {
 /// Rule: a stored topic has none of the settings of an exchange.
 pub(super) fn only_for_exchanges() -> Rule {
     Rule::new(
-        "self.storage == 'None' || !(has(self.type) || has(self.alternateRef) || \
-         has(self.internal) || has(self.delayed))",
+        "(has(self.storage) && self.storage == 'None') || !(has(self.type) || \
+         has(self.alternateRef) || has(self.internal) || has(self.delayed))",
     )
     .message("must be None with type, alternateRef, internal or delayed")
     .field_path(".storage")
@@ -68,9 +68,10 @@ pub(super) fn only_for_exchanges() -> Rule {
 /// Rule: an exchange leaves the settings of stored messages at their defaults.
 pub(super) fn only_for_logs() -> Rule {
     Rule::new(
-        "self.storage == 'Log' || (self.partitions == 1 && !has(self.retention.age) && \
-         !has(self.retention.bytes) && !has(self.retention.messages) && !has(self.replication) && \
-         !has(self.partitioner) && self.durability == 'Synced' && self.dedup.window == '2m')",
+        "!has(self.storage) || self.storage == 'Log' || (self.partitions == 1 && \
+         !has(self.retention.age) && !has(self.retention.bytes) && \
+         !has(self.retention.messages) && !has(self.replication) && !has(self.partitioner) && \
+         self.durability == 'Synced' && self.dedup.window == '2m')",
     )
     .message(
         "must be Log with partitions, partitioner, retention, replication, durability or dedup",

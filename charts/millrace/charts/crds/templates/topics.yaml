@@ -290,17 +290,13 @@ spec:
             - fieldPath: .storage
               message: must be None with type, alternateRef, internal or delayed
               rule: >-
-                self.storage == 'None' || !(has(self.type) || has(self.alternateRef) ||
-                has(self.internal) || has(self.delayed))
+                (has(self.storage) && self.storage == 'None') || !(has(self.type) ||
+                has(self.alternateRef) || has(self.internal) || has(self.delayed))
             - fieldPath: .storage
               message: >-
                 must be Log with partitions, partitioner, retention, replication, durability or
                 dedup
-              rule: >-
-                self.storage == 'Log' || (self.partitions == 1 && !has(self.retention.age) &&
-                !has(self.retention.bytes) && !has(self.retention.messages) &&
-                !has(self.replication) && !has(self.partitioner) && self.durability == 'Synced' && self.dedup.window
-                == '2m')
+              rule: "!has(self.storage) || self.storage == 'Log' || (self.partitions == 1 && !has(self.retention.age) && !has(self.retention.bytes) && !has(self.retention.messages) && !has(self.replication) && !has(self.partitioner) && self.durability == 'Synced' && self.dedup.window == '2m')"
           status:
             default: {}
             description: The observed state of a Topic.
