@@ -3,7 +3,7 @@
 //!
 //! Promises: the messages of a known producer are stored in the order of their numbers, without a
 //! gap, and once. A producer that is not known may begin with any number, because it may have been
-//! forgotten. Nobody is refused for lack of room. The entries of a removed log stay until they
+//! forgotten. A full table refuses no producer. The entries of a removed log stay until they
 //! expire; log ids are never used again.
 
 use alloc::format;

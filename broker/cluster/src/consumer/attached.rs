@@ -21,7 +21,7 @@ pub(super) enum Attached {
 /// The call that opens or resumes a session.
 pub(super) struct Opening<'a> {
     pub(super) open: &'a OpenConsumer,
-    /// The user who has to own the session. A leader on another node reads it from the headers.
+    /// The session has to belong to this user. A remote leader reads the name from the headers.
     pub(super) user: Option<&'a str>,
     pub(super) tasks: &'a Tasks,
 }

@@ -21,7 +21,7 @@ use crate::remote::not_applied;
 use crate::tasks::{Kind, draining};
 
 /// How long a node that stops repeats a round: enough to hand its shards over. A node without
-/// peers has nobody who could take the round, and must not wait for its whole drain.
+/// peers cannot pass the round on, and must not wait for its whole drain.
 const DRAIN_PATIENCE: Duration = Duration::from_secs(3);
 
 /// A batch with its number, which stays the same in all attempts.

@@ -1,4 +1,4 @@
-//! Decides who may consume a queue, and when a queue is abandoned: after its last consumer has
+//! Admits consumers to a queue, and decides when it is abandoned: after its last consumer has
 //! gone, or after a time without use. That time is shard time, which neither an outage nor a wrong
 //! clock advances. A session without a connection still counts as a consumer here.
 //!

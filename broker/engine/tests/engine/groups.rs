@@ -1,4 +1,4 @@
-//! Consumer groups: who may commit, what a snapshot keeps, the limits, and expiry.
+//! Consumer groups: which members may commit, what a snapshot keeps, the limits, and expiry.
 
 use bytes::Bytes;
 use millrace_engine::Shard;

@@ -1,4 +1,4 @@
-//! Cancelled, exclusive and preferred consumers, queues that nobody uses, and dropped dead letters.
+//! Cancelled, exclusive and preferred consumers, unused queues, and dropped dead letters.
 
 use millrace_engine::command::{Command, Settle, Sharing, Usage};
 use millrace_engine::marks::{Mark, Marks};

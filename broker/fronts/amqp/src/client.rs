@@ -228,7 +228,7 @@ fn bad_name(kind: &str, name: &str) -> Fault {
     Fault::precondition(format!("{kind} name {name:?} has control characters"))
 }
 
-/// A name that nobody can guess.
+/// A name that other clients cannot guess.
 pub(crate) fn random_name(prefix: &str) -> Result<String, Fault> {
     use base64::Engine as _;
     let mut bytes = [0; 16];

@@ -57,7 +57,7 @@ pub struct ListenerSettings {
     /// True if a topic is created at its first use, in a protocol that has this habit.
     pub creates_topics: bool,
     /// `HOST:PORT` at which clients reach the listener. The node sets it when it binds the port; it
-    /// stays `None` for a port on all interfaces whose address nobody has named.
+    /// stays `None` for a port on all interfaces without an advertised address.
     pub advertised: Option<String>,
 }
 

@@ -48,7 +48,7 @@ pub(super) fn spec_of(layout: &Layout) -> v1::TopicSpec {
     }
 }
 
-/// The value of a setting; `None` if it has its default and nobody has set it.
+/// The value of a setting; `None` if it has its default and no client has set it.
 pub(super) fn value(spec: &v1::TopicSpec, setting: &Setting) -> Option<String> {
     // Others can change a field or a label alone. A label counts while it agrees with the field.
     let agrees = |text: &&str| {

@@ -1,4 +1,4 @@
-//! When a queue that nobody uses is abandoned.
+//! Decides when an unused queue is abandoned.
 
 use super::{Dimension, Model};
 
