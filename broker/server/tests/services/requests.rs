@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use millrace_cluster::Caller;
 use millrace_proto::v1;
 use millrace_proto::v1::answers_client::AnswersClient;
 use millrace_proto::v1::answers_reply::Reply;
@@ -42,6 +43,19 @@ impl Requester {
 
     fn address(&self) -> &str {
         &self.opened.address
+    }
+}
+
+/// Opens an address whose client is away. A client that drops its stream would not do: until the
+/// broker has noticed that, it writes answers into the stream, and they are lost.
+async fn deserted(node: &Node) -> v1::AnswersOpened {
+    node.has_every_feature().await;
+    let (cluster, anyone) = (node.running().cluster(), Caller::anyone());
+    let stream = cluster.answers(&anyone, &[]).await.unwrap();
+    v1::AnswersOpened {
+        address: stream.address().to_owned(),
+        session: stream.session().clone(),
+        session_ttl: None,
     }
 }
 
@@ -119,8 +133,7 @@ async fn answers_in_a_stream_keep_their_order_beside_other_publishes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_wait_for_a_client_that_has_lost_its_connection() {
     let node = Node::start().await;
-    let Requester { replies, opened } = Requester::open(&node).await;
-    drop(replies);
+    let opened = deserted(&node).await;
     let result = publish(&node, &opened.address, vec![answer("1")]).await;
     acknowledged(&result);
     let resumed = Requester::resume(&node, opened.session.clone()).await;
@@ -169,10 +182,8 @@ async fn a_publish_to_an_address_that_does_not_exist_is_refused_at_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn any_node_forwards_answers_until_the_node_with_the_address_stops() {
     let mut nodes = three().await;
-    let asking = Requester::open(&nodes[0]).await;
-    let address = asking.address().to_owned();
-    let Requester { replies, opened } = asking;
-    drop(replies);
+    let opened = deserted(&nodes[0]).await;
+    let address = opened.address;
     acknowledged(&publish(&nodes[1], &address, vec![answer("1")]).await);
     // Another node than the one with the address resumes it, too.
     let mut asking = Requester::resume(&nodes[2], opened.session).await.unwrap();
