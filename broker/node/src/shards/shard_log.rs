@@ -71,6 +71,8 @@ pub(crate) struct ShardLog {
     regrouped: bool,
     /// Whether this replica's ticks are aligned with those of the worker's other shards.
     in_step: bool,
+    /// Whether this process has applied the whole log of a leader while that was in office.
+    has_kept_up: bool,
     received: Received,
 }
 
@@ -139,6 +141,7 @@ impl ShardLog {
             moved: true,
             regrouped: true,
             in_step: true,
+            has_kept_up: false,
             received: Received::default(),
         }
     }

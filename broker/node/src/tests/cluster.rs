@@ -3,6 +3,7 @@
 mod apart;
 mod catching_up;
 mod classes;
+mod clocks;
 pub(crate) mod configuring;
 mod current;
 mod elsewhere;

@@ -1,6 +1,7 @@
 //! Adds up the time that starts and jumps have added to the time of day of a shard, for as long as
 //! the node's clock is not proven. The sum is a part of the shard's state, so it outlasts a second
-//! start and a change of leader.
+//! start and a change of leader. The time between two leaders adds nothing to it if the second has
+//! seen that time pass.
 
 use std::time::Instant;
 
@@ -25,6 +26,17 @@ impl Skips {
         Self { last, skip }
     }
 
+    /// Continues from a leader that this node has followed on the same clock. That leader has
+    /// recorded what its own start skipped, so only a jump since its last entry is new.
+    pub(crate) fn unbroken(self, now: Instant, time: TimeOfDay) -> Self {
+        let has_jumped = |(last, _): &(Wall, Instant)| {
+            time.leap
+                .is_some_and(|leap| leap.before.plus_millis(leap.ms) > *last)
+        };
+        let last = self.last.filter(has_jumped).or(Some((time.wall, now)));
+        Self { last, ..self }
+    }
+
     /// The time that is not proven to have passed at `now`.
     pub(crate) fn read(&mut self, now: Instant, time: TimeOfDay) -> Option<Skip> {
         let last = self.last.replace((time.wall, now));
@@ -45,7 +57,36 @@ impl Skips {
 
 #[cfg(test)]
 mod tests {
+    use super::super::wall_clock::Leap;
     use super::*;
+
+    #[test]
+    fn between_two_leaders_on_one_clock_only_a_jump_is_skipped_time() {
+        let (now, at) = (Instant::now(), |seconds: u64| {
+            Wall::from_millis(seconds * 1000)
+        });
+        let skipped = |earlier: Option<Skip>, leap| {
+            let time = TimeOfDay {
+                wall: at(900),
+                started: at(50),
+                is_proven: false,
+                leap,
+            };
+            let mut skips = Skips::after(at(100), earlier, now).unbroken(now, time);
+            skips.read(now, time)
+        };
+        let (before, ms) = (at(110), 700_000);
+        let earlier = Some(Skip {
+            from: at(20),
+            ms: 30_000,
+        });
+        assert_eq!(skipped(None, None), None);
+        assert_eq!(skipped(earlier, None), earlier);
+        assert_eq!(
+            skipped(None, Some(Leap { before, ms })).unwrap().ms,
+            800_000
+        );
+    }
 
     #[test]
     fn skipped_time_adds_up_over_starts_until_the_clock_is_proven() {

@@ -107,6 +107,12 @@ impl WallClock {
         self.lock().witnesses.nodes(now).collect()
     }
 
+    /// Whether the clocks of most nodes show this time. A node alone has no such proof.
+    pub(crate) fn is_shared(&self, time: TimeOfDay, now: Instant) -> bool {
+        let majority = self.lock().witnesses.majority(time.wall, now);
+        majority.is_some_and(|majority| is_near(majority, time.wall))
+    }
+
     /// The time of day now, while the system's clock shows `system`.
     pub(crate) fn read(&self, now: Instant, system: SystemTime) -> TimeOfDay {
         let mut state = self.lock();

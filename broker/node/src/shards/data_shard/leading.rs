@@ -11,7 +11,6 @@ use millrace_types::Refusal;
 use super::DataShard;
 use super::waking::Waking;
 use crate::consumer::connection::Notice;
-use crate::host::clock::Skips;
 use crate::worker::input::{Caller, Proposal};
 
 impl DataShard {
@@ -25,7 +24,7 @@ impl DataShard {
         }
         self.work.tick = false;
         self.work.upgrading = false;
-        self.work.skips = Skips::after(self.shard().time_of_day(), self.shard().skip(), now);
+        self.work.skips = self.skips_at_election(now);
         self.work.has_logged_overdue = false;
         self.work.trims = 0;
         self.work.trimmed = None;

@@ -19,6 +19,20 @@ impl ShardLog {
             self.news = true;
         }
         self.notice_followers();
+        self.has_kept_up = self.has_kept_up || self.is_level_with_leader();
+    }
+
+    /// Whether this process has applied the whole log of a leader while that was in office. The
+    /// shard has then had no outage since which this node's clock could not measure.
+    pub(crate) const fn has_kept_up(&self) -> bool {
+        self.has_kept_up
+    }
+
+    fn is_level_with_leader(&self) -> bool {
+        let (status, last) = (self.replica.status(), self.replica.last_mark());
+        status.leader.is_some()
+            && last.term == status.term
+            && last.index == self.replica.applied_to()
     }
 
     /// Whether Raft time matters. It does not for a replica without other members.
