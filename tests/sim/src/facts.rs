@@ -7,6 +7,7 @@ mod vanished;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use millrace_engine::ExitCounts;
 use millrace_types::{Address, LogId};
 
 use crate::damage::Damage;
@@ -147,6 +148,11 @@ pub(crate) struct Facts {
     pub wall_ms: u64,
     /// Highest time of day that any machine has had.
     pub wall_max_ms: u64,
+    /// Sum of the distances by which clocks have jumped. A node that follows a jump late or not at
+    /// all differs from its machine's clock by no more than this.
+    pub jumped_ms: u64,
+    /// What queues have reported about the messages that left them.
+    pub exits: BTreeMap<LogId, ExitCounts>,
     /// Number of times that a node has stopped.
     pub stops: u64,
     /// Upper bound for the error of a clock's speed, in percent.
@@ -444,6 +450,12 @@ impl Facts {
     /// Whether a client may have ended a queue's message, there or in a dead-letter queue.
     #[must_use]
     pub(crate) fn may_have_ended(&self, log: LogId, offset: u64, number: u64) -> bool {
+        self.may_be_displaced(log) || self.may_have_ended_otherwise(log, offset, number)
+    }
+
+    /// Like [`Self::may_have_ended`], but not because newer messages have displaced it.
+    #[must_use]
+    pub(crate) fn may_have_ended_otherwise(&self, log: LogId, offset: u64, number: u64) -> bool {
         let asked = |end: End| {
             let seen = self.seen.get(&(log, offset)).into_iter();
             let mut leases = seen.flat_map(|seen| &seen.leases);
@@ -452,7 +464,7 @@ impl Facts {
         if asked(End::Accept) || (asked(End::Reject) && self.is_last(log)) {
             return true;
         }
-        if self.may_have_vanished(log, Some(offset), number) {
+        if self.may_be_removed(log, Some(offset), number) {
             return true;
         }
         // The message may have died unseen, because the consumer had no credit left.

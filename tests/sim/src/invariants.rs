@@ -9,6 +9,7 @@ mod by_key;
 mod catalogue;
 mod checksums;
 mod dead_letters;
+mod displaced;
 mod kept;
 mod leases;
 mod monotonic;
@@ -66,6 +67,7 @@ pub(crate) fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(anew::Anew),
         Box::new(transfers::Transfers::default()),
         Box::new(kept::Kept),
+        Box::new(displaced::Displaced),
         Box::new(received::Received::default()),
         Box::new(catalogue::Catalogue::default()),
         Box::new(pointers::Pointers::default()),

@@ -233,6 +233,8 @@ impl World<'_> {
         match step {
             Step::Jump { millis } => {
                 self.nodes[node].clock.jump(*millis);
+                let watch = &self.state.watch;
+                watch.with(|state| state.facts.jumped_ms += millis.unsigned_abs());
                 Ok(())
             }
             Step::Crash { loss } => {

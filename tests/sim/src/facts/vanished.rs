@@ -92,6 +92,11 @@ impl Facts {
     /// Whether a message may have left a queue although no consumer ended it. `offset` is `None` if
     /// its place is unknown.
     pub(crate) fn may_have_vanished(&self, log: LogId, offset: Option<u64>, number: u64) -> bool {
+        self.may_be_removed(log, offset, number) || self.may_be_displaced(log)
+    }
+
+    /// Whether a person may have removed a message, or its time may have ended.
+    pub(super) fn may_be_removed(&self, log: LogId, offset: Option<u64>, number: u64) -> bool {
         let mut all = self.interventions_in(log);
         let is_removed = all.any(|one| match &one.change {
             Change::Purge => offset.is_none_or(|offset| offset < self.purged_until(one, log)),
@@ -100,7 +105,7 @@ impl Facts {
         });
         let mut expired = self.expired(log, number);
         let is_dropped = expired.any(|queue| !queue.rules.buries_expired);
-        is_removed || is_dropped || self.may_be_displaced(log)
+        is_removed || is_dropped
     }
 
     /// Whether a message that died in a queue may have vanished from a queue that it went to.
@@ -139,7 +144,7 @@ impl Facts {
         let message = self.messages.get(&number);
         let both = found.zip(message).into_iter();
         both.flat_map(move |(found, (message, batch))| {
-            let age_ms = self.wall_max_ms + ROUNDING_MS;
+            let age_ms = self.wall_max_ms + self.jumped_ms + ROUNDING_MS;
             let age_ms = age_ms.saturating_sub(self.batches[*batch].sent_wall);
             self.queues(found.object, 0).skip_while(move |queue| {
                 let mut ends = [queue.rules.ttl_ms, message.asked.ttl_ms].into_iter();
@@ -148,12 +153,19 @@ impl Facts {
         })
     }
 
-    fn may_be_displaced(&self, log: LogId) -> bool {
-        let found = self.logs.get(&log).filter(|log| !log.dead);
-        found.is_some_and(|log| {
-            let mut queues = self.queues(log.object, 0);
-            queues.any(|queue| queue.rules.overflow == Overflow::DropOldest)
-        })
+    /// Whether a queue may have dropped messages for newer ones. The invariant `displaced` checks
+    /// how many.
+    pub(super) fn may_be_displaced(&self, log: LogId) -> bool {
+        self.drops_beyond(log).is_some()
+    }
+
+    /// The lowest limit beyond which a queue has dropped its oldest messages; `None` if it never
+    /// had that policy.
+    pub(crate) fn drops_beyond(&self, log: LogId) -> Option<u64> {
+        let found = self.logs.get(&log).filter(|log| !log.dead)?;
+        let queues = self.queues(found.object, 0);
+        let dropping = queues.filter(|queue| queue.rules.overflow == Overflow::DropOldest);
+        dropping.filter_map(|queue| queue.messages_max).min()
     }
 
     /// The objects that got dead letters which were sent back from one of these objects.

@@ -32,7 +32,7 @@ fn judge(facts: &Facts, delivered: &Delivered) -> Result<(), String> {
         return Ok(());
     };
     let place = format!("offset {} of log {}", delivered.offset, delivered.log);
-    let now_wall = facts.wall_max_ms + ROUNDING_MS;
+    let now_wall = facts.wall_max_ms + facts.jumped_ms + ROUNDING_MS;
     if let Some(due) = message.asked.due_wall
         && due > now_wall
     {
@@ -49,7 +49,7 @@ fn judge(facts: &Facts, delivered: &Delivered) -> Result<(), String> {
     if let Some(ttl_ms) = message.asked.ttl_ms
         && is_certain
         && delivered.session.is_none()
-        && delivered.since_ms > batch.answered_ms + ttl_ms + ROUNDING_MS
+        && delivered.since_ms > batch.answered_ms + ttl_ms + facts.jumped_ms + ROUNDING_MS
     {
         return Err(format!(
             "{place} was handed out after its time to live of {ttl_ms} ms"

@@ -269,8 +269,8 @@ fn binds(shape: Option<&Shape>, topic: usize) -> bool {
 /// millisecond, because brokers round.
 const fn clocks_differ_ms(facts: &Facts) -> u64 {
     match facts.is_cluster {
-        true => CLOCKS_DIFFER_MS_MAX,
-        false => 1,
+        true => facts.jumped_ms + CLOCKS_DIFFER_MS_MAX,
+        false => facts.jumped_ms + 1,
     }
 }
 

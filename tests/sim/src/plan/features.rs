@@ -102,14 +102,6 @@ pub(super) fn add(plan: &mut Plan) {
         priorities: has(Feature::Priorities),
         times: has(Feature::Times),
     };
-    if [Feature::LaterStarts, Feature::Times, Feature::Expiry]
-        .into_iter()
-        .any(has)
-    {
-        // The times of messages can only be checked with clocks that do not jump.
-        let is_jump = |step: &Step| matches!(step, Step::Jump { .. });
-        plan.steps.retain(|step| !is_jump(step));
-    }
     if has(Feature::LaterStarts) {
         start_later(&mut random, plan);
     }

@@ -308,6 +308,9 @@ async fn rest(client: &Client) -> Option<String> {
         if unused.contains(address) || client.may_be_missed(address, 0) {
             continue;
         }
+        if let Some(log) = client.log(address, 0) {
+            watch.with(|state| state.facts.exits.insert(log, queue.removed));
+        }
         // Only the shard of the dead-letter queue knows whether a dead letter has arrived.
         let dying = if some_said { 0 } else { queue.dying };
         let unsettled = queue.ready + queue.in_flight + queue.delayed + dying;
