@@ -154,6 +154,7 @@ fn state(group: &GroupSummary) -> &'static str {
         State::Joining => "Joining",
         State::Assigning => "Assigning",
         State::Stable => "Stable",
+        State::Reconciling => "Reconciling",
     }
 }
 

@@ -1044,7 +1044,7 @@ pub struct StreamMessage {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubscribeReply {
-    #[prost(oneof = "subscribe_reply::Reply", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "subscribe_reply::Reply", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub reply: ::core::option::Option<subscribe_reply::Reply>,
 }
 /// Nested message and enum types in `SubscribeReply`.
@@ -1064,6 +1064,11 @@ pub mod subscribe_reply {
         Gap(crate::v1::Gap),
         #[prost(message, tag = "5")]
         Drain(crate::v1::Drain),
+        /// These two are for members of a group.
+        #[prost(message, tag = "6")]
+        Assigned(crate::v1::Assigned),
+        #[prost(message, tag = "7")]
+        Revoke(crate::v1::Revoke),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1174,7 +1179,8 @@ pub mod stream_reader_client {
                 .insert(GrpcMethod::new("millrace.v1.StreamReader", "Read"));
             self.inner.unary(req, path, codec).await
         }
-        /// Sends stored messages and then new ones as they arrive, within the client's credit.
+        /// Sends stored messages and then new ones as they arrive, within the client's credit. With
+        /// `SubscribeOpen.group`, the members of a consumer group share the partitions.
         pub async fn subscribe(
             &mut self,
             request: impl tonic::IntoStreamingRequest<
@@ -1227,7 +1233,8 @@ pub mod stream_reader_server {
             >
             + std::marker::Send
             + 'static;
-        /// Sends stored messages and then new ones as they arrive, within the client's credit.
+        /// Sends stored messages and then new ones as they arrive, within the client's credit. With
+        /// `SubscribeOpen.group`, the members of a consumer group share the partitions.
         async fn subscribe(
             &self,
             request: tonic::Request<tonic::Streaming<crate::v1::SubscribeFrame>>,

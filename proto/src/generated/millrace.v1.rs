@@ -8167,7 +8167,7 @@ pub struct StreamMessage {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubscribeFrame {
-    #[prost(oneof = "subscribe_frame::Frame", tags = "1, 2, 3")]
+    #[prost(oneof = "subscribe_frame::Frame", tags = "1, 2, 3, 4, 5, 6")]
     pub frame: ::core::option::Option<subscribe_frame::Frame>,
 }
 /// Nested message and enum types in `SubscribeFrame`.
@@ -8177,25 +8177,110 @@ pub mod subscribe_frame {
         /// The first frame of each stream, and no other.
         #[prost(message, tag = "1")]
         Open(super::SubscribeOpen),
+        /// Not in a group, where `commit` makes room for more messages.
         #[prost(message, tag = "2")]
         Credit(super::ConsumeCredit),
+        /// The answer to each `ping`. A member of a group stays one only while it answers.
         #[prost(message, tag = "3")]
         Pong(super::Pong),
+        /// These three are for members of a group.
+        #[prost(message, tag = "4")]
+        Commit(super::Commit),
+        #[prost(message, tag = "5")]
+        Released(super::Released),
+        #[prost(message, tag = "6")]
+        Leave(super::Leave),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubscribeOpen {
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
-    /// The partitions to read; if empty, all partitions.
+    /// The partitions to read; if empty, all partitions. Has to be empty in a group.
     #[prost(message, repeated, tag = "2")]
     pub partitions: ::prost::alloc::vec::Vec<PartitionStart>,
-    /// Position for partitions that are not in `partitions`.
+    /// Position for partitions that are not in `partitions`. In a group: where the group begins if it
+    /// has no cursor in the topic yet. Partitions that are added later are read from their beginning.
     #[prost(message, optional, tag = "3")]
     pub from: ::core::option::Option<Position>,
+    /// In a group: the window of messages that are sent and not committed, 1 to 65536. Each partition
+    /// has an equal share and at least one message, so a slow partition does not hold up the others.
     #[prost(message, optional, tag = "4")]
     pub credit: ::core::option::Option<ConsumeCredit>,
+    /// Reads as a member of a consumer group: the broker assigns partitions, and stores how far they
+    /// are read. `group/NAMESPACE/NAME`, or `NAME` for a group in the namespace of the topic. Needs
+    /// feature level 4; an older broker ignores the field, so a client has to check the level first.
+    ///
+    /// A member outlives its streams. When one ends, the client drops the messages that it has not
+    /// begun to handle, and opens the next at any node, with the same `member`, a higher `attempt` and
+    /// its `held` partitions. The other members notice nothing. A stream that has been silent for half
+    /// of `session_timeout` counts as ended.
+    #[prost(string, tag = "5")]
+    pub group: ::prost::alloc::string::String,
+    /// Makes the member static: after `leave`, its partitions wait for `session_timeout` for a member
+    /// with the same instance. A second member with an instance that is in use gets no partitions
+    /// until the first has left or timed out. At most 255 bytes.
+    #[prost(string, tag = "6")]
+    pub instance: ::prost::alloc::string::String,
+    /// Required in a group: an id that the client draws at random when it begins to read, for example
+    /// 32 hexadecimal digits. At most 255 bytes.
+    #[prost(string, tag = "7")]
+    pub member: ::prost::alloc::string::String,
+    /// Required in a group: 1 for the member's first stream, and higher for each later one. The stream
+    /// with the highest number replaces the others.
+    #[prost(uint32, tag = "8")]
+    pub attempt: u32,
+    /// The partitions that earlier streams have assigned, and that the client has not released. Each
+    /// one continues without another `assigned`, or gets a `revoke`.
+    #[prost(message, repeated, tag = "9")]
+    pub held: ::prost::alloc::vec::Vec<HeldPartition>,
+    /// A member that is silent for this long loses its partitions. 6 s to 30 min; unset means 30 s.
+    #[prost(message, optional, tag = "10")]
+    pub session_timeout: ::core::option::Option<::prost_types::Duration>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HeldPartition {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// `Assigned.epoch`.
+    #[prost(uint32, tag = "2")]
+    pub epoch: u32,
+    /// The first offset to send: one past the last message that the client has begun to handle, or
+    /// `Assigned.start`. This commits nothing.
+    #[prost(uint64, tag = "3")]
+    pub next: u64,
+}
+/// Says how far the messages of some partitions are handled. There is no reply: the broker stores
+/// the cursors within a fraction of a second, and always before it hands a partition over. After
+/// `opened`, a client commits all its partitions again, since the last stream may have lost a frame.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Commit {
+    #[prost(message, repeated, tag = "1")]
+    pub cursors: ::prost::alloc::vec::Vec<PartitionCursor>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PartitionCursor {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// One past the last handled message, or `Assigned.start`. An offset beyond what was sent ends the
+    /// stream with `INVALID_ARGUMENT`; one below an earlier commit is ignored.
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+}
+/// Gives a partition back, and commits. No handler of the partition runs any more, and the client
+/// forgets it. Usually the answer to `revoke`, but allowed at any time, also on a later stream.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Released {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// As `PartitionCursor.offset`.
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+}
+/// The member's last frame, which releases all its partitions at their last commit. The stream ends
+/// with the status OK when all is stored. Every other end of a member's stream is an error.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Leave {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PartitionStart {
     #[prost(uint32, tag = "1")]
@@ -8205,7 +8290,7 @@ pub struct PartitionStart {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubscribeReply {
-    #[prost(oneof = "subscribe_reply::Reply", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "subscribe_reply::Reply", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub reply: ::core::option::Option<subscribe_reply::Reply>,
 }
 /// Nested message and enum types in `SubscribeReply`.
@@ -8225,10 +8310,43 @@ pub mod subscribe_reply {
         Gap(super::Gap),
         #[prost(message, tag = "5")]
         Drain(super::Drain),
+        /// These two are for members of a group.
+        #[prost(message, tag = "6")]
+        Assigned(super::Assigned),
+        #[prost(message, tag = "7")]
+        Revoke(super::Revoke),
     }
 }
+/// The member owns a partition from now on, and its messages follow. Never names a partition that
+/// the client holds.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Assigned {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// The group's cursor: no message below it will be sent.
+    #[prost(uint64, tag = "2")]
+    pub start: u64,
+    /// Names this ownership in `HeldPartition`.
+    #[prost(uint32, tag = "3")]
+    pub epoch: u32,
+}
+/// Asks for a partition back; no more messages of it follow. The client drops those that it has not
+/// begun to handle, waits for the running handler, and sends `released`. The next owner waits for
+/// that, at most for 5 minutes. A `revoke` of a partition that the client does not hold, or is
+/// releasing already, is ignored.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Revoke {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// The member was away for too long, and the partition may have another owner already. The client
+    /// does the same, and the broker ignores its commits.
+    #[prost(bool, tag = "2")]
+    pub lost: bool,
+}
+/// The first reply of each stream.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubscribeOpened {
+    /// Empty in a group.
     #[prost(message, repeated, tag = "1")]
     pub partitions: ::prost::alloc::vec::Vec<PartitionOpened>,
 }
@@ -8356,7 +8474,8 @@ pub mod stream_reader_client {
                 .insert(GrpcMethod::new("millrace.v1.StreamReader", "Read"));
             self.inner.unary(req, path, codec).await
         }
-        /// Sends stored messages and then new ones as they arrive, within the client's credit.
+        /// Sends stored messages and then new ones as they arrive, within the client's credit. With
+        /// `SubscribeOpen.group`, the members of a consumer group share the partitions.
         pub async fn subscribe(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::SubscribeFrame>,
@@ -8407,7 +8526,8 @@ pub mod stream_reader_server {
             >
             + std::marker::Send
             + 'static;
-        /// Sends stored messages and then new ones as they arrive, within the client's credit.
+        /// Sends stored messages and then new ones as they arrive, within the client's credit. With
+        /// `SubscribeOpen.group`, the members of a consumer group share the partitions.
         async fn subscribe(
             &self,
             request: tonic::Request<tonic::Streaming<super::SubscribeFrame>>,
@@ -8675,6 +8795,10 @@ pub struct GroupSummary {
     /// The topics in which the group has cursors.
     #[prost(message, repeated, tag = "9")]
     pub topics: ::prost::alloc::vec::Vec<GroupTopic>,
+    /// The broker assigns the partitions, as for native readers and for Kafka's
+    /// `group.protocol=consumer`. Otherwise one of the members does.
+    #[prost(bool, tag = "10")]
+    pub assigned_by_broker: bool,
 }
 /// Nested message and enum types in `GroupSummary`.
 pub mod group_summary {
@@ -8699,6 +8823,8 @@ pub mod group_summary {
         /// A rebalance waits for the leading member to assign the partitions.
         Assigning = 3,
         Stable = 4,
+        /// The broker is handing partitions over; the others are being read.
+        Reconciling = 5,
     }
     impl State {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -8712,6 +8838,7 @@ pub mod group_summary {
                 Self::Joining => "STATE_JOINING",
                 Self::Assigning => "STATE_ASSIGNING",
                 Self::Stable => "STATE_STABLE",
+                Self::Reconciling => "STATE_RECONCILING",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -8722,6 +8849,7 @@ pub mod group_summary {
                 "STATE_JOINING" => Some(Self::Joining),
                 "STATE_ASSIGNING" => Some(Self::Assigning),
                 "STATE_STABLE" => Some(Self::Stable),
+                "STATE_RECONCILING" => Some(Self::Reconciling),
                 _ => None,
             }
         }
@@ -8755,7 +8883,7 @@ pub struct DescribeGroupResponse {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupMember {
-    /// Given by the broker.
+    /// Unique in the group.
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
     /// Set by a static member, which keeps its partitions over a restart.
@@ -8774,9 +8902,20 @@ pub struct GroupMember {
     pub subscription: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "7")]
     pub assignment: ::prost::bytes::Bytes,
-    /// The content of `assignment`, if the protocol type is `consumer`.
+    /// The partitions that the member owns, if the protocol type is `consumer`.
     #[prost(message, repeated, tag = "8")]
     pub assigned: ::prost::alloc::vec::Vec<AssignedPartitions>,
+    /// The rest is set if the broker assigns. The last generation that the member has caught up with.
+    #[prost(uint32, tag = "9")]
+    pub epoch: u32,
+    /// The partitions that the member will own when all handovers are done.
+    #[prost(message, repeated, tag = "10")]
+    pub target: ::prost::alloc::vec::Vec<AssignedPartitions>,
+    /// The topics that the member names, as `topic/NAMESPACE/NAME`, and its regular expression.
+    #[prost(string, repeated, tag = "11")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "12")]
+    pub pattern: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AssignedPartitions {

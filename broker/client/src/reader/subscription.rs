@@ -210,6 +210,7 @@ impl Subscription {
                 messages: self.options.prefetch_messages,
                 bytes: self.options.prefetch_bytes,
             }),
+            ..SubscribeOpen::default()
         };
         SubscribeFrame {
             frame: Some(Frame::Open(open)),
@@ -253,7 +254,7 @@ impl Subscription {
             }
             // The server ends the stream when it shuts down. Replies of a newer protocol version
             // can be ignored.
-            Some(Reply::Drain(_)) | None => {}
+            Some(Reply::Drain(_) | Reply::Assigned(_) | Reply::Revoke(_)) | None => {}
         }
     }
 

@@ -312,6 +312,7 @@ fn summary(facts: &GroupFacts, shard: ShardId, topics: Vec<v1::GroupTopic>) -> v
         members: u32::try_from(generation.members.len()).unwrap_or(u32::MAX),
         shard: shard.get(),
         topics,
+        assigned_by_broker: false,
     }
 }
 
@@ -332,5 +333,6 @@ fn member(facts: &GroupFacts, id: &str, member: &GroupMember) -> v1::GroupMember
         subscription: subscription.cloned().unwrap_or_default(),
         assignment: member.assignment.clone(),
         assigned: assigned.collect(),
+        ..Default::default()
     }
 }

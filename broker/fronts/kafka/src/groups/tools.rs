@@ -140,6 +140,7 @@ const fn state(state: State) -> &'static str {
         State::Joining => "PreparingRebalance",
         State::Assigning => "CompletingRebalance",
         State::Stable => "Stable",
+        State::Reconciling => "Reconciling",
     }
 }
 

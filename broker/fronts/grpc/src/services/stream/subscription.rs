@@ -199,6 +199,9 @@ impl TopicStream<'_> {
             Some(Frame::Open(_)) => {
                 return Err(invalid("open", "came twice; it is the first frame only"));
             }
+            Some(Frame::Commit(_) | Frame::Released(_) | Frame::Leave(_)) => {
+                return Err(invalid("frame", "is for members of a group only"));
+            }
             None => return Err(invalid("frame", "is empty or of a kind not known")),
         }
         Ok(())
