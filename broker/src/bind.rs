@@ -14,7 +14,8 @@ pub(crate) struct Args {
     /// them to a topic
     #[arg(value_name = "QUEUE")]
     queue: String,
-    /// Topic in the namespace of the queue: topic/NAME or topic/NAMESPACE/NAME
+    /// topic/NAME, or topic/NAMESPACE/NAME. A topic of another namespace than the queue's has to
+    /// allow it
     #[arg(value_name = "TOPIC")]
     topic: String,
     /// Namespace of addresses that have none

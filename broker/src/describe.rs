@@ -285,6 +285,16 @@ fn queue(fields: &mut FieldTable, spec: &QueueSpec) {
 }
 
 fn topic(fields: &mut FieldTable, spec: &TopicSpec) {
+    for binding in &spec.bindings {
+        let (exchange, subject) = (&binding.topic, &binding.pattern);
+        fields.add("Bound to", format_args!("{exchange} with {subject}"));
+    }
+    if !spec.subscriber_namespaces.is_empty() {
+        fields.add(
+            "Subscriber namespaces",
+            spec.subscriber_namespaces.join(", "),
+        );
+    }
     if let Some(settings) = &spec.exchange {
         exchange::settings(fields, settings);
         fields.add("Max message bytes", size(spec.max_message_bytes));
@@ -447,7 +457,10 @@ fn value(described: &DescribeResponse) -> Value {
         value["uid"] = declared.uid.as_str().into();
         value["generation"] = declared.generation.into();
         let (declared, spec) = match &declared.spec {
-            Some(Spec::Queue(spec)) => (spec.durability(), json!(spec::queue(spec))),
+            Some(Spec::Queue(spec)) => (
+                spec.durability(),
+                json!(spec::queue_at(&declared.address, spec)),
+            ),
             Some(Spec::Topic(spec)) => (spec.durability(), json!(spec::topic(spec))),
             None => (Durability::Unspecified, Value::Null),
         };

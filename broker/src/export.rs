@@ -74,7 +74,7 @@ fn document(item: &Summary) -> Option<Result<String, Failure>> {
         Spec::Queue(wire) => {
             let mut wire: v1::QueueSpec = wire.clone();
             wire.bindings.extend_from_slice(&item.client_bindings);
-            let spec = spec::queue(&wire);
+            let spec = spec::queue_at(&item.address, &wire);
             ("Queue", set_fields(&QueueSpec { name, ..spec }))
         }
         Spec::Topic(wire) => {

@@ -53,6 +53,22 @@ pub struct TopicRef {
     pub name: String,
 }
 
+/// A topic whose messages a queue gets.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SourceRef {
+    /// Name of a topic: the `spec.name` of the Topic, or the name of the resource if it has none. 1
+    /// to 255 characters.
+    #[schemars(length(min = 1, max = 255))]
+    #[x_kube(validation = name())]
+    pub name: String,
+    /// Namespace of the Topic, which must use the same BrokerCluster and have this namespace in
+    /// `spec.subscriberNamespaces`. Default: this namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63), regex(pattern = LABEL_PATTERN))]
+    pub namespace: Option<String>,
+}
+
 /// A queue that receives dead letters.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -39,7 +39,7 @@ pub use cluster::{
     TolerationOperator, TopologyStatus, Update, UpdateStrategy, Window,
 };
 pub use cluster::{Listener, ListenerStatus, Mesh, OperatorNamespace, TrafficPolicy};
-pub use common::{ClusterRef, Dedup, DeletionPolicy, Durability, QueueRef, TopicRef};
+pub use common::{ClusterRef, Dedup, DeletionPolicy, Durability, QueueRef, SourceRef, TopicRef};
 pub use documents::BYTES_MAX as FILE_BYTES_MAX;
 pub use encoding::{EncodingError, decode};
 pub use log_filter::{LogFilterError, log_filter};
@@ -52,8 +52,8 @@ pub use queue::{
 pub use schema::{crds, to_yaml};
 pub use span::{ParseSpanError, Span};
 pub use topic::{
-    ExchangeType, Partitioner, Retention, Topic, TopicContent, TopicLimits, TopicSpec, TopicStatus,
-    TopicStorage,
+    ExchangeType, Partitioner, Retention, Topic, TopicBinding, TopicContent, TopicLimits,
+    TopicSpec, TopicStatus, TopicStorage,
 };
 pub use topology::{compiled, load};
 pub use values::values_schema;

@@ -13,7 +13,9 @@ use crate::common::{name, settled_cluster, ttl_of_orphans};
 use crate::rules::{between, bytes_between, bytes_from, unchangeable};
 use crate::status::{conditions, not_reconciled, unknown};
 use crate::topic::one_mebibyte;
-use crate::{ClusterRef, Dedup, DeletionPolicy, Durability, QueueRef, Size, Span, TopicRef};
+use crate::{
+    ClusterRef, Dedup, DeletionPolicy, Durability, QueueRef, Size, SourceRef, Span, TopicRef,
+};
 
 mod backlog;
 mod rules;
@@ -23,10 +25,10 @@ pub use rules::{Expiry, ExpiryAction, OnFailure, Ordering, Overflow, Paused};
 
 /// Rule for a pattern: words separated by dots, where a wildcard must be a whole word. The limit of
 /// 32 words bounds the cost of matching; 255 bytes is also the limit for subjects.
-const SUBJECT_RULE: &str = "self.matches('^([^.*#]+|[*]|#)([.]([^.*#]+|[*]|#)){0,31}$') && \
-     size(bytes(self)) <= 255";
-const SUBJECT_MESSAGE: &str = "must be at most 32 words separated by dots, 255 bytes in all, each \
-     word being `*`, `#`, or free of both";
+pub(crate) const SUBJECT_RULE: &str =
+    "self.matches('^([^.*#]+|[*]|#)([.]([^.*#]+|[*]|#)){0,31}$') && size(bytes(self)) <= 255";
+pub(crate) const SUBJECT_MESSAGE: &str = "must be at most 32 words separated by dots, 255 bytes \
+     in all, each word being `*`, `#`, or free of both";
 
 /// Rule for the start of a binding.
 const START_RULE: &str = "self == 'Earliest' || self == 'Now' || \
@@ -187,7 +189,7 @@ pub struct QueueSpec {
 #[serde(rename_all = "camelCase")]
 pub struct Binding {
     /// The topic whose messages are copied. It may be created later.
-    pub topic: TopicRef,
+    pub topic: SourceRef,
     /// Pattern for the subject: words separated by dots; `*` matches one word, `#` any number of
     /// words, also none. At most 255 characters, default `#`: every message.
     #[serde(default = "every_subject")]
@@ -454,7 +456,7 @@ pub struct QueueStatus {
     pub backlog: QueueBacklog,
 }
 
-fn every_subject() -> String {
+pub(crate) fn every_subject() -> String {
     "#".to_owned()
 }
 

@@ -14,11 +14,16 @@ use crate::rules::{between, bytes_between, bytes_from, unchangeable};
 use crate::status::{conditions, not_reconciled, unknown};
 use crate::{ClusterRef, Dedup, DeletionPolicy, Durability, Size, Span, TopicRef};
 
+mod binding;
 mod content;
 mod exchange;
 
+pub use binding::TopicBinding;
 pub use content::TopicContent;
 pub use exchange::{ExchangeType, TopicStorage};
+
+/// Pattern of a namespace, or of the wildcard for all of them.
+const SUBSCRIBER_PATTERN: &str = "^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$";
 
 /// The desired state of a Topic.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -65,6 +70,7 @@ pub use exchange::{ExchangeType, TopicStorage};
 #[x_kube(validation = unchangeable("storage"))]
 #[x_kube(validation = exchange::only_for_exchanges())]
 #[x_kube(validation = exchange::only_for_logs())]
+#[x_kube(validation = exchange::without_subscribers())]
 pub struct TopicSpec {
     /// The BrokerCluster that holds the topic. Default: the only one in the namespace. Cannot be
     /// changed, added or removed once that cluster exists; a wrong name can be corrected.
@@ -99,6 +105,20 @@ pub struct TopicSpec {
     /// delays its delivery. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delayed: Option<bool>,
+    /// Exchanges of this namespace that pass messages on to this topic, which may be an exchange
+    /// itself. At most 32. Default: none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    pub bindings: Vec<TopicBinding>,
+    /// Other namespaces whose queues may be bound to the topic, and so get its messages; `*` stands
+    /// for all that use the BrokerCluster. A namespace that is taken off the list gets no newer
+    /// messages. At most 256, and only with `storage: Log`. Default: none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 256),
+        inner(length(min = 1, max = 63), regex(pattern = SUBSCRIBER_PATTERN))
+    )]
+    pub subscriber_namespaces: Vec<String>,
     /// Number of partitions. Messages are ordered within a partition, and all messages with the
     /// same key are in the same one. 1 to 1024, default 1; can only be raised.
     #[serde(default = "one")]

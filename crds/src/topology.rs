@@ -97,8 +97,12 @@ pub fn compile_topic(topic: &Topic) -> Result<v1::TopologyObject, CompileError> 
         delayed: spec.delayed.unwrap_or_default(),
         ..v1::Exchange::default()
     });
+    let bindings = spec.bindings.iter().cloned();
+    let bindings = bindings.map(|it| binding(&it.into(), &identity));
     let spec = v1::TopicSpec {
         exchange,
+        bindings: bindings.collect::<Result<_, _>>()?,
+        subscriber_namespaces: spec.subscriber_namespaces.clone(),
         partitions: spec.partitions,
         retention: Some(retention(&spec.retention)?),
         max_message_bytes: bytes(
@@ -121,6 +125,7 @@ pub fn compile_topic(topic: &Topic) -> Result<v1::TopologyObject, CompileError> 
         None => spec,
         Some(_) => v1::TopicSpec {
             exchange: spec.exchange,
+            bindings: spec.bindings,
             max_message_bytes: spec.max_message_bytes,
             deletion_policy: spec.deletion_policy,
             orphan_ttl: spec.orphan_ttl,
@@ -264,8 +269,10 @@ fn binding(binding: &Binding, identity: &Identity<'_>) -> Result<v1::Binding, Co
         Match::All => v1::binding::Match::All,
         Match::Any => v1::binding::Match::Any,
     };
+    let namespace = binding.topic.namespace.as_deref();
+    let namespace = namespace.unwrap_or(identity.namespace);
     Ok(v1::Binding {
-        topic: identity.address(AddressKind::Topic, &binding.topic.name),
+        topic: address(AddressKind::Topic, namespace, &binding.topic.name),
         pattern: binding.subject.clone(),
         headers: headers.collect(),
         r#match: match_.into(),

@@ -9,6 +9,7 @@ pub mod exchange;
 pub mod removal;
 pub mod report;
 pub mod resolve;
+mod subscriptions;
 mod sync;
 
 pub(crate) use departures::Departures;

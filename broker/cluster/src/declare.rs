@@ -207,8 +207,10 @@ impl Cluster {
         for one in &made {
             self.quota(one.queue.namespace())?;
             self.check_binding_quota(caller, one).await?;
-            self.admit_reference(caller, one.binding.reference())
-                .await?;
+            if !self.is_subscription(one) {
+                self.admit_reference(caller, one.binding.reference())
+                    .await?;
+            }
             self.admit_filling(caller, &one.queue).await?;
         }
         let replays = self.broker().replays(&made).await;
@@ -216,6 +218,15 @@ impl Cluster {
         self.awaiting_catalogue(caller, bind).await?;
         let warnings = self.warn(&queues);
         Ok(BindReport { warnings, replays })
+    }
+
+    /// True for a binding to a topic of another namespace that allows it. The permission stands in
+    /// for the caller's right to read the topic, and the catalogue checks it again.
+    fn is_subscription(&self, one: &QueueBinding) -> bool {
+        let (topic, namespace) = (&one.binding.topic, one.queue.namespace());
+        let view = self.broker().catalogue().borrow().clone();
+        topic.namespace() != namespace
+            && (view.topology()).is_ok_and(|it| it.is_shared_with(topic, namespace))
     }
 
     /// Logs and returns the warnings of queues and topics that a client has declared or bound.

@@ -6,6 +6,7 @@
 
 mod bindings;
 pub(crate) mod exchanges;
+mod subscribers;
 
 use std::time::Duration;
 
@@ -30,8 +31,8 @@ use crate::declare::defaults;
 use crate::rules::{all_rules, check_kept, check_labels, check_lasting};
 
 pub(crate) use bindings::binding;
-use bindings::bindings;
 pub use bindings::encoded_binding;
+use bindings::{bindings, to_exchanges};
 
 /// Upper bound for the failed deliveries that a queue may allow.
 const DELIVERIES_MAX: u32 = 1_000;
@@ -184,7 +185,7 @@ fn queue(address: &Address, spec: &v1::QueueSpec) -> Result<DeclaredQueue, Refus
     check_durability("queue.durability", spec.durability)?;
     check_kept(spec)?;
     Ok(DeclaredQueue {
-        bindings: bindings(&spec.bindings)?,
+        bindings: bindings("queue.bindings", &spec.bindings)?,
         lease_ms,
         in_flight_max: delivery.max_in_flight,
         deliveries_max: delivery.max_deliveries,
@@ -282,6 +283,8 @@ fn topic(spec: &v1::TopicSpec) -> Result<DeclaredTopic, Refusal> {
         class: class("topic.replication", spec.replication)?,
         deletion: deletion("topic", spec.deletion_policy, spec.orphan_ttl.as_ref())?,
         partitioner: partitioner(spec.partitioner)?,
+        subscriber_namespaces: subscribers::namespaces(&spec.subscriber_namespaces)?,
+        bindings: to_exchanges(&spec.bindings)?,
     })
 }
 

@@ -22,6 +22,7 @@ mod room;
 mod roster;
 mod snapshot;
 mod starts;
+mod subscriptions;
 mod topology;
 mod untold;
 
@@ -68,6 +69,7 @@ pub use roster::{
     RosterCommand, Target, WantedReplica,
 };
 pub use snapshot::FrozenCatalogue;
+pub use subscriptions::{ALL_NAMESPACES, SUBSCRIBER_NAMESPACES_MAX};
 pub use topology::{FileDigest, Topology};
 pub use untold::Untold;
 

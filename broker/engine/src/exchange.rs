@@ -9,10 +9,12 @@ mod index;
 mod selector;
 mod shared_set;
 
-use millrace_types::{Address, MESSAGE_BYTES_MAX};
+use alloc::vec::Vec;
+
+use millrace_types::{Address, EXCHANGES_LEVEL, MESSAGE_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
-use crate::catalogue::DeletionPolicy;
+use crate::catalogue::{DeclaredBinding, DeletionPolicy};
 use crate::codec::fields::numbered;
 
 pub use binding::{ExchangeBinding, WEIGHT_MAX};
@@ -52,9 +54,12 @@ pub struct DeclaredExchange {
     pub message_bytes_max: u32,
     /// What happens to the exchange and its bindings when the resource is removed.
     pub deletion: DeletionPolicy,
+    /// The exchanges that pass messages on to this one. The bindings have no start.
+    #[serde(skip)]
+    pub bindings: Vec<DeclaredBinding>,
 }
 
-numbered! { struct DeclaredExchange {} }
+numbered! { struct DeclaredExchange { 161: bindings since EXCHANGES_LEVEL } }
 
 impl DeclaredExchange {
     /// An exchange without options.
@@ -68,6 +73,7 @@ impl DeclaredExchange {
             is_delayed: false,
             message_bytes_max: MESSAGE_BYTES_MAX,
             deletion: DeletionPolicy::Delete,
+            bindings: Vec::new(),
         }
     }
 

@@ -233,6 +233,8 @@ async fn declare(brokers: &[Broker], address: &Address) -> Outcome<()> {
             class: ShardClass::default(),
             deletion: DeletionPolicy::Orphan,
             partitioner: Default::default(),
+            subscriber_namespaces: Vec::new(),
+            bindings: Vec::new(),
         }),
     };
     loop {

@@ -59,6 +59,8 @@ async fn run(publishers: u64, dir: PathBuf) -> Outcome<()> {
             class: ShardClass::default(),
             deletion: DeletionPolicy::Orphan,
             partitioner: Default::default(),
+            subscriber_namespaces: Vec::new(),
+            bindings: Vec::new(),
         }),
     };
     let delta = TopologyDelta {

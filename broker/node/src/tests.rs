@@ -401,6 +401,8 @@ fn topic_with(at: &str, partitions: u32, change: impl FnOnce(&mut PartitionSpec)
             class: ShardClass::default(),
             deletion,
             partitioner: Default::default(),
+            subscriber_namespaces: Vec::new(),
+            bindings: Vec::new(),
         }),
     )
 }

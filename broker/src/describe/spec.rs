@@ -6,15 +6,25 @@ use std::time::Duration;
 use millrace_crds::{
     Backoff, Binding, DeadLetter, DeadLetterLimits, Dedup, DeletionPolicy, Delivery, Durability,
     Expiry, ExpiryAction, HeaderMatch, Match, OnFailure, Ordering, Overflow, Partitioner, Paused,
-    QueueLimits, QueueRef, QueueSpec, Retention, Size, Span, TopicLimits, TopicRef, TopicSpec,
-    TopicStorage,
+    QueueLimits, QueueRef, QueueSpec, Retention, Size, SourceRef, Span, TopicBinding, TopicLimits,
+    TopicRef, TopicSpec, TopicStorage,
 };
 use millrace_proto::v1;
 use millrace_proto::v1::{queue_rules, queue_spec};
 use millrace_types::Address;
 
-/// Converts the declaration of a queue.
-pub(crate) fn queue(wire: &v1::QueueSpec) -> QueueSpec {
+/// Converts the declaration of the queue at an address.
+pub(crate) fn queue_at(address: &str, wire: &v1::QueueSpec) -> QueueSpec {
+    let mut spec = queue(wire);
+    let own = namespace(address);
+    for binding in &mut spec.bindings {
+        (binding.topic.namespace).take_if(|it| Some(&*it) == own.as_ref());
+    }
+    spec
+}
+
+/// Converts the declaration of a queue. Each binding names the namespace of its topic.
+pub(super) fn queue(wire: &v1::QueueSpec) -> QueueSpec {
     let limits = wire.limits.unwrap_or_default();
     let rules = wire.rules.unwrap_or_default();
     let delivery = wire.delivery.map(delivery).unwrap_or_default();
@@ -99,6 +109,8 @@ pub(crate) fn topic(wire: &v1::TopicSpec) -> TopicSpec {
         alternate_ref: exchange.and_then(|it| topic_ref(&it.alternate)),
         internal: exchange.and_then(|it| it.internal.then_some(true)),
         delayed: exchange.and_then(|it| it.delayed.then_some(true)),
+        bindings: wire.bindings.iter().map(topic_binding).collect(),
+        subscriber_namespaces: wire.subscriber_namespaces.clone(),
         partitions: wire.partitions.max(1),
         retention: Retention {
             age: span(retention.age),
@@ -155,8 +167,9 @@ fn binding(wire: &v1::Binding) -> Binding {
         value: wire.value.clone(),
     };
     Binding {
-        topic: TopicRef {
+        topic: SourceRef {
             name: name(&wire.topic),
+            namespace: namespace(&wire.topic),
         },
         subject: wire.pattern.clone(),
         headers: wire.headers.iter().map(header).collect(),
@@ -171,6 +184,23 @@ fn binding(wire: &v1::Binding) -> Binding {
             v1::binding::Start::At => wire.start_at.map(|at| at.to_string()),
         },
     }
+}
+
+fn topic_binding(wire: &v1::Binding) -> TopicBinding {
+    let binding = binding(wire);
+    TopicBinding {
+        topic: TopicRef {
+            name: binding.topic.name,
+        },
+        subject: binding.subject,
+        headers: binding.headers,
+        match_: binding.match_,
+    }
+}
+
+fn namespace(address: &str) -> Option<String> {
+    let address: Address = address.parse().ok()?;
+    Some(address.namespace().to_owned())
 }
 
 fn topic_ref(address: &str) -> Option<TopicRef> {
@@ -295,7 +325,14 @@ spec: {storage: None, type: Direct, alternateRef: {name: t}, internal: true, del
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
 metadata: {name: routed}
-spec: {deadLetter: {topicRef: {name: x}, subject: again}}
+spec:
+  deadLetter: {topicRef: {name: x}, subject: again}
+  bindings: [{topic: {name: t, namespace: b}}]
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata: {name: shared}
+spec: {subscriberNamespaces: [b], bindings: [{topic: {name: x}, subject: a}]}
 ";
 
     #[test]
@@ -304,7 +341,7 @@ spec: {deadLetter: {topicRef: {name: x}, subject: again}}
         let mut shown = Vec::new();
         for object in &declared {
             let (kind, spec) = match object.spec.as_ref().unwrap() {
-                Spec::Queue(wire) => ("Queue", serde_json::to_value(queue(wire)).unwrap()),
+                Spec::Queue(wire) => ("Queue", serde_json::json!(queue_at(&object.address, wire))),
                 Spec::Topic(wire) => ("Topic", serde_json::to_value(topic(wire)).unwrap()),
             };
             let name = name(&object.address);

@@ -99,6 +99,8 @@ pub enum Mutant {
     QuarantinedVotes,
     /// A replica whose disk was restored from an old copy votes.
     RestoredVotes,
+    /// A node routes by its view of the catalogue without a lease, so it can miss a binding.
+    RoutedByOutdatedView,
 }
 
 impl Mutant {

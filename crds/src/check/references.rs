@@ -32,10 +32,14 @@ pub(super) type Name = (String, String, String);
 pub(super) fn warnings(accepted: &[(Document, Value)]) -> Vec<Problem> {
     let names: BTreeSet<Name> = accepted.iter().map(|(_, object)| name(object)).collect();
     let targets = targets(accepted);
+    let subscribers = accepted.iter().map(|(_, it)| (name(it), it));
+    let shared = subscribers.map(|(name, it)| (name, &it["spec"]["subscriberNamespaces"]));
+    let shared: BTreeMap<Name, &Value> = shared.collect();
     let mut warnings = Vec::new();
     for (document, object) in accepted {
         let mut warn = |violation| warnings.push(Problem::new(document, violation));
         missing(object, &names).into_iter().for_each(&mut warn);
+        barred(object, &shared).into_iter().for_each(&mut warn);
         unmatchable(object).into_iter().for_each(&mut warn);
         circle(object, &targets).into_iter().for_each(&mut warn);
     }
@@ -74,7 +78,8 @@ fn missing(object: &Value, names: &BTreeSet<Name>) -> Vec<Violation> {
     let spec = Path::root().field("spec");
     let absent = |kind: &str, reference: &Value| {
         let wanted = reference["name"].as_str()?;
-        let name = (kind.to_owned(), namespace.clone(), wanted.to_owned());
+        let home = reference["namespace"].as_str().unwrap_or(&namespace);
+        let name = (kind.to_owned(), home.to_owned(), wanted.to_owned());
         let message = format!("there is no {kind} {wanted} in the text");
         let is_built_in = kind == "Topic" && BUILT_IN.contains(&wanted);
         (!is_built_in && !names.contains(&name)).then_some(message)
@@ -95,6 +100,29 @@ fn missing(object: &Value, names: &BTreeSet<Name>) -> Vec<Violation> {
     let at = spec.field("deadLetter").field("queueRef").field("name");
     found.extend(absent("Queue", queue).map(|m| Violation::invalid(at, m)));
     found
+}
+
+/// Finds bindings to topics of other namespaces that do not allow them. `shared` has the
+/// `subscriberNamespaces` of each resource.
+fn barred(object: &Value, shared: &BTreeMap<Name, &Value>) -> Vec<Violation> {
+    let (_, own, _) = name(object);
+    let bindings = object["spec"]["bindings"].as_array();
+    let bindings = bindings.into_iter().flatten().enumerate();
+    let spec = Path::root().field("spec");
+    bindings
+        .filter_map(|(i, binding)| {
+            let home = binding["topic"]["namespace"].as_str();
+            let (home, topic) = (home?, binding["topic"]["name"].as_str()?);
+            let allowed = shared.get(&("Topic".to_owned(), home.to_owned(), topic.to_owned()))?;
+            let mut allowed = allowed.as_array().into_iter().flatten();
+            if home == own || allowed.any(|it| *it == *own || *it == "*") {
+                return None;
+            }
+            let at = spec.field("bindings").item(i).field("topic");
+            let message = format!("Topic {topic} does not have {own} in subscriberNamespaces");
+            Some(Violation::invalid(at.field("namespace"), message))
+        })
+        .collect()
 }
 
 /// Finds bindings whose pattern no subject can match.

@@ -78,3 +78,11 @@ pub(super) fn only_for_logs() -> Rule {
     )
     .field_path(".storage")
 }
+
+/// Rule: an exchange has no subscribers in other namespaces, whose full queues would make it refuse
+/// the publishes of its owner.
+pub(super) fn without_subscribers() -> Rule {
+    Rule::new("!has(self.storage) || self.storage == 'Log' || !has(self.subscriberNamespaces)")
+        .message("must be Log with subscriberNamespaces")
+        .field_path(".storage")
+}

@@ -23,6 +23,7 @@ use super::removal::{
     Confirmed, Definitions, Frozen, confirm, data_since, definitions, is_returning,
 };
 use super::report::{BrokerContact, BrokerTopology, Refused, Report};
+use super::subscriptions;
 use crate::brokers::addresses;
 use crate::cluster::desired::ClusterId;
 use crate::cluster::observe::{pods, token};
@@ -245,7 +246,7 @@ async fn converse(
     );
     let known = before.as_deref().map(|report| &report.refused);
     let pages = ordered(known, upserts, removals);
-    let pushed = exchange.push(looked.answer.revision, pages).await?;
+    let pushed = subscriptions::push(exchange, &looked.answer, pages).await?;
     let Pushed {
         revision,
         mut refused,

@@ -1407,7 +1407,7 @@ pub struct QueueLimits {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Binding {
-    /// `topic/NAMESPACE/NAME`.
+    /// `topic/NAMESPACE/NAME`. A topic of another namespace has to allow it: `subscriber_namespaces`.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
     /// Subject pattern: `*` one word, `#` any number of words, also none. The type of an exchange gives
@@ -1566,9 +1566,17 @@ pub struct TopicSpec {
     #[prost(message, repeated, tag = "11")]
     pub labels: ::prost::alloc::vec::Vec<Label>,
     /// Makes the topic an exchange, which keeps nothing. Of the other fields, it has only
-    /// `max_message_bytes`, `deletion_policy` and `orphan_ttl`. Needs feature level 4.
+    /// `max_message_bytes`, `deletion_policy`, `orphan_ttl` and `bindings`. Needs feature level 4.
     #[prost(message, optional, tag = "20")]
     pub exchange: ::core::option::Option<Exchange>,
+    /// The other namespaces whose queues may be bound to this stored topic, at most 256; `*` stands for
+    /// all. This field and the next one need feature level 4, and are not for the topics of clients.
+    #[prost(string, repeated, tag = "40")]
+    pub subscriber_namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The exchanges of the same namespace that pass messages on to this topic, at most 32; without a
+    /// start.
+    #[prost(message, repeated, tag = "41")]
+    pub bindings: ::prost::alloc::vec::Vec<Binding>,
 }
 /// Nested message and enum types in `TopicSpec`.
 pub mod topic_spec {

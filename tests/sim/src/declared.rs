@@ -188,6 +188,8 @@ fn topic(shape: &TopicShape) -> DeclaredTopic {
         class: ShardClass::default(),
         deletion: deletion(shape.deletes),
         partitioner: Default::default(),
+        subscriber_namespaces: Vec::new(),
+        bindings: Vec::new(),
     }
 }
 

@@ -23,6 +23,15 @@ pub(crate) fn complete(
     {
         return Err(invalid("queue.bindings", "are made with Bind"));
     }
+    if let Some(Spec::Topic(spec)) = &asked.spec {
+        if !spec.bindings.is_empty() {
+            return Err(invalid("topic.bindings", "are made with Bind"));
+        }
+        if !spec.subscriber_namespaces.is_empty() {
+            let text = "are only for Topic resources and topology files";
+            return Err(invalid("topic.subscriber_namespaces", text));
+        }
+    }
     let defaults = if address.is_queue() {
         Spec::Queue(queue())
     } else if exchange_of(asked.spec.as_ref()).is_some() {

@@ -12,16 +12,29 @@ use millrace_types::{
 use crate::argument::{self, invalid, length};
 use crate::wire::timestamp;
 
-/// Decodes the bindings of a declared queue.
-pub(super) fn bindings(bindings: &[v1::Binding]) -> Result<Vec<DeclaredBinding>, Refusal> {
-    if bindings.len() > BINDINGS_MAX {
-        let text = format!("are {}; want at most {BINDINGS_MAX}", bindings.len());
-        return Err(invalid("queue.bindings", text));
+/// Decodes the bindings of a declaration; `field` is their place in it.
+pub(super) fn bindings(field: &str, all: &[v1::Binding]) -> Result<Vec<DeclaredBinding>, Refusal> {
+    if all.len() > BINDINGS_MAX {
+        let text = format!("are {}; want at most {BINDINGS_MAX}", all.len());
+        return Err(invalid(field, text));
     }
-    let numbered = bindings.iter().enumerate();
+    let numbered = all.iter().enumerate();
     numbered
-        .map(|(n, one)| binding(&format!("queue.bindings[{n}]"), one))
+        .map(|(n, one)| binding(&format!("{field}[{n}]"), one))
         .collect()
+}
+
+/// Decodes the bindings of a declared topic, whose sources are exchanges.
+pub(super) fn to_exchanges(all: &[v1::Binding]) -> Result<Vec<DeclaredBinding>, Refusal> {
+    let all = bindings("topic.bindings", all)?;
+    let has_start = |it: &DeclaredBinding| it.start != BindingStart::default();
+    match all.iter().position(has_start) {
+        Some(n) => {
+            let text = "is only for queues: an exchange keeps no messages";
+            Err(invalid(format!("topic.bindings[{n}].start"), text))
+        }
+        None => Ok(all),
+    }
 }
 
 /// Decodes a binding; `field` is its place in the request.

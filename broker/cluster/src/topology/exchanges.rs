@@ -13,7 +13,7 @@ use millrace_proto::v1::header::Value;
 use millrace_types::{Address, Refusal, SUBJECT_BYTES_MAX};
 use prost::Message as _;
 
-use super::{declarable, deletion, message_bytes};
+use super::{declarable, deletion, message_bytes, to_exchanges};
 use crate::argument::{invalid, length, over};
 
 /// Upper bound of `Exchange.client_data`.
@@ -46,6 +46,7 @@ pub(super) fn exchange(
         max_message_bytes: 0,
         deletion_policy: 0,
         orphan_ttl: None,
+        bindings: Vec::new(),
         retention: spec.retention.filter(|it| *it != Default::default()),
         ..spec.clone()
     };
@@ -70,6 +71,7 @@ pub(super) fn exchange(
         is_delayed: exchange.delayed,
         message_bytes_max: message_bytes("topic.max_message_bytes", spec.max_message_bytes)?,
         deletion: deletion("topic", spec.deletion_policy, spec.orphan_ttl.as_ref())?,
+        bindings: to_exchanges(&spec.bindings)?,
     })
 }
 

@@ -22,7 +22,6 @@ use super::declared::{Declared, DeclaredBinding, DeclaredSpec, DeletionPolicy, R
 use super::placed::{Lane, Placed, PlacedState, Placement, QueueLog};
 use super::problem::{self, DEAD_LETTER_HOPS_MAX};
 use super::roster::REPLICATION_MAX;
-use super::starts::times;
 use super::topology::{Before, Scene};
 use super::{Catalogue, DELTA_OBJECTS_MAX};
 use crate::semantics::Semantics;
@@ -112,7 +111,7 @@ impl<'a> Transaction<'a> {
             .map(|old| left_to_clients(old, declared, semantics));
         let bindings = bindings.unwrap_or_default();
         let all = declared.spec.bindings().iter().chain(&bindings);
-        let (starts, history) = times(semantics, old.as_deref(), all, self.now);
+        let permitted = (self.catalogue).permit(address, old.as_deref(), all, self.now);
         let placed = Placed {
             address: Arc::new(address.clone()),
             uid: declared.uid.clone(),
@@ -124,8 +123,9 @@ impl<'a> Transaction<'a> {
             wire: declared.wire.clone(),
             origin,
             bindings,
-            starts,
-            history,
+            starts: permitted.starts,
+            history: permitted.history,
+            barred: permitted.barred,
         };
         if old.as_deref() != Some(&placed) {
             self.put(address, Some(Arc::new(placed)));
@@ -248,6 +248,13 @@ impl<'a> Transaction<'a> {
             if self.catalogue.topology.is_left_unused(&exchange) {
                 self.put(&exchange, None);
             }
+        }
+        let replaced = self.before.iter();
+        let resubscribed: Vec<Arc<Placed>> = replaced
+            .flat_map(|(topic, old)| self.catalogue.resubscribed(topic, old.as_deref(), self.now))
+            .collect();
+        for queue in resubscribed {
+            self.put(&Arc::clone(&queue.address), Some(queue));
         }
         let Self {
             catalogue,

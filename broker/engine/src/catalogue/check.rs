@@ -12,10 +12,10 @@ use millrace_types::{
 
 use super::clients::Origin;
 use super::{
-    Catalogue, DELTA_BYTES_MAX, DELTA_OBJECTS_MAX, Declared, DeclaredLimits, DeclaredQueue,
-    DeclaredSpec, DeletionPolicy, REPLICATION_MAX, Removed, ShardClass,
+    Catalogue, DELTA_BYTES_MAX, DELTA_OBJECTS_MAX, Declared, DeclaredBinding, DeclaredLimits,
+    DeclaredQueue, DeclaredSpec, DeletionPolicy, REPLICATION_MAX, Removed, ShardClass,
 };
-use super::{exchanges, room};
+use super::{exchanges, room, subscriptions};
 use crate::refusal;
 use crate::routing::Matcher;
 
@@ -163,9 +163,12 @@ fn declared(declared: &Declared) -> Result<(), Refusal> {
         (DeclaredSpec::Topic(spec), Address::Topic { .. }) => {
             let partitions = u64::from(spec.partitions);
             within(address, "partitions", partitions, 1, PARTITIONS_MAX.into())?;
+            subscriptions::check(address, spec)?;
+            bindings(address, &spec.bindings)?;
             message_bytes(address, spec.partition.message_bytes_max)
         }
         (DeclaredSpec::Exchange(spec), Address::Topic { .. }) => {
+            bindings(address, &spec.bindings)?;
             message_bytes(address, spec.message_bytes_max)
         }
         (DeclaredSpec::Exchange(_), _) => Err(wrong(address, "spec", "is that of an exchange")),
@@ -197,11 +200,19 @@ fn queue(address: &Address, queue: &DeclaredQueue) -> Result<(), Refusal> {
         let message = format!("goes to {target}, which is no queue");
         return Err(wrong(address, "dead letter", message));
     }
-    if queue.bindings.len() > BINDINGS_MAX {
-        let message = format!("are {}, more than {BINDINGS_MAX}", queue.bindings.len());
+    bindings(address, &queue.bindings)
+}
+
+fn bindings(address: &Address, bindings: &[DeclaredBinding]) -> Result<(), Refusal> {
+    if bindings.len() > BINDINGS_MAX {
+        let message = format!("are {}, more than {BINDINGS_MAX}", bindings.len());
         return Err(wrong(address, "bindings", message));
     }
-    for (at, binding) in queue.bindings.iter().enumerate() {
+    for (at, binding) in bindings.iter().enumerate() {
+        if !address.is_queue() && binding.topic.namespace() != address.namespace() {
+            let message = format!("[{at}] is of {}, in another namespace", binding.topic);
+            return Err(wrong(address, "bindings", message));
+        }
         if binding.topic.is_queue() {
             let message = format!("[{at}] is of {}, which is no topic", binding.topic);
             return Err(wrong(address, "bindings", message));

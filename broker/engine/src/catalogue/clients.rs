@@ -21,7 +21,6 @@ use super::check;
 use super::exchanges;
 use super::placed::{Placed, PlacedState};
 use super::room::within;
-use super::starts::times;
 use super::{
     BindingStart, Catalogue, DELTA_BYTES_MAX, DELTA_OBJECTS_MAX, Declared, DeclaredBinding,
 };
@@ -265,18 +264,16 @@ impl Catalogue {
                 continue;
             };
             let all = old.spec.bindings().iter().chain(&bindings);
-            let (starts, history) = times(self.semantics(), Some(old), all, now);
+            let permitted = self.permit(address, Some(old), all, now);
             for binding in &mut bindings {
                 // The starts of all bindings are kept in `starts` or `history`.
                 binding.start = BindingStart::default();
             }
             if old.bindings != bindings {
-                let new = Placed {
+                let new = permitted.of(Placed {
                     bindings,
-                    starts,
-                    history,
                     ..(**old).clone()
-                };
+                });
                 changes.push((address, Some(Arc::new(new))));
             }
         }
@@ -294,8 +291,12 @@ impl Catalogue {
         if !matches!(queue, Address::Queue { .. }) {
             return Err(check::wrong(queue, "queue", "is not a declared queue"));
         }
-        if topic.is_queue() || topic.namespace() != queue.namespace() {
-            let message = format!("{topic} is not a topic in the namespace of the queue");
+        let is_own = !topic.is_queue() && topic.namespace() == queue.namespace();
+        if !is_own && !self.topology.is_shared_with(topic, queue.namespace()) {
+            let message = format!(
+                "{topic} is not a topic in the namespace of the queue, nor one that has this \
+                 namespace in spec.subscriberNamespaces"
+            );
             return Err(check::wrong(queue, "topic", message));
         }
         if let Err(error) = Matcher::new(&binding.filter) {

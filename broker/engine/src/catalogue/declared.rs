@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use millrace_types::{
     Address, EXCHANGES_LEVEL, EXPIRY_LEVEL, NAMES_LEVEL, PARTITIONS_LEGACY_MAX, PATTERNS_LEVEL,
-    STREAMS_LEVEL, Wall,
+    RULES_LEVEL, STREAMS_LEVEL, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -67,7 +67,14 @@ impl Declared {
             level: STREAMS_LEVEL,
             field: "a topic with more than 256 partitions",
         });
-        Parts::of(self).needs().max(expiry).max(name).max(wide)
+        let mut topics = self.spec.bindings().iter().map(|it| &it.topic);
+        let is_foreign = topics.any(|topic| topic.namespace() != self.address.namespace());
+        let foreign = is_foreign.then_some(Needs {
+            level: RULES_LEVEL,
+            field: "a binding to a topic of another namespace",
+        });
+        let newest = expiry.max(name).max(wide).max(foreign);
+        Parts::of(self).needs().max(newest)
     }
 }
 
@@ -231,9 +238,20 @@ pub struct DeclaredTopic {
     /// How a key chooses its partition.
     #[serde(skip)]
     pub partitioner: Partitioner,
+    /// The other namespaces whose queues may be bound to the topic.
+    #[serde(skip)]
+    pub subscriber_namespaces: Vec<String>,
+    /// The exchanges that pass messages on to the topic. The bindings have no start.
+    #[serde(skip)]
+    pub bindings: Vec<DeclaredBinding>,
 }
 
-numbered! { struct DeclaredTopic { 1: partition, 90: partitioner since STREAMS_LEVEL } }
+numbered! { struct DeclaredTopic {
+    1: partition,
+    90: partitioner since STREAMS_LEVEL,
+    160: subscriber_namespaces since RULES_LEVEL,
+    161: bindings since EXCHANGES_LEVEL,
+} }
 
 /// What happens to the messages of a queue or topic when its resource is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -289,11 +307,12 @@ impl DeclaredSpec {
         }
     }
 
-    /// The declared bindings of a queue; a topic has none.
+    /// The declared bindings. Those of a topic or exchange name exchanges.
     pub(super) fn bindings(&self) -> &[DeclaredBinding] {
         match self {
             Self::Queue(queue) => &queue.bindings,
-            Self::Topic(_) | Self::Exchange(_) => &[],
+            Self::Topic(topic) => &topic.bindings,
+            Self::Exchange(exchange) => &exchange.bindings,
         }
     }
 

@@ -1,8 +1,9 @@
 //! The bindings of exchanges in the catalogue. They concern no data shard: the node that takes a
 //! publish routes it by its view of the topology.
 //!
-//! The bindings of clients are stored. Those in the declarations of queues join them in the index,
-//! which is computed. A binding has one owner, and goes with its exchange or its destination.
+//! The bindings of clients are stored. Those in the declarations of their destinations join them
+//! in the index, which is computed. A binding has one owner, and goes with its exchange or its
+//! destination.
 
 mod commands;
 mod problems;

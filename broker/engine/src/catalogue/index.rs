@@ -19,6 +19,9 @@ pub(super) struct TopologyIndex {
     /// or not an object with this address exists. Implicit dead-letter queues are left out, because
     /// only their own queue refers to them.
     referrers: BTreeMap<Address, BTreeSet<Address>>,
+    /// For each topic, the queues that name it and are barred. They are not among its referrers, so
+    /// that they do not use up its limit of bound queues.
+    barred: BTreeMap<Address, BTreeSet<Address>>,
     loads: BTreeMap<ShardId, usize>,
     /// Number of queues and topics that clients have declared, by namespace.
     by_clients: BTreeMap<String, usize>,
@@ -64,7 +67,8 @@ impl TopologyIndex {
             .into_iter()
             .filter(|it| it.is_compiled())
         {
-            let from = self.referrers.entry(to.address().clone()).or_default();
+            let from = self.list_of(placed, to.address());
+            let from = from.entry(to.address().clone()).or_default();
             from.insert(Address::clone(&placed.address));
         }
         for lane in placed.lanes() {
@@ -87,10 +91,11 @@ impl TopologyIndex {
         }
         for to in placed.references() {
             let to = to.address();
-            if let Some(from) = self.referrers.get_mut(to) {
+            let list = self.list_of(placed, to);
+            if let Some(from) = list.get_mut(to) {
                 from.remove(&placed.address);
                 if from.is_empty() {
-                    self.referrers.remove(to);
+                    list.remove(to);
                 }
             }
         }
@@ -102,6 +107,22 @@ impl TopologyIndex {
                 }
             }
         }
+    }
+
+    fn list_of(
+        &mut self,
+        from: &Placed,
+        to: &Address,
+    ) -> &mut BTreeMap<Address, BTreeSet<Address>> {
+        match from.barred.contains_key(to) {
+            true => &mut self.barred,
+            false => &mut self.referrers,
+        }
+    }
+
+    /// The queues of other namespaces that a topic does not allow to subscribe.
+    pub(super) fn barred(&self, topic: &Address) -> impl Iterator<Item = &Address> {
+        self.barred.get(topic).into_iter().flatten()
     }
 
     /// The queues that refer to an address.

@@ -237,6 +237,7 @@ mod tests {
             bindings: Vec::new(),
             starts: Default::default(),
             history: Default::default(),
+            barred: Default::default(),
         })
     }
 

@@ -18,6 +18,7 @@ use super::declared::{BindingStart, DeclaredBinding, DeclaredSpec};
 use super::history::History;
 use super::references::Reference;
 use super::starts::Starts;
+use super::subscriptions::Bars;
 use crate::codec::fields::numbered;
 use crate::exchange::DeclaredExchange;
 use crate::partitioner::Partitioner;
@@ -52,6 +53,9 @@ pub(super) struct Placed {
     pub(super) starts: Starts,
     #[serde(skip)]
     pub(super) history: History,
+    /// The topics of other namespaces that a queue names, and that do not allow it.
+    #[serde(skip)]
+    pub(super) barred: Bars,
 }
 
 numbered! { struct Placed {
@@ -60,6 +64,7 @@ numbered! { struct Placed {
     3: bindings since CLIENT_OBJECTS_LEVEL,
     4: starts since PATTERNS_LEVEL,
     40: history since RULES_LEVEL,
+    160: barred since RULES_LEVEL,
 } }
 
 /// The shards and logs of an object.
@@ -198,17 +203,18 @@ impl Placed {
         }
     }
 
-    /// The bindings of a queue: those of its declaration, and then those that only clients have
-    /// made. None for a topic.
+    /// The bindings that are not barred: those of the declaration, and then those that only clients
+    /// have made.
     pub(super) fn all_bindings(&self) -> impl Iterator<Item = &DeclaredBinding> {
         let declared = self.spec.bindings();
         let by_clients = self.bindings.iter();
         declared
             .iter()
             .chain(by_clients.filter(|binding| !declared.iter().any(|it| it.is_like(binding))))
+            .filter(|binding| !self.barred.contains_key(&binding.topic))
     }
 
-    /// The topics that a queue is bound to; none for a topic.
+    /// The topics of the bindings that are not barred.
     pub(super) fn topics(&self) -> impl Iterator<Item = &Address> {
         self.all_bindings().map(|binding| &binding.topic)
     }
@@ -221,6 +227,7 @@ impl Placed {
     /// A binding of this queue with the start that counts for it.
     pub(super) fn started(&self, binding: &DeclaredBinding) -> DeclaredBinding {
         let since = match self.history.present(binding) {
+            None if self.barred.contains_key(&binding.topic) => return binding.clone(),
             Some(dated) => dated.since,
             None => self.starts.get(&binding.topic).copied(),
         };

@@ -12,6 +12,7 @@ use super::declared::{BindingStart, DeclaredQueue, DeclaredSpec};
 use super::exchanges;
 use super::placed::{Object, Placed, PlacedState};
 use super::references::Reference;
+use super::subscriptions;
 use super::topology::Scene;
 
 /// Upper bound of the length of a chain of dead-letter queues. A longer chain counts as a cycle,
@@ -44,6 +45,8 @@ pub enum ProblemKind {
     StartIgnored,
     /// The exchange of a binding does not compare subjects. Only a warning.
     SubjectIgnored,
+    /// The topic of a binding is in another namespace, and does not allow this one to subscribe.
+    SubscriptionNotAllowed,
 }
 
 impl ProblemKind {
@@ -58,6 +61,7 @@ impl ProblemKind {
             Self::ReplicationUnchanged => "ReplicationUnchanged",
             Self::StartIgnored => "StartIgnored",
             Self::SubjectIgnored => "SubjectIgnored",
+            Self::SubscriptionNotAllowed => "SubscriptionNotAllowed",
         }
     }
 }
@@ -70,7 +74,13 @@ pub(super) fn problems(scene: &Scene<'_>, address: &Address) -> Vec<Problem> {
         return Vec::new();
     }
     let references = placed.references().into_iter();
-    let dangling = references.filter_map(|reference| dangling(scene, address, reference));
+    let dangling = references.filter_map(|reference| {
+        let target = reference.address();
+        match placed.barred.get(target) {
+            Some(bar) => Some(subscriptions::problem(address, target, *bar)),
+            None => dangling(scene, address, reference),
+        }
+    });
     let found = dangling.chain(unmatchable(placed));
     let found = found.chain(exchanges::unmatchable(scene, placed));
     found.chain(misplaced(placed)).collect()
@@ -134,7 +144,12 @@ fn dangling(scene: &Scene<'_>, address: &Address, reference: Reference<'_>) -> O
     let object = scene.object(reference.address());
     let object = object.or_else(|| Object::builtin(reference.address()));
     let is_there = object.is_some_and(|object| !object.orphaned);
+    let is_stored = object.is_some_and(|object| !object.is_exchange());
     let (kind, message) = match reference {
+        Reference::Source(topic) if is_stored && !address.is_queue() => (
+            ProblemKind::TopicNotFound,
+            format!("{topic} is no exchange; a stored topic gives its copies only to queues"),
+        ),
         Reference::Source(_) | Reference::Alternate(_) if is_there => return None,
         // The queue that a subject names need not exist.
         Reference::DeadRoute(target) if is_there || target.is_queue() => return None,

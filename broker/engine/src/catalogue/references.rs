@@ -10,7 +10,7 @@ use super::declared::{DeclaredBinding, DeclaredSpec};
 /// Another object that a declaration names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reference<'a> {
-    /// The queue gets copies of the messages of this topic.
+    /// The object gets copies of the messages of this topic.
     Source(&'a Address),
     /// The queue sends its dead letters to this queue, and not to its implicit one.
     DeadLetters(&'a Address),
@@ -51,17 +51,17 @@ impl DeclaredSpec {
     /// has the bindings that clients have added to it.
     #[must_use]
     pub fn references<'a>(&'a self, by_clients: &'a [DeclaredBinding]) -> Vec<Reference<'a>> {
-        let queue = match self {
-            Self::Queue(queue) => queue,
-            Self::Topic(_) => return Vec::new(),
-            Self::Exchange(it) => return it.alternate.iter().map(Reference::Alternate).collect(),
-        };
-        let bindings = queue.bindings.iter().chain(by_clients);
-        let dead_letters = queue.dead_letter.queue.iter().map(Reference::DeadLetters);
-        let named = bindings.map(DeclaredBinding::reference).chain(dead_letters);
-        let mut named: Vec<_> = named.collect();
-        let route = queue.dead_letter.route.iter();
-        named.extend(route.map(|route| Reference::DeadRoute(&route.to)));
+        let bindings = self.bindings().iter().chain(by_clients);
+        let mut named: Vec<_> = bindings.map(DeclaredBinding::reference).collect();
+        match self {
+            Self::Queue(queue) => {
+                named.extend(queue.dead_letter.queue.iter().map(Reference::DeadLetters));
+                let route = queue.dead_letter.route.iter();
+                named.extend(route.map(|route| Reference::DeadRoute(&route.to)));
+            }
+            Self::Topic(_) => {}
+            Self::Exchange(it) => named.extend(it.alternate.iter().map(Reference::Alternate)),
+        }
         named.sort_unstable();
         named.dedup();
         named

@@ -61,7 +61,10 @@ pub(super) fn check(
             .filter(|reference| reference.is_compiled())
             .map(Reference::address);
         for topic in topics.filter(|address| !address.is_queue()) {
-            if !catalogue.index.refers(&declared.address, topic) {
+            let namespace = declared.address.namespace();
+            let is_allowed = topic.namespace() == namespace
+                || catalogue.topology.is_shared_with(topic, namespace);
+            if is_allowed && !catalogue.index.refers(&declared.address, topic) {
                 *sums.bound.entry(topic).or_default() += 1;
             }
         }

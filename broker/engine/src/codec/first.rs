@@ -243,6 +243,8 @@ impl From<ObjectSpec> for DeclaredSpec {
                 class: ShardClass::default(),
                 deletion: topic.deletion,
                 partitioner: Default::default(),
+                subscriber_namespaces: Vec::new(),
+                bindings: Vec::new(),
             }),
         }
     }

@@ -35,7 +35,7 @@ fn from(pattern: &str, millis: u64) -> DeclaredBinding {
 
 impl Desk {
     /// Lets all nodes of a new cluster register with a feature level.
-    fn reach_level(&mut self, level: u32) {
+    pub(crate) fn reach_level(&mut self, level: u32) {
         let found = RosterCommand::Found(founded());
         self.apply(found.into()).outcome.unwrap();
         for (node, address) in founded().nodes {

@@ -151,6 +151,8 @@ pub(crate) fn topic(name: &str, partitions: u32) -> Declared {
         class: ShardClass::default(),
         deletion: DeletionPolicy::Orphan,
         partitioner: Default::default(),
+        subscriber_namespaces: Vec::new(),
+        bindings: Vec::new(),
     };
     declared(name, DeclaredSpec::Topic(topic))
 }
@@ -160,6 +162,7 @@ pub(crate) fn declared(name: &str, spec: DeclaredSpec) -> Declared {
     let rules = format!(", rules: {:?}", QueueRules::default());
     let wire = format!("{name} {spec:?}").replace(&rules, "");
     let wire = wire.replace(", partitioner: Fnv", "");
+    let wire = wire.replace(", subscriber_namespaces: [], bindings: []", "");
     let wire = wire.replace(", route: None", "");
     Declared {
         address: address(name),

@@ -30,7 +30,7 @@ impl Desk {
             .outcome
     }
 
-    fn bind(&mut self, queue: &str, binding: DeclaredBinding) -> Result<u64, Refusal> {
+    pub(crate) fn bind(&mut self, queue: &str, binding: DeclaredBinding) -> Result<u64, Refusal> {
         let made = vec![of(queue, binding)];
         let removed = Vec::new();
         self.apply(CatalogueCommand::Bind { made, removed }).outcome

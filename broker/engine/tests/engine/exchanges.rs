@@ -295,3 +295,26 @@ fn a_dead_letter_without_a_target_is_counted_as_dropped_once() {
         assert_eq!((removed.by(Exit::Dead), removed.by(Exit::Dropped)), (1, 1));
     }
 }
+
+#[test]
+fn a_declaration_binds_an_exchange_or_a_stored_topic_to_an_exchange() {
+    let (stored, from_x) = ("topic/t/stored", || {
+        vec![crate::catalogue::binding(X, "a.*")]
+    });
+    let mut log = topic(stored, 1);
+    if let DeclaredSpec::Topic(topic) = &mut log.spec {
+        topic.bindings = from_x();
+    }
+    let y = exchange_with(Y, |it| it.bindings = from_x());
+    let mut desk = Desk::declaring(vec![y, log, bound_to(A, Y)]);
+    assert_eq!(desk.problems(Y), [ProblemKind::TopicNotFound]);
+
+    desk.change(vec![exchange(X)], Vec::new()).unwrap();
+    assert_eq!(desk.targets(X, "a.b"), [A, stored]);
+    assert_eq!(desk.targets(X, "b"), NOWHERE);
+    let refusal = desk.unlink(X, "a.*", Y).unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::NotAllowed);
+
+    desk.change(vec![exchange(Y)], Vec::new()).unwrap();
+    assert_eq!(desk.targets(X, "a.b"), [stored]);
+}

@@ -37,6 +37,7 @@ mod roster;
 mod rules;
 mod sessions;
 mod starts;
+mod subscriptions;
 mod support;
 mod suspects;
 mod topics;

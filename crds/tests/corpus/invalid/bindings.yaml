@@ -289,3 +289,29 @@ spec:
   bindings:
     - topic: { name: t }
       start: 1969-12-31T23:59:59Z
+---
+# error: spec.bindings[0].topic.namespace
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata:
+  name: a
+spec:
+  bindings:
+    - topic: { name: t, namespace: Shop }
+---
+# error: spec.subscriberNamespaces[0]
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata:
+  name: a
+spec:
+  subscriberNamespaces: [team-*]
+---
+# error: spec.storage
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata:
+  name: a
+spec:
+  storage: None
+  subscriberNamespaces: [billing]

@@ -122,3 +122,21 @@ spec:
       start: 2026-12-21T09:00:00Z
     - topic: { name: t3 }
       start: "2026-12-21T09:00:00.5+01:00"
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata:
+  name: subscriber
+spec:
+  bindings:
+    - topic: { name: orders, namespace: shop }
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata:
+  name: shared
+spec:
+  subscriberNamespaces: [billing, "*"]
+  bindings:
+    - topic: { name: amq.topic }
+      subject: order.#

@@ -64,6 +64,7 @@ impl From<FirstPlaced> for Placed {
             bindings: Vec::new(),
             starts: Starts::default(),
             history: Default::default(),
+            barred: Default::default(),
         }
     }
 }

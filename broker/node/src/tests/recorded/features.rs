@@ -353,12 +353,14 @@ fn declared(kinds: &mut Kinds, declared: &Declared) {
         DeclaredSpec::Exchange(exchange) => {
             settings!(kinds, DeclaredExchange = exchange, 4: [
                 kind, alternate, is_internal, auto_delete, is_delayed, message_bytes_max, deletion,
+                bindings,
             ]);
             return;
         }
         DeclaredSpec::Topic(topic) => {
             settings!(kinds, DeclaredTopic = topic,
-                1: [partitions, partition, class, deletion], 4: [partitioner],
+                1: [partitions, partition, class, deletion],
+                4: [partitioner, subscriber_namespaces, bindings],
             );
             return;
         }
