@@ -324,12 +324,12 @@ impl Queue {
         if notes.woken && self.has_available() {
             changes.effects.push(self.available_effect());
         }
-        // A queue that displaces also has room when a message stops being in flight.
+        // A queue that displaces also has room when a message stops being in flight, and any queue
+        // when its last message has died.
         let has_room = has_room
             || (self.starved
                 && self.semantics == Semantics::Current
-                && self.displaces()
-                && (notes.woken || notes.died));
+                && (notes.died || notes.woken && self.displaces()));
         if (has_room || notes.reopened) && core::mem::take(&mut self.starved) {
             changes.effects.push(Effect::TransferDue { queue });
         }

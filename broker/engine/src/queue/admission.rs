@@ -2,7 +2,7 @@
 //! it. Only a publish can be refused: messages that the broker moves have been acknowledged, and
 //! wait at their source.
 
-use millrace_types::{LogId, Refusal, Stamp};
+use millrace_types::{LogId, Refusal, Stamp, Wall};
 
 use super::Queue;
 use crate::command::{BatchHeader, queue_of_source};
@@ -140,10 +140,24 @@ impl Queue {
         }
         self.check_leaving()?;
         let fixed = self.fixed_load(way);
-        match is_alone && fixed.messages == 0 {
+        match is_alone && self.takes_one_more(way, &fixed) {
             true => Ok(()),
             false => self.check_fits(&fixed, batch),
         }
+    }
+
+    /// Whether a single message that the broker moves may enter beside a load, whatever its size.
+    /// Otherwise smaller publishes would take each bit of room before a large message fits.
+    fn takes_one_more(&self, way: Way, fixed: &Load) -> bool {
+        if fixed.messages == 0 || self.displaces() {
+            return fixed.messages == 0;
+        }
+        // Two full queues that send each other letters would wait for each other for ever.
+        let is_jammed = way != Way::Copy && fixed.messages == self.ledger.leaving().messages;
+        let factor = if is_jammed { 2 } else { 1 };
+        let is_below = |used, max: Option<u64>| max.is_none_or(|max| used / factor < max);
+        is_below(fixed.messages, self.spec.messages_max)
+            && is_below(fixed.bytes, self.spec.bytes_max)
     }
 
     /// Refuses if too many messages wait to leave a queue in which they do not count.
@@ -236,17 +250,48 @@ impl Queue {
     }
 
     /// Displaces the oldest messages until an admitted batch fits.
-    pub(super) fn make_room(&mut self, batch: &BatchHeader, stamp: Stamp) {
+    pub(super) fn make_room(&mut self, way: Way, batch: &BatchHeader, stamp: Stamp) {
         if !self.displaces() {
             return;
         }
         if self.semantics == Semantics::Legacy {
             return self.legacy_make_room(batch, stamp);
         }
-        while !self.fits(&self.counted_load(), batch)
+        let living = (way == Way::Copy).then(|| self.without_expired(batch, stamp.wall));
+        let batch = living.as_ref().unwrap_or(batch);
+        while batch.count > 0
+            && !self.fits(&self.counted_load(), batch)
             && let Some(oldest) = self.ledger.next_to_displace()
         {
             self.end_unheld(oldest, DeathCause::Displaced, stamp);
+        }
+    }
+
+    /// The size of a batch without the copies whose time ran out in their topic. These end as soon
+    /// as they have entered, and must not cost other messages.
+    fn without_expired(&self, batch: &BatchHeader, now: Wall) -> BatchHeader {
+        let (mut count, mut bytes) = (batch.count, batch.bytes);
+        let average = bytes / u64::from(count.max(1));
+        for at in 0..batch.count {
+            let stored = batch.details.first_stored(at).unwrap_or(now);
+            let expires = self
+                .spec
+                .rules
+                .mark(batch.marks.get(at), stored, now)
+                .expires;
+            if expires.is_some_and(|expires| expires < now) {
+                let size = batch
+                    .details
+                    .sizes()
+                    .and_then(|sizes| sizes.get(at as usize));
+                bytes = bytes.saturating_sub(size.map_or(average, |size| u64::from(*size)));
+                count -= 1;
+            }
+        }
+        BatchHeader {
+            count,
+            bytes,
+            ..BatchHeader::default()
         }
     }
 
@@ -266,9 +311,9 @@ impl Queue {
             Semantics::Current => self.fixed_load(way),
         };
         let room = self.room_beside(&load);
-        // With nothing in its way, a single message of any size is taken, so a proposer has to try.
+        // A single message may be taken although it does not fit, so a proposer has to try.
         Room {
-            awaited: room.awaited && load.messages > 0,
+            awaited: room.awaited && !self.takes_one_more(way, &load),
             ..room
         }
     }

@@ -133,7 +133,7 @@ impl Queue {
         stamp: Stamp,
         changes: &mut Changes,
     ) -> Outcome {
-        self.make_room(batch, stamp);
+        self.make_room(way, batch, stamp);
         self.refused.forget(stamp.elapsed);
         let first = self.ledger.append(&Entering {
             batch,

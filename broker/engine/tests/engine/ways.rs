@@ -437,3 +437,68 @@ fn a_large_copy_does_not_wait_because_a_redrive_does() {
     assert!(bench.queue().room(Way::Redrive).awaited);
     assert!(!bench.queue().room(Way::Copy).awaited);
 }
+
+#[test]
+fn a_queue_that_is_full_of_its_own_dead_letters_takes_letters_up_to_twice_its_limit() {
+    let mut bench = bench(Current, |spec| spec.messages_max = Some(2));
+    let reject = |bench: &mut Bench| {
+        let got = bench.acquire(7, 1).remove(0);
+        let (lease, note) = (held(got.offset.get(), got.acquired), String::new());
+        bench.settled(7, lease, Settle::Reject { note })
+    };
+    let back = |bench: &mut Bench, number| arrive(bench, returning_source(DEAD), number, batch(1));
+    bench.publish(2);
+    reject(&mut bench);
+    for number in 0..2 {
+        assert_eq!(refused(&back(&mut bench, number)), ErrorCode::QueueFull);
+        let woken = Effect::TransferDue { queue: QUEUE };
+        assert!(reject(&mut bench).effects.contains(&woken));
+        let outcome = back(&mut bench, number).outcome;
+        assert_eq!(outcome, Outcome::Appended(at(2 + number)..at(3 + number)));
+    }
+    reject(&mut bench);
+    assert_eq!(refused(&back(&mut bench, 2)), ErrorCode::QueueFull);
+    assert_eq!(
+        refused(&publish(&mut bench, batch(1))),
+        ErrorCode::QueueFull
+    );
+}
+
+#[test]
+fn small_publishes_do_not_keep_a_large_copy_out() {
+    let mut bench = bench(Current, |spec| {
+        (spec.bytes_max, spec.bindings) = (Some(400), vec![bound(&[PARTITION])]);
+    });
+    let large = || BatchHeader {
+        bytes: 300,
+        ..batch(1)
+    };
+    bench.publish(3);
+    assert_eq!(
+        copy(&mut bench, large()).outcome,
+        Outcome::Appended(at(3)..at(4))
+    );
+    assert_eq!(refused(&copy(&mut bench, large())), ErrorCode::QueueFull);
+    assert_eq!(
+        refused(&publish(&mut bench, batch(1))),
+        ErrorCode::QueueFull
+    );
+}
+
+#[test]
+fn a_copy_that_expired_in_its_topic_displaces_nothing() {
+    let mut bench = bench(Current, |spec| {
+        displacing(Overflow::DropOldest, 2)(spec);
+        spec.bindings = vec![bound(&[PARTITION])];
+    });
+    bench.publish(2);
+    bench.pass(1_000);
+    let mut late = marked(Mark {
+        expires: wall(500),
+        ..Mark::default()
+    });
+    late.details.set_first_stored([wall(0)]);
+    copy(&mut bench, late);
+    assert_eq!(drain(&mut bench), [0, 1]);
+    assert_eq!(left(&bench), [(Exit::Accepted, 2), (Exit::Expired, 1)]);
+}

@@ -40,6 +40,28 @@ impl Model {
         limits
     }
 
+    /// Whether a single message that the broker moves may pass the limits of a queue that rejects:
+    /// while the queue is below them, or below twice as much if it holds only letters that leave.
+    fn lets_pass(&self, way: Way, batch: &[Body]) -> bool {
+        let held: Vec<&Message> = self.messages.iter().filter(|it| self.counts(it)).collect();
+        let is_letter = matches!(way, Way::DeadLetter | Way::Redrive);
+        let times = 1 + u64::from(is_letter && held.iter().all(|it| it.route().is_some()));
+        let bytes: u64 = held.iter().map(|it| u64::from(it.body.size)).sum();
+        let (messages_max, bytes_max) = (self.spec.messages_max, self.spec.bytes_max);
+        way != Way::Publish
+            && batch.len() == 1
+            && self.spec.rules.overflow == Overflow::Reject
+            && messages_max.is_none_or(|max| (held.len() as u64) < times * max)
+            && bytes_max.is_none_or(|max| bytes < times * max)
+    }
+
+    /// Whether the time to live of a copy ran out before it came.
+    fn comes_too_late(&self, body: &Body) -> bool {
+        let begin = body.stored.min(self.now.wall) + self.spec.rules.delay_ms;
+        let begin = begin.max(body.deliver_at.unwrap_or(0));
+        body.ttl.is_some_and(|ttl| begin + ttl < self.now.wall)
+    }
+
     /// All reasons not to take a batch now. A publish is refused for them, and the others wait.
     pub(crate) fn objections(&self, way: Way, batch: &[Body]) -> Vec<ErrorCode> {
         let mut reasons = Vec::new();
@@ -50,7 +72,7 @@ impl Model {
         let bytes: u64 = batch.iter().map(|it| u64::from(it.size)).sum();
         let is_too_large =
             way == Way::Publish && self.spec.bytes_max.is_some_and(|max| bytes > max);
-        if is_too_large || !self.exceeded(batch, stays).is_empty() {
+        if is_too_large || !(self.exceeded(batch, stays).is_empty() || self.lets_pass(way, batch)) {
             reasons.push(ErrorCode::QueueFull);
         }
         let has_priority = self.is_ordered() && batch.iter().any(|it| it.priority > 0);
@@ -92,7 +114,10 @@ impl Model {
     }
 
     pub(crate) fn admit(&mut self, way: Way, batch: &[Body]) {
-        while !self.exceeded(batch, |_| true).is_empty() {
+        let mut living = batch.to_vec();
+        living.retain(|it| way != Way::Copy || !self.comes_too_late(it));
+        let displaces = self.displaces(way) && !living.is_empty();
+        while displaces && !self.exceeded(&living, |_| true).is_empty() {
             let candidates = self.messages.iter().filter(|it| it.is_at_rest());
             let oldest = candidates.min_by_key(|it| (!it.is_due, it.offset));
             let offset = oldest.unwrap().offset;
