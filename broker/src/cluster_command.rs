@@ -8,8 +8,8 @@ use clap::{ArgMatches, Command, FromArgMatches, Subcommand};
 use crate::connection::{Connection, ControlPort};
 use crate::exit::{EXIT_CODES, Failure};
 use crate::{
-    bind, change, consume, declare, delete, describe, export, groups, list, manage, nodes, peek,
-    publish, quotas, read, redrive, request, restore, route, trim,
+    bind, change, connections, consume, declare, delete, describe, export, groups, list, manage,
+    nodes, peek, publish, quotas, read, redrive, request, restore, route, trim,
 };
 
 /// One of these commands, with its options.
@@ -63,6 +63,9 @@ enum ClusterVerb {
     /// Show what namespaces use of the cluster, and their quotas
     #[command(after_help = EXIT_CODES)]
     Quotas(quotas::Args),
+    /// List the connections of clients to all brokers, or close some
+    #[command(after_help = EXIT_CODES)]
+    Connections(connections::Args),
     /// Create queues and topics, unless they exist
     #[command(after_help = EXIT_CODES)]
     Declare(declare::Args),
@@ -234,6 +237,7 @@ impl ClusterCommand {
             ClusterVerb::List(args) => list::run(args).await,
             ClusterVerb::Groups(args) => groups::run(args).await,
             ClusterVerb::Quotas(args) => quotas::run(args).await,
+            ClusterVerb::Connections(args) => connections::run(args).await,
             ClusterVerb::Declare(args) => declare::run(args).await,
             ClusterVerb::Delete(args) => delete::run(args).await,
             ClusterVerb::Change(args) => change::run(args).await,
@@ -288,6 +292,7 @@ impl ClusterCommand {
             ClusterVerb::List(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Groups(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Quotas(args) => (PortOptions::Clients(&mut args.connection), None),
+            ClusterVerb::Connections(args) => (PortOptions::Clients(&mut args.connection), None),
             ClusterVerb::Declare(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Delete(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Change(args) => clients(&mut args.connection, &mut args.target.namespace),

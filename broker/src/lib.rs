@@ -7,6 +7,7 @@ mod change;
 mod cli;
 mod cluster_command;
 mod connection;
+mod connections;
 mod consume;
 mod declare;
 mod delete;

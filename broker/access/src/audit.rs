@@ -46,6 +46,23 @@ pub enum ControlCall<'a> {
     Routine,
 }
 
+/// A connection that a caller asks to close.
+#[derive(Clone, Copy, Debug)]
+pub struct ClosedConnection<'a> {
+    /// Id in the list of connections.
+    pub id: &'a str,
+    /// Such as `amqp`.
+    pub protocol: &'a str,
+    /// Address of the connection's client.
+    pub address: &'a str,
+    /// The connection's user; empty if none is proven.
+    pub user: &'a str,
+    /// The reason that the caller gives.
+    pub note: &'a str,
+    /// False if the connection stays open.
+    pub is_allowed: bool,
+}
+
 /// A credential that proves no identity.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RefusedLogin<'a> {
@@ -185,6 +202,31 @@ impl Trail {
             decision,
             reason,
             left_out,
+            "access"
+        );
+    }
+
+    /// Writes the line of a request to close a connection.
+    pub(crate) fn close(
+        &self,
+        principal: Option<&Principal>,
+        closed: ClosedConnection<'_>,
+        source: Source<'_>,
+    ) {
+        tracing::info!(
+            target: "audit",
+            cluster = self.cluster(),
+            node = self.node(),
+            principal = principal.map(Principal::user),
+            proof = principal.map(|it| it.proof.name()),
+            client = source.address.map(tracing::field::display),
+            action = "close_connection",
+            object = %format_args!("connection/{}", closed.id),
+            protocol = closed.protocol,
+            closed_client = closed.address,
+            closed_user = closed.user,
+            note = closed.note,
+            decision = if closed.is_allowed { "allowed" } else { "refused" },
             "access"
         );
     }

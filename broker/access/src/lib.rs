@@ -34,7 +34,7 @@ pub use access::{
     SigningSecret,
 };
 pub use accounts::AccountId;
-pub use audit::{ControlCall, Source};
+pub use audit::{ClosedConnection, ControlCall, Source};
 pub use certificate::{ClientCertificate, Credential};
 pub use decisions::Question;
 pub use figures::Count;

@@ -122,7 +122,13 @@ impl Principal {
     /// Namespace of the ServiceAccount; `None` for other users.
     #[must_use]
     pub fn namespace(&self) -> Option<&str> {
-        service_account(self.user()).map(|(namespace, _)| namespace)
+        Self::namespace_of(self.user())
+    }
+
+    /// The same for the name of a user.
+    #[must_use]
+    pub fn namespace_of(user: &str) -> Option<&str> {
+        service_account(user).map(|(namespace, _)| namespace)
     }
 }
 

@@ -25,6 +25,7 @@
 mod admin;
 mod backoff;
 mod client;
+mod connections;
 mod consumer;
 mod control;
 mod error;

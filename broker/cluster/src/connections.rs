@@ -1,21 +1,26 @@
 //! The table of the connections that clients have to this node, whatever their protocol. The
 //! acceptor adds and removes them, and a call that proves an identity names the user.
 
-use std::collections::HashMap;
+mod everywhere;
+
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::task::Waker;
-use std::time::SystemTime;
+use std::task::{Context, Poll, Waker};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures::task::AtomicWaker;
 use millrace_access::{Mode, Principal};
-use millrace_types::Refusal;
+use millrace_proto::v1;
+use millrace_types::NodeId;
 use tracing::info;
 
 use crate::caller::Caller;
 use crate::cluster::Cluster;
+
+pub(crate) use everywhere::{EndConnection, FindConnections};
 
 /// Upper bound for the name that a client gives itself. Longer ones are cut.
 const CLIENT_NAME_CHARS_MAX: usize = 128;
@@ -33,39 +38,24 @@ pub struct Arrival {
     pub is_encrypted: bool,
 }
 
-/// A row of the table.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConnectionFacts {
-    /// Number of the connection, unique until the node restarts.
-    pub id: u64,
-    /// Protocol, listener and address.
-    pub arrival: Arrival,
-    /// Time at which it was accepted.
-    pub since: SystemTime,
-    /// The first identity that a call has proven. Mode `Open` proves none.
-    pub user: Option<String>,
-    /// The name that the client gives itself, without control characters. Nothing proves it.
-    pub client_name: Option<String>,
-    /// Number of calls or requests.
-    pub requests: u64,
-    /// Bytes from the client, after decryption.
-    pub received_bytes: u64,
-    /// Bytes to the client, before encryption.
-    pub sent_bytes: u64,
-}
-
 /// An open connection of a client. It is in the table, and counts for quotas, until it is dropped.
 pub struct OpenConnection {
     cluster: Cluster,
     row: Arc<ConnectionRow>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct ConnectionTable {
+    rows: Mutex<ConnectionRows>,
+    last_id: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct ConnectionRows {
+    by_number: BTreeMap<u64, Arc<ConnectionRow>>,
     /// A client can use one port for several listeners, or again before this node has seen the old
     /// connection end.
-    rows: Mutex<HashMap<SocketAddr, Vec<Arc<ConnectionRow>>>>,
-    last_id: AtomicU64,
+    by_client: HashMap<SocketAddr, Vec<Arc<ConnectionRow>>>,
 }
 
 #[derive(Debug)]
@@ -78,7 +68,11 @@ struct ConnectionRow {
     requests: AtomicU64,
     received_bytes: AtomicU64,
     sent_bytes: AtomicU64,
-    is_closed: AtomicBool,
+    /// Set when a caller has asked to close the connection.
+    close_reason: OnceLock<String>,
+    /// True if the front closes the connection on request, in the words of its protocol.
+    is_closed_by_front: AtomicBool,
+    front: AtomicWaker,
     /// Wakes the reader and the writer of the connection when it is closed, and the reader at the
     /// login, after which its memory counts differently.
     wakers: [AtomicWaker; 2],
@@ -108,43 +102,19 @@ impl Cluster {
             requests: AtomicU64::new(0),
             received_bytes: AtomicU64::new(0),
             sent_bytes: AtomicU64::new(0),
-            is_closed: AtomicBool::new(false),
+            close_reason: OnceLock::new(),
+            is_closed_by_front: AtomicBool::new(false),
+            front: AtomicWaker::new(),
             wakers: Default::default(),
         });
         let mut rows = table.rows();
-        let same_address = rows.entry(arrival.client).or_default();
+        let same_address = rows.by_client.entry(arrival.client).or_default();
         same_address.push(Arc::clone(&row));
+        rows.by_number.insert(row.id, Arc::clone(&row));
         drop(rows);
         self.count_connection(arrival.client);
         let cluster = self.clone();
         OpenConnection { cluster, row }
-    }
-
-    /// Lists the connections to this node, the oldest first. In mode `Enforce`, a caller without
-    /// the control token gets only those of its own user.
-    ///
-    /// # Errors
-    /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`.
-    pub async fn connections(&self, caller: &Caller) -> Result<Vec<ConnectionFacts>, Refusal> {
-        let rows = self.visible_connections(caller).await?;
-        Ok(rows.iter().map(|row| row.facts()).collect())
-    }
-
-    /// Closes a connection to this node, as if the network had lost it. Returns false if
-    /// [`Cluster::connections`] has none with this id for the caller.
-    ///
-    /// # Errors
-    /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`.
-    pub async fn close_connection(&self, caller: &Caller, id: u64) -> Result<bool, Refusal> {
-        let rows = self.visible_connections(caller).await?;
-        let Some(row) = rows.iter().find(|row| row.id == id) else {
-            return Ok(false);
-        };
-        let (client, protocol) = (row.arrival.client, row.arrival.protocol);
-        info!(%client, protocol, "closing a connection on request");
-        row.is_closed.store(true, Ordering::Release);
-        row.wakers.iter().for_each(AtomicWaker::wake);
-        Ok(true)
     }
 
     /// Names the user of a caller's connection.
@@ -153,29 +123,11 @@ impl Cluster {
             return;
         };
         let rows = self.connection_table().rows();
-        for row in rows.get(&client).into_iter().flatten() {
+        for row in rows.by_client.get(&client).into_iter().flatten() {
             if row.user.get().is_none() && row.user.set(principal.user().to_owned()).is_ok() {
                 row.wakers[Direction::Read as usize].wake();
             }
         }
-    }
-
-    async fn visible_connections(
-        &self,
-        caller: &Caller,
-    ) -> Result<Vec<Arc<ConnectionRow>>, Refusal> {
-        let only = match self.access().mode() {
-            Mode::Enforce => Some(self.identity(caller).await?).filter(|it| !it.is_control()),
-            Mode::Open | Mode::Audit => None,
-        };
-        let is_visible = |row: &&Arc<ConnectionRow>| {
-            let user = row.user.get().map(String::as_str);
-            only.as_ref().is_none_or(|only| user == Some(only.user()))
-        };
-        let all = self.connection_table().rows();
-        let mut rows: Vec<_> = all.values().flatten().filter(is_visible).cloned().collect();
-        rows.sort_unstable_by_key(|row| row.id);
-        Ok(rows)
     }
 }
 
@@ -215,10 +167,20 @@ impl OpenConnection {
         counter.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// True once `Cluster::close_connection` was called for this connection.
+    /// True if reads and writes have to fail, because of [`Cluster::close_connection`].
     #[must_use]
     pub fn is_closed(&self) -> bool {
-        self.row.is_closed.load(Ordering::Acquire)
+        self.row.close_reason.get().is_some()
+            && !self.row.is_closed_by_front.load(Ordering::Relaxed)
+    }
+
+    /// Polls for the reason given to [`Cluster::close_connection`]. From the first poll on, the
+    /// front has to close the connection itself. For one task only.
+    pub fn poll_close_request(&self, context: &Context<'_>) -> Poll<&str> {
+        self.row.is_closed_by_front.store(true, Ordering::Relaxed);
+        self.row.front.register(context.waker());
+        let reason = self.row.close_reason.get();
+        reason.map_or(Poll::Pending, |reason| Poll::Ready(reason.as_str()))
     }
 
     /// Has a task woken when the connection is closed; a reader also when the client logs in.
@@ -232,10 +194,11 @@ impl Drop for OpenConnection {
         let client = self.row.arrival.client;
         self.cluster.forget_connection(client);
         let mut rows = self.cluster.connection_table().rows();
-        if let Some(same_address) = rows.get_mut(&client) {
+        rows.by_number.remove(&self.row.id);
+        if let Some(same_address) = rows.by_client.get_mut(&client) {
             same_address.retain(|row| row.id != self.row.id);
             if same_address.is_empty() {
-                rows.remove(&client);
+                rows.by_client.remove(&client);
             }
         }
     }
@@ -243,28 +206,53 @@ impl Drop for OpenConnection {
 
 impl fmt::Debug for OpenConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.row.facts().fmt(f)
+        self.row.fmt(f)
+    }
+}
+
+impl Default for ConnectionTable {
+    /// Numbers begin at the time in microseconds, so that an id from before a restart closes no
+    /// other connection.
+    fn default() -> Self {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        let first = u64::try_from(now.unwrap_or_default().as_micros());
+        Self {
+            rows: Mutex::default(),
+            last_id: AtomicU64::new(first.unwrap_or(0)),
+        }
     }
 }
 
 impl ConnectionTable {
-    fn rows(&self) -> MutexGuard<'_, HashMap<SocketAddr, Vec<Arc<ConnectionRow>>>> {
+    fn rows(&self) -> MutexGuard<'_, ConnectionRows> {
         // No code panics while it holds this lock.
         self.rows.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl ConnectionRow {
-    fn facts(&self) -> ConnectionFacts {
-        ConnectionFacts {
-            id: self.id,
-            arrival: self.arrival,
-            since: self.since,
-            user: self.user.get().cloned(),
-            client_name: self.client_name.get().cloned(),
+    fn facts(&self, node: NodeId) -> v1::Connection {
+        v1::Connection {
+            id: format!("{node}-{}", self.id),
+            node: node.to_string(),
+            protocol: self.arrival.protocol.to_owned(),
+            listener: self.arrival.listener.to_owned(),
+            client_address: self.arrival.client.to_string(),
+            encrypted: self.arrival.is_encrypted,
+            since: Some(self.since.into()),
+            user: self.user.get().cloned().unwrap_or_default(),
+            client_name: self.client_name.get().cloned().unwrap_or_default(),
             requests: self.requests.load(Ordering::Relaxed),
             received_bytes: self.received_bytes.load(Ordering::Relaxed),
             sent_bytes: self.sent_bytes.load(Ordering::Relaxed),
         }
+    }
+
+    fn close(&self, reason: String) {
+        let (client, protocol) = (self.arrival.client, self.arrival.protocol);
+        info!(%client, protocol, "closing a connection on request");
+        self.close_reason.get_or_init(|| reason);
+        self.front.wake();
+        self.wakers.iter().for_each(AtomicWaker::wake);
     }
 }

@@ -210,7 +210,16 @@ impl Cluster {
         self.may_browse(caller, address).await
     }
 
+    /// Like `may_see`, for the right `manage`.
+    pub(crate) async fn may_manage(&self, caller: &Caller, address: &Address) -> bool {
+        self.is_granted(caller, Verb::Manage, address).await
+    }
+
     async fn may_browse<O: Protected>(&self, caller: &Caller, address: &O) -> bool {
+        self.is_granted(caller, Verb::Browse, address).await
+    }
+
+    async fn is_granted<O: Protected>(&self, caller: &Caller, verb: Verb, address: &O) -> bool {
         if self.access().mode() != Mode::Enforce {
             return true;
         }
@@ -218,7 +227,7 @@ impl Cluster {
             return caller.was_decided(Mode::Enforce);
         };
         let until = Instant::now() + patience(caller);
-        let right = (Verb::Browse, address, Names::Known);
+        let right = (verb, address, Names::Known);
         let allowed = may(self.access(), principal, right, until);
         allowed.await.is_ok_and(|grounds| grounds.is_some())
     }

@@ -50,7 +50,7 @@ mod wire;
 pub use answers::{AnswerAddress, AnswerEvent, AnswerStream};
 pub use caller::{Caller, Recipient, Trace, headers, time_left};
 pub use cluster::Cluster;
-pub use connections::{Arrival, ConnectionFacts, Direction, OpenConnection};
+pub use connections::{Arrival, Direction, OpenConnection};
 pub use consumer::{Consumer, LeaderChange};
 pub use content::check_message;
 pub use declare::queue::DeclareQueue;

@@ -170,13 +170,7 @@ impl Cluster {
 
     /// The nodes that can be asked for a task, or for all tasks if `id` is empty.
     fn redrive_nodes(&self, id: &str) -> Vec<NodeId> {
-        let own = self.broker().node_id();
-        let mut nodes = vec![own];
-        if self.has_operations() {
-            let view = self.broker().catalogue().borrow().clone();
-            let all = view.roster().nodes().map(|(node, _)| node);
-            nodes.extend(all.filter(|node| *node != own));
-        }
+        let mut nodes = self.operating_nodes();
         nodes.retain(|node| id.is_empty() || id.starts_with(&node.to_string()));
         nodes
     }

@@ -69,6 +69,20 @@ impl Admin for Holding {
         Err(Status::unimplemented("not faked"))
     }
 
+    async fn list_connections(
+        &self,
+        _: Request<millrace_proto::v1::ListConnectionsRequest>,
+    ) -> Result<Response<millrace_proto::v1::ListConnectionsResponse>, Status> {
+        Err(Status::unimplemented("not faked"))
+    }
+
+    async fn close_connection(
+        &self,
+        _: Request<millrace_proto::v1::CloseConnectionRequest>,
+    ) -> Result<Response<millrace_proto::v1::CloseConnectionResponse>, Status> {
+        Err(Status::unimplemented("not faked"))
+    }
+
     async fn declare(
         &self,
         _: Request<DeclareRequest>,

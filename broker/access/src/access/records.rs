@@ -4,7 +4,7 @@ use millrace_crds::access::{Mode, Verb};
 use millrace_types::{ErrorCode, Refusal};
 
 use super::{Access, Moment, lock};
-use crate::audit::{Event, RefusedLogin, Source};
+use crate::audit::{ClosedConnection, Event, RefusedLogin, Source};
 use crate::certificate::Credential;
 use crate::figures::{Count, Judged};
 use crate::policy::Grounds;
@@ -45,6 +45,16 @@ impl Access {
             reason,
         };
         lock(&self.0.trail).decided(event, source, now.clock);
+    }
+
+    /// Notes a request to close a connection. Mode `Open` knows no principal.
+    pub fn note_close(
+        &self,
+        principal: Option<&Principal>,
+        closed: ClosedConnection<'_>,
+        source: Source<'_>,
+    ) {
+        lock(&self.0.trail).close(principal, closed, source);
     }
 
     /// Sets the ids of the cluster and of this node, for the audit log.

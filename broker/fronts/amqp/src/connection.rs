@@ -119,6 +119,7 @@ async fn converse(welcome: Welcome, source: &mut FrameSource) -> Ending {
             () = client.lost.cancelled() => Err(Ending::Lost),
             fault = client.failed() => Err(fault.into()),
             () = &mut draining => Err(Fault::shutdown().into()),
+            reason = client.link.close_requested() => Err(closed_on_request(reason).into()),
             refusal = lapse.ended() => {
                 Err(Fault::new(Code::ConnectionForced, refusal.message).into())
             }
@@ -139,6 +140,14 @@ async fn converse(welcome: Welcome, source: &mut FrameSource) -> Ending {
     // If the catalogue does not answer in time, the deletion goes on in the background.
     timeout(FINISH_MAX, owner.close()).await.ok();
     ending
+}
+
+fn closed_on_request(reason: &str) -> Fault {
+    let reason = Some(reason).filter(|reason| !reason.is_empty());
+    Fault::new(
+        Code::ConnectionForced,
+        reason.unwrap_or("closed on request"),
+    )
 }
 
 /// Lets the channels finish, and returns the ending that the client is told.

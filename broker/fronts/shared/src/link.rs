@@ -1,10 +1,12 @@
 //! A front's handle to one connection: it tells what is known about the client, and takes the
 //! front's reports about greeting, requests and memory.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -269,6 +271,17 @@ impl Link {
         self.0.stop.draining().await;
         let turn = self.0.drained.fetch_add(1, Ordering::Relaxed);
         sleep(Duration::from_millis(turn % DRAIN_SPREAD_MS)).await;
+    }
+
+    /// Resolves to the reason when a caller asks to close this connection. A front that awaits this
+    /// closes the connection in the words of its protocol; otherwise reads and writes just fail.
+    /// Cancel-safe; for one task only.
+    pub async fn close_requested(&self) -> &str {
+        poll_fn(|context| match self.account() {
+            Some(account) => account.row.poll_close_request(context),
+            None => Poll::Pending,
+        })
+        .await
     }
 
     pub(crate) fn account(&self) -> Option<&Account> {

@@ -1,7 +1,6 @@
 //! Tests what every listener for clients gets from the layer below its front: TLS, limits, a drain,
-//! metrics, and entries in the table of connections and in the node directory.
+//! metrics, and entries in the node directory.
 
-use millrace_cluster::Caller;
 use millrace_front::{ListenerKind, TlsMode};
 use millrace_proto::v1;
 use millrace_server::config::{Config, ListenerConfig};
@@ -171,43 +170,6 @@ async fn connections_requests_and_refusals_are_counted_by_protocol() {
     drop(client);
     eventually("the connection has ended", || async {
         metric(&node, r#"connections{protocol="line"}"#).await == 0.0
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn users_list_and_close_their_own_connections() {
-    let node = Node::with(with_plain_lines).await;
-    using(&node, USERS);
-    let cluster = node.running().cluster();
-    let [ann, bob] = ["of-ann", "of-bob"].map(|token| Caller::anyone().showing(token.into()));
-    let (mut client, login) = (Client::of(&node).await, "TOKEN of-bob bill\x1bing");
-    assert_eq!(client.ask(login).await, "OK");
-    let mut admin = node.admin().await;
-    let listed = admin.list(by("of-ann", v1::ListRequest::default())).await;
-    listed.unwrap();
-
-    let [of_ann] = &cluster.connections(&ann).await.unwrap()[..] else {
-        panic!("ann has one connection");
-    };
-    assert_eq!(of_ann.arrival.protocol, "grpc");
-    assert!(of_ann.client_name.as_ref().unwrap().contains("tonic"));
-    let of_bob = cluster.connections(&bob).await.unwrap().remove(0);
-    assert_eq!(of_bob.arrival.client, client.commands.local_addr().unwrap());
-    assert_eq!(of_bob.user.as_deref(), Some("bob"));
-    assert_eq!(of_bob.client_name.as_deref(), Some("billing"));
-    let traffic = (of_bob.requests, of_bob.received_bytes, of_bob.sent_bytes);
-    assert_eq!(traffic, (1, login.len() as u64 + 1, 3));
-    cluster.connections(&Caller::anyone()).await.unwrap_err();
-
-    assert_eq!(cluster.close_connection(&ann, of_bob.id).await, Ok(false));
-    assert_eq!(client.ask("BLOB 0").await, "0");
-    assert_eq!(cluster.close_connection(&bob, of_bob.id).await, Ok(true));
-    client.assert_closed().await;
-    assert_eq!(cluster.close_connection(&ann, of_ann.id).await, Ok(true));
-    using(&node, "mode: Open");
-    eventually("the table is empty", || async {
-        cluster.connections(&bob).await.unwrap().is_empty()
     })
     .await;
 }

@@ -14,6 +14,7 @@ mod amqp;
 mod answers;
 mod calls;
 mod client_certificates;
+mod connections;
 mod consume;
 mod control;
 mod declare;

@@ -1,5 +1,5 @@
 //! The `Admin` service: lists and describes queues and topics, declares and changes some for
-//! clients, trims topics, and shows quotas.
+//! clients, trims topics, shows quotas, and lists and closes connections.
 
 use std::collections::BTreeMap;
 
@@ -124,6 +124,26 @@ impl Admin for AdminService {
         Ok(Response::new(v1::QuotasResponse {
             namespaces: uses.map(facts::quotas).collect(),
         }))
+    }
+
+    async fn list_connections(
+        &self,
+        request: Request<v1::ListConnectionsRequest>,
+    ) -> Result<Response<v1::ListConnectionsResponse>, Status> {
+        let caller = caller(&request);
+        let listed = self.0.cluster.connections(&caller, request.into_inner());
+        listed.await.map(Response::new).map_err(status)
+    }
+
+    async fn close_connection(
+        &self,
+        request: Request<v1::CloseConnectionRequest>,
+    ) -> Result<Response<v1::CloseConnectionResponse>, Status> {
+        let caller = caller(&request);
+        let v1::CloseConnectionRequest { id, reason } = request.into_inner();
+        let closed = self.0.cluster.close_connection(&caller, &id, &reason);
+        let closed = closed.await.map_err(status)?;
+        Ok(Response::new(v1::CloseConnectionResponse { closed }))
     }
 
     async fn change_topic(
