@@ -1980,6 +1980,91 @@ pub struct Replay {
     #[prost(uint64, optional, tag = "3")]
     pub messages: ::core::option::Option<u64>,
 }
+/// A filter that is empty selects all connections.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListConnectionsRequest {
+    /// The id of a node, or its first digits.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// Such as `grpc`, `sqs`, `kafka` or `amqp`.
+    #[prost(string, tag = "2")]
+    pub protocol: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub user: ::prost::alloc::string::String,
+    /// Selects the ServiceAccounts of this namespace.
+    #[prost(string, tag = "4")]
+    pub namespace: ::prost::alloc::string::String,
+    /// 1..=1000; 0 means 1000.
+    #[prost(uint32, tag = "5")]
+    pub page_size: u32,
+    /// From `next_page_token`.
+    #[prost(string, tag = "6")]
+    pub page_token: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListConnectionsResponse {
+    /// By node, and then the oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub connections: ::prost::alloc::vec::Vec<Connection>,
+    /// Empty at the end.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+    /// Brokers that did not answer; their connections are missing.
+    #[prost(string, repeated, tag = "3")]
+    pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The caller may see only the connections of its own user.
+    #[prost(bool, tag = "4")]
+    pub filtered: bool,
+}
+/// A connection of a client to a broker.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Connection {
+    /// Unique in the cluster, also over restarts.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub protocol: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub listener: ::prost::alloc::string::String,
+    /// `HOST:PORT`.
+    #[prost(string, tag = "5")]
+    pub client_address: ::prost::alloc::string::String,
+    #[prost(bool, tag = "6")]
+    pub encrypted: bool,
+    #[prost(message, optional, tag = "7")]
+    pub since: ::core::option::Option<::prost_types::Timestamp>,
+    /// The first identity that was proven on the connection. Mode `Open` proves none.
+    #[prost(string, tag = "8")]
+    pub user: ::prost::alloc::string::String,
+    /// The name that the client gives itself. Nothing proves it.
+    #[prost(string, tag = "9")]
+    pub client_name: ::prost::alloc::string::String,
+    /// Calls or requests so far.
+    #[prost(uint64, tag = "10")]
+    pub requests: u64,
+    /// From the client, after decryption.
+    #[prost(uint64, tag = "11")]
+    pub received_bytes: u64,
+    /// To the client, before encryption.
+    #[prost(uint64, tag = "12")]
+    pub sent_bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CloseConnectionRequest {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// For the audit log, and for a client whose protocol can tell it. At most 1 KiB.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CloseConnectionResponse {
+    /// False if the caller cannot see a connection with this id.
+    #[prost(bool, tag = "1")]
+    pub closed: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct QuotasRequest {
     /// Empty shows all namespaces.
@@ -2726,6 +2811,59 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Admin", "Quotas"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists the connections of clients, of all protocols and at all brokers; below feature level 4,
+        /// only at this broker. Where rights are enforced, a caller gets the connections of its own user.
+        /// With the right `manage` for all queues of `namespace` it gets those of the ServiceAccounts there,
+        /// and with that right for all namespaces it gets all.
+        pub async fn list_connections(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListConnectionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListConnectionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Admin/ListConnections",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Admin", "ListConnections"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Closes a connection that the caller could list. Its client may connect again.
+        pub async fn close_connection(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CloseConnectionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CloseConnectionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Admin/CloseConnection",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Admin", "CloseConnection"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Changes settings of a topic that a client has declared, where `Declare` works.
         pub async fn change_topic(
             &mut self,
@@ -2826,6 +2964,25 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::QuotasRequest>,
         ) -> std::result::Result<tonic::Response<super::QuotasResponse>, tonic::Status>;
+        /// Lists the connections of clients, of all protocols and at all brokers; below feature level 4,
+        /// only at this broker. Where rights are enforced, a caller gets the connections of its own user.
+        /// With the right `manage` for all queues of `namespace` it gets those of the ServiceAccounts there,
+        /// and with that right for all namespaces it gets all.
+        async fn list_connections(
+            &self,
+            request: tonic::Request<super::ListConnectionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListConnectionsResponse>,
+            tonic::Status,
+        >;
+        /// Closes a connection that the caller could list. Its client may connect again.
+        async fn close_connection(
+            &self,
+            request: tonic::Request<super::CloseConnectionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CloseConnectionResponse>,
+            tonic::Status,
+        >;
         /// Changes settings of a topic that a client has declared, where `Declare` works.
         async fn change_topic(
             &self,
@@ -3205,6 +3362,96 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = QuotasSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Admin/ListConnections" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListConnectionsSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::ListConnectionsRequest>
+                    for ListConnectionsSvc<T> {
+                        type Response = super::ListConnectionsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListConnectionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::list_connections(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListConnectionsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Admin/CloseConnection" => {
+                    #[allow(non_camel_case_types)]
+                    struct CloseConnectionSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::CloseConnectionRequest>
+                    for CloseConnectionSvc<T> {
+                        type Response = super::CloseConnectionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CloseConnectionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::close_connection(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CloseConnectionSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
