@@ -16,7 +16,7 @@ use crate::owner::Owners;
 use crate::pool::Pool;
 use crate::quotas::Quotas;
 use crate::redrive::Redrives;
-use crate::repeating::RepeatingMemory;
+use crate::repeating::Gathering;
 use crate::tasks::Tasks;
 
 /// The whole cluster as one broker. It accepts every call and forwards it to another node if
@@ -30,7 +30,7 @@ struct ClusterParts {
     /// Recipient of the calls that are meant for this node.
     recipient: Recipient,
     pool: Pool,
-    repeating_memory: RepeatingMemory,
+    gathering: Gathering,
     owners: Owners,
     connections: ConnectionTable,
     tasks: Tasks,
@@ -60,7 +60,7 @@ impl Cluster {
             broker,
             recipient,
             pool,
-            repeating_memory: RepeatingMemory::default(),
+            gathering: Gathering::default(),
             owners: Owners::default(),
             connections: ConnectionTable::default(),
             tasks,
@@ -123,8 +123,8 @@ impl Cluster {
         &self.0.broker
     }
 
-    pub(crate) fn repeating_memory(&self) -> &RepeatingMemory {
-        &self.0.repeating_memory
+    pub(crate) fn gathering(&self) -> &Gathering {
+        &self.0.gathering
     }
 
     pub(crate) fn owners(&self) -> &Owners {

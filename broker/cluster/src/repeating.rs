@@ -1,6 +1,7 @@
 //! A publisher for protocols whose clients send single messages and cannot repeat them. It keeps
 //! each message until it is decided, gathers what waits into numbered batches, and repeats those at
-//! a new leader, which recognises the ones that are stored already.
+//! a new leader, which recognises the ones that are stored already. The publishers of a node share
+//! their batches and commands.
 //!
 //! Promises: the messages for one queue or partition are stored in the order of the calls, and at
 //! most once. A change of leader is a pause. An invalid message is refused alone, and a full queue
@@ -15,16 +16,14 @@ mod routed;
 mod sending;
 mod targets;
 
-use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_node::Pipeline;
 use millrace_proto::v1;
-use millrace_types::{Address, ErrorCode, OPERATIONS_LEVEL, Refusal, ShardId};
+use millrace_types::{Address, ErrorCode, OPERATIONS_LEVEL, Refusal};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
@@ -33,8 +32,9 @@ use crate::cluster::Cluster;
 use crate::publish::Amount;
 use crate::tasks::draining;
 use confirmation::Receipt;
-use lane::{ShardLane, WaitingCopy};
+use lane::WaitingCopy;
 use rights::Rights;
+use sending::{NodeLanes, RoundSender};
 
 pub use confirmation::{Confirmation, Confirmed};
 pub(crate) use round::PublishRound;
@@ -62,23 +62,26 @@ pub struct RepeatingPublisher(Arc<Repeating>);
 
 struct Repeating {
     cluster: Cluster,
-    /// Random id under which queues and partitions remember the numbers of the batches.
-    producer: Bytes,
-    /// The number of the next batch.
-    sequence: AtomicU64,
+    sender: RoundSender,
+    /// A random number that chooses the partition of messages without a key.
+    spread: u32,
     rights: Mutex<Rights>,
     memory: Arc<Semaphore>,
-    /// A shard has a lane, and a task that empties it, while it has undecided messages.
-    lanes: Mutex<BTreeMap<ShardId, ShardLane>>,
 }
 
-/// The memory that all repeating publishers of a node share.
+/// The memory and the lanes that all repeating publishers of a node share.
 #[derive(Debug)]
-pub(crate) struct RepeatingMemory(Arc<Semaphore>);
+pub(crate) struct Gathering {
+    memory: Arc<Semaphore>,
+    lanes: NodeLanes,
+}
 
-impl Default for RepeatingMemory {
+impl Default for Gathering {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(NODE_BYTES_MAX as usize)))
+        Self {
+            memory: Arc::new(Semaphore::new(NODE_BYTES_MAX as usize)),
+            lanes: NodeLanes::default(),
+        }
     }
 }
 
@@ -94,18 +97,23 @@ impl Cluster {
         self.admit_known(caller).await?;
         self.require_level(OPERATIONS_LEVEL, "a publisher that repeats")
             .await?;
-        let mut producer = [0; 16];
-        getrandom::fill(&mut producer).map_err(|error| {
+        let mut random = [0; 16];
+        getrandom::fill(&mut random).map_err(|error| {
             let text = format!("the system gives no random numbers: {error}");
             Refusal::new(ErrorCode::Internal, text)
         })?;
+        let producer = &self.gathering().lanes.producer;
+        let producer = producer.get_or_init(|| Bytes::copy_from_slice(&random));
+        let [a, b, c, d, ..] = random;
         Ok(RepeatingPublisher(Arc::new(Repeating {
             cluster: self.clone(),
-            producer: Bytes::copy_from_slice(&producer),
-            sequence: AtomicU64::new(0),
+            sender: RoundSender {
+                cluster: self.clone(),
+                producer: producer.clone(),
+            },
+            spread: u32::from_le_bytes([a, b, c, d]),
             rights: Mutex::new(Rights::of(caller)),
             memory: Arc::new(Semaphore::new(PUBLISHER_BYTES_MAX as usize)),
-            lanes: Mutex::default(),
         })))
     }
 }
@@ -173,7 +181,7 @@ impl RepeatingPublisher {
                 is_routed: matches!(targets, Targets::Routed(_)),
                 receipt: Arc::clone(&receipt),
             };
-            self.enqueue(copy.shard, copy.log, waiting);
+            self.0.sender.enqueue(copy.shard, copy.log, waiting);
         }
         Ok(confirmation)
     }
@@ -183,7 +191,7 @@ impl RepeatingPublisher {
         let bytes = u32::try_from(bytes.max(MESSAGE_BYTES_MIN)).unwrap_or(u32::MAX);
         let own = Arc::clone(&self.0.memory);
         let own = own.acquire_many_owned(bytes.min(PUBLISHER_BYTES_MAX)).await;
-        let shared = Arc::clone(&self.0.cluster.repeating_memory().0);
+        let shared = Arc::clone(&self.0.cluster.gathering().memory);
         let shared = shared.acquire_many_owned(bytes.min(NODE_BYTES_MAX)).await;
         // Neither semaphore is ever closed.
         Ok([
@@ -211,11 +219,6 @@ impl RepeatingPublisher {
             }
             sleep(PAUSE).await;
         }
-    }
-
-    fn lanes(&self) -> MutexGuard<'_, BTreeMap<ShardId, ShardLane>> {
-        // No code panics while it holds this lock.
-        self.0.lanes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -55,6 +55,12 @@ impl Ahead {
             | Command::Transfer {
                 batch: Some(batch), ..
             } => Self::storing(batch),
+            Command::PublishMany { parts } => Self {
+                batches: parts.len(),
+                messages: parts.iter().map(|it| u64::from(it.batch.count)).sum(),
+                bytes: (parts.iter()).fold(0, |sum, it| it.batch.bytes.saturating_add(sum)),
+                changes: 0,
+            },
             Command::ConfigureQueue { .. }
             | Command::ConfigurePartition { .. }
             | Command::Freeze { .. }
@@ -66,6 +72,7 @@ impl Ahead {
                 ..Self::default()
             },
             Command::Transfer { batch: None, .. }
+            | Command::Advance { .. }
             | Command::FinishPeriod { .. }
             | Command::Group { .. }
             | Command::Tick

@@ -8,6 +8,7 @@
 
 mod consumers;
 mod dedup;
+mod part;
 mod produced;
 mod source;
 
@@ -27,11 +28,13 @@ use crate::group::{GroupChange, GroupName};
 use crate::guard::ClockGuard;
 use crate::marks::{Details, Marks};
 use crate::policy::{FailurePolicy, Gone};
+use crate::routing::Scan;
 use crate::semantics::Semantics;
 use crate::spec::{DeadLetters, PartitionSpec, Paused, QueueSpec};
 
 pub use consumers::{Settle, Settlement, Sharing, Usage};
 pub use dedup::{Dedup, DedupId, OrderedBatch, SEQUENCE_MAX};
+pub use part::{PUBLISH_PARTS_MAX, PublishPart};
 pub use produced::ProducedTimes;
 pub use source::{queue_of_source, returning_source};
 
@@ -373,6 +376,19 @@ pub enum Command {
         #[serde(skip)]
         usage: Option<Usage>,
     },
+    /// Moves the cursors of all queues that a scan clears to its end.
+    Advance {
+        /// Log id of the bound partition.
+        partition: LogId,
+        /// The scan; every broker of the cluster has to know this command.
+        #[serde(skip)]
+        scan: Option<Box<Scan>>,
+    },
+    /// Publishes batches to several queues and partitions, each as `Publish` does, in their order.
+    PublishMany {
+        /// At most `PUBLISH_PARTS_MAX`.
+        parts: Vec<PublishPart>,
+    },
 }
 
 numbered! { enum Command {
@@ -399,6 +415,8 @@ numbered! { enum Command {
     ConfirmRouted { 110: dropped since EXCHANGES_LEVEL },
     Group { 85: group_change since GROUPS_LEVEL },
     NoteUse { 100: usage since RULES_LEVEL },
+    Advance { 160: scan since RULES_LEVEL },
+    PublishMany { 160: parts },
 } }
 with_fields!(Command);
 
@@ -411,6 +429,7 @@ impl Command {
             Self::Publish {
                 dedup: Some(dedup), ..
             } if dedup.id.is_ordered() => needs.max(Some(OrderedBatch::NEEDS)),
+            Self::PublishMany { .. } => needs.max(Some(PublishPart::NEEDS)),
             _ => needs,
         }
     }

@@ -18,7 +18,7 @@ use crate::catalogue::{DeclaredBinding, DeletionPolicy};
 use crate::codec::fields::numbered;
 
 pub use binding::{ExchangeBinding, WEIGHT_MAX};
-pub use index::{BindingIndex, Envelope};
+pub use index::{BindingIndex, Envelope, Keyed};
 pub use selector::{Condition, Expected, HeaderValue, Matching, Selector};
 pub(crate) use shared_set::SharedSet;
 

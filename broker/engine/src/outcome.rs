@@ -54,6 +54,10 @@ pub enum Outcome {
     Numbered(u64),
     /// The command was refused and changed nothing.
     Refused(Refusal),
+    /// The outcome of each part of a `PublishMany`, in their order. It never leaves the leader's
+    /// node.
+    #[serde(skip)]
+    Several(Vec<Self>),
 }
 
 /// A change of stored message bodies.

@@ -3,14 +3,17 @@
 //! message.
 
 mod pattern;
+mod scan;
+mod topic_index;
 
 use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 
 use millrace_types::{CONDITION_VALUE_BYTES_MAX, CONDITIONS_MAX, HEADER_NAME_BYTES_MAX};
 use thiserror::Error;
 
 pub use pattern::{PATTERN_WORDS_MAX, Pattern, PatternError};
+pub use scan::Scan;
+pub use topic_index::TopicIndex;
 
 use crate::spec::{Filter, HeaderCondition};
 
@@ -35,8 +38,7 @@ pub enum FilterError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Matcher {
     pattern: Pattern,
-    conditions: Vec<HeaderCondition>,
-    any: bool,
+    filter: Filter,
 }
 
 impl Matcher {
@@ -59,8 +61,7 @@ impl Matcher {
         }
         Ok(Self {
             pattern: Pattern::parse(&filter.pattern)?,
-            conditions: filter.headers.clone(),
-            any: filter.any,
+            filter: filter.clone(),
         })
     }
 
@@ -71,16 +72,19 @@ impl Matcher {
     pub fn matches(
         &self,
         subject: &str,
-        mut header_is: impl FnMut(&str, Option<&str>) -> bool,
+        header_is: impl FnMut(&str, Option<&str>) -> bool,
     ) -> bool {
-        let mut holds = |c: &HeaderCondition| header_is(&c.name, c.value.as_deref());
-        self.pattern.matches(subject)
-            && (self.conditions.is_empty()
-                || if self.any {
-                    self.conditions.iter().any(&mut holds)
-                } else {
-                    self.conditions.iter().all(&mut holds)
-                })
+        self.pattern.matches(subject) && self.filter.accepts_headers(header_is)
+    }
+}
+
+impl Filter {
+    fn accepts_headers(&self, mut header_is: impl FnMut(&str, Option<&str>) -> bool) -> bool {
+        let holds = |it: &HeaderCondition| header_is(&it.name, it.value.as_deref());
+        match self.any && !self.headers.is_empty() {
+            true => self.headers.iter().any(holds),
+            false => self.headers.iter().all(holds),
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! Every decoded command has an outcome, and none panics. Equal entries in equal order give equal
 //! states, outcomes and effects.
 
+mod advance;
 mod clock;
 mod lives;
 mod ordered;
@@ -31,6 +32,7 @@ use crate::pool::Pool;
 use crate::producers::OrderedProducers;
 use crate::queue::{AcquireLimits, Arrivals, Move, Queue, SessionOwner};
 use crate::refusal;
+use crate::routing::TopicIndex;
 use crate::semantics::Semantics;
 use crate::spec::QueueSpec;
 
@@ -77,6 +79,8 @@ pub struct Shard {
     /// Number of dedup ids in the whole shard. Computed, not stored.
     dedup_ids: usize,
     specs: Pool<QueueSpec>,
+    /// The filters of all bound queues. Computed, not stored.
+    topic_index: TopicIndex,
 }
 
 /// The body changes and effects of a command so far.
@@ -89,7 +93,7 @@ pub(crate) struct Changes {
 impl Shard {
     /// Creates an empty shard.
     #[must_use]
-    pub const fn new(id: ShardId) -> Self {
+    pub fn new(id: ShardId) -> Self {
         Self {
             id,
             applied: LogIndex::new(0),
@@ -117,6 +121,7 @@ impl Shard {
             forgetting: Schedule::new(),
             dedup_ids: 0,
             specs: Pool::new(),
+            topic_index: TopicIndex::default(),
         }
     }
 
@@ -162,6 +167,8 @@ impl Shard {
             }
             Command::Group { .. } => self.groups.apply(command, stamp),
             Command::Transfer { .. } => self.transfer(command, changes),
+            Command::PublishMany { parts } => self.publish_many(parts, changes),
+            Command::Advance { partition, scan } => self.pass_scanned(*partition, scan.as_deref()),
             Command::FinishPeriod { .. } => self.finish_period(command, changes),
             Command::AcceptDead { .. }
             | Command::ConfirmDead { .. }

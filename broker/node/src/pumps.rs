@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::broker::facts::Problem;
+use crate::catalogue::logs::BoundShard;
 use crate::node::Node;
 
 pub(super) use transfer::SKIPPED_MIN;
@@ -48,6 +49,12 @@ pub(super) enum Job {
         /// The shard of the queue.
         shard: ShardId,
         queue: LogId,
+    },
+    /// Read this partition once for all queues of a shard that are bound to it.
+    Shared {
+        /// The shard of the queues.
+        shard: ShardId,
+        partition: LogId,
     },
     /// Move the dead letters of this queue to its dead-letter queue.
     Dead {
@@ -116,6 +123,7 @@ pub(super) struct Pumps {
     stop: CancellationToken,
     permits: Arc<Semaphore>,
     state: Mutex<PumpTable>,
+    scans: transfer::Scans,
 }
 
 #[derive(Default)]
@@ -156,9 +164,21 @@ impl Job {
     const fn shard(self) -> ShardId {
         match self {
             Self::Transfer { shard, .. }
+            | Self::Shared { shard, .. }
             | Self::Dead { shard, .. }
             | Self::Remove { shard, .. }
             | Self::Forget { shard, .. } => shard,
+        }
+    }
+}
+
+/// The pump that reads new messages for the bound queues of a shard.
+impl From<BoundShard> for Job {
+    fn from(bound: BoundShard) -> Self {
+        let (shard, partition) = (bound.shard, bound.partition);
+        match bound.only {
+            Some(queue) => Self::Transfer { shard, queue },
+            None => Self::Shared { shard, partition },
         }
     }
 }
@@ -171,12 +191,19 @@ impl Pumps {
             stop: CancellationToken::new(),
             permits: Arc::new(Semaphore::new(RUNNING_MAX)),
             state: Mutex::default(),
+            scans: transfer::Scans::default(),
         }
     }
 
     /// Starts a pump, because there may be messages to move. If the pump is running, it runs once
     /// more afterwards.
     pub(super) fn wake(node: &Arc<Node>, job: Job) {
+        node.pumps.lock().blocked.remove(&job);
+        Self::again(node, job);
+    }
+
+    /// Like `wake`, but the reason of a blocked pump stays visible until it makes progress.
+    fn again(node: &Arc<Node>, job: Job) {
         let pumps = &node.pumps;
         if pumps.stop.is_cancelled() {
             return;
@@ -186,7 +213,6 @@ impl Pumps {
             if !state.led.contains(&job.shard()) {
                 return;
             }
-            state.blocked.remove(&job);
             if let Some(running) = state.running.get_mut(&job) {
                 running.again = true;
                 return;
@@ -270,12 +296,14 @@ impl Pumps {
 
     /// Allows the pumps of a shard to run, because this node leads it now.
     pub(super) fn lead(&self, shard: ShardId) {
+        self.scans.forget_shard(shard);
         self.lock().led.insert(shard);
     }
 
     /// Ends the pumps of a shard at once, because this node does not lead it any more. The new
     /// leader finds in the shard's state what is left to do.
     pub(super) fn follow(&self, shard: ShardId) {
+        self.scans.forget_shard(shard);
         let mut state = self.lock();
         state.led.remove(&shard);
         state.blocked.retain(|job, _| job.shard() != shard);
@@ -381,6 +409,7 @@ async fn run(node: Arc<Node>, job: Job) {
 async fn step(node: &Arc<Node>, job: Job) -> PumpEnd {
     match job {
         Job::Transfer { shard, queue } => transfer::run(node, shard, queue).await,
+        Job::Shared { shard, partition } => transfer::run_shared(node, shard, partition).await,
         Job::Dead { shard, queue } => dead::run(node, shard, queue).await,
         Job::Forget { shard, queue } => forget::run(node, shard, queue).await,
         Job::Remove { shard, queue } => remove::run(node, shard, queue).await,

@@ -1,6 +1,8 @@
 //! Tests of a node on a real disk, through its [`Broker`] handle: the guarantees to clients, also
 //! over restarts.
 
+mod bound_queues;
+mod bundles;
 mod clocks;
 pub(crate) mod cluster;
 mod consumers;

@@ -33,7 +33,8 @@ impl Cluster {
             for target in targets {
                 copying.push(self.copy(caller, fanout.copies(target)));
             }
-            for (entries, result) in join_all(copying).await.into_iter().flatten() {
+            let copied = self.broker().bundled(join_all(copying)).await;
+            for (entries, result) in copied.into_iter().flatten() {
                 tally.add(&entries, &result);
             }
         }

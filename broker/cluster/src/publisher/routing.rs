@@ -17,6 +17,11 @@ type CopyDecision = BoxFuture<'static, (CopyResults, Option<Refusal>)>;
 impl Publisher {
     /// `send` for an exchange, after the check of rights.
     pub(super) async fn send_routed(&self, publish: Publish) -> Decision {
+        let sending = Box::pin(self.send_to_targets(publish));
+        self.0.cluster.broker().bundled(sending).await
+    }
+
+    async fn send_to_targets(&self, publish: Publish) -> Decision {
         let count = publish.entries.len();
         let routed = self.0.cluster.fan_out(&self.0.client, publish).await;
         let (fanout, mut tally) = match routed {

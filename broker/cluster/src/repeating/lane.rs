@@ -1,5 +1,5 @@
-//! The messages of one publisher that wait for one shard. Cuts them into batches, and decides what
-//! the refusal of a full queue means for them. Pure.
+//! The messages of a node's publishers that wait for one shard. Cuts them into batches, and decides
+//! what the refusal of a full queue means for them. Pure.
 //!
 //! A round has at most one batch of several messages for a queue or partition, as its last one
 //! there, and the next round begins when all of its batches are decided. So no message can be
@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_engine::command::PUBLISH_PARTS_MAX;
 use millrace_node::Capacity;
 use millrace_types::{Address, BATCH_MESSAGES_MAX, LogId, Refusal};
 
@@ -17,8 +18,8 @@ use super::targets::is_missing;
 
 /// A round takes no further batch, and a batch no further message, beyond this many bytes.
 const ROUND_BYTES_MAX: usize = 4 << 20;
-/// Upper bound of the batches in a round, each of which is a command.
-const ROUND_BATCHES_MAX: usize = 1_024;
+/// Upper bound of the batches in a round, which is that of one command.
+const ROUND_BATCHES_MAX: usize = PUBLISH_PARTS_MAX;
 
 /// A queue or partition.
 #[derive(Clone, Debug)]

@@ -1,5 +1,6 @@
 //! The operation that publishes batches to many queues and partitions of one shard, at its leader.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -53,6 +54,34 @@ pub(super) struct RoundBatch {
     /// Time since the first attempt that may have been stored; 0 if there is none.
     #[prost(uint64, tag = "8")]
     pub(super) age_ms: u64,
+    /// In place of `records`: the index of an earlier batch of the round that has the same.
+    #[prost(uint32, optional, tag = "9")]
+    pub(super) copy_of: Option<u32>,
+}
+
+impl Round {
+    /// A round in which equal records occur once.
+    pub(super) fn new(producer: Bytes, mut batches: Vec<RoundBatch>) -> Self {
+        let mut first: BTreeMap<Bytes, u32> = BTreeMap::new();
+        for (batch, at) in batches.iter_mut().zip(0..) {
+            let original = *first.entry(batch.records.clone()).or_insert(at);
+            if original < at {
+                (batch.records, batch.copy_of) = (Bytes::new(), Some(original));
+            }
+        }
+        Self { producer, batches }
+    }
+
+    fn resolve_copies(&mut self) -> Result<(), Refusal> {
+        for at in 0..self.batches.len() {
+            if let Some(original) = self.batches[at].copy_of {
+                let original = self.batches[..at].get(original as usize);
+                let missing = || argument::invalid("copy_of", "names no earlier batch");
+                self.batches[at].records = original.ok_or_else(missing)?.records.clone();
+            }
+        }
+        Ok(())
+    }
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -75,14 +104,19 @@ impl Operation for PublishRound {
     type Request = Round;
     type Reply = RoundResults;
 
-    async fn run(cluster: &Cluster, _: &Caller, round: Round) -> Result<RoundResults, Refusal> {
-        let (began, mut sent) = (Instant::now(), Vec::new());
+    async fn run(cluster: &Cluster, _: &Caller, mut round: Round) -> Result<RoundResults, Refusal> {
+        round.resolve_copies()?;
         let logs = round.batches.chunk_by(|one, next| one.log == next.log);
         let logs: Vec<&[RoundBatch]> = logs.collect();
-        for batches in logs {
-            let started = start(cluster, &round.producer, batches, began).await;
-            sent.push((batches.len(), started));
-        }
+        let sending = async {
+            let (began, mut sent) = (Instant::now(), Vec::new());
+            for batches in logs {
+                let started = start(cluster, &round.producer, batches, began).await;
+                sent.push((batches.len(), started));
+            }
+            sent
+        };
+        let sent = cluster.broker().bundled(sending).await;
         let mut results = Vec::with_capacity(round.batches.len());
         for (count, started) in sent {
             let published = match started {

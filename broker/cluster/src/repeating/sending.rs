@@ -1,7 +1,10 @@
-//! The task that sends the rounds of one lane, and repeats each until its batches are decided.
+//! The lanes that all repeating publishers of a node share, one for each shard, and the task that
+//! sends the rounds of a lane and repeats each until its batches are decided.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,8 +15,9 @@ use tokio::time::{Instant, sleep};
 use super::lane::{Gathered, ShardLane, TargetLog, WaitingCopy};
 use super::round::{PublishRound, Round, RoundBatch};
 use super::targets::is_missing;
-use super::{PATIENCE, PAUSE, RepeatingPublisher};
+use super::{PATIENCE, PAUSE};
 use crate::caller::Caller;
+use crate::cluster::Cluster;
 use crate::failed;
 use crate::operation::Place;
 use crate::publish::unanswered;
@@ -24,6 +28,26 @@ use crate::tasks::{Kind, draining};
 /// peers cannot pass the round on, and must not wait for its whole drain.
 const DRAIN_PATIENCE: Duration = Duration::from_secs(3);
 
+/// The undecided messages of all repeating publishers of a node, which is one producer.
+#[derive(Debug, Default)]
+pub(super) struct NodeLanes {
+    /// Random id under which queues and partitions remember the numbers of the batches. The first
+    /// publisher sets it.
+    pub(super) producer: OnceLock<Bytes>,
+    /// The number of the next batch.
+    sequence: AtomicU64,
+    /// A shard has a lane, and a task that empties it, while it has undecided messages.
+    lanes: Mutex<BTreeMap<ShardId, ShardLane>>,
+}
+
+/// Fills and empties the lanes of a node. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct RoundSender {
+    pub(super) cluster: Cluster,
+    /// The id in `NodeLanes::producer`.
+    pub(super) producer: Bytes,
+}
+
 /// A batch with its number, which stays the same in all attempts.
 struct Numbered {
     batch: Gathered,
@@ -32,7 +56,7 @@ struct Numbered {
     doubtful_since: Option<Instant>,
 }
 
-impl RepeatingPublisher {
+impl RoundSender {
     /// Adds a message to the lane of its shard, and starts the lane's task if it has none.
     pub(super) fn enqueue(&self, shard: ShardId, log: TargetLog, message: WaitingCopy) {
         let mut lanes = self.lanes();
@@ -40,10 +64,10 @@ impl RepeatingPublisher {
         lanes.entry(shard).or_default().push(log, message);
         drop(lanes);
         if !is_running {
-            let (publisher, tasks) = (self.clone(), self.0.cluster.tasks());
+            let (sender, tasks) = (self.clone(), self.cluster.tasks());
             tasks.spawn(Kind::Stream, "repeating publisher", async move {
-                while let Some(round) = publisher.next_round(shard) {
-                    publisher.finish(shard, round).await;
+                while let Some(round) = sender.next_round(shard) {
+                    sender.finish(shard, round).await;
                 }
                 Ok::<(), Infallible>(())
             });
@@ -60,14 +84,14 @@ impl RepeatingPublisher {
         }
         let number = |batch| Numbered {
             batch,
-            sequence: self.0.sequence.fetch_add(1, Ordering::Relaxed),
+            sequence: self.shared().sequence.fetch_add(1, Ordering::Relaxed),
             doubtful_since: None,
         };
         Some(round.into_iter().map(number).collect())
     }
 
     async fn finish(&self, shard: ShardId, mut round: Vec<Numbered>) {
-        let (began, stop) = (Instant::now(), self.0.cluster.tasks().stop());
+        let (began, stop) = (Instant::now(), self.cluster.tasks().stop());
         let refusal = loop {
             let attempted = Instant::now();
             let results = tokio::select! {
@@ -107,14 +131,11 @@ impl RepeatingPublisher {
 
     /// Sends a round once, and returns a result for each batch.
     async fn attempt(&self, shard: ShardId, round: &[Numbered]) -> Vec<Result<(), Refusal>> {
-        let request = Round {
-            producer: self.0.producer.clone(),
-            batches: round.iter().map(Numbered::encode).collect(),
-        };
+        let batches = round.iter().map(Numbered::encode).collect();
+        let request = Round::new(self.producer.clone(), batches);
         // Rights and quotas were checked when the messages were taken.
         let (caller, place) = (Caller::anyone(), Place::LeaderOf(shard));
         let sent = self
-            .0
             .cluster
             .operate::<PublishRound>(&caller, place, request);
         match sent.await {
@@ -148,6 +169,16 @@ impl RepeatingPublisher {
             change(lane);
         }
     }
+
+    fn shared(&self) -> &NodeLanes {
+        &self.cluster.gathering().lanes
+    }
+
+    fn lanes(&self) -> MutexGuard<'_, BTreeMap<ShardId, ShardLane>> {
+        // No code panics while it holds this lock.
+        let lanes = self.shared().lanes.lock();
+        lanes.unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Numbered {
@@ -172,6 +203,7 @@ impl Numbered {
             sequence: self.sequence,
             dedup_id: dedup_id.unwrap_or_default().to_owned(),
             age_ms: self.doubtful_since.map_or(0, |since| age_ms(since).max(1)),
+            copy_of: None,
         }
     }
 }

@@ -132,8 +132,7 @@ impl RepeatingPublisher {
         message: &v1::Message,
         count: u32,
     ) -> Result<u32, Refusal> {
-        let random = self.0.producer.first_chunk().copied().unwrap_or_default();
-        let own = u32::from_le_bytes(random) % count.max(1);
+        let own = self.0.spread % count.max(1);
         let entries = Entries::new(vec![message.clone()], Vec::new())?;
         let mut plan = Plan::new(view, address, &entries, Partitioning::Unkeyed(own));
         match plan.take_batches().pop() {

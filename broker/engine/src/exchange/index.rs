@@ -1,6 +1,7 @@
-//! The bindings of all exchanges, ordered by exchange and key. One index serves all types: equal
-//! keys are neighbours, and so are patterns that begin with the same words, which makes the index a
-//! tree of words. A copy is cheap, and a change does not grow with the number of bindings.
+//! Bindings, ordered by their source and key. One index serves all types of exchanges, and stored
+//! topics: equal keys are neighbours, and so are patterns that begin with the same words, which
+//! makes the index a tree of words. A copy is cheap, and a change does not grow with the number of
+//! bindings.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -20,64 +21,65 @@ pub struct Envelope<'a> {
     pub headers: &'a dyn Fn(&str) -> Vec<HeaderValue>,
 }
 
-/// Finds the bindings that match a message.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct BindingIndex(SharedSet<Arc<Indexed>>);
-
-#[derive(Debug, PartialEq, Eq)]
-struct Indexed {
-    /// The words of the key, each followed by a dot. The empty key has no words.
-    path: String,
-    binding: Arc<ExchangeBinding>,
+/// The parts of a binding by which an index finds it.
+pub trait Keyed: Ord {
+    /// Address of the exchange or stored topic.
+    fn source(&self) -> &Address;
+    /// The key or pattern.
+    fn key(&self) -> &str;
 }
 
-impl Indexed {
-    fn new(binding: Arc<ExchangeBinding>) -> Arc<Self> {
-        let path = path(&binding.selector.key);
+impl Keyed for ExchangeBinding {
+    fn source(&self) -> &Address {
+        &self.source
+    }
+
+    fn key(&self) -> &str {
+        &self.selector.key
+    }
+}
+
+/// Finds the bindings that match a message.
+#[derive(Clone, Debug, PartialEq)]
+pub struct BindingIndex<B = ExchangeBinding>(SharedSet<Arc<Indexed<B>>>);
+
+impl<B> Default for BindingIndex<B> {
+    fn default() -> Self {
+        Self(SharedSet::default())
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Indexed<B> {
+    /// The words of the key, each followed by a dot. The empty key has no words.
+    path: String,
+    binding: Arc<B>,
+}
+
+impl<B: Keyed> Indexed<B> {
+    fn new(binding: Arc<B>) -> Arc<Self> {
+        let path = path(binding.key());
         Arc::new(Self { path, binding })
     }
 
     fn place(&self) -> (&Address, &str) {
-        (&self.binding.source, &self.path)
+        (self.binding.source(), &self.path)
     }
 }
 
-impl Ord for Indexed {
+impl<B: Keyed> Ord for Indexed<B> {
     fn cmp(&self, other: &Self) -> core::cmp::Ordering {
         (self.place(), &self.binding).cmp(&(other.place(), &other.binding))
     }
 }
 
-impl PartialOrd for Indexed {
+impl<B: Keyed> PartialOrd for Indexed<B> {
     fn partial_cmp(&self, other: &Self) -> Option<core::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
 impl BindingIndex {
-    /// Returns false if the index has the binding already.
-    pub fn insert(&mut self, binding: Arc<ExchangeBinding>) -> bool {
-        self.0.insert(Indexed::new(binding))
-    }
-
-    /// Returns false if the index does not have the binding.
-    pub fn remove(&mut self, binding: &Arc<ExchangeBinding>) -> bool {
-        self.0.remove(&Indexed::new(Arc::clone(binding)))
-    }
-
-    /// Whether the index has the binding.
-    #[must_use]
-    pub fn contains(&self, binding: &Arc<ExchangeBinding>) -> bool {
-        self.0.contains(&Indexed::new(Arc::clone(binding)))
-    }
-
-    /// The bindings of an exchange, in order of their keys.
-    pub fn of(&self, exchange: &Address) -> impl Iterator<Item = &Arc<ExchangeBinding>> {
-        let from = self.0.seek(move |it| it.binding.source < *exchange);
-        let own = from.take_while(move |it| it.binding.source == *exchange);
-        own.map(|it| &it.binding)
-    }
-
     /// Number of bindings of all exchanges.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
@@ -102,13 +104,7 @@ impl BindingIndex {
         let mut found: Vec<&'a ExchangeBinding> = Vec::new();
         match kind {
             ExchangeType::Direct => keys.for_each(|key| self.add(exchange, &path(key), &mut found)),
-            ExchangeType::Topic => {
-                let paths: BTreeSet<_> =
-                    keys.flat_map(|key| self.patterns(exchange, key)).collect();
-                paths
-                    .iter()
-                    .for_each(|it| self.add(exchange, it, &mut found));
-            }
+            ExchangeType::Topic => found = self.by_pattern(exchange, message.keys),
             ExchangeType::Fanout | ExchangeType::Headers | ExchangeType::ConsistentHash => {
                 let from = self.0.seek(|it| it.binding.source < *exchange);
                 let own = from.take_while(|it| it.binding.source == *exchange);
@@ -121,9 +117,44 @@ impl BindingIndex {
         }
         found.into_iter().map(|it| &it.destination).collect()
     }
+}
+
+impl<B: Keyed> BindingIndex<B> {
+    /// Returns false if the index has the binding already.
+    pub fn insert(&mut self, binding: Arc<B>) -> bool {
+        self.0.insert(Indexed::new(binding))
+    }
+
+    /// Returns false if the index does not have the binding.
+    pub fn remove(&mut self, binding: &Arc<B>) -> bool {
+        self.0.remove(&Indexed::new(Arc::clone(binding)))
+    }
+
+    /// Whether the index has the binding.
+    #[must_use]
+    pub fn contains(&self, binding: &Arc<B>) -> bool {
+        self.0.contains(&Indexed::new(Arc::clone(binding)))
+    }
+
+    /// The bindings of an exchange or stored topic, in order of their keys.
+    pub fn of(&self, source: &Address) -> impl Iterator<Item = &Arc<B>> {
+        let from = self.0.seek(move |it| it.binding.source() < source);
+        let own = from.take_while(move |it| it.binding.source() == source);
+        own.map(|it| &it.binding)
+    }
+
+    /// The bindings of a source whose pattern matches one of the keys.
+    pub(crate) fn by_pattern(&self, source: &Address, keys: &[&str]) -> Vec<&B> {
+        let paths = keys.iter().flat_map(|key| self.patterns(source, key));
+        let mut found = Vec::new();
+        for path in paths.collect::<BTreeSet<_>>() {
+            self.add(source, &path, &mut found);
+        }
+        found
+    }
 
     /// Adds the bindings with exactly this path.
-    fn add<'a>(&'a self, exchange: &Address, path: &str, found: &mut Vec<&'a ExchangeBinding>) {
+    fn add<'a>(&'a self, exchange: &Address, path: &str, found: &mut Vec<&'a B>) {
         let from = self.0.seek(|it| it.place() < (exchange, path));
         let equal = from.take_while(|it| it.place() == (exchange, path));
         found.extend(equal.map(|it| &*it.binding));
@@ -159,7 +190,7 @@ impl BindingIndex {
 
     fn has_prefix(&self, exchange: &Address, path: &str) -> bool {
         let first = self.0.seek(|it| it.place() < (exchange, path)).next();
-        first.is_some_and(|it| it.binding.source == *exchange && it.path.starts_with(path))
+        first.is_some_and(|it| it.binding.source() == exchange && it.path.starts_with(path))
     }
 }
 

@@ -100,7 +100,16 @@ impl Queue {
         topic.partitions.iter().filter_map(cursor).collect()
     }
 
-    fn cursor_in(&self, topic: &BoundTopic, partition: LogId) -> Option<Offset> {
+    /// Moves a cursor forward over messages that the queue does not get.
+    pub(crate) fn skip_to(&mut self, partition: LogId, to: Offset) {
+        if let Some(cursor) = self.cursors.get_mut(&partition) {
+            *cursor = to.max(*cursor);
+        }
+    }
+
+    /// The cursor in a partition, if it belongs to this period of a bound topic.
+    #[must_use]
+    pub fn cursor_in(&self, topic: &BoundTopic, partition: LogId) -> Option<Offset> {
         let period = self.periods.get(&partition).copied().unwrap_or(0);
         let is_current = period == topic.period && topic.partitions.contains(&partition);
         self.cursor(partition).filter(|_| is_current)

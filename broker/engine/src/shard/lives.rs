@@ -70,7 +70,9 @@ impl Shard {
             dead_letters: *dead_letters,
         };
         let (log, now) = (*log, self.stamp);
-        if !self.queues.contains_key(&log) {
+        if let Some(old) = self.queues.get(&log) {
+            self.topic_index.remove(log, old.spec());
+        } else {
             if *revision <= self.configured {
                 // The command is a repetition, and the queue has been removed since.
                 return;
@@ -86,6 +88,7 @@ impl Shard {
         self.recount(log, self.dedup_ids_of(log));
         changes.effects.push(Effect::Reconfigured { log });
         if let Some(queue) = self.queues.get(&log) {
+            self.topic_index.add(log, queue.spec());
             queue.outstanding(&mut changes.effects);
         }
     }
@@ -146,6 +149,7 @@ impl Shard {
         }
         let dedup_ids = self.dedup_ids_of(log);
         if let Some(queue) = self.queues.remove(&log) {
+            self.topic_index.remove(log, queue.spec());
             for view in queue.sessions() {
                 let session = view.session;
                 self.sessions.remove(&session);

@@ -5,7 +5,9 @@ use millrace_types::{LogId, Refusal, Stamp};
 use super::ordered::PRODUCERS;
 use super::{Changes, Shard, own};
 use crate::ahead::Ahead;
-use crate::command::{BatchHeader, Command, Dedup, DedupId, PurgeExtras};
+use crate::command::{
+    BatchHeader, Command, Dedup, DedupId, PUBLISH_PARTS_MAX, PublishPart, PurgeExtras,
+};
 use crate::dedup::DedupReach;
 use crate::limits::FORGOTTEN_MAX;
 use crate::log::{Log, PublishRequest};
@@ -41,6 +43,18 @@ impl Shard {
             self.recount(log, before);
         }
         outcome
+    }
+
+    /// Applies `Command::PublishMany`. Each part is stored or refused on its own.
+    #[inline(never)]
+    pub(super) fn publish_many(&mut self, parts: &[PublishPart], changes: &mut Changes) -> Outcome {
+        if parts.len() > PUBLISH_PARTS_MAX {
+            let text = alloc::format!("a command has at most {PUBLISH_PARTS_MAX} batches");
+            return Outcome::Refused(refusal::invalid(text));
+        }
+        let publish =
+            |it: &PublishPart| self.publish(it.log, &it.batch, it.dedup.as_ref(), changes);
+        Outcome::Several(parts.iter().map(publish).collect())
     }
 
     /// Applies `Command::Purge`, which can remove dedup ids.

@@ -115,6 +115,7 @@ impl FrozenShard {
             let queue = Arc::make_mut(queue);
             queue.set_semantics(shard.semantics);
             queue.restore(&mut shard.specs)?;
+            shard.topic_index.add(*log, queue.spec());
             for view in queue.sessions() {
                 if shard.sessions.insert(view.session, *log).is_some() {
                     return Err(DecodeError::Inconsistent("a session belongs to two queues"));

@@ -1,10 +1,12 @@
 //! Bindings: each cursor advances exactly once for each message.
 
-use millrace_engine::command::Command;
+use millrace_engine::command::{Command, PublishPart};
 use millrace_engine::outcome::{Applied, Effect, Outcome};
+use millrace_engine::routing::Scan;
 use millrace_engine::spec::QueueSpec;
 use millrace_types::{ErrorCode, LogId};
 
+use crate::fields::check_after;
 use crate::support::{
     Bench, PARTITION, QUEUE, at, batch, bound, configure, delivered, queue_spec, refused, window,
 };
@@ -157,4 +159,74 @@ fn what_is_outstanding_is_found_in_bounded_steps() {
     assert_eq!((effects, last), (Vec::new(), None));
     let (all, last) = bench.shard.outstanding(None, 10);
     assert_eq!((all, last), (found.concat(), None));
+}
+
+/// Passes the offsets 10..20, in which the queue may have a message before `matched`.
+fn advance(revision: u64, matched: Option<u64>) -> Command {
+    let scan = Scan {
+        topic: bound(&[PARTITION]).topic,
+        revision,
+        from: at(10),
+        to: at(20),
+        matched: matched.map(|it| (QUEUE, at(it))).into_iter().collect(),
+    };
+    Command::Advance {
+        partition: PARTITION,
+        scan: Some(Box::new(scan)),
+    }
+}
+
+#[test]
+fn an_advance_moves_only_a_cursor_that_passes_no_message_of_its_queue() {
+    for (why, cursor, matched, is_changed, expected) in [
+        ("it is at the beginning", 10, None, false, 20),
+        ("it is behind the scan", 9, None, false, 9),
+        ("it is ahead", 25, None, false, 25),
+        ("it lacks a message", 14, Some(15), false, 14),
+        ("it has its messages", 15, Some(15), false, 20),
+        ("its filters are newer than the scan", 10, None, true, 10),
+    ] {
+        let mut bench = Bench::new(bound_spec());
+        transfer(&mut bench, 0, cursor, None);
+        let revision = bench.queue().revision();
+        if is_changed {
+            bench.apply(configure(
+                QUEUE,
+                "queue/test/jobs",
+                revision + 1,
+                bound_spec(),
+            ));
+        }
+        bench.apply(advance(revision, matched));
+        assert_eq!(bench.queue().cursor(PARTITION), Some(at(expected)), "{why}");
+    }
+}
+
+#[test]
+fn the_commands_for_many_queues_stay_what_they_are() {
+    let mut bench = Bench::new(bound_spec());
+    transfer(&mut bench, 0, 15, None);
+    check_after(bench, "scan", 4, &advance(1, Some(15)));
+
+    let part = |count| PublishPart {
+        log: QUEUE,
+        batch: batch(count),
+        dedup: None,
+        first_byte: 7,
+    };
+    let parts = vec![part(2), part(4), part(3)];
+    let mut bench = Bench::new(bound_spec());
+    let command = Command::PublishMany { parts };
+    let Outcome::Several(outcomes) = bench.apply(command).outcome else {
+        panic!("one outcome for all parts");
+    };
+    assert!(matches!(&outcomes[1], Outcome::Refused(it) if it.code == ErrorCode::QueueFull));
+    assert_eq!(outcomes[2], Outcome::Appended(at(2)..at(5)));
+    let parts = vec![part(2), part(1)];
+    check_after(
+        Bench::new(queue_spec()),
+        "parts",
+        4,
+        &Command::PublishMany { parts },
+    );
 }

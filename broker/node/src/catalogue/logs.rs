@@ -3,7 +3,7 @@
 //! the shards that they own; the state of the shards is authoritative.
 
 use std::collections::BTreeMap;
-use std::ops::{Bound, Range};
+use std::ops::Range;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use millrace_types::{LogId, Offset, ShardId};
@@ -45,14 +45,25 @@ pub(crate) enum Known {
     No,
 }
 
+/// A shard with queues that are bound to a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BoundShard {
+    pub(crate) partition: LogId,
+    pub(crate) shard: ShardId,
+    /// The bound queue, if the shard has only one.
+    pub(crate) only: Option<LogId>,
+}
+
+type QueueCursors = BTreeMap<LogId, Offset>;
+
 #[derive(Debug, Default)]
 struct Maps {
     shards: BTreeMap<LogId, ShardId>,
     /// Removed dead-letter queues for which a shard still records which dead letters have arrived.
     departed: BTreeMap<LogId, ShardId>,
     extents: BTreeMap<LogId, watch::Sender<Extent>>,
-    /// By partition: the queues that are bound to it, with their cursors.
-    bound: BTreeMap<LogId, BTreeMap<LogId, Offset>>,
+    /// By partition and shard: the queues of the shard that are bound to it, with their cursors.
+    bound: BTreeMap<(LogId, ShardId), QueueCursors>,
     /// By queue: the partitions that it is bound to.
     bindings: BTreeMap<LogId, Vec<LogId>>,
     /// By shard: the topology revision that this node's replica has applied.
@@ -83,7 +94,7 @@ impl Logs {
         maps.shards.insert(queue, shard);
         for (partition, cursor) in &cursors {
             maps.bound
-                .entry(*partition)
+                .entry((*partition, shard))
                 .or_default()
                 .insert(queue, *cursor);
         }
@@ -99,12 +110,24 @@ impl Logs {
     /// Sets the cursor of a queue in a partition.
     pub(crate) fn set_cursor(&self, queue: LogId, partition: LogId, cursor: Offset) {
         let mut maps = self.write();
-        if let Some(known) = maps
-            .bound
-            .get_mut(&partition)
-            .and_then(|q| q.get_mut(&queue))
-        {
+        let shard = maps.shards.get(&queue).copied();
+        let queues = shard.and_then(|shard| maps.bound.get_mut(&(partition, shard)));
+        if let Some(known) = queues.and_then(|queues| queues.get_mut(&queue)) {
             *known = cursor;
+        }
+    }
+
+    /// Sets the cursors of all queues of a shard in a partition.
+    pub(crate) fn set_cursors(
+        &self,
+        partition: LogId,
+        shard: ShardId,
+        cursor_of: impl Fn(LogId) -> Option<Offset>,
+    ) {
+        let mut maps = self.write();
+        let queues = maps.bound.get_mut(&(partition, shard));
+        for (queue, known) in queues.into_iter().flatten() {
+            *known = cursor_of(*queue).unwrap_or(*known);
         }
     }
 
@@ -164,66 +187,62 @@ impl Logs {
         self.read().extents.get(&log).map(watch::Sender::subscribe)
     }
 
-    /// Up to `max` queues that are bound to a partition, with their shards. In order of log id,
-    /// starting after `after`.
-    pub(crate) fn bound_queues(
-        &self,
-        partition: LogId,
-        after: Option<LogId>,
-        max: usize,
-    ) -> Vec<(LogId, ShardId)> {
+    /// The shards with queues that are bound to a partition.
+    pub(crate) fn bound_shards(&self, partition: LogId) -> Vec<BoundShard> {
+        self.read().bound_to(partition).map(bound_shard).collect()
+    }
+
+    /// The shards with queues that are bound to a partition and have not reached `end`.
+    pub(crate) fn lagging_shards(&self, partition: LogId, end: Offset) -> Vec<BoundShard> {
         let maps = self.read();
-        let after = (
-            after.map_or(Bound::Unbounded, Bound::Excluded),
-            Bound::Unbounded,
-        );
-        let bound = maps.bound.get(&partition).into_iter();
-        let queues = bound.flat_map(|queues| queues.range(after)).take(max);
-        // Every bound queue has a shard.
-        let place = |(queue, _): (&LogId, _)| Some((*queue, *maps.shards.get(queue)?));
-        queues.filter_map(place).collect()
+        let bound = maps.bound_to(partition);
+        let lagging = bound.filter(|(_, queues)| queues.values().any(|cursor| *cursor < end));
+        lagging.map(bound_shard).collect()
+    }
+
+    /// The shard of a queue, once for each bound partition whose end the queue has not reached.
+    pub(crate) fn behind(&self, queue: LogId) -> Vec<BoundShard> {
+        let maps = self.read();
+        let behind = |partition: &LogId| {
+            let key = (*partition, *maps.shards.get(&queue)?);
+            let bound = maps.bound.get_key_value(&key)?;
+            let end = maps.extents.get(partition)?.borrow().end;
+            (*bound.1.get(&queue)? < end).then(|| bound_shard(bound))
+        };
+        let partitions = maps.bindings.get(&queue).into_iter().flatten();
+        partitions.filter_map(behind).collect()
     }
 
     /// Number of queues that are bound to a partition.
     pub(crate) fn bound_len(&self, partition: LogId) -> usize {
-        self.read().bound.get(&partition).map_or(0, BTreeMap::len)
+        let maps = self.read();
+        maps.bound_to(partition).map(|(_, it)| it.len()).sum()
     }
 
-    /// The queues that are bound to a partition and have not reached `end`, in order of log id.
-    pub(crate) fn lagging_queues(&self, partition: LogId, end: Offset) -> Vec<LogId> {
+    /// Number of the queues in one shard that are bound to a partition.
+    pub(crate) fn bound_len_of(&self, partition: LogId, shard: ShardId) -> usize {
         let maps = self.read();
-        let bound = maps.bound.get(&partition).into_iter().flatten();
-        let lagging = bound.filter(|(_, cursor)| **cursor < end);
-        let mut queues: Vec<LogId> = lagging.map(|(queue, _)| *queue).collect();
-        queues.sort_unstable();
-        queues
+        maps.bound.get(&(partition, shard)).map_or(0, BTreeMap::len)
     }
 
-    /// Whether a queue has not reached the end of a partition that it is bound to.
-    pub(crate) fn is_behind(&self, queue: LogId) -> bool {
+    /// The queues in one shard that are bound to a partition, with their cursors.
+    pub(crate) fn cursors_of(&self, partition: LogId, shard: ShardId) -> Vec<(LogId, Offset)> {
         let maps = self.read();
-        let mut partitions = maps.bindings.get(&queue).into_iter().flatten();
-        partitions.any(|partition| {
-            let cursor = maps.bound.get(partition).and_then(|q| q.get(&queue));
-            let extent = maps.extents.get(partition);
-            let (Some(cursor), Some(extent)) = (cursor, extent) else {
-                return false;
-            };
-            *cursor < extent.borrow().end
-        })
+        let queues = maps.bound.get(&(partition, shard)).into_iter().flatten();
+        queues.map(|(queue, cursor)| (*queue, *cursor)).collect()
     }
 
     /// The lowest cursor of the queues that are bound to a partition.
     pub(crate) fn lowest_cursor(&self, partition: LogId) -> Option<Offset> {
-        self.read().bound.get(&partition)?.values().copied().min()
+        let maps = self.read();
+        let cursors = maps.bound_to(partition).flat_map(|(_, it)| it.values());
+        cursors.copied().min()
     }
 
     /// The lowest cursor of the queues in one shard that are bound to a partition.
     pub(crate) fn lowest_cursor_of(&self, partition: LogId, shard: ShardId) -> Option<Offset> {
         let maps = self.read();
-        let bound = maps.bound.get(&partition)?.iter();
-        let of_shard = bound.filter(|(queue, _)| maps.shards.get(queue) == Some(&shard));
-        of_shard.map(|(_, cursor)| *cursor).min()
+        maps.bound.get(&(partition, shard))?.values().copied().min()
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Maps> {
@@ -243,14 +262,34 @@ impl Maps {
     }
 
     fn unbind(&mut self, queue: LogId) {
+        let Some(&shard) = self.shards.get(&queue) else {
+            return;
+        };
         for partition in self.bindings.remove(&queue).unwrap_or_default() {
-            if let Some(queues) = self.bound.get_mut(&partition) {
+            if let Some(queues) = self.bound.get_mut(&(partition, shard)) {
                 queues.remove(&queue);
                 if queues.is_empty() {
-                    self.bound.remove(&partition);
+                    self.bound.remove(&(partition, shard));
                 }
             }
         }
+    }
+
+    fn bound_to(
+        &self,
+        partition: LogId,
+    ) -> impl Iterator<Item = (&(LogId, ShardId), &QueueCursors)> {
+        let from = self.bound.range((partition, ShardId::METADATA)..);
+        from.take_while(move |((of, _), _)| *of == partition)
+    }
+}
+
+fn bound_shard((&(partition, shard), queues): (&(LogId, ShardId), &QueueCursors)) -> BoundShard {
+    let only = queues.keys().next().copied().filter(|_| queues.len() == 1);
+    BoundShard {
+        partition,
+        shard,
+        only,
     }
 }
 
@@ -281,7 +320,7 @@ mod tests {
         assert_eq!(logs.lowest_cursor(log(9)), Some(at(7)));
         logs.remove(log(2));
         assert_eq!(logs.lowest_cursor(log(9)), None);
-        assert!(logs.bound_queues(log(8), None, 9).is_empty());
+        assert!(logs.bound_shards(log(8)).is_empty());
         assert_eq!(logs.shard(log(1)), Some(SHARD));
     }
 

@@ -23,6 +23,9 @@ pub(crate) struct Figures {
     settled_messages: [Counter; LeaseEnd::ALL.len()],
     /// Messages moved by bindings.
     pub(crate) transferred_messages: Counter,
+    /// Reads of partitions by pumps.
+    #[cfg(test)]
+    pub(crate) partition_reads: Counter,
     /// Messages that arrived in dead-letter queues.
     pub(crate) dead_lettered_messages: Counter,
     /// Messages that were trimmed before a binding had read them.

@@ -231,10 +231,8 @@ async fn wake(node: &Arc<Node>, home: ShardId, partitions: &[LogId]) {
         let Some(extent) = extent else {
             continue;
         };
-        for queue in node.catalogue.logs.lagging_queues(*partition, extent.end) {
-            if let Some(shard) = node.catalogue.logs.shard(queue) {
-                Pumps::retry(node, Job::Transfer { shard, queue });
-            }
+        for bound in node.catalogue.logs.lagging_shards(*partition, extent.end) {
+            Pumps::retry(node, Job::from(bound));
         }
     }
 }

@@ -4,11 +4,11 @@
 use bytes::Bytes;
 use millrace_engine::catalogue::DeadRoute;
 use millrace_engine::outcome::{DeadLetter, DeathCause};
-use millrace_engine::routing::Matcher;
+use millrace_engine::routing::{Matcher, TopicIndex};
 use millrace_proto::v1::{Death, Header, death, header};
 use millrace_storage::StoredRecord;
 use millrace_storage::records::framed_bytes;
-use millrace_types::{Address, BATCH_BYTES_MAX, Wall};
+use millrace_types::{Address, BATCH_BYTES_MAX, LogId, Wall};
 use prost::Message as _;
 use prost::encoding::{DecodeContext, WireType, decode_key, message, skip_field, string};
 
@@ -76,13 +76,27 @@ pub(crate) fn is_wanted<'a>(
     message: &[u8],
 ) -> Result<bool, Unreadable> {
     let routed = RoutingFields::decode(message).map_err(|error| Unreadable(error.to_string()))?;
-    Ok(filters.into_iter().any(|filter| {
-        filter.matches(&routed.subject, |name, value| {
-            routed.headers.iter().any(|header| {
-                header.name == name && value.is_none_or(|value| text_is(header, value))
-            })
-        })
-    }))
+    let header_is = |name: &str, value: Option<&str>| routed.has_header(name, value);
+    let mut filters = filters.into_iter();
+    Ok(filters.any(|filter| filter.matches(&routed.subject, header_is)))
+}
+
+/// The queues of an index that have a filter for a message of a topic.
+pub(super) fn selecting(
+    index: &TopicIndex,
+    topic: &Address,
+    record: &StoredRecord,
+) -> Result<Vec<LogId>, Unreadable> {
+    let routed = RoutingFields::decode(&record.message[..]).map_err(unreadable)?;
+    let header_is = |name: &str, value: Option<&str>| routed.has_header(name, value);
+    Ok(index.selecting(topic, &routed.subject, record.stored_at, header_is))
+}
+
+impl RoutingFields {
+    fn has_header(&self, name: &str, value: Option<&str>) -> bool {
+        let mut named = self.headers.iter().filter(|header| header.name == name);
+        named.any(|header| value.is_none_or(|value| text_is(header, value)))
+    }
 }
 
 fn text_is(header: &Header, wanted: &str) -> bool {

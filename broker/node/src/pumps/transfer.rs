@@ -2,7 +2,9 @@
 //! that the filters match, and proposes them together with the new cursor as one command.
 
 mod finish;
+mod scans;
 mod seek;
+mod shared;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,6 +29,9 @@ use crate::disk::bodies::Bodies;
 use crate::marks;
 use crate::node::Node;
 use crate::peers::leaders::Led;
+
+pub(super) use scans::Scans;
+pub(super) use shared::run as run_shared;
 
 /// If a cursor is further behind than this, a restore has skipped offsets after it: new offsets
 /// then continue at the time of day. No partition gets so many messages in years.
@@ -62,7 +67,15 @@ struct Lane<'a> {
     start: Option<Wall>,
 }
 
+/// Reads a partition.
+struct Reading<'a> {
+    node: &'a Node,
+    partition: LogId,
+    source: &'a Source,
+}
+
 /// Where a partition is read.
+#[derive(Clone)]
 enum Source {
     /// From this node's replica.
     Here(Bodies),
@@ -271,6 +284,9 @@ impl Lane<'_> {
                 stepped => stepped,
             };
         }
+        if self.is_served_by_shared_pump() {
+            return Stepped::AtEnd;
+        }
         let (first, messages) = match self.read(self.cursor).await {
             Ok(PartitionRead::Nothing) => return self.at_end().await,
             Ok(PartitionRead::Messages {
@@ -300,9 +316,22 @@ impl Lane<'_> {
         self.propose(step).await
     }
 
+    async fn read(&self, from: Offset) -> Result<PartitionRead, PumpEnd> {
+        let reading = Reading {
+            node: self.node,
+            partition: self.partition,
+            source: &self.source,
+        };
+        reading.read(from).await
+    }
+}
+
+impl Reading<'_> {
     /// Reads messages of the partition, beginning with an offset.
     async fn read(&self, from: Offset) -> Result<PartitionRead, PumpEnd> {
-        match &self.source {
+        #[cfg(test)]
+        self.node.figures.partition_reads.add(1);
+        match self.source {
             Source::Here(bodies) => self.read_here(bodies, from).await,
             Source::There(shard) => self.read_there(*shard, from).await,
         }
@@ -358,7 +387,9 @@ impl Lane<'_> {
                 .collect(),
         })
     }
+}
 
+impl Lane<'_> {
     /// Skips messages that were trimmed before they were read: moves the cursor to `first`.
     async fn miss(&self, first: Offset) -> TransferStep {
         // A new binding starts at 0. Messages that were trimmed before the binding was declared are
@@ -416,6 +447,13 @@ impl Lane<'_> {
     }
 
     async fn propose(&mut self, step: TransferStep) -> Stepped {
+        if step.count > 0 {
+            Pumps::wait_for_room(self.node, self.shard).await;
+        }
+        self.propose_now(step).await
+    }
+
+    async fn propose_now(&mut self, step: TransferStep) -> Stepped {
         let count = step.count;
         let mut details = Details::default();
         if self.node.has_level(RULES_LEVEL) {
@@ -440,9 +478,6 @@ impl Lane<'_> {
             to: step.to,
             batch,
         };
-        if count > 0 {
-            Pumps::wait_for_room(self.node, self.shard).await;
-        }
         let pending = self
             .node
             .start(self.shard, command, step.records.into_boxed_slice().into());

@@ -9,6 +9,7 @@ mod guarding;
 mod leading;
 mod losses;
 mod marking;
+mod parts;
 mod proposing;
 mod sweep;
 mod upgrading;
@@ -239,12 +240,18 @@ impl DataShard {
                     self.node.catalogue.logs.set_cursor(*queue, *partition, *to);
                 }
             }
+            Command::PublishMany { parts } => self.note_parts(parts, outcome),
+            Command::Advance { partition, .. } => {
+                let cursor_of = |queue| self.shard().queue(queue)?.cursor(*partition);
+                (self.node.catalogue.logs).set_cursors(*partition, self.id, cursor_of);
+            }
             // Publish these here and not by an effect: effects can be lost, and other parts of the
             // node rely on this data.
             Command::ConfigureQueue { log, .. }
             | Command::ConfigurePartition { log, .. }
             | Command::Freeze { log, .. }
             | Command::Purge { queue: log, .. }
+            | Command::FinishPeriod { queue: log, .. }
             | Command::Remove { log, .. } => self.publish_log(*log),
             Command::Configured { .. } => self.publish_configured(),
             Command::ForgetDead { queue, .. } => self.publish_departed(*queue),
@@ -272,6 +279,7 @@ impl DataShard {
                 }
                 publishing.decided(answer, self.log.voters());
             }
+            Caller::Publishers(all) => self.answer_parts(all, answer, now),
             Caller::Connection(connection, reply) => {
                 if let Ok(Outcome::Session { epoch, lost }) = &answer {
                     let claimed = match command {
@@ -436,8 +444,8 @@ impl DataShard {
 
     /// Wakes some pumps of queues that are bound to partitions with new messages.
     fn wake_bound(&mut self) {
-        for (queue, shard) in self.work.waking.next(&self.node.catalogue.logs) {
-            Pumps::wake(&self.node, Job::Transfer { shard, queue });
+        for bound in self.work.waking.next(&self.node.catalogue.logs) {
+            Pumps::wake(&self.node, bound.into());
         }
     }
 

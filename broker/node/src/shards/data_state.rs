@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_engine::Shard;
-use millrace_engine::command::Entry;
+use millrace_engine::command::{Command, Entry, PublishPart};
 use millrace_engine::outcome::{BodyChange, Effect, Outcome};
 use millrace_storage::{EncodeSnapshot, Store};
 use millrace_types::{Count, Elapsed, LogIndex, Wall};
@@ -30,6 +30,7 @@ impl DataState {
         body: Bytes,
     ) -> (Outcome, Vec<Effect>) {
         let applied = self.shard.apply(index, entry);
+        let mut part = 0;
         for change in applied.bodies {
             match change {
                 BodyChange::Store { log, offsets } => {
@@ -40,14 +41,39 @@ impl DataState {
                         1.. if self.shard.queue(log).is_some() => self.shard.time_of_day(),
                         _ => entry.stamp.wall,
                     };
+                    let records = match (&entry.command, &applied.outcome) {
+                        (Command::PublishMany { parts }, Outcome::Several(outcomes)) => {
+                            next_stored(parts, outcomes, &mut part, &body)
+                        }
+                        _ => body.clone(),
+                    };
                     self.store
-                        .append(log, offsets.start, stored_at, count, body.clone());
+                        .append(log, offsets.start, stored_at, count, records);
                 }
                 BodyChange::Discard { log, offsets } => self.store.discard(log, offsets),
                 BodyChange::DiscardAll { log } => self.store.discard_all(log),
             }
         }
         (applied.outcome, applied.effects)
+    }
+}
+
+/// The records of the next part that was appended, from the index `next` on. They are copied unless
+/// they are the whole body, because a slice would keep the other parts in memory uncounted.
+#[inline(never)]
+fn next_stored(
+    parts: &[PublishPart],
+    outcomes: &[Outcome],
+    next: &mut usize,
+    body: &Bytes,
+) -> Bytes {
+    let mut later = outcomes[*next..].iter();
+    let skipped = later.position(|it| matches!(it, Outcome::Appended(_)));
+    *next += skipped.expect("only a part that was appended stores records") + 1;
+    let records = &body[parts[*next - 1].bytes()];
+    match records.len() == body.len() {
+        true => body.clone(),
+        false => Bytes::copy_from_slice(records),
     }
 }
 

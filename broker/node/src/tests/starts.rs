@@ -7,10 +7,10 @@ use super::simulated::World;
 use super::*;
 use crate::{Host as _, Position, Read};
 
-const TOPIC: &str = "topic/test/events";
+pub(super) const TOPIC: &str = "topic/test/events";
 const SECOND: Duration = Duration::from_secs(1);
 
-async fn change(broker: &Broker, upserts: Vec<Declared>) {
+pub(super) async fn change(broker: &Broker, upserts: Vec<Declared>) {
     let delta = TopologyDelta {
         cluster_id: None,
         base_revision: broker.metadata().await.unwrap().revision,
@@ -24,7 +24,7 @@ async fn change(broker: &Broker, upserts: Vec<Declared>) {
 }
 
 /// Declares the topic, once the node knows starts.
-async fn declare_topic(host: &TestHost, broker: &Broker) {
+pub(super) async fn declare_topic(host: &TestHost, broker: &Broker) {
     while broker.feature_level() < RULES_LEVEL {
         host.sleep(Duration::from_millis(10)).await;
     }
@@ -61,7 +61,7 @@ async fn stored_at(broker: &Broker, offset: u64) -> Wall {
 
 /// The texts of all messages that a queue gets in the next seconds, each one once, and their
 /// number.
-async fn taken(host: &TestHost, broker: &Broker, queue: &str) -> (Vec<String>, usize) {
+pub(super) async fn taken(host: &TestHost, broker: &Broker, queue: &str) -> (Vec<String>, usize) {
     host.sleep(SECOND * 3).await;
     let (mut all, mut count) = (Vec::new(), 0);
     loop {

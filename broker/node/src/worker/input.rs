@@ -143,6 +143,8 @@ pub(crate) enum Caller {
     /// A caller that waits for the outcome, or a reply without a caller.
     Reply(Reply<Outcome>),
     Publisher(Publishing),
+    /// The publisher of each part of a `Command::PublishMany`. All of them wait for the sync.
+    Publishers(Vec<Publishing>),
     /// A `Receive` call, which may have to wait for messages.
     Receiver(Waiter),
     /// A connection that opens a session or attaches to one.
@@ -193,6 +195,11 @@ impl Caller {
         match self {
             Self::Reply(reply) | Self::Connection(_, reply) => reply.answer(Err(refusal)),
             Self::Publisher(publishing) => publishing.reply.answer(Err(refusal)),
+            Self::Publishers(all) => {
+                for publishing in all {
+                    publishing.reply.answer(Err(refusal.clone()));
+                }
+            }
             Self::Receiver(waiter) => {
                 // The caller may have gone away.
                 waiter.reply.send(Err(refusal)).ok();

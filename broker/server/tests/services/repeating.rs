@@ -161,3 +161,37 @@ async fn changes_of_leader_lose_double_and_reorder_nothing() {
     let numbers: Vec<String> = (0..count).map(|number| number.to_string()).collect();
     assert_eq!(stored(&nodes[0], QUEUE).await, numbers);
 }
+
+#[tokio::test]
+async fn the_messages_of_many_publishers_for_many_queues_share_commands() {
+    const COUNT: usize = 100;
+    let names: Vec<String> = (0..COUNT).map(|number| format!("q{number}")).collect();
+    let node = Node::declaring(names.iter().map(|name| queue(name)).collect()).await;
+    let mut publishers = Vec::new();
+    for _ in 0..COUNT {
+        publishers.push(publisher(&node, &Caller::anyone()).await);
+    }
+    let commands = async || {
+        let (_, page) = node.get("/metrics").await;
+        let lines = page.lines();
+        let shards = lines.filter(|line| line.starts_with("millrace_shard_applied_index{"));
+        let index = |line: &str| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap();
+        shards.map(index).sum::<u64>()
+    };
+    let before = commands().await;
+
+    // On the only thread, a task that never yields has sent all before the first round begins.
+    let sending = async move {
+        let mut sent = Vec::new();
+        for (publisher, name) in publishers.iter().zip(&names) {
+            sent.push(send(publisher, &format!("queue/test/{name}"), message(name)).await);
+        }
+        sent
+    };
+    let sent = tokio::task::unconstrained(sending).await;
+
+    assert_eq!(outcomes(sent).await, [Ok(1); COUNT]);
+    let commands = commands().await - before;
+    assert!((1..25).contains(&commands), "{commands} commands");
+    assert_eq!(stored(&node, "queue/test/q42").await, ["q42"]);
+}

@@ -41,5 +41,10 @@ pub(super) fn commands() -> Vec<Command> {
             queue: QUEUE,
             usage: None,
         },
+        Command::Advance {
+            partition: PARTITION,
+            scan: None,
+        },
+        Command::PublishMany { parts: Vec::new() },
     ]
 }

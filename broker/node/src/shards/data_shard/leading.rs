@@ -68,6 +68,11 @@ impl DataShard {
             (Caller::Publisher(publishing), answer) => {
                 publishing.decided(answer, self.log.voters());
             }
+            (Caller::Publishers(all), Ok(Outcome::Several(outcomes))) => {
+                for (one, outcome) in all.into_iter().zip(outcomes) {
+                    self.answer_late(Caller::Publisher(one), outcome);
+                }
+            }
             // The session exists, but only the new leader can serve it.
             (Caller::Connection(_, reply), Ok(_)) => {
                 reply.answer(Err(self.log.not_leader().unknown()));

@@ -37,6 +37,10 @@ impl DataShard {
                 batch: Some(batch),
                 ..
             } => (*queue, batch, true),
+            Command::PublishMany { .. } => {
+                self.mark_parts(proposal, stamp, now);
+                return Ok(());
+            }
             _ => return Ok(()),
         };
         let Some(queue) = self.state.shard.queue(log) else {

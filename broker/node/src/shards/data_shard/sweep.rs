@@ -7,6 +7,7 @@
 //! connection knows. Waiting for the leases to end would delay the messages. A connection is told
 //! only of messages that it does not know, so none is delivered twice.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -133,13 +134,13 @@ impl DataShard {
                 waited_for
             }
             Effect::TransferDue { queue } => {
-                let state = self.shard().queue(queue);
-                let behind = self.node.catalogue.logs.is_behind(queue)
-                    || state.is_some_and(Queue::has_period_to_finish);
-                if behind {
-                    Pumps::retry(&self.node, Job::Transfer { shard, queue });
+                let behind = self.node.catalogue.logs.behind(queue).into_iter();
+                let mut jobs: BTreeSet<Job> = behind.map(Job::from).collect();
+                if (self.shard().queue(queue)).is_some_and(Queue::has_period_to_finish) {
+                    jobs.insert(Job::Transfer { shard, queue });
                 }
-                behind
+                jobs.iter().for_each(|job| Pumps::retry(&self.node, *job));
+                !jobs.is_empty()
             }
             Effect::DeadLettersDue { queue } => {
                 Pumps::retry(&self.node, Job::Dead { shard, queue });
@@ -150,13 +151,10 @@ impl DataShard {
                 true
             }
             Effect::Appended { log, end } => {
-                let lagging = self.node.catalogue.logs.lagging_queues(log, end);
+                let lagging = self.node.catalogue.logs.lagging_shards(log, end);
                 self.publish_extent(log);
-                for queue in &lagging {
-                    if let Some(shard) = self.node.catalogue.logs.shard(*queue) {
-                        let queue = *queue;
-                        Pumps::retry(&self.node, Job::Transfer { shard, queue });
-                    }
+                for bound in &lagging {
+                    Pumps::retry(&self.node, Job::from(*bound));
                 }
                 !lagging.is_empty()
             }

@@ -1,143 +1,73 @@
-//! Wakes the pumps of queues that are bound to partitions with new messages. Because a topic may
-//! have very many bound queues, each step wakes only some of them. If a partition gets messages
-//! meanwhile, its queues are woken once more.
+//! Wakes the pumps that copy from partitions with new messages: one for each shard with bound
+//! queues. Each step serves only some partitions.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::collections::BTreeSet;
 
-use millrace_types::{LogId, ShardId};
+use millrace_types::LogId;
 
-use crate::catalogue::logs::Logs;
+use crate::catalogue::logs::{BoundShard, Logs};
 
-/// Upper bound of queues that one step wakes. This takes well under a millisecond.
+/// Approximate upper bound of pumps that one step wakes. This takes well under a millisecond.
 const WAKES_MAX: usize = 1_024;
 
-/// Partitions whose queues are being woken.
+/// Partitions whose pumps have to be woken.
 #[derive(Debug, Default)]
 pub(super) struct Waking {
-    partitions: BTreeMap<LogId, Progress>,
-    /// The partition that was served last. Partitions take turns.
-    turn: Option<LogId>,
-}
-
-/// Progress within the queues of one partition.
-#[derive(Debug, Default)]
-struct Progress {
-    /// The queue that was woken last; `None` before the first one.
-    after: Option<LogId>,
-    /// Whether the partition has grown since its first queue was woken.
-    again: bool,
+    partitions: BTreeSet<LogId>,
+    /// The next step begins with this partition, so that each gets its turn.
+    turn: LogId,
 }
 
 impl Waking {
     /// Adds a partition that has new messages or was just created.
     pub(super) fn add(&mut self, partition: LogId) {
-        let progress = self.partitions.entry(partition).or_default();
-        progress.again = progress.after.is_some();
+        self.partitions.insert(partition);
     }
 
-    /// Whether all queues have been woken.
     pub(super) fn is_idle(&self) -> bool {
         self.partitions.is_empty()
     }
 
-    /// The queues to wake now, with their shards.
-    pub(super) fn next(&mut self, logs: &Logs) -> Vec<(LogId, ShardId)> {
-        let mut woken = Vec::new();
-        let mut left = WAKES_MAX;
-        while left > 0 {
-            let Some(partition) = self.next_partition() else {
-                break;
-            };
-            self.turn = Some(partition);
-            let Some(progress) = self.partitions.get_mut(&partition) else {
-                break;
-            };
-            let queues = logs.bound_queues(partition, progress.after, left);
-            if queues.len() == left {
-                progress.after = queues.last().map(|(queue, _)| *queue);
-            } else if progress.again {
-                *progress = Progress::default();
-            } else {
-                self.partitions.remove(&partition);
-            }
+    /// The shards whose pumps are to be woken now.
+    pub(super) fn next(&mut self, logs: &Logs) -> Vec<BoundShard> {
+        let (mut woken, mut left) = (Vec::new(), WAKES_MAX);
+        while left > 0
+            && let Some(&first) = self.partitions.first()
+        {
+            let later = self.partitions.range(self.turn..).next();
+            let partition = later.copied().unwrap_or(first);
+            self.partitions.remove(&partition);
+            self.turn = LogId::new(partition.get().saturating_add(1));
+            let mut shards = logs.bound_shards(partition);
             // A partition without bound queues counts as one, because it also takes time.
-            left -= queues.len().max(1);
-            woken.extend(queues);
+            left = left.saturating_sub(shards.len().max(1));
+            woken.append(&mut shards);
         }
         woken
-    }
-
-    fn next_partition(&self) -> Option<LogId> {
-        let after = self.turn.map_or(Bound::Unbounded, Bound::Excluded);
-        let behind = self.partitions.range((after, Bound::Unbounded)).next();
-        let (partition, _) = behind.or_else(|| self.partitions.first_key_value())?;
-        Some(*partition)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
-    use millrace_types::Offset;
+    use millrace_types::{Offset, ShardId};
 
     use super::*;
 
-    const MANY: u64 = 2 * WAKES_MAX as u64 + 5;
-    const FAMOUS: LogId = LogId::new(1);
-    const PLAIN: LogId = LogId::new(2);
-
-    /// Very many queues that are bound to one partition, and two that are bound to another.
-    fn logs() -> Logs {
-        let logs = Logs::default();
-        let bind = |queue, partition| {
-            let cursors = vec![(partition, Offset::default())];
-            logs.set_queue(ShardId::new(1), LogId::new(queue), cursors);
-        };
-        (100..100 + MANY).for_each(|queue| bind(queue, FAMOUS));
-        (10..12).for_each(|queue| bind(queue, PLAIN));
-        logs
-    }
-
     #[test]
-    fn however_many_queues_are_bound_a_step_wakes_so_many() {
-        let (logs, mut waking) = (logs(), Waking::default());
-        waking.add(FAMOUS);
+    fn partitions_that_keep_growing_keep_no_other_waiting() {
+        let (logs, mut waking) = (Logs::default(), Waking::default());
+        let partitions = || (1..=WAKES_MAX as u64 + 1).map(LogId::new);
+        let cursors = partitions().map(|it| (it, Offset::default())).collect();
+        logs.set_queue(ShardId::new(1), LogId::new(9_999), cursors);
+
         let mut woken = BTreeSet::new();
-        let mut steps = 0;
-        while !waking.is_idle() {
+        for _ in 0..2 {
+            partitions().for_each(|it| waking.add(it));
             let step = waking.next(&logs);
-            assert!(step.len() <= WAKES_MAX);
-            woken.extend(step);
-            steps += 1;
+            assert_eq!(step.len(), WAKES_MAX);
+            woken.extend(step.iter().map(|it| it.partition));
         }
-        assert_eq!((woken.len() as u64, steps), (MANY, 3));
-    }
 
-    #[test]
-    fn a_partition_that_keeps_growing_keeps_no_other_waiting() {
-        let (logs, mut waking) = (logs(), Waking::default());
-        waking.add(FAMOUS);
-        waking.next(&logs);
-        waking.add(PLAIN);
-        waking.add(FAMOUS);
-        let woken = waking.next(&logs);
-        let plain = |(queue, _): &&(LogId, ShardId)| queue.get() < 100;
-        assert_eq!(woken.iter().filter(plain).count(), 2);
-    }
-
-    #[test]
-    fn queues_woken_before_a_partition_grew_are_woken_again() {
-        let (logs, mut waking) = (logs(), Waking::default());
-        waking.add(FAMOUS);
-        let first = waking.next(&logs);
-        waking.add(FAMOUS);
-        let mut later = BTreeSet::new();
-        while !waking.is_idle() {
-            later.extend(waking.next(&logs));
-        }
-        assert!(first.iter().all(|queue| later.contains(queue)));
-        assert_eq!(later.len() as u64, MANY);
+        assert!(woken.into_iter().eq(partitions()));
     }
 }

@@ -174,7 +174,7 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::Acquire { policy: FailurePolicy::Count | FailurePolicy::Requeue, .. },
             Command::DetachSession { gone: Gone::Client, .. },
             Command::OpenSession { user: Some(_), .. },
-            Command::ConfirmRouted { .. },
+            Command::ConfirmRouted { .. }, Command::Advance { .. }, Command::PublishMany { .. },
             Command::Group { .. },
             Command::OpenSession { sharing: Sharing { is_exclusive: true, .. }, .. },
             Command::OpenSession { sharing: Sharing { priority: ..=-1 | 1.., .. }, .. },

@@ -1,0 +1,152 @@
+//! Many queues that are bound to one topic, with a clock that stands still unless a test waits.
+
+use millrace_engine::Shard;
+use millrace_types::{Offset, ShardId};
+
+use super::host::TestHost;
+use super::simulated::World;
+use super::starts::{TOPIC, change, declare_topic, taken};
+use super::*;
+use crate::Host as _;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn name(number: usize) -> String {
+    format!("queue/test/q{number}")
+}
+
+/// Declares queues, each of which is bound with its number as the subject.
+async fn declare_numbered(broker: &Broker, count: usize) {
+    let numbers: Vec<usize> = (0..count).collect();
+    for some in numbers.chunks(500) {
+        let queue = |number: &usize| bound(&name(*number), TOPIC, &number.to_string());
+        change(broker, some.iter().map(queue).collect()).await;
+    }
+}
+
+async fn publish(broker: &Broker, text: &str, subject: &str) {
+    let sent = vec![batch(&[message(text, subject)])];
+    let results = broker.publish(&address(TOPIC), sent).await;
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
+}
+
+/// The number of entries that all data shards have applied.
+pub(super) async fn commands(broker: &Broker) -> u64 {
+    let mut sum = 0;
+    for shard in 1..=broker.node.data_shards() {
+        let applied = |shard: &Shard| shard.applied().get();
+        sum += broker.node.ask(ShardId::new(shard), applied).await.unwrap();
+    }
+    sum
+}
+
+/// The reads of the partition and the commands that 50 single messages for one queue cause.
+fn work(queues: usize) -> (u64, u64) {
+    World::new(51).live(move |host: TestHost, broker| async move {
+        declare_topic(&host, &broker).await;
+        declare_numbered(&broker, queues).await;
+        host.sleep(SECOND * 3).await;
+        let reads = || broker.node.figures.partition_reads.get();
+        let before = (reads(), commands(&broker).await);
+
+        for number in 0..50 {
+            publish(&broker, &number.to_string(), "7").await;
+            host.sleep(Duration::from_millis(20)).await;
+        }
+        host.sleep(SECOND * 3).await;
+
+        let work = (reads() - before.0, commands(&broker).await - before.1);
+        assert_eq!(taken(&host, &broker, &name(7)).await.1, 50);
+        let view = broker.catalogue().borrow().clone();
+        let (_, partition) = view.require_partition(&address(TOPIC), 0).unwrap();
+        let lowest = broker.node.catalogue.logs.lowest_cursor(partition);
+        assert_eq!(
+            lowest,
+            Some(Offset::new(50)),
+            "retention waits for no queue"
+        );
+        work
+    })
+}
+
+fn assert_no_dearer_than_ten(queues: usize) {
+    let (few, many) = (work(10), work(queues));
+    println!("reads and commands: {few:?} with 10 queues, {many:?} with {queues}");
+    assert!(many.0 <= few.0 * 5 / 4, "reads: {few:?}, {many:?}");
+    assert!(many.1 <= few.1 * 5 / 4, "commands: {few:?}, {many:?}");
+}
+
+#[test]
+fn a_thousand_bound_queues_cost_the_reads_and_commands_of_ten() {
+    assert_no_dearer_than_ten(1_000);
+}
+
+#[test]
+#[ignore = "declares 10 000 queues, which takes long in a debug build"]
+fn ten_thousand_bound_queues_cost_the_reads_and_commands_of_ten() {
+    assert_no_dearer_than_ten(millrace_types::BOUND_QUEUES_MAX);
+}
+
+#[test]
+fn a_full_queue_holds_up_no_other_and_gets_everything_later() {
+    const SMALL: &str = "queue/test/small";
+    World::new(52).live(|host: TestHost, broker| async move {
+        declare_topic(&host, &broker).await;
+        declare_numbered(&broker, 8).await;
+        let small = queue_with(SMALL, |queue| {
+            queue.limits.messages_max = Some(3);
+            queue.bindings.push(binding(TOPIC, "0"));
+        });
+        change(&broker, vec![small]).await;
+
+        for number in 0..80 {
+            publish(&broker, &number.to_string(), &(number % 8).to_string()).await;
+            host.sleep(Duration::from_millis(4)).await;
+        }
+
+        let share = |first: usize| (first..80).step_by(8).map(|it| it.to_string());
+        for number in 0..8 {
+            let got = taken(&host, &broker, &name(number)).await;
+            assert_eq!(got, (share(number).collect(), 10));
+        }
+        let mut all = Vec::new();
+        while let (some, count @ 1..) = taken(&host, &broker, SMALL).await {
+            assert_eq!(some.len(), count);
+            all.extend(some);
+        }
+        assert!(all.into_iter().eq(share(0)));
+    });
+}
+
+#[test]
+fn a_queue_that_is_bound_later_gets_what_the_others_have_passed() {
+    World::new(53).live(|host: TestHost, broker| async move {
+        declare_topic(&host, &broker).await;
+        declare_numbered(&broker, 8).await;
+        for text in ["a", "b"] {
+            publish(&broker, text, "late").await;
+        }
+
+        change(&broker, vec![bound(&name(9), TOPIC, "late")]).await;
+        publish(&broker, "c", "late").await;
+
+        let got = taken(&host, &broker, &name(9)).await;
+        assert_eq!(got, (["a", "b", "c"].map(str::to_owned).into(), 3));
+    });
+}
+
+#[test]
+fn a_binding_that_is_removed_holds_no_retention_back() {
+    World::new(54).live(|host: TestHost, broker| async move {
+        declare_topic(&host, &broker).await;
+        declare_numbered(&broker, 1).await;
+        publish(&broker, "a", "0").await;
+
+        change(&broker, vec![queue(&name(0))]).await;
+        host.sleep(SECOND * 3).await;
+
+        let view = broker.catalogue().borrow().clone();
+        let (_, partition) = view.require_partition(&address(TOPIC), 0).unwrap();
+        assert_eq!(broker.node.catalogue.logs.lowest_cursor(partition), None);
+    });
+}
