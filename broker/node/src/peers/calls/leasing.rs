@@ -30,6 +30,7 @@ impl Node {
                     node.in_read_time(node.renew_lease()).await.ok();
                 }));
             }
+            Held::Over if millrace_types::mutant!(RoutedByOutdatedView) => {}
             Held::Over => {
                 let renewed = async {
                     let _asking = leases.asking.lock().await;
