@@ -7,6 +7,7 @@ mod log;
 mod memory;
 mod peering;
 mod settings;
+mod whereabouts;
 
 use std::convert::Infallible;
 use std::io::IsTerminal as _;
@@ -156,7 +157,8 @@ pub(crate) struct Args {
     log_format: log::LogFormat,
     /// Directory with settings that can change while the node runs, one file each: `log` has the
     /// log filter, `feature_level_max` the highest feature level that the node offers its cluster,
-    /// `client_objects` replaces --client-objects, `node_tls` --node-tls, and `access` --auth.
+    /// `client_objects` replaces --client-objects, `node_tls` --node-tls, `access` --auth, and
+    /// `kafkanodes_advertise` --kafkanodes-advertise; `zone` counts without --zone.
     /// `volume_id` is read at the start, unless --volume-id is given; if that file is empty, the
     /// node waits up to 15s for its content
     #[arg(long, value_name = "DIR", env = "MILLRACE_SETTINGS_DIR")]
@@ -210,6 +212,7 @@ pub(crate) fn run(args: Args) -> ExitCode {
     if let Some(is_required) = settings.requires_node_tls() {
         config.node_tls.is_required = is_required;
     }
+    settings.whereabouts.configure(&mut config);
     let started = memory::start().and_then(|()| Runtime::new());
     let runtime = match started {
         Ok(runtime) => runtime,
@@ -311,6 +314,7 @@ impl Signals {
 /// Gives a running node the settings that it can take over.
 fn take_over(settings: &Settings, running: &Running) {
     running.offer_feature_level(settings.feature_level_max());
+    settings.whereabouts.tell(running);
     if let Some(quotas) = settings.client_quotas() {
         running.cluster().allow_clients(quotas.clone());
     }

@@ -30,7 +30,7 @@ mod tls;
 mod update;
 
 pub use auth::{AccountTokens, Auth, CertificateAuthority};
-pub use listeners::{Listener, ListenerStatus, Listeners};
+pub use listeners::{BrokerOverride, Listener, ListenerStatus, Listeners};
 pub use network::{Mesh, NetworkMode, NetworkRules, OperatorNamespace};
 pub use observability::{Backlog, Observability};
 pub use orphans::{ORPHANS_NAMED_MAX, OrphanStatus, OrphansStatus};

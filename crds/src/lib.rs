@@ -38,7 +38,9 @@ pub use cluster::{
     ServiceType, Shutdown, Spread, Storage, Tenancy, Tls, Toleration, TolerationEffect,
     TolerationOperator, TopologyStatus, Update, UpdateStrategy, Window,
 };
-pub use cluster::{Listener, ListenerStatus, Mesh, OperatorNamespace, TrafficPolicy};
+pub use cluster::{
+    BrokerOverride, Listener, ListenerStatus, Mesh, OperatorNamespace, TrafficPolicy,
+};
 pub use common::{ClusterRef, Dedup, DeletionPolicy, Durability, QueueRef, SourceRef, TopicRef};
 pub use documents::BYTES_MAX as FILE_BYTES_MAX;
 pub use encoding::{EncodingError, decode};

@@ -59,6 +59,18 @@ pub const LISTENERS: &[ListenerKind] = &[
         since: "0.3.0",
     },
     ListenerKind {
+        name: "kafkanodes",
+        protocol: "kafka",
+        clients: "Apache Kafka with an outside address for each node",
+        port: 9095,
+        alpn: &[],
+        scheme: "kafka",
+        tls: TlsMode::RequiredInEnforce,
+        addressing: Addressing::EachService,
+        clients_declare: true,
+        since: "0.3.0",
+    },
+    ListenerKind {
         name: "amqp",
         protocol: "amqp",
         clients: "RabbitMQ (AMQP 0-9-1)",
@@ -107,6 +119,9 @@ pub enum Addressing {
     AnyNode,
     /// Clients learn the address of each node, and connect to the leaders.
     EachNode,
+    /// Like `EachNode`, but in Kubernetes each pod has a Service of its own, and the operator tells
+    /// the running node its address.
+    EachService,
     /// Clients learn one address, such as that of a load balancer, and take the cluster for one
     /// node. The node that they reach forwards their calls.
     Single,
@@ -165,6 +180,13 @@ impl ListenerKind {
             ListenerOption::CreateTopics => "create-topics",
         };
         format!("{}-{word}", self.name)
+    }
+
+    /// The settings file with the address that the node advertises; `None` unless that address can
+    /// change while the node runs.
+    #[must_use]
+    pub fn address_file(&self) -> Option<String> {
+        (self.addressing == Addressing::EachService).then(|| format!("{}_advertise", self.name))
     }
 
     /// The environment variable of an option, such as `MILLRACE_SQS_LISTEN`.

@@ -2,6 +2,7 @@
 
 mod account_checks;
 mod control_calls;
+mod kept;
 mod passwords;
 mod records;
 mod scram_logins;
@@ -35,6 +36,7 @@ use crate::tokens::KnownTokens;
 use crate::verifier::{TOLERANCE, Unproven};
 
 pub use account_checks::CheckedAccounts;
+pub use kept::KeptDecisions;
 pub use scram_logins::ScramLogin;
 pub use signers::{AccountKey, DayKey, Signer, SigningSecret};
 

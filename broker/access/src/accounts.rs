@@ -7,6 +7,8 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use serde::{Deserialize, Serialize};
+
 /// Interval at which all accounts in use are checked.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
 /// An account is forgotten if it was not used for this long. An open stream uses it every minute.
@@ -17,7 +19,7 @@ const FIRST_CHECK_WITHIN: Duration = Duration::from_secs(2);
 const ACCOUNTS_MAX: usize = 10_000;
 
 /// A ServiceAccount as its tokens name it. A new account of the same name has another uid.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AccountId {
     /// Namespace of the ServiceAccount.
     pub namespace: String,
@@ -89,6 +91,12 @@ impl Accounts {
             is_in_use || *state == AccountState::Deleted
         });
         (due, round + CHECK_EVERY)
+    }
+
+    /// The accounts that the operator has reported as deleted.
+    pub(crate) fn deleted(&self) -> impl Iterator<Item = &AccountId> {
+        let known = self.known.iter();
+        known.filter_map(|(id, (state, _))| (*state == AccountState::Deleted).then_some(id))
     }
 
     /// Notes an answer of the operator. Returns true if the state has changed.

@@ -300,6 +300,26 @@ impl DecisionMemory {
         !self.waiting.is_empty()
     }
 
+    /// All granted rights, each with the time of its last confirmation.
+    pub(crate) fn granted(&self) -> impl Iterator<Item = (&Question, Instant)> {
+        let all = self.subjects.values().flat_map(|known| &known.decisions);
+        all.filter_map(|(question, it)| it.allowed.then_some((question, it.at)))
+    }
+
+    /// Notes a right that was confirmed `age` ago, before a restart. A newer decision stays, and
+    /// the first use asks the operator again. Returns true if the right was taken over.
+    pub(crate) fn restore(&mut self, question: Question, age: Duration, now: Instant) -> bool {
+        let Some(at) = now.checked_sub(age.max(CONFIRM_AFTER)) else {
+            return false;
+        };
+        let known = &mut self.subject(&question.subject, now).decisions;
+        let is_taken = known.len() < DECISIONS_OF_SUBJECT_MAX && !known.contains_key(&question);
+        if is_taken {
+            known.insert(question, Decided { allowed: true, at });
+        }
+        is_taken
+    }
+
     /// Notes a decision, which may also answer a question of another broker.
     pub(crate) fn decide(&mut self, question: Question, allowed: bool, now: Instant) -> Change {
         self.reached = now;

@@ -30,8 +30,8 @@ mod tokens;
 mod verifier;
 
 pub use access::{
-    Access, AccountKey, Answered, CheckedAccounts, DayKey, Look, Moment, Names, ScramLogin, Signer,
-    SigningSecret,
+    Access, AccountKey, Answered, CheckedAccounts, DayKey, KeptDecisions, Look, Moment, Names,
+    ScramLogin, Signer, SigningSecret,
 };
 pub use accounts::AccountId;
 pub use audit::{ClosedConnection, ControlCall, Source};

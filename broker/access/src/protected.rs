@@ -4,9 +4,11 @@ use std::fmt;
 use std::hash::Hash;
 
 use millrace_types::Address;
+use serde::{Deserialize, Serialize};
 
 /// A kind of object, as Kubernetes' RBAC names it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub enum Resource {
     /// Queues, with their dead-letter queues.
     Queues,

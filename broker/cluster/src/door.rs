@@ -286,7 +286,8 @@ impl Cluster {
         let access = self.access();
         let mut proven = self.prove(caller, Moment::now());
         let is_enforced = access.mode() == Mode::Enforce;
-        if is_enforced && proven == Err(Unproven::Key) && access.newest_keys().await {
+        let is_unknown = matches!(proven, Err(Unproven::Key | Unproven::Issuer));
+        if is_enforced && is_unknown && access.newest_keys().await {
             proven = self.prove(caller, Moment::now());
         }
         if matches!(proven, Err(Unproven::Key | Unproven::Issuer))

@@ -38,6 +38,7 @@ use millrace_storage::{CountedDisk, Disk, RealDisk, ScrubberHandle};
 use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::sync::{OnceCell, watch};
 
+use crate::catalogue::placement::registering::LateFacts;
 use crate::catalogue::view::CatalogueView;
 use crate::host::{self, Host, Join, SystemHost};
 use crate::node::options::{
@@ -205,6 +206,21 @@ impl Broker {
         if before != max {
             self.node.catalogue.has_news.notify_one();
         }
+    }
+
+    /// Sets the zone of a node whose options name none.
+    pub fn set_zone(&self, zone: &str) {
+        let catalogue = &self.node.catalogue;
+        catalogue.late_facts.send_modify(|it| it.zone = zone.into());
+        catalogue.has_news.notify_one();
+    }
+
+    /// Replaces the address of a listener in the node directory.
+    pub fn advertise(&self, listener: &str, address: String) {
+        let catalogue = &self.node.catalogue;
+        let replace = |it: &mut LateFacts| drop(it.addresses.insert(listener.into(), address));
+        catalogue.late_facts.send_modify(replace);
+        catalogue.has_news.notify_one();
     }
 
     /// Refuses new work with `DRAINING` from now on and tells consumers. Messages can still be

@@ -17,6 +17,7 @@ use tokio::sync::{Notify, watch};
 use leases::ViewLeases;
 use logs::Logs;
 use placement::learning::PeerRoster;
+use placement::registering::LateFacts;
 use queue_addresses::QueueAddresses;
 use view::CatalogueView;
 
@@ -33,6 +34,8 @@ pub(crate) struct LocalCatalogue {
     pub(crate) has_news: Arc<Notify>,
     /// The highest feature level that this node offers.
     pub(crate) feature_level_max: AtomicU32,
+    /// The zone and the addresses that this node has learnt since its start.
+    pub(crate) late_facts: watch::Sender<LateFacts>,
     /// Whether a topology file is about to be applied: addresses that are unknown now may be
     /// declared soon.
     pub(crate) expects_topology: AtomicBool,
@@ -49,6 +52,7 @@ impl LocalCatalogue {
             heard: PeerRoster::default(),
             has_news: Arc::new(Notify::new()),
             feature_level_max: AtomicU32::new(feature_level_max),
+            late_facts: watch::Sender::default(),
             expects_topology: AtomicBool::new(false),
         }
     }

@@ -40,3 +40,14 @@ pub fn of_failure(reason: &str) -> u8 {
         _ => FAILED,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restart_for_a_restore_is_no_failure_of_the_disk() {
+        assert_eq!(of_failure(millrace_node::Failure::RESTART), RESTART);
+        assert_ne!(of_failure("cannot sync the journal"), RESTART);
+    }
+}

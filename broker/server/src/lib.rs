@@ -11,6 +11,7 @@ mod control;
 mod control_audit;
 mod convert;
 mod deciding;
+mod decision_file;
 mod enforced_file;
 mod file_identity;
 mod founding;
@@ -39,7 +40,7 @@ mod vouching;
 
 pub use access_file::AccessFileError;
 pub use config::Config;
-pub use founding::settings::PeeringError;
+pub use founding::settings::{PeeringError, check_zone, listener_address};
 pub use lifecycle::{Addresses, Running, Server};
 pub use millrace_cluster::check_message;
 pub use report::report;

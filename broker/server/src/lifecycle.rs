@@ -155,7 +155,7 @@ impl Server {
         let (broker, seat, topology) = (opened.broker, opened.seat, opened.topology);
         metrics.watch(&broker);
         let cluster = cluster(&broker, &guard, access, &config);
-        follow(watch, &cluster, &pages);
+        follow(watch, &cluster, &pages, &config.data_dir);
         crate::state_memory::start(&broker, config.memory_limit, &pages);
         certificates.follow(&pages);
         let services = services(&cluster, &metrics, &config);
@@ -212,6 +212,16 @@ impl Running {
     /// already uses does not change.
     pub fn offer_feature_level(&self, max: u32) {
         self.broker.offer_feature_level(max);
+    }
+
+    /// Sets the zone of a node whose configuration names none.
+    pub fn set_zone(&self, zone: &str) {
+        self.broker.set_zone(zone);
+    }
+
+    /// Replaces the address that a listener advertises by one from [`crate::listener_address`].
+    pub fn advertise(&self, listener: &str, address: String) {
+        self.broker.advertise(listener, address);
     }
 
     /// Sets whether messages and calls of other nodes need an encrypted connection.
@@ -328,8 +338,9 @@ fn access(config: &Config) -> Result<(Access, Option<AccessWatch>), StartError> 
     Ok((access, watch.transpose()?))
 }
 
-/// Follows changes of the access file until the node ends.
-fn follow(watch: Option<AccessWatch>, cluster: &Cluster, pages: &Tasks) {
+/// Follows changes of the access file, and keeps decisions about rights, until the node ends.
+fn follow(watch: Option<AccessWatch>, cluster: &Cluster, pages: &Tasks, data_dir: &Path) {
+    crate::decision_file::start(data_dir, cluster.access(), pages);
     if let Some(watch) = watch {
         let following = watch.follow(cluster.clone(), pages.stop().clone());
         pages.spawn(Kind::Vital, "access file", following);

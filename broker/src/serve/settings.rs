@@ -16,6 +16,7 @@ use millrace_server::config::{ClientQuotas, QuotasError};
 
 use super::log::Filter;
 use super::peering::NodeTlsMode;
+use super::whereabouts::Whereabouts;
 
 /// Time between two checks. The kubelet itself takes a minute or more to write a change.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -42,6 +43,7 @@ pub(super) struct Settings {
     feature_level_max: u32,
     client_quotas: Option<ClientQuotas>,
     requires_node_tls: Option<bool>,
+    pub(super) whereabouts: Whereabouts,
 }
 
 impl Settings {
@@ -54,6 +56,7 @@ impl Settings {
             feature_level_max: u32::MAX,
             client_quotas: None,
             requires_node_tls: None,
+            whereabouts: Whereabouts::default(),
         };
         settings.check();
         settings
@@ -89,6 +92,7 @@ impl Settings {
 
     fn check(&mut self) {
         let Some(dir) = self.dir.clone() else { return };
+        self.whereabouts.check(&dir);
         for name in [LOG, FEATURE_LEVEL_MAX, CLIENT_OBJECTS, NODE_TLS] {
             let said = read(&dir, name);
             let is_missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
@@ -136,7 +140,7 @@ impl Settings {
     }
 }
 
-fn read(dir: &Path, name: &str) -> io::Result<String> {
+pub(super) fn read(dir: &Path, name: &str) -> io::Result<String> {
     let mut text = String::new();
     let file = File::open(dir.join(name))?;
     file.take(BYTES_MAX + 1).read_to_string(&mut text)?;

@@ -5,6 +5,7 @@
 )]
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use kube::KubeSchema;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -12,7 +13,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
-use super::HOST_PATTERN;
+use super::{ClientService, HOST_PATTERN, annotations};
 use crate::listeners::{Addressing, LISTENERS, ListenerKind, TlsMode};
 
 /// The listeners that a cluster asks for, in the order of the table.
@@ -56,6 +57,41 @@ pub struct Listener {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub advertised_port: Option<u16>,
+    /// The Service that each broker gets, `POD-kafka`. Can be changed at any time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<ClientService>,
+    /// Settings of single brokers. Can be changed at any time, without a restart. At most 9.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 9))]
+    pub brokers: Vec<BrokerOverride>,
+}
+
+/// Settings for the Service and the address of one broker.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BrokerOverride {
+    /// Number at the end of the pod's name. 0 to 8.
+    #[schemars(range(min = 0, max = 8))]
+    pub ordinal: u32,
+    /// DNS name or IP address at which clients reach the broker; its certificate gets it. Default:
+    /// that of its load balancer, of its machine for NodePort, or of its Service for ClusterIP.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = HOST_PATTERN))]
+    pub advertised_host: Option<String>,
+    /// Port at which clients reach that host. 1 to 65535. Default: the node port for NodePort,
+    /// otherwise `port`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65535))]
+    pub advertised_port: Option<u16>,
+    /// Node port of the Service, unless its type is ClusterIP. 1 to 65535. Default: Kubernetes
+    /// chooses one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65535))]
+    pub node_port: Option<u16>,
+    /// Further annotations of this broker's Service, such as a DNS name. At most 32.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "annotations")]
+    pub annotations: BTreeMap<String, String>,
 }
 
 /// Where clients reach a listener.
@@ -65,8 +101,8 @@ pub struct ListenerStatus {
     /// Name of the field in `spec.listeners`.
     #[schemars(length(max = 16))]
     pub name: String,
-    /// Address for clients: `HOST:PORT`.
-    #[schemars(length(max = 320))]
+    /// Address for clients: `HOST:PORT`. Where each broker has one, all of them with commas.
+    #[schemars(length(max = 2400))]
     pub endpoint: String,
     /// Whether connections without TLS are closed.
     pub tls_required: bool,
@@ -125,15 +161,24 @@ impl JsonSchema for Listeners {
 /// The schema of a listener without the fields that mean nothing for its row.
 fn narrowed(mut schema: Value, kind: &ListenerKind) -> Value {
     let is_single = kind.addressing == Addressing::Single;
+    let has_services = kind.addressing == Addressing::EachService;
     if let Some(fields) = schema["properties"].as_object_mut() {
         fields.retain(|name, _| match name.as_str() {
             "createTopics" => kind.is_for_kafka(),
             "advertisedHost" | "advertisedPort" => is_single,
+            "service" | "brokers" => has_services,
+            "tlsPort" => !has_services,
             _ => true,
         });
     }
     if is_single {
         schema["required"] = ["advertisedHost", "port"].as_slice().into();
+    }
+    if has_services {
+        schema["required"] = ["port", "service"].as_slice().into();
+        if let Some(fields) = schema["properties"]["service"]["properties"].as_object_mut() {
+            fields.retain(|name, _| name != "appProtocol");
+        }
     }
     schema
 }

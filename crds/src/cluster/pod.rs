@@ -46,8 +46,8 @@ pub struct Pod {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "shapes::volume_mounts")]
     pub volume_mounts: Vec<VolumeMount>,
-    /// User and groups of the broker, as in Kubernetes' Pod. For platforms such as OpenShift, which
-    /// assign each namespace its own users.
+    /// User and groups of the broker, as in Kubernetes' Pod. On OpenShift, a cluster that names no
+    /// user or group gets those of its namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "shapes::security_context")]
     pub security_context: Option<PodSecurityContext>,

@@ -33,8 +33,8 @@ pub(super) const RANGE_FORM: &str = "^[0-9a-fA-F.:]+/[0-9]{1,3}$";
     .field_path(".loadBalancerSourceRanges")
 )]
 pub struct ClientService {
-    /// From where the Service can be reached. Brokers ask clients for no credentials: everyone who
-    /// can connect can read and write all queues and topics. Default: ClusterIP.
+    /// From where the Service can be reached. Unless `auth.mode` is Enforce, every client that can
+    /// connect can read and write all queues and topics. Default: ClusterIP.
     #[serde(default, rename = "type")]
     pub type_: ServiceType,
     /// Annotations of the Service; load balancers of many clouds are configured by them. At most

@@ -273,3 +273,43 @@ fn a_certificate_ends_on_time_while_the_api_server_is_away() {
     assert_eq!(over(Proof::Certificate, 3_659), Ok(()));
     assert_eq!(over(Proof::Certificate, 3_660), Err(Unproven::Expired));
 }
+
+#[test]
+fn a_right_outlasts_a_restart_only_within_its_time_and_never_a_newer_refusal() {
+    let start = Instant::now();
+    let started = || {
+        let access = Access::open([1; 32], start);
+        using(&access, "decisions: Operator\nfailStaticFor: 1h");
+        access
+    };
+    let principal = Principal::service_account("finance", "billing", Proof::ServiceAccount);
+    let address: Address = "queue/shop/a".parse().unwrap();
+    let question = |verb| Question::about(&principal.subject, verb, &address);
+    let may = |access: &Access, verb, seconds| {
+        let found = look(access, &principal, verb, "queue/shop/a", at(start, seconds));
+        matches!(found, Look::Allowed(_))
+    };
+    let before = started();
+    for (verb, allowed) in [
+        (Verb::Publish, true),
+        (Verb::Consume, true),
+        (Verb::Consume, false),
+    ] {
+        before.decide(question(verb), allowed, at(start, 100));
+    }
+    let kept = before.kept_decisions(at(start, 0));
+
+    let after = started();
+    assert!(!may(&after, Verb::Publish, 1_000));
+    assert_eq!(after.restore_rights(&kept, at(start, 1_000)), 1);
+    assert!(may(&after, Verb::Publish, 1_000) && !may(&after, Verb::Consume, 1_000));
+    assert!(may(&after, Verb::Publish, 3_699) && !may(&after, Verb::Publish, 3_700));
+    let again = after.kept_decisions(at(start, 1_000));
+    for seconds in [50, 3_700] {
+        assert_eq!(started().restore_rights(&again, at(start, seconds)), 0);
+    }
+
+    let refused = started();
+    refused.decide(question(Verb::Publish), false, at(start, 999));
+    assert_eq!(refused.restore_rights(&kept, at(start, 1_000)), 0);
+}

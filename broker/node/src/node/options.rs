@@ -113,7 +113,8 @@ pub struct Advertised {
     pub client_address: String,
     /// The failure zone of the node.
     pub zone: String,
-    /// Addresses for clients of other protocols and networks.
+    /// Addresses for clients of other protocols and networks. An empty one stays as the catalogue
+    /// has it, until [`crate::Broker::advertise`] sets it.
     pub addresses: Vec<NodeAddress>,
 }
 

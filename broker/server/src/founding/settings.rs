@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use millrace_crds::listeners::ListenerOption;
+use millrace_crds::listeners::{ListenerKind, ListenerOption};
 use millrace_engine::catalogue::REPLICATION_MAX;
 use millrace_node::{Advertised, NODE_ADDRESSES_MAX, NodeAddress, NodeFacts};
 use millrace_types::{ADDRESS_BYTES_MAX, FEATURE_LEVEL, FOUNDERS_MAX};
@@ -140,10 +140,7 @@ impl Settings {
         if !(1..=REPLICATION_MAX).contains(&given) {
             return Err(PeeringError::Replication { given });
         }
-        let bytes = peering.zone.len();
-        if bytes > ZONE_BYTES_MAX {
-            return Err(PeeringError::Zone { bytes });
-        }
+        check_zone(&peering.zone)?;
         let terms = Terms {
             cluster_id: config.cluster_id.clone(),
             shards: config.shards,
@@ -196,10 +193,10 @@ pub(crate) fn listener_addresses(
         let kind = listener.settings.kind;
         let listen = bound.get(kind.name).unwrap_or(&listener.listen);
         let address = match (&listener.advertise, host) {
-            (Some(address), _) => checked("", address).map_err(|_| PeeringError::Advertised {
-                option: kind.flag(ListenerOption::Advertise),
-                address: address.clone(),
-            })?,
+            (Some(address), _) if address.is_empty() && kind.address_file().is_some() => {
+                String::new()
+            }
+            (Some(address), _) => listener_address(kind, address)?,
             (None, _) if !listen.ip().is_unspecified() => listen.to_string(),
             (None, Some(host)) => format!("{host}:{}", listen.port()),
             (None, None) => continue,
@@ -211,6 +208,28 @@ pub(crate) fn listener_addresses(
         });
     }
     Ok(addresses)
+}
+
+/// Checks the address that a listener advertises, and returns its usual spelling.
+///
+/// # Errors
+/// If it does not have the form `HOST:PORT`.
+pub fn listener_address(kind: &ListenerKind, address: &str) -> Result<String, PeeringError> {
+    checked("", address).map_err(|_| PeeringError::Advertised {
+        option: kind.flag(ListenerOption::Advertise),
+        address: address.to_owned(),
+    })
+}
+
+/// Checks the name of a zone.
+///
+/// # Errors
+/// If it is too long.
+pub fn check_zone(zone: &str) -> Result<(), PeeringError> {
+    match zone.len() {
+        0..=ZONE_BYTES_MAX => Ok(()),
+        bytes => Err(PeeringError::Zone { bytes }),
+    }
 }
 
 /// Checks the addresses for clients in other networks, and sorts them.

@@ -1,8 +1,8 @@
 //! Tests what ends the token of a ServiceAccount, what mode `Audit` counts, and what lists say
 //! about rights.
 
-use millrace_access::Moment;
 use millrace_access::issuer::{TestKey, claims};
+use millrace_access::{AccountId, CheckedAccounts, Moment};
 use millrace_proto::v1;
 use millrace_proto::v1::access_client::AccessClient;
 use serde_json::json;
@@ -178,4 +178,35 @@ async fn a_token_without_a_known_key_counts_if_the_api_server_accepts_it() {
     for token in [forged, for_others, of_another_user] {
         assert_eq!(refusal_cause(&node, &token).await, "key");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_restarts_without_the_operator_keeps_rights_and_deleted_accounts() {
+    let key = TestKey::elliptic("a");
+    let file = accepting(&key, "decisions: Operator\n");
+    let mut node = enforcing(&file).await;
+    operator(&node, |question| question.user.ends_with(":welcome")).await;
+    let token = |name| key.token("shop", name, Moment::now().wall);
+    assert_eq!(publish(&node, &token("welcome"), QUEUE).await, Ok(()));
+    let deleted = token_with(&key, "/kubernetes.io/serviceaccount/uid", json!("old"));
+    assert_eq!(publish(&node, &deleted, QUEUE).await, Ok(()));
+    let (namespace, uid) = ("test".to_owned(), "old".to_owned());
+    node.running()
+        .cluster()
+        .access()
+        .note_accounts(&CheckedAccounts {
+            valid: Vec::new(),
+            deleted: vec![AccountId { namespace, uid }],
+        });
+
+    node.restart().await;
+    using(&node, &file);
+
+    assert_eq!(refusal_cause(&node, &deleted).await, "deleted");
+    let access = node.running().cluster().access();
+    eventually("the kept rights count", || async {
+        access.kept_decisions(Moment::now()).has_rights()
+    })
+    .await;
+    assert_eq!(publish(&node, &token("welcome"), QUEUE).await, Ok(()));
 }

@@ -179,3 +179,19 @@ async fn a_broker_that_restarts_knows_the_last_good_keys_unless_their_file_is_da
     using(&it.node, OPERATED);
     it.assert_answer("kept", "ServiceUnavailable").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn default_rights_are_enough_for_the_calls_by_which_celery_sends_a_task() {
+    let it = Signing::start().await;
+    using(&it.node, "mode: Enforce");
+    it.set(vec![it.key(&["key"])]).await.unwrap();
+    let url = "http://queues.example:9/test/orders";
+    let task = json!({ "QueueUrl": url, "MessageBody": "task" });
+    for (action, body, expected) in [
+        ("ListQueues", json!({}), "/test/orders"),
+        ("SendMessage", task, "MessageId"),
+    ] {
+        let answer = it.call("key", action, body).await;
+        assert!(answer.contains(expected), "{action}: {answer}");
+    }
+}

@@ -1,11 +1,12 @@
 //! Registers this node with the catalogue, and describes how the cluster was founded.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use millrace_engine::catalogue::{
-    Founded, Hosting, NodeFacts, Registration, Roster, RosterCommand,
+    Founded, Hosting, NodeAddress, NodeFacts, Registration, Roster, RosterCommand,
 };
 use millrace_storage::DataDir;
 use millrace_types::{DIRECTORY_LEVEL, FEATURE_LEVEL, NodeId, ReplicaId, ShardId};
@@ -18,6 +19,15 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// Number of voters of a data shard in a cluster that one node founded, once there are enough
 /// nodes.
 const REPLICATION_DEFAULT: u32 = 3;
+
+/// Facts about a node that become known after its start.
+#[derive(Debug, Default)]
+pub(crate) struct LateFacts {
+    /// Counts if the options name no zone.
+    pub(crate) zone: String,
+    /// By the name of the listener. They replace those of the options.
+    pub(crate) addresses: BTreeMap<String, String>,
+}
 
 /// Which registrations are worth sending.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -92,15 +102,35 @@ fn announcement(node: &Node, roster: &Roster, told: RegistrationScope) -> Option
     if let Some(registration) = registration(node, roster, told) {
         return Some(RosterCommand::RegisterNode(registration));
     }
-    let (own, addresses) = (
-        node.disk.data_dir.node(),
-        &node.options.advertised.addresses,
-    );
+    let own = node.disk.data_dir.node();
+    let addresses = addresses(node, roster.addresses(own));
     let is_news = roster.feature_level() >= DIRECTORY_LEVEL && roster.addresses(own) != addresses;
-    is_news.then(|| RosterCommand::ListAddresses {
+    is_news.then_some(RosterCommand::ListAddresses {
         node: own,
-        addresses: addresses.clone(),
+        addresses,
     })
+}
+
+/// The addresses for clients of other protocols and networks. One that is not known yet stays as
+/// it is `listed` in the catalogue, or is left out.
+fn addresses(node: &Node, listed: &[NodeAddress]) -> Vec<NodeAddress> {
+    let late = node.catalogue.late_facts.borrow();
+    let current = |entry: &NodeAddress| {
+        let configured = Some(&entry.address).filter(|address| !address.is_empty());
+        let is_same =
+            |it: &&NodeAddress| (&it.protocol, &it.network) == (&entry.protocol, &entry.network);
+        let listed = listed.iter().find(is_same).map(|it| &it.address);
+        let told = late
+            .addresses
+            .get(&entry.network)
+            .filter(|_| entry.protocol != "grpc");
+        Some(NodeAddress {
+            address: told.or(configured).or(listed)?.clone(),
+            ..entry.clone()
+        })
+    };
+    let configured = node.options.advertised.addresses.iter();
+    configured.filter_map(current).collect()
 }
 
 /// Whether the catalogue says that another node has replaced this one at its address.
@@ -138,10 +168,11 @@ fn facts(node: &Node, roster: &Roster) -> NodeFacts {
         "" => known,
         given => given.into(),
     };
+    let zone = or(&node.catalogue.late_facts.borrow().zone, known.zone);
     NodeFacts {
         peer_address: or(&advertised.peer_address, known.peer_address),
         client_address: or(&advertised.client_address, known.client_address),
-        zone: or(&advertised.zone, known.zone),
+        zone: or(&advertised.zone, zone),
         version: env!("CARGO_PKG_VERSION").into(),
         feature_level: offered(
             node.catalogue.feature_level_max.load(Ordering::Relaxed),

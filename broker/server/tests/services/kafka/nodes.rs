@@ -1,5 +1,6 @@
 //! Three nodes: clients are sent to the leader, unless their listener has a single address.
 
+use kafka_protocol::messages::metadata_response::MetadataResponseBroker;
 use millrace_front::ListenerKind;
 use millrace_server::config::ListenerConfig;
 
@@ -98,4 +99,33 @@ async fn every_node_names_all_that_run() {
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_names_the_address_that_it_is_told_while_it_runs_also_after_a_restart() {
+    let mut node = Node::with(|config| {
+        config.listeners.push(ListenerConfig {
+            advertise: Some(String::new()),
+            ..ListenerConfig::local(ListenerKind::named("kafkanodes").unwrap())
+        });
+    })
+    .await;
+    let named = async |node: &Node| {
+        let mut wire = Wire::connect(node.running().addresses().listeners["kafkanodes"]).await;
+        let brokers = wire.call(12, &about(&[])).await.brokers;
+        let address = |it: &MetadataResponseBroker| format!("{}:{}", it.host.as_str(), it.port);
+        brokers.iter().map(address).collect::<Vec<_>>()
+    };
+    for address in ["first.example:1", "second.example:2"] {
+        node.running().advertise("kafkanodes", address.to_owned());
+        eventually("Metadata names the address", || async {
+            named(&node).await == [address]
+        })
+        .await;
+    }
+
+    node.restart().await;
+
+    node.has_every_feature().await;
+    assert_eq!(named(&node).await, ["second.example:2"]);
 }
