@@ -52,8 +52,8 @@ resources:
 # More environment variables of the operator, such as HTTPS_PROXY, as in a Pod.
 extraEnv: []
 
-# Of the operator's pods and of `helm test`: the `restricted` Pod Security Standard. On platforms that
-# choose user and group themselves, such as OpenShift, set runAsUser, runAsGroup and fsGroup to null.
+# Of the operator's pods and of `helm test`: the `restricted` Pod Security Standard. On OpenShift, the
+# id 65532 is left out. On other platforms that choose user and group themselves, set the three ids to null.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

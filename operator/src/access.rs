@@ -22,10 +22,12 @@ mod desk;
 mod desks;
 mod keys;
 mod office;
+mod own_token;
 mod ruling;
 
 use desks::Desks;
 use keys::Keys;
+use own_token::OwnToken;
 pub(crate) use ruling::{BrokerNeeds, RightQuestion, Ruling};
 
 /// Keys and decisions for the brokers of all clusters.
@@ -37,7 +39,7 @@ pub(crate) struct Access {
 impl Access {
     /// Prepares the work for all clusters. Questions are answered from [`Access::attend`] on.
     pub(crate) fn new(client: Client, brokers: Arc<dyn Brokers>, scope: Scope) -> Self {
-        let keys = Arc::<Keys>::default();
+        let keys = Arc::new(Keys::checking(OwnToken::of_pod(&scope)));
         let desks = Desks::new(client, brokers, (scope, Arc::clone(&keys)));
         Self { keys, desks }
     }

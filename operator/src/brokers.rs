@@ -197,17 +197,9 @@ mod tests {
     fn pod(name: &str, last: u8, ready: bool) -> Pod {
         Pod {
             name: name.to_owned(),
-            uid: String::new(),
-            created_at: None,
-            template_hash: None,
-            image: String::new(),
-            leaving: false,
             ready,
             address: Some(IpAddr::from([10, 0, 0, last])),
-            trouble: None,
-            volume_id: None,
-            access_hash: None,
-            restarted_at: None,
+            ..Pod::default()
         }
     }
 

@@ -2,7 +2,10 @@
 //! only the ConfigMaps of its own namespace.
 //!
 //! Promises: a ConfigMap that somebody else has made is never changed; a namespace that refuses the
-//! copy holds up no other. No copy is deleted: it is public, and pods may still mount it.
+//! copy holds up no other. A copy stays, and is kept up to date, as long as its cluster exists and
+//! admits the namespace: pods may mount it also without a Queue or Topic.
+
+mod sweep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,6 +23,8 @@ use crate::labels;
 use crate::names::{ClusterKey, FIELD_MANAGER};
 use crate::owner::is_foreign;
 use crate::topology::declared::Declares;
+
+pub(crate) use sweep::sweep_for_ever;
 
 /// Interval between checks. Clients have five minutes to learn of a new authority, of which the
 /// kubelet may need two.
@@ -42,8 +47,8 @@ pub(crate) async fn reconcile(
         return Ok(Action::await_change());
     };
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
-    let users = users(&ctx, cluster, &key);
-    if users.is_empty() || is_foreign(cluster, &ctx.us) {
+    let tenants = ctx.stores.tenants(cluster);
+    if tenants.is_empty() || is_foreign(cluster, &ctx.us) {
         return Ok(Action::requeue(EVERY));
     }
     let own: Api<ConfigMap> = Api::namespaced(ctx.client.clone(), &key.namespace);
@@ -56,34 +61,41 @@ pub(crate) async fn reconcile(
     let copy = ConfigMap {
         metadata: ObjectMeta {
             name: Some(key.authorities_copy()),
+            labels: Some([(labels::CA_COPY.to_owned(), "true".to_owned())].into()),
             annotations: Some([(labels::CA_OF.to_owned(), mark.clone())].into()),
             ..ObjectMeta::default()
         },
         data: Some(data),
         ..ConfigMap::default()
     };
-    let existing = existing(&ctx, &key).await?;
-    for namespace in users {
-        let is_outdated = |there: &ConfigMap| {
-            there.annotations().get(labels::CA_OF) == Some(&mark) && there.data != copy.data
+    let named = ListParams::default().fields(&format!("metadata.name={}", key.authorities_copy()));
+    let existing = listed(&ctx, &named).await?.into_iter();
+    let existing: BTreeMap<_, _> = existing
+        .filter_map(|it| Some((it.namespace()?, it)))
+        .collect();
+    let users = users(&ctx, cluster, &key);
+    for namespace in tenants {
+        let is_due = match existing.get(&namespace) {
+            None => users.as_ref().is_none_or(|it| it.contains(&namespace)),
+            Some(there) => {
+                there.annotations().get(labels::CA_OF) == Some(&mark) && there.data != copy.data
+            }
         };
-        if existing.get(&namespace).is_none_or(is_outdated) {
+        if is_due {
             write(&ctx, &namespace, &copy).await;
         }
     }
     Ok(Action::requeue(EVERY))
 }
 
-/// The other namespaces that use a cluster. Clients of Kafka and AMQP need no resource, so with
-/// such a listener these are all that may.
-fn users(ctx: &Context, cluster: &BrokerCluster, key: &ClusterKey) -> BTreeSet<String> {
-    let mut tenants = ctx.stores.tenants(cluster);
-    if !cluster.spec.listeners.any(|kind| kind.clients_declare) {
+/// The namespaces that use a cluster if it admits them. `None` stands for all: clients of Kafka and
+/// AMQP need no resource.
+fn users(ctx: &Context, cluster: &BrokerCluster, key: &ClusterKey) -> Option<BTreeSet<String>> {
+    (!cluster.spec.listeners.any(|kind| kind.clients_declare)).then(|| {
         let mut homes = homes(&ctx.stores.queues, key);
         homes.extend(self::homes(&ctx.stores.topics, key));
-        tenants.retain(|namespace| homes.contains(namespace));
-    }
-    tenants
+        homes
+    })
 }
 
 /// The namespaces with resources for a cluster in the namespace of this one.
@@ -95,21 +107,20 @@ where
     resources.iter().filter_map(|it| it.namespace()).collect()
 }
 
-/// The ConfigMaps with the name of the copies, by namespace.
-async fn existing(ctx: &Context, key: &ClusterKey) -> kube::Result<BTreeMap<String, ConfigMap>> {
-    let named = ListParams::default().fields(&format!("metadata.name={}", key.authorities_copy()));
-    let mut existing = BTreeMap::new();
+/// The ConfigMaps of all namespaces that the operator manages.
+async fn listed(ctx: &Context, which: &ListParams) -> kube::Result<Vec<ConfigMap>> {
+    let mut existing = Vec::new();
     for part in ctx.stores.scope.parts() {
         let api: Api<ConfigMap> = match &part {
             Some(namespace) => Api::namespaced(ctx.client.clone(), namespace),
             None => Api::all(ctx.client.clone()),
         };
-        let listed = match api.list(&named).await {
+        let listed = match api.list(which).await {
             // The namespace is being deleted, and the operator's Role with it.
             Err(kube::Error::Api(status)) if part.is_some() && status.is_forbidden() => continue,
-            listed => listed?.items.into_iter(),
+            listed => listed?.items,
         };
-        existing.extend(listed.map(|it| (it.namespace().unwrap_or_default(), it)));
+        existing.extend(listed);
     }
     Ok(existing)
 }
@@ -193,7 +204,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_namespaces_that_use_a_cluster_get_its_authority_unless_the_name_is_taken() {
-        assert_eq!(written(json!({})).await, ["new"]);
+        assert_eq!(written(json!({})).await, ["new", "outdated"]);
         let amqp = json!({ "amqp": { "port": 5672 } });
         assert_eq!(written(amqp).await, ["full", "new", "outdated"]);
     }

@@ -43,6 +43,17 @@ pub(crate) struct Stores {
 }
 
 impl Stores {
+    /// Waits until the caches of the resources are complete.
+    pub(crate) async fn ready(&self) {
+        let _all = futures::future::join4(
+            self.clusters.wait_until_ready(),
+            self.queues.wait_until_ready(),
+            self.topics.wait_until_ready(),
+            self.access_keys.wait_until_ready(),
+        )
+        .await;
+    }
+
     /// The known namespaces that may use a cluster, without its own one.
     pub(crate) fn tenants(&self, cluster: &BrokerCluster) -> BTreeSet<String> {
         let own = cluster.meta().namespace.as_deref().unwrap_or_default();
@@ -133,6 +144,8 @@ pub(crate) struct Context {
     pub(crate) us: String,
     /// Image for clusters whose spec names none.
     pub(crate) default_image: String,
+    /// The domain of Services in the Kubernetes cluster; `None` if it is not known.
+    pub(crate) cluster_domain: Option<String>,
     /// Client for calls to single brokers.
     pub(crate) brokers: Arc<dyn Brokers>,
     /// Control port of the brokers; tests use another one.

@@ -47,6 +47,7 @@ pub(crate) struct Shared {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) us: String,
     pub(crate) default_image: String,
+    pub(crate) cluster_domain: Option<String>,
 }
 
 /// Runs the controllers until `stop` is cancelled, then finishes the reconciliations in progress.
@@ -79,6 +80,7 @@ pub(crate) async fn run(
         metrics: shared.metrics,
         us: shared.us,
         default_image: shared.default_image,
+        cluster_domain: shared.cluster_domain,
         brokers,
         access,
         control_port: crate::names::CONTROL_PORT,
@@ -94,18 +96,11 @@ pub(crate) async fn run(
         backoffs: Default::default(),
     });
     let controllers = async {
-        let stores = &ctx.stores;
-        let ready = futures::future::join4(
-            stores.clusters.wait_until_ready(),
-            stores.queues.wait_until_ready(),
-            stores.topics.wait_until_ready(),
-            stores.access_keys.wait_until_ready(),
-        );
         // A decision based on an incomplete cache could remove something that exists.
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            _ = ready => {}
+            () = ctx.stores.ready() => {}
         }
         started();
         futures::future::join_all(start(&ctx, listeners, &stop)).await;
@@ -114,6 +109,7 @@ pub(crate) async fn run(
         biased;
         () = controllers => {}
         () = watches.run(writers) => {}
+        () = ca_copies::sweep_for_ever(&ctx) => {}
         () = leftovers.run(&cluster_gone) => {}
         () = ctx.access.read_keys(&ctx.client, || ctx.bells.keys_changed(&ctx.stores)) => {}
     }

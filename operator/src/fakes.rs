@@ -183,6 +183,7 @@ pub(crate) fn context(api: &Api, control_port: u16, queues: &[Value]) -> (Contex
         metrics: Arc::new(Metrics::new()),
         us: US.to_owned(),
         default_image: "millrace:1".to_owned(),
+        cluster_domain: None,
         control_port,
         stores,
         bells,

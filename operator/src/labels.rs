@@ -41,6 +41,15 @@ pub const SERVICE_ACCOUNT: &str = "millrace.dev/service-account";
 /// Annotation of the copies of a cluster's `ca.crt` in other namespaces: `NAMESPACE/NAME` of the
 /// cluster.
 pub const CA_OF: &str = "millrace.dev/ca-of";
+/// Label of these copies, by which the operator and `kubectl millrace` list them.
+pub const CA_COPY: &str = "millrace.dev/ca-copy";
+/// Label of the Service of a single broker: the name of its listener.
+pub const LISTENER: &str = "millrace.dev/listener";
+/// Annotation of broker pods: the zone of their machine, which may be empty. The broker reads it as
+/// a file.
+pub const MACHINE_ZONE: &str = "millrace.dev/zone";
+/// Label that Kubernetes sets on the pods of a StatefulSet: their name.
+pub const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
 /// Annotation that kubectl sets on pod templates: when `kubectl rollout restart` was called.
 pub const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 /// Label that Kubernetes sets on namespaces: their name.
@@ -57,6 +66,13 @@ pub const OPERATOR_COMPONENT: &str = "operator";
 /// The same for the pod of `helm test`.
 pub const SELF_TEST_COMPONENT: &str = "self-test";
 const BROKER: &str = "broker";
+
+/// Annotation of broker pods: the address that a listener advertises. The broker reads it as a
+/// file.
+#[must_use]
+pub fn advertised(listener: &str) -> String {
+    format!("millrace.dev/{listener}-advertise")
+}
 
 /// Labels that select the broker pods of a cluster. They cannot be changed in a StatefulSet, and
 /// are therefore as few as possible.

@@ -99,6 +99,12 @@ impl ClusterKey {
         format!("{}-nodes", self.name)
     }
 
+    /// Name of the Service of a single broker for a protocol.
+    #[must_use]
+    pub fn broker_service(&self, ordinal: u32, protocol: &str) -> String {
+        format!("{}-{protocol}", self.pod(ordinal))
+    }
+
     /// Name of the Secret with the token of the control port.
     #[must_use]
     pub fn control_secret(&self) -> String {
@@ -144,6 +150,12 @@ impl ClusterKey {
         });
         // Clients that use a forwarded port connect to this one.
         names.chain([CERTIFIED_NAME.to_owned()]).collect()
+    }
+
+    /// The full names of the Service and of a pod in a Kubernetes cluster with this domain.
+    #[must_use]
+    pub fn full_names(&self, pod: &str, domain: &str) -> [String; 2] {
+        [self.client_host(), self.pod_host(pod)].map(|host| format!("{host}.{domain}"))
     }
 
     /// Name of the ConfigMap with the brokers' settings.
@@ -269,6 +281,7 @@ mod tests {
             key.config_map(),
             key.pod(9),
             key.claim(9),
+            key.broker_service(9, "kafka"),
         ] {
             assert!(name.len() <= LABEL_BYTES_MAX, "{name} is too long");
         }

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use millrace_crds::Span;
 
+use crate::cluster::platform;
 use crate::scope::Scope;
 
 /// Runs Millrace clusters, queues and topics on Kubernetes as their resources declare them.
@@ -50,6 +52,9 @@ pub struct RunOptions {
         visible_alias = "namespaces"
     )]
     pub watch_namespaces: Vec<String>,
+    /// Domain of Services, for the certificates of brokers. Default: that in /etc/resolv.conf.
+    #[arg(long, env = "MILLRACE_CLUSTER_DOMAIN")]
+    pub cluster_domain: Option<String>,
     /// Name of the Lease that elects the acting operator.
     #[arg(long, default_value = crate::names::LEADER_LEASE)]
     pub lease_name: String,
@@ -74,9 +79,18 @@ pub struct SelfTestOptions {
     /// StorageClass for the test's cluster. Default: that of the Kubernetes cluster.
     #[arg(long)]
     pub storage_class: Option<String>,
+    /// File with a token for the audience `millrace.dev/self-test`, of a ServiceAccount in that
+    /// namespace. With it, the test's cluster enforces rights.
+    #[arg(long, env = "MILLRACE_SELF_TEST_TOKEN_FILE")]
+    pub token_file: Option<PathBuf>,
 }
 
 impl RunOptions {
+    pub(crate) fn cluster_domain(&self) -> Option<String> {
+        let of_pod = || platform::domain(&std::fs::read_to_string("/etc/resolv.conf").ok()?);
+        self.cluster_domain.clone().or_else(of_pod)
+    }
+
     /// The namespaces to manage; an empty list means all.
     #[must_use]
     pub fn scope(&self) -> Scope {

@@ -213,6 +213,14 @@ reasons! {
          Brokers go on with the last ones; tokens that a newer key has signed are refused.",
         "The message has the error. The operator's ServiceAccount needs the ClusterRole \
          `system:service-account-issuer-discovery`, which every ServiceAccount has by default.";
+    KEYS_INCOMPLETE = "KeysIncomplete", [WARNING],
+        "The API server does not publish the key or the issuer of the operator's own token, so \
+         brokers cannot verify such tokens themselves.",
+        "An operator for all namespaces has them reviewed, so keep it running. With \
+         `watch.scope=namespaces`, give clients certificates or access keys.";
+    ADDRESS_PENDING = "AddressPending", [WARNING],
+        "The Service of a single broker has no address yet, so clients outside cannot reach it.",
+        "Look at the events of the Service, or set `advertisedHost` for that broker.";
     AUTHORITY_UNUSABLE = "AuthorityUnusable", [WARNING],
         "An authority in `spec.auth.certificates` is left out, and the clients with its \
          certificates are refused.",

@@ -63,6 +63,13 @@ pub const OPERATOR: &[Rule] = &[
         reason: "what broker pods refer to, what clients connect to, and whose tokens count",
     },
     Rule {
+        group: "",
+        resources: &["configmaps", "services"],
+        names: NONE,
+        verbs: &["delete"],
+        reason: "copies of ca.crt that are not used any more; Services of brokers that are gone",
+    },
+    Rule {
         group: "policy",
         resources: &["poddisruptionbudgets"],
         names: NONE,
@@ -163,6 +170,15 @@ pub const TOKENS: &[Rule] = &[Rule {
     reason: "tokens of clients whose key or issuer the API server does not publish",
 }];
 
+/// Rights for what only the machine of a broker knows. Only cluster-wide.
+pub const NODES: &[Rule] = &[Rule {
+    group: "",
+    resources: &["nodes"],
+    names: NONE,
+    verbs: &["get"],
+    reason: "the zone of a broker before Kubernetes 1.35, and the outside address of a node port",
+}];
+
 /// Rules for the namespace of the Lease.
 pub const LEASE: &[Rule] = &[Rule {
     group: "coordination.k8s.io",
@@ -197,6 +213,7 @@ pub const ALL: &[(&str, &[Rule])] = &[
     ("namespace", NAMESPACE),
     ("definitions", DEFINITIONS),
     ("tokens", TOKENS),
+    ("nodes", NODES),
     ("lease", LEASE),
     ("selfTest", SELF_TEST),
 ];

@@ -91,6 +91,7 @@ async fn act(
         client,
         metrics: Arc::clone(&metrics),
         default_image: options.broker_image.clone(),
+        cluster_domain: options.cluster_domain(),
     };
     let kept = reconcile(options, shared, &phase, &mut elector, stop).await;
     metrics.leads(Leads::Standby);

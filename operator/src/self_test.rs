@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
@@ -14,7 +15,8 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::api::{DeleteParams, PostParams};
 use kube::{Api, Client, Resource};
-use millrace_client::{ConsumerOptions, Message, PublisherOptions};
+use millrace_client::{ClientOptions, ConsumerOptions, Message, PublisherOptions};
+use millrace_crds::access::Mode;
 use millrace_crds::{
     Amounts, BrokerCluster, BrokerClusterSpec, ClusterRef, Cpu, DeletionPolicy, NodeCertificates,
     Queue, QueueSpec, Resources, Size, Storage, Tls,
@@ -31,6 +33,8 @@ use crate::{api_server, hash};
 
 /// Enough messages for several deliveries, and few enough to take no time.
 const MESSAGES: usize = 100;
+/// Audience of the token that the chart mounts. The name of the cluster is not known in advance.
+const AUDIENCE: &str = "millrace.dev/self-test";
 /// The smallest disk that the schema allows.
 const STORAGE: &str = "1Gi";
 /// Interval between checks: short, because a user waits.
@@ -60,7 +64,7 @@ pub async fn self_test(options: SelfTestOptions) -> anyhow::Result<()> {
     let key = ClusterKey::new(namespace, format!("self-test-{}", hash::hex(&random)));
     let stage = TestObjects { client, key };
     let tested = tokio::select! {
-        tested = timeout(options.timeout, stage.test(options.storage_class)) => tested
+        tested = timeout(options.timeout, stage.test(&options)) => tested
             .unwrap_or_else(|_| Err(anyhow::anyhow!("not done within {:?}", options.timeout))),
         () = told_to_stop() => Err(anyhow::anyhow!("told to stop")),
     };
@@ -79,9 +83,13 @@ pub async fn self_test(options: SelfTestOptions) -> anyhow::Result<()> {
 }
 
 impl TestObjects {
-    async fn test(&self, storage_class: Option<String>) -> anyhow::Result<()> {
+    async fn test(&self, options: &SelfTestOptions) -> anyhow::Result<()> {
         let name = &self.key.name;
-        let cluster = BrokerCluster::new(name, cluster_spec(storage_class));
+        let mut cluster = BrokerCluster::new(name, cluster_spec(options.storage_class.clone()));
+        if options.token_file.is_some() {
+            cluster.spec.auth.mode = Some(Mode::Enforce);
+            cluster.spec.auth.service_accounts.audiences = vec![AUDIENCE.to_owned()];
+        }
         self.api()
             .create(&PostParams::default(), &cluster)
             .await
@@ -112,15 +120,42 @@ impl TestObjects {
         .await?;
         println!("Queue is ready");
 
-        let endpoint = cluster.status.and_then(|status| status.endpoint);
+        let status = cluster.status.unwrap_or_default();
+        if let Some(warning) = find(&status.conditions, condition::WARNING) {
+            println!("warning: {}: {}", warning.reason, warning.message);
+        }
+        let endpoint = status.endpoint;
         let endpoint = endpoint.context("the cluster is ready, but its status has no endpoint")?;
-        self.send_and_take(&format!("http://{endpoint}")).await
+        let (url, token_file) = (format!("http://{endpoint}"), options.token_file.as_deref());
+        self.send_and_take(&url, token_file).await?;
+        if token_file.is_some() {
+            self.is_refused_without_token(&url).await?;
+        }
+        Ok(())
+    }
+
+    fn address(&self) -> String {
+        format!("queue/{}/{}", self.key.namespace, self.key.name)
+    }
+
+    async fn is_refused_without_token(&self, url: &str) -> anyhow::Result<()> {
+        let admin = millrace_client::Client::connect(url)?.admin();
+        match admin.describe(&self.address()).await {
+            Err(error) if error.code == tonic::Code::Unauthenticated => {}
+            Err(error) => return Err(error).context("a client without a token"),
+            Ok(_) => bail!("the cluster lets a client in that has no token"),
+        }
+        println!("a client without a token is refused");
+        Ok(())
     }
 
     /// Publishes messages and consumes each of them exactly once.
-    async fn send_and_take(&self, url: &str) -> anyhow::Result<()> {
-        let address = format!("queue/{}/{}", self.key.namespace, self.key.name);
-        let client = millrace_client::Client::connect(url)?;
+    async fn send_and_take(&self, url: &str, token_file: Option<&Path>) -> anyhow::Result<()> {
+        let (address, mut options) = (self.address(), ClientOptions::new(url));
+        if let Some(file) = token_file {
+            options.token_file = Some(file.to_owned());
+        }
+        let client = millrace_client::Client::connect(options)?;
         let publisher = client.publisher(&address, PublisherOptions::default());
         let mut pending = Vec::new();
         let texts: BTreeSet<String> = (0..MESSAGES).map(|n| format!("message {n}")).collect();

@@ -11,6 +11,8 @@ use millrace_client::{Admin, Client as BrokerClient, ClientOptions, Control};
 use millrace_crds::BrokerCluster;
 
 use crate::forward::Forward;
+use crate::proxy::{self, ProxyVariables};
+use crate::search;
 use crate::token::{Account, TokenFile};
 
 /// Port of a broker pod for clients.
@@ -31,8 +33,8 @@ pub(crate) struct ClusterOptions {
     /// Context of the kubeconfig [default: the current one]
     #[arg(long, value_name = "NAME", global = true)]
     context: Option<String>,
-    /// Namespace of the cluster, and of queues and topics whose address has none [default: that of
-    /// the context]
+    /// Namespace that has or uses the cluster, and that of queues and topics whose address has none
+    /// [default: that of the context]
     #[arg(
         short,
         long,
@@ -41,11 +43,17 @@ pub(crate) struct ClusterOptions {
         global = true
     )]
     pub(crate) namespace: Option<String>,
-    /// Name of the BrokerCluster [default: the only one in the namespace]
-    #[arg(long, value_name = "NAME", env = "MILLRACE_CLUSTER", global = true)]
+    /// The BrokerCluster [default: the only one in the namespace, or else the shared one that the
+    /// namespace uses]
+    #[arg(
+        long,
+        value_name = "[NAMESPACE/]NAME",
+        env = "MILLRACE_CLUSTER",
+        global = true
+    )]
     cluster: Option<String>,
     /// Publish, consume and look as this ServiceAccount. You need the right to create its tokens
-    /// [default: `default` in the namespace of the cluster, unless the cluster lets everybody in]
+    /// [default: `default` in the namespace, unless the cluster lets everybody in]
     #[arg(long, value_name = "[NAMESPACE/]NAME", value_parser = Account::parse, global = true)]
     as_service_account: Option<Account>,
 }
@@ -54,26 +62,16 @@ impl ClusterOptions {
     /// Reads the cluster that the options select.
     pub(crate) async fn find(&self) -> Result<Cluster, Failure> {
         let config = self.config().await?;
-        let namespace = self.namespace.clone();
-        let namespace = namespace.unwrap_or_else(|| config.default_namespace.clone());
-        let client = Client::try_from(config).map_err(|error| {
+        let home = self.namespace.clone();
+        let home = home.unwrap_or_else(|| config.default_namespace.clone());
+        let client = proxy::client(config, &ProxyVariables::of_process()).map_err(|error| {
             Failure::usage(format_args!("the kubeconfig cannot be used: {error}"))
         })?;
-        let clusters: Api<BrokerCluster> = Api::namespaced(client.clone(), &namespace);
-        let object = match &self.cluster {
-            Some(name) => {
-                let what = format!("BrokerCluster {namespace}/{name}");
-                clusters.get(name).await.map_err(|e| refused(&what, &e))?
-            }
-            None => {
-                let what = format!("BrokerClusters of namespace {namespace}");
-                let all = clusters.list(&ListParams::default()).await;
-                only(all.map_err(|e| refused(&what, &e))?.items, &namespace)?
-            }
-        };
+        let object = search::find(&client, &home, self.cluster.as_deref()).await?;
         Ok(Cluster {
             client,
-            namespace,
+            namespace: object.namespace().unwrap_or_default(),
+            home,
             object,
             account: self.as_service_account.clone(),
         })
@@ -100,23 +98,6 @@ impl ClusterOptions {
     }
 }
 
-/// Returns the only cluster of the namespace. Fails if there is none or several.
-fn only(mut clusters: Vec<BrokerCluster>, namespace: &str) -> Result<BrokerCluster, Failure> {
-    match clusters.len() {
-        0 => Err(Failure::not_found(format_args!(
-            "there is no BrokerCluster in namespace {namespace}; --namespace names another one"
-        ))),
-        1 => Ok(clusters.remove(0)),
-        _ => {
-            let names: Vec<String> = clusters.iter().map(|c| c.name_any()).collect();
-            Err(Failure::usage(format_args!(
-                "namespace {namespace} has several BrokerClusters, {}: name one with --cluster",
-                names.join(", ")
-            )))
-        }
-    }
-}
-
 /// A connection that lists the queues and topics of a cluster.
 pub(crate) struct Listing {
     /// Makes the calls.
@@ -133,6 +114,8 @@ pub(crate) struct Cluster {
     pub(crate) client: Client,
     /// Namespace of the cluster.
     pub(crate) namespace: String,
+    /// The user's namespace: that of addresses and ServiceAccounts that name none.
+    pub(crate) home: String,
     /// The BrokerCluster as it was read.
     pub(crate) object: BrokerCluster,
     /// The ServiceAccount that the user has named.
@@ -165,7 +148,7 @@ impl Cluster {
             url: forward.url(),
             token,
             token_file: proof.as_ref().map(|proof| proof.path().to_owned()),
-            namespace: self.namespace.clone(),
+            namespace: self.home.clone(),
         });
         command.run().await
     }
@@ -287,34 +270,5 @@ pub(crate) fn refused(what: &str, error: &kube::Error) -> Failure {
             }
             Failure::unreachable(format_args!("{what}: {text}"))
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use millrace_crds::BrokerClusterSpec;
-
-    fn cluster(name: &str) -> BrokerCluster {
-        let spec: BrokerClusterSpec =
-            serde_json::from_str(r#"{"storage": {"size": "1Gi"}}"#).unwrap();
-        BrokerCluster::new(name, spec)
-    }
-
-    #[test]
-    fn one_cluster_needs_no_name_and_several_do() {
-        let found = only(vec![cluster("main")], "shop").unwrap();
-        assert_eq!(found.name_any(), "main");
-        let none = format!("{:?}", only(vec![], "shop").unwrap_err());
-        assert!(
-            none.contains("no BrokerCluster in namespace shop"),
-            "{none}"
-        );
-        let several = only(vec![cluster("main"), cluster("other")], "shop");
-        let several = format!("{:?}", several.unwrap_err());
-        assert!(
-            several.contains("main, other: name one with --cluster"),
-            "{several}"
-        );
     }
 }

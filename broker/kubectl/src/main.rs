@@ -9,8 +9,10 @@ mod bundle;
 mod cluster;
 mod forward;
 mod operator;
+mod proxy;
 mod redact;
 mod report;
+mod search;
 mod status;
 mod token;
 

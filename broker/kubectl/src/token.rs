@@ -156,7 +156,7 @@ impl Issuing {
     fn new(cluster: &Cluster) -> Self {
         let account = cluster.account.as_ref();
         let namespace = account.and_then(|account| account.namespace.clone());
-        let namespace = namespace.unwrap_or_else(|| cluster.namespace.clone());
+        let namespace = namespace.unwrap_or_else(|| cluster.home.clone());
         let name = account
             .map_or("default", |account| &account.name)
             .to_owned();

@@ -113,11 +113,19 @@ podAntiAffinity:
 {{/*
 The values, as YAML, with the defaults that chart 0.1.0 did not have: `--reuse-values` takes the defaults of the
 installed chart in place of values.yaml. Otherwise a value that is missing was set to null, and stays away.
+OpenShift refuses the default user and group, and assigns others.
 */}}
 {{- define "millrace.values" -}}
 {{- $values := deepCopy .Values }}
 {{- if not (and (hasKey .Values "extraEnv") (hasKey .Values.rbac "aggregate")) }}
 {{- $values = mergeOverwrite (include "millrace.laterDefaults" . | fromYaml) $values }}
+{{- end }}
+{{- if and (.Capabilities.APIVersions.Has "security.openshift.io/v1") $values.podSecurityContext }}
+{{- range list "runAsUser" "runAsGroup" "fsGroup" }}
+{{- if eq (get $values.podSecurityContext . | toString) "65532" }}
+{{- $_ := unset $values.podSecurityContext . }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- toYaml $values }}
 {{- end }}

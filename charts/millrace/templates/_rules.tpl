@@ -21,6 +21,9 @@ the reason of each in operator/src/rules.rs.
 - apiGroups: [""]
   resources: [configmaps, serviceaccounts, services]
   verbs: [get, list, watch, create, patch]
+- apiGroups: [""]
+  resources: [configmaps, services]
+  verbs: [delete]
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [get, list, watch, create, patch]
@@ -72,6 +75,13 @@ the reason of each in operator/src/rules.rs.
 - apiGroups: [authentication.k8s.io]
   resources: [tokenreviews]
   verbs: [create]
+{{- end }}
+
+{{/* Cluster-wide only: without it brokers know no zone before Kubernetes 1.35, and node ports have inside addresses. */}}
+{{- define "millrace.nodeRules" -}}
+- apiGroups: [""]
+  resources: [nodes]
+  verbs: [get]
 {{- end }}
 
 {{/* Leader election, in the release's own namespace. */}}

@@ -13,6 +13,7 @@ rules:
   {{- include "millrace.namespacesRules" . | nindent 2 }}
   {{- include "millrace.definitionRules" . | nindent 2 }}
   {{- include "millrace.tokenRules" . | nindent 2 }}
+  {{- include "millrace.nodeRules" . | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

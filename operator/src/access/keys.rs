@@ -12,6 +12,7 @@ use serde_json::Value;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, sleep_until, timeout};
 
+use super::own_token::OwnToken;
 use crate::cluster::facts::TokenKeys;
 
 /// Path of the API server's discovery document, which names the issuer of tokens.
@@ -60,16 +61,27 @@ pub(super) struct Keys {
     missed: Notify,
     /// Counts successful readings.
     readings: watch::Sender<u64>,
+    own_token: Option<OwnToken>,
 }
 
 #[derive(Default)]
 struct Reading {
     issuer: Option<Issuer>,
+    /// What the keys lack to verify the operator's own token.
+    gap: Option<String>,
     /// Time of the first failure since the last success, with its error.
     failing: Option<(Instant, String)>,
 }
 
 impl Keys {
+    /// Compares each reading with this token.
+    pub(super) fn checking(own_token: OwnToken) -> Self {
+        Self {
+            own_token: Some(own_token),
+            ..Self::default()
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Reading> {
         self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -87,7 +99,12 @@ impl Keys {
         let failing = last.failing.as_ref();
         let told = failing.filter(|(since, _)| issuers.is_empty() || is_long(*since));
         let trouble = told.map(|(_, error)| format!("brokers get no new keys for tokens: {error}"));
-        TokenKeys { issuers, trouble }
+        let gap = last.gap.clone();
+        TokenKeys {
+            issuers,
+            trouble,
+            gap,
+        }
     }
 
     /// Reads the keys at intervals. Calls `changed` when the clusters need other keys, or when
@@ -121,7 +138,15 @@ impl Keys {
         let now = Instant::now();
         let wait = match read {
             Ok(issuer) => {
+                let gap = match &self.own_token {
+                    Some(token) => token.gap(&issuer).await,
+                    None => None,
+                };
+                if gap.is_some() && gap != before.gap {
+                    tracing::warn!(gap, "the published keys do not verify every token");
+                }
                 *self.lock() = Reading {
+                    gap,
                     issuer: Some(issuer),
                     failing: None,
                 };
@@ -215,6 +240,38 @@ mod tests {
         let (newest, _) = tokio::join!(keys.newest(), keys.refresh(&client, &|| {}));
 
         assert_eq!(newest[0].keys["keys"][0]["kid"], "a");
+    }
+
+    #[tokio::test]
+    async fn keys_that_cannot_verify_the_own_token_are_told() {
+        use base64::Engine as _;
+        let part = |it: Value| base64::prelude::BASE64_URL_SAFE_NO_PAD.encode(it.to_string());
+        let (header, claims) = (part(json!({ "kid": "a" })), part(json!({ "iss": "rke" })));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, format!("{header}.{claims}.signature")).unwrap();
+        let (path, consequence) = (file.path().to_owned(), "refused");
+        let (api, keys) = (
+            Api::default(),
+            Keys::checking(OwnToken { path, consequence }),
+        );
+        for (issuer, id, lack) in [
+            (
+                "rke",
+                "b",
+                Some("a key that the API server does not publish: refused"),
+            ),
+            ("https://issuer", "a", Some("has the issuer \"rke\"")),
+            ("rke", "a", None),
+        ] {
+            api.has(DISCOVERY, json!({ "issuer": issuer }));
+            api.has(KEYS, json!({ "keys": [{ "kid": id }] }));
+
+            keys.refresh(&api.client(), &|| {}).await;
+
+            let gap = keys.or(Vec::new(), Instant::now()).gap;
+            assert_eq!(gap.is_some(), lack.is_some(), "{gap:?}");
+            assert!(gap.zip(lack).is_none_or(|(gap, lack)| gap.contains(lack)));
+        }
     }
 
     #[tokio::test]

@@ -28,6 +28,8 @@ pub struct Admission {
     pub is_mounted: bool,
     /// Why the keys for tokens could not be read for long; `None` if they could.
     pub keys_trouble: Option<String>,
+    /// Why those keys cannot verify the operator's own token; `None` if they can.
+    pub keys_gap: Option<String>,
     /// Why authorities for certificates of clients are left out; `None` if all are used.
     pub authorities_trouble: Option<String>,
 }
@@ -75,6 +77,9 @@ impl Admission {
         if let Some(trouble) = &self.keys_trouble {
             warnings.push((reasons::KEYS_STALE, trouble.clone()));
         }
+        if let Some(gap) = &self.keys_gap {
+            warnings.push((reasons::KEYS_INCOMPLETE, gap.clone()));
+        }
         if let Some(trouble) = &self.authorities_trouble {
             warnings.push((reasons::AUTHORITY_UNUSABLE, trouble.clone()));
         }
@@ -108,6 +113,7 @@ pub(super) fn admission(
         // they get another image, or when a setting needs the file.
         is_mounted: is_needed || running.is_none_or(|running| running.mounts_access),
         keys_trouble: references.keys.trouble.clone(),
+        keys_gap: references.keys.gap.clone(),
         authorities_trouble,
     }
 }

@@ -123,7 +123,10 @@ pub(crate) async fn apply(
                     written.map_err(api)?;
                 }
             }
-            Step::TellVolume { .. } | Step::Refresh { .. } | Step::RestartPod { .. } => {
+            Step::TellVolume { .. }
+            | Step::Annotate { .. }
+            | Step::Refresh { .. }
+            | Step::RestartPod { .. } => {
                 on_pod(ctx, cluster, desired, &step).await.map_err(api)?;
             }
         }
@@ -409,6 +412,12 @@ async fn on_pod(
             let note = (labels::ACCESS_HASH, access_hash.as_str());
             annotate_pod(&ctx.client, desired, (pod, uid), note).await
         }
+        Step::Annotate {
+            pod,
+            uid,
+            key,
+            value,
+        } => annotate_pod(&ctx.client, desired, (pod, uid), (key, value)).await,
         Step::RestartPod { name, uid, message } => {
             let pod = pod_ref(&desired.key.namespace, name, uid);
             restart(ctx, cluster, pod, message).await

@@ -23,7 +23,8 @@ use crate::labels;
 
 pub use access::Token;
 pub use budget::Evictions;
-pub use pod::{mounts_access, tells_volume, template_hash};
+pub(super) use pod::USER;
+pub use pod::{mounts_access, tells_volume, tells_zone, template_hash};
 
 /// All objects of a healthy cluster, in the order in which they are applied.
 #[must_use]
@@ -45,6 +46,8 @@ pub fn objects_while(desired: &Desired, evictions: Evictions) -> Vec<Object> {
             &budget::budget(desired, evictions),
         ),
     ];
+    let each = services::of_brokers(desired).into_iter();
+    objects.extend(each.map(|service| Object::new(Kind::Service, &service)));
     if desired.network.mode == NetworkMode::Managed {
         objects.push(Object::new(Kind::NetworkPolicy, &network::policy(desired)));
     }

@@ -10,8 +10,8 @@ use kube::{Api, Client, ResourceExt};
 use millrace_crds::BrokerCluster;
 
 use super::desired::{ClusterId, NODES_MAX};
-use super::facts::{Claim, References, Running, TokenKeys};
-use super::{build, client_authorities};
+use super::facts::{Claim, Platform, References, Running, TokenKeys};
+use super::{build, client_authorities, platform};
 use crate::names::ClusterKey;
 use crate::{hash, labels, names};
 
@@ -30,7 +30,7 @@ pub(crate) enum DereferenceError {
 }
 
 /// Reads the claims and the StatefulSet of a cluster, and creates an id in case the cluster is new.
-/// Does not fill in the keys for tokens, which are the same for all clusters.
+/// Does not fill in the keys for tokens and the domain, which are the same for all clusters.
 ///
 /// # Errors
 /// When the API server or the operating system fails.
@@ -48,13 +48,19 @@ pub(super) async fn dereference(
     let mut random = [0; ID_BYTES];
     getrandom::fill(&mut random)?;
     let fresh_id = ClusterId::parse(&hash::hex(&random));
+    let pod = match &set {
+        Some(set) => template(set).cloned(),
+        None => running_pod(client, &key).await?,
+    };
+    let chosen = cluster.spec.pod.security_context.as_ref();
     Ok(References {
+        platform: Platform {
+            domain: None,
+            assigns_ids: platform::assigns_ids(client, chosen, pod.as_ref()).await?,
+        },
         claims: claims(client, &key, asked).await?,
         stateful_set_id: set.as_ref().and_then(template_id),
-        running: match &set {
-            Some(set) => template(set).and_then(running),
-            None => running_pod(client, &key).await?,
-        },
+        running: pod.as_ref().and_then(running),
         fresh_id: fresh_id.expect("hexadecimal digits make an id"),
         default_image: default_image.to_owned(),
         keys: TokenKeys::default(),
@@ -91,14 +97,12 @@ fn is_ours(set: &StatefulSet, key: &ClusterKey) -> bool {
 
 /// The pods remain if the StatefulSet was deleted without its dependents, which the operator does
 /// before it creates the StatefulSet again.
-async fn running_pod(client: &Client, key: &ClusterKey) -> kube::Result<Option<Running>> {
+async fn running_pod(client: &Client, key: &ClusterKey) -> kube::Result<Option<PodSpec>> {
     let pods: Api<Pod> = Api::namespaced(client.clone(), &key.namespace);
     let selector = ListParams::default().labels(&labels::selector_text(key));
     let pods = pods.list(&selector).await?;
-    Ok(pods
-        .items
-        .iter()
-        .find_map(|pod| running(pod.spec.as_ref()?)))
+    let mut specs = pods.items.into_iter().filter_map(|pod| pod.spec);
+    Ok(specs.find(|spec| running(spec).is_some()))
 }
 
 fn running(pod: &PodSpec) -> Option<Running> {
@@ -110,6 +114,7 @@ fn running(pod: &PodSpec) -> Option<Running> {
         image: broker.image.clone()?,
         resources: broker.resources.clone().unwrap_or_default(),
         tells_volume: build::tells_volume(pod),
+        tells_zone: build::tells_zone(pod),
         mounts_access: build::mounts_access(pod),
     })
 }

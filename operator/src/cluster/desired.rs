@@ -16,6 +16,7 @@ use millrace_crds::{
 };
 
 use super::admission::Admission;
+use super::facts::Platform;
 use super::windows::Windows;
 use crate::names::ClusterKey;
 
@@ -166,19 +167,21 @@ pub struct Desired {
     pub recover: Option<Recover>,
     /// Whether the pods tell the brokers the ids of their volumes.
     pub tells_volume: bool,
+    /// Whether the pods tell the brokers their zones before Kubernetes 1.35, too.
+    pub tells_zone: bool,
+    /// Habits of the Kubernetes cluster.
+    pub platform: Platform,
     /// Whether the operator may write changes, only reports them, or is paused.
     pub reconcile: Reconcile,
 }
 
 impl Desired {
-    /// The names and IP addresses in the certificate of the broker in a pod.
+    /// The names in the certificate of a pod's broker that depend on the spec or the platform.
     #[must_use]
-    pub fn certificate_names(&self, pod: &str) -> Vec<String> {
-        let mut names = self.key.certificate_names(pod);
-        let extra = self.extra_hosts.iter().filter(|it| !names.contains(it));
-        let extra: Vec<String> = extra.cloned().collect();
-        names.extend(extra);
-        names
+    pub fn further_hosts(&self, pod: &str) -> Vec<String> {
+        let domain = self.platform.domain.iter();
+        let full = domain.flat_map(|domain| self.key.full_names(pod, domain));
+        full.chain(self.extra_hosts.iter().cloned()).collect()
     }
 
     /// Returns a copy with another number of brokers.

@@ -36,6 +36,26 @@ pub struct References {
     pub client_authorities: Vec<Vec<Certificate>>,
     /// The other namespaces that the cluster admits, if one of its settings lists them.
     pub tenants: std::collections::BTreeSet<String>,
+    /// Habits of the Kubernetes cluster.
+    pub platform: Platform,
+}
+
+/// What differs between Kubernetes clusters.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Platform {
+    /// The domain of Services, such as `cluster.local`; `None` if it is not known.
+    pub domain: Option<String>,
+    /// True if the pods name no user and no group, because the platform assigns them.
+    pub assigns_ids: bool,
+}
+
+/// The machine of a broker pod: a Node of Kubernetes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Machine {
+    /// Empty if it has none.
+    pub zone: String,
+    /// Its DNS name or IP address outside the Kubernetes cluster, if it has one.
+    pub outside_host: Option<String>,
 }
 
 /// The keys of the API server for tokens of ServiceAccounts.
@@ -45,6 +65,8 @@ pub struct TokenKeys {
     pub issuers: Vec<Issuer>,
     /// Why they have not been read for so long that a user should know; `None` otherwise.
     pub trouble: Option<String>,
+    /// Why they cannot verify the operator's own token; `None` if they can.
+    pub gap: Option<String>,
 }
 
 /// Image and resources of the broker's container in existing pods.
@@ -56,6 +78,8 @@ pub struct Running {
     pub resources: ResourceRequirements,
     /// Whether the pod tells the broker the id of its volume, by [`crate::labels::VOLUME_ID`].
     pub tells_volume: bool,
+    /// Whether the pod tells the broker its zone, by [`crate::labels::MACHINE_ZONE`].
+    pub tells_zone: bool,
     /// Whether the pod mounts the access file.
     pub mounts_access: bool,
 }
@@ -71,6 +95,8 @@ pub struct Observed {
     pub token: TokenState,
     /// Broker pods, sorted by name.
     pub pods: Vec<Pod>,
+    /// The machines of the pods by name, as far as the plan needs them and the operator may read.
+    pub machines: BTreeMap<String, Machine>,
     /// Pods that should exist and do not, by name, with the reason if Kubernetes gives one.
     pub missing: BTreeMap<String, PodTrouble>,
     /// The claims of the cluster, including those of brokers that are to be removed.
@@ -359,7 +385,7 @@ pub enum TokenState {
 }
 
 /// A broker pod.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pod {
     /// Name of the pod.
     pub name: String,
@@ -386,6 +412,14 @@ pub struct Pod {
     pub volume_id: Option<String>,
     /// Value of [`crate::labels::ACCESS_HASH`].
     pub access_hash: Option<String>,
+    /// Name of the Node that runs the pod.
+    pub machine: Option<String>,
+    /// IP address of that Node inside the Kubernetes cluster.
+    pub machine_address: Option<String>,
+    /// True if Kubernetes or the operator has told the pod the zone of its machine.
+    pub knows_zone: bool,
+    /// Values of [`crate::labels::advertised`], by the name of the listener.
+    pub advertised: BTreeMap<&'static str, String>,
 }
 
 /// Why a pod does not serve, or does not exist.

@@ -13,6 +13,7 @@ use millrace_crds::{
 
 use super::desired::Desired;
 use super::facts::Observed;
+use super::outside::{self, Declared, OutsideAddress};
 use crate::{names, reasons};
 
 /// First version whose brokers know `tls` and `maxConnections`. Earlier ones ignore them.
@@ -41,6 +42,18 @@ pub(super) fn checked(listeners: &Listeners) -> Result<Listeners, String> {
                 "{name} needs advertisedHost: a DNS name or an IP address"
             ));
         }
+        let mut ordinals = BTreeSet::new();
+        for broker in &listener.brokers {
+            let (name, ordinal) = (kind.name, broker.ordinal);
+            if !ordinals.insert(ordinal) {
+                return Err(format!("{name} has the broker {ordinal} twice"));
+            }
+            if !broker.advertised_host.as_ref().is_none_or(is_host) {
+                return Err(format!(
+                    "{name} has no DNS name or IP address for the broker {ordinal}"
+                ));
+            }
+        }
     }
     Ok(listeners.clone())
 }
@@ -50,10 +63,8 @@ pub(super) fn single_address(kind: &ListenerKind, listener: &Listener) -> Option
     let host = listener.advertised_host.as_ref();
     let host = host.filter(|_| kind.addressing == Addressing::Single)?;
     let port = listener.advertised_port.unwrap_or(listener.port);
-    Some(match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
-    })
+    let host = host.clone();
+    Some(OutsideAddress { host, port }.to_string())
 }
 
 /// The hosts outside the Kubernetes cluster that a spec names, each once.
@@ -66,26 +77,49 @@ pub(super) fn extra_hosts(spec: &BrokerClusterSpec) -> Vec<String> {
 }
 
 /// Where clients reach each listener.
-pub(super) fn statuses(desired: &Desired) -> Vec<ListenerStatus> {
-    let status = |(kind, listener): &(&ListenerKind, Listener)| ListenerStatus {
+pub(super) fn statuses(desired: &Desired, observed: &Observed) -> Vec<ListenerStatus> {
+    let of_brokers = |declared: &Declared| {
+        let ordinals = 0..desired.replicas;
+        let known = ordinals.filter_map(|it| outside::address(desired, observed, declared, it));
+        let known: Vec<String> = known.map(|address| address.to_string()).collect();
+        (!known.is_empty()).then(|| known.join(","))
+    };
+    let status = |declared @ (kind, listener): &Declared| ListenerStatus {
         name: kind.name.to_owned(),
         endpoint: single_address(kind, listener)
+            .or_else(|| of_brokers(declared))
             .unwrap_or_else(|| format!("{}:{}", desired.key.client_host(), listener.port)),
-        tls_required: match listener.tls.unwrap_or(kind.tls) {
-            TlsMode::Optional => false,
-            TlsMode::Required => true,
-            TlsMode::RequiredInEnforce => desired.admission.effective() == Mode::Enforce,
-        },
+        tls_required: requires_tls(desired, declared),
     };
     desired.listeners.0.iter().map(status).collect()
+}
+
+fn requires_tls(desired: &Desired, (kind, listener): &Declared) -> bool {
+    match listener.tls.unwrap_or(kind.tls) {
+        TlsMode::Optional => false,
+        TlsMode::Required => true,
+        TlsMode::RequiredInEnforce => desired.admission.effective() == Mode::Enforce,
+    }
 }
 
 /// `observed` is `None` if the cluster's objects could not be read.
 pub(super) fn warnings(desired: &Desired, observed: Option<&Observed>) -> Vec<Warning> {
     let missing = observed.and_then(|observed| missing(desired, observed));
     let all = missing.into_iter().chain(of_certificates(desired));
+    let all = all.chain(observed.and_then(|observed| pending(desired, observed)));
     let all = all.chain(of_policy(desired));
     all.chain(of_source_addresses(desired)).collect()
+}
+
+/// The first Service of a single broker that has no address.
+fn pending(desired: &Desired, observed: &Observed) -> Option<Warning> {
+    outside::listeners(desired).find_map(|declared| {
+        let lacks = |it: &u32| outside::address(desired, observed, declared, *it).is_none();
+        let ordinal = (0..desired.replicas).find(lacks)?;
+        let service = desired.key.broker_service(ordinal, declared.0.protocol);
+        let message = format!("Service {service} has no address for clients outside yet");
+        Some((reasons::ADDRESS_PENDING, message))
+    })
 }
 
 /// The first field that some brokers are too old for.
@@ -124,10 +158,8 @@ fn of_certificates(desired: &Desired) -> Option<Warning> {
     if desired.tls_secret.is_some() || desired.node_certificates != NodeCertificates::None {
         return None;
     }
-    let name = statuses(desired)
-        .into_iter()
-        .find(|it| it.tls_required)?
-        .name;
+    let mut listeners = desired.listeners.0.iter();
+    let name = listeners.find(|it| requires_tls(desired, it))?.0.name;
     let message = format!(
         "spec.listeners.{name} requires TLS, and the operator gives the brokers no certificate: \
          set spec.tls.secretName, or spec.listeners.{name}.tls to Optional"
@@ -155,14 +187,24 @@ fn of_policy(desired: &Desired) -> Option<Warning> {
 }
 
 fn of_source_addresses(desired: &Desired) -> Option<Warning> {
-    let (network, service) = (&desired.network, &desired.service);
+    let network = &desired.network;
     let has_ranges = network.clients.iter().any(|peer| peer.ip_block.is_some());
-    let is_hidden =
-        service.type_ != ServiceType::ClusterIP && service.external_traffic_policy.is_none();
-    (network.mode == NetworkMode::Managed && has_ranges && is_hidden).then(|| {
+    let of_brokers = outside::listeners(desired).filter_map(|(kind, listener)| {
+        Some((
+            format!("listeners.{}.service", kind.name),
+            listener.service.as_ref()?,
+        ))
+    });
+    let mut services = [("service".to_owned(), &desired.service)]
+        .into_iter()
+        .chain(of_brokers);
+    let (field, _) = services.find(|(_, it)| {
+        it.type_ != ServiceType::ClusterIP && it.external_traffic_policy.is_none()
+    })?;
+    (network.mode == NetworkMode::Managed && has_ranges).then(|| {
         let message = format!(
             "clients from outside may arrive with the address of a node, which no ipBlock of \
-             spec.networkPolicy.clients has: set spec.service.externalTrafficPolicy to {:?}",
+             spec.networkPolicy.clients has: set spec.{field}.externalTrafficPolicy to {:?}",
             TrafficPolicy::Local
         );
         (reasons::CLIENT_ADDRESSES_HIDDEN, message)

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{ConfigMap, Pod as KubePod, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod as KubePod, Secret, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{DynamicObject, ListParams};
@@ -47,6 +47,11 @@ pub(crate) async fn observe(
             objects.insert((object.kind, object.name), there);
         }
     }
+    for service in broker_services(client, &desired.key).await? {
+        let name = service.metadata.name.clone().unwrap_or_default();
+        let there = serde_json::to_value(service).map_err(kube::Error::SerdeError)?;
+        objects.insert((Kind::Service, name), there);
+    }
     if desired.network.mode == NetworkMode::None
         && let Some(policy) = left_policy(client, &desired.key).await?
     {
@@ -70,6 +75,16 @@ pub(crate) async fn observe(
     }
     explain(client, desired, &mut observed).await;
     Ok(observed)
+}
+
+/// The Services of single brokers, also of those that `spec.replicas` does not count any more.
+async fn broker_services(client: &Client, key: &ClusterKey) -> kube::Result<Vec<Service>> {
+    let api: Api<Service> = Api::namespaced(client.clone(), &key.namespace);
+    let selector = format!("{},{}", labels::selector_text(key), labels::LISTENER);
+    match api.list(&ListParams::default().labels(&selector)).await {
+        Err(kube::Error::Api(status)) if status.is_not_found() => Ok(Vec::new()),
+        listed => Ok(listed?.items),
+    }
 }
 
 /// The NetworkPolicy of a cluster that should have none. An operator that may not read it has made

@@ -32,6 +32,7 @@ mod replace;
 mod roll;
 mod shrink;
 mod volumes;
+mod whereabouts;
 mod words;
 
 pub use certificates::AuthorityStep;
@@ -137,6 +138,17 @@ pub enum Step {
         uid: String,
         /// Uid of the claim.
         volume_id: String,
+    },
+    /// Annotates a pod with the content of one of its broker's settings files.
+    Annotate {
+        /// Name of the pod.
+        pod: String,
+        /// Uid of the pod: no other pod of that name is annotated.
+        uid: String,
+        /// Key of the annotation.
+        key: String,
+        /// Content of the file.
+        value: String,
     },
     /// Annotates a pod, so that the kubelet updates its access file at once.
     Refresh {
@@ -340,6 +352,8 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     // A starting broker waits for the id of its volume.
     plan.steps.splice(0..0, volumes::volumes(desired, observed));
     plan.steps.extend(refresh::refresh(desired, observed));
+    plan.steps
+        .extend(whereabouts::whereabouts(desired, observed));
     plan
 }
 
@@ -363,6 +377,7 @@ fn sized(desired: &Desired, observed: &Observed) -> Plan {
     if observed.token == TokenState::Missing {
         steps.push(Step::CreateToken);
     }
+    let left = network::left(desired, observed, &objects);
     steps.extend(objects.into_iter().filter_map(|object| {
         match observed.objects.get(&(object.kind, object.name.clone())) {
             Some(there) if object.is_in(there) => None,
@@ -374,7 +389,7 @@ fn sized(desired: &Desired, observed: &Observed) -> Plan {
             _ => Some(Step::Apply(object)),
         }
     }));
-    steps.extend(network::left(desired, observed));
+    steps.extend(left);
     if !steps[on_claims..].iter().all(is_budget) {
         // Founding and restarts are decided only when everything that the pods need to start is in
         // place.

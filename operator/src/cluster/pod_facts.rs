@@ -1,6 +1,8 @@
 //! Extracts the facts about a pod from the API server's object. Pure.
 
 use k8s_openapi::api::core::v1::{Pod as KubePod, PodStatus};
+use kube::ResourceExt as _;
+use millrace_crds::listeners::{LISTENERS, ListenerKind};
 
 use super::facts::{Pod, PodTrouble};
 use crate::reasons;
@@ -21,7 +23,16 @@ pub(super) fn pod_facts(pod: &KubePod) -> Pod {
         .into_iter()
         .flatten()
         .any(|c| c.type_ == "Ready" && c.status == "True");
+    let advertised = |kind: &ListenerKind| {
+        let address = annotations?.get(&labels::advertised(kind.name))?;
+        Some((kind.name, address.clone()))
+    };
     Pod {
+        machine: pod.spec.as_ref().and_then(|it| it.node_name.clone()),
+        machine_address: pod.status.as_ref().and_then(|it| it.host_ip.clone()),
+        knows_zone: pod.labels().contains_key(labels::ZONE)
+            || pod.annotations().contains_key(labels::MACHINE_ZONE),
+        advertised: LISTENERS.iter().filter_map(advertised).collect(),
         name: meta.name.clone().unwrap_or_default(),
         uid: meta.uid.clone().unwrap_or_default(),
         created_at: meta.creation_timestamp.as_ref().map(|at| at.0),

@@ -17,6 +17,7 @@ use super::client_objects::lists_tenants;
 use super::dereference::{DereferenceError, dereference};
 use super::desired::Desired;
 use super::facts::Observed;
+use super::machines;
 use super::observe::observe;
 use super::plan::{HELD, Waiting, plan};
 use super::size::size;
@@ -29,6 +30,7 @@ use crate::labels;
 use crate::names::{ClusterKey, STATUS_MANAGER};
 use crate::owner::{Owner, is_foreign, owner};
 use crate::reasons::{self, condition};
+use crate::scope::Scope;
 use crate::topology::declared;
 
 /// Longest time between two reconciliations, in case a watch missed an event.
@@ -216,6 +218,7 @@ async fn steps(
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
     let keys = ctx.access.keys(&ctx.client, &key).await;
     references.keys = keys.map_err(ReconcileError::Observe)?;
+    references.platform.domain.clone_from(&ctx.cluster_domain);
     if lists_tenants(&cluster.spec) {
         if ctx.notices.has_just_started() {
             // An incomplete list would take the quotas of some namespaces away for a while.
@@ -236,6 +239,10 @@ async fn steps(
         .await
         .map_err(ReconcileError::Observe)?;
     let observed = course.observed.insert(observed);
+    if ctx.stores.scope == Scope::All {
+        let machines = machines::read(&ctx.client, desired, &observed.pods).await;
+        observed.machines = machines.map_err(ReconcileError::Observe)?;
+    }
     ctx.access.attend(desired, &observed.pods);
     if size(desired, observed) > desired.replicas {
         observed.asked = declared(ctx, &desired.key).most_copies();

@@ -87,7 +87,6 @@ pub fn status(inputs: Inputs<'_>, now: Timestamp) -> BrokerClusterStatus {
         status.image = Some(desired.image.name.clone());
         status.auth_mode = Some(desired.admission.mode);
         status.endpoint = Some(desired.key.client_address());
-        status.listeners = super::listeners::statuses(desired);
         status.control_secret = Some(desired.key.control_secret());
         // Until then, the brokers have to be told that encryption is not required any more.
         let is_lifted = |observed| !is_in_force(desired, observed);
@@ -104,6 +103,7 @@ pub fn status(inputs: Inputs<'_>, now: Timestamp) -> BrokerClusterStatus {
         status.nodes = nodes::nodes(inputs);
     }
     if let (Some(desired), Some(observed)) = (inputs.desired, inputs.observed) {
+        status.listeners = super::listeners::statuses(desired, observed);
         let wanted = Wanted::of(desired, observed);
         let is_new = |pod: &&Pod| !wanted.is_old(pod);
         status.updated_replicas = count(observed.pods.iter().filter(is_new).count());

@@ -87,8 +87,6 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
     let admission = admission(cluster, (&key, &references), running);
     check_quotas(spec)?;
     let access = access_file(&key, spec, &admission, &references);
-    let mut live_settings = live_settings(spec, &key.namespace, &references);
-    live_settings.insert(names::ACCESS_FILE.to_owned(), access);
     Ok(Desired {
         generation: cluster.metadata.generation.unwrap_or_default(),
         owner: k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference {
@@ -104,7 +102,7 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
         disk: disk(&spec.storage)?,
         resources: resources(&with_defaults(&spec.resources, running)?)?,
         settings: settings(spec)?,
-        live_settings,
+        live_settings: live_settings(spec, &key.namespace, &references, access),
         admission,
         drain_timeout: spec
             .shutdown
@@ -137,12 +135,19 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
             .map_err(|problem| field("spec.update.windows", problem))?,
         replace_nodes: spec.replace_nodes.clone(),
         recover: spec.recover.clone(),
-        // This changes the pod template, so running brokers get it together with another image, as
-        // in `with_defaults`.
-        tells_volume: running.is_none_or(|running| running.tells_volume),
+        tells_volume: tells_volume(spec, running),
+        tells_zone: running.is_none_or(|running| running.tells_zone),
+        platform: references.platform.clone(),
         reconcile: spec.reconcile,
         key,
     })
+}
+
+/// Files from annotations change the pod template, so running brokers get them together with
+/// another image, as in `with_defaults`, or with a listener that needs one.
+fn tells_volume(spec: &BrokerClusterSpec, running: Option<&Running>) -> bool {
+    let needs_file = spec.listeners.any(|kind| kind.address_file().is_some());
+    needs_file || running.is_none_or(|running| running.tells_volume)
 }
 
 /// Namespace of the Lease in `status.operator`, which is the operator's own.
@@ -256,12 +261,14 @@ fn live_settings(
     spec: &BrokerClusterSpec,
     namespace: &str,
     references: &References,
+    access_file: String,
 ) -> BTreeMap<String, String> {
     let level = spec.update.max_feature_level;
     let level = level.map_or_else(String::new, |level| level.to_string());
     let mut settings = BTreeMap::from([
         (LOG_FILE.to_owned(), spec.config.log.clone()),
         (FEATURE_LEVEL_FILE.to_owned(), level),
+        (names::ACCESS_FILE.to_owned(), access_file),
     ]);
     // An additional settings file would change the pod template, so it exists only in clusters that
     // need it.

@@ -1,6 +1,7 @@
 //! Decides when the brokers may remove queues and topics whose resources were deleted: after a
-//! pause in the deletions, and only with a user's confirmation if there are many. Keeps its records
-//! in memory, by cluster: after a restart, the operator waits anew.
+//! pause in the deletions, and only with a user's confirmation if there are many. An open
+//! confirmation holds back only the namespaces that it is about. Keeps its records in memory, by
+//! cluster: after a restart, the operator waits anew.
 //!
 //! Does not check whether a resource was really deleted; `removal` does.
 
@@ -8,6 +9,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::declared::resource_of;
 use super::delta::Candidate;
 use crate::hash;
 use crate::names::ClusterKey;
@@ -36,6 +38,14 @@ pub struct Many {
     pub of: usize,
     /// Value of the annotation that confirms the deletion.
     pub word: String,
+}
+
+/// Which deletions the brokers may follow.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Judged {
+    pub(crate) gone: Vec<Candidate>,
+    /// The other deletions, which wait for a confirmation.
+    pub(crate) many: Option<Many>,
 }
 
 /// The recent deletions of all clusters.
@@ -122,9 +132,6 @@ impl Departures {
     /// Decides whether the brokers may remove objects whose resources were certainly deleted.
     /// `held` is the number of objects that they serve. `word` is the value of the annotation that
     /// confirms a deletion; it applies only to the deletions that the operator asked about.
-    ///
-    /// # Errors
-    /// When a confirmation is missing.
     pub(crate) fn judge(
         &self,
         key: &ClusterKey,
@@ -132,7 +139,7 @@ impl Departures {
         held: usize,
         word: Option<&str>,
         now: Instant,
-    ) -> Result<Vec<Candidate>, Many> {
+    ) -> Judged {
         let mut ledgers = self.ledgers();
         let ledger = ledgers.entry(key.clone()).or_default();
         ledger.judge(gone, held, word, now)
@@ -166,7 +173,7 @@ impl Ledger {
         held: usize,
         word: Option<&str>,
         now: Instant,
-    ) -> Result<Vec<Candidate>, Many> {
+    ) -> Judged {
         self.due = None;
         if let Some(asked) = &self.asked {
             let (meant, rest): (Vec<_>, Vec<_>) = gone
@@ -178,7 +185,10 @@ impl Ledger {
             } else if word == Some(asked.word.as_str()) {
                 // The other deletions are judged by the next reconciliation, which follows at once.
                 self.due = (!rest.is_empty()).then_some(now);
-                return Ok(meant);
+                return Judged {
+                    gone: meant,
+                    many: None,
+                };
             }
         }
         for still in &gone {
@@ -186,25 +196,61 @@ impl Ledger {
         }
         self.let_go
             .retain(|_, at| now.saturating_duration_since(*at) < AT_ONCE);
-        let (all, of) = (gone.len() + self.let_go.len(), held + self.let_go.len());
-        if all < MANY || all * 100 <= of * SHARE_PERCENT {
+        let is_many = |count: usize| {
+            let (all, of) = (count + self.let_go.len(), held + self.let_go.len());
+            all >= MANY && all * 100 > of * SHARE_PERCENT
+        };
+        let (kept, mut gone) = self.split(gone, held, is_many);
+        self.let_go
+            .extend(gone.iter().map(|gone| (gone.clone(), now)));
+        if kept.is_empty() {
             self.asked = None;
-            self.let_go
-                .extend(gone.iter().map(|gone| (gone.clone(), now)));
-            return Ok(gone);
+            return Judged { gone, many: None };
         }
         let asked = self
             .asked
-            .get_or_insert_with(|| OpenConfirmation::about(&gone));
+            .get_or_insert_with(|| OpenConfirmation::about(&kept));
         if word == Some(asked.word.as_str()) {
-            return Ok(gone);
+            gone.extend(kept);
+            return Judged { gone, many: None };
         }
-        Err(Many {
-            gone: gone.len(),
+        let many = Some(Many {
+            gone: kept.len(),
             of: held,
             word: asked.word.clone(),
-        })
+        });
+        Judged { gone, many }
     }
+
+    /// Returns the deletions that need a confirmation, and the others. Namespaces that have many
+    /// deletions of their own, or that were asked about, are set aside; the rest counts together.
+    fn split(
+        &self,
+        gone: Vec<Candidate>,
+        held: usize,
+        is_many: impl Fn(usize) -> bool,
+    ) -> (Vec<Candidate>, Vec<Candidate>) {
+        if !is_many(gone.len()) {
+            return (Vec::new(), gone);
+        }
+        let mut counts: HashMap<&str, usize> = HashMap::new();
+        for gone in &gone {
+            *counts.entry(namespace(gone)).or_default() += 1;
+        }
+        counts.retain(|_, count| *count >= MANY && *count * 100 > held * SHARE_PERCENT);
+        let asked = self.asked.iter().flat_map(|asked| &asked.about);
+        let aside: HashSet<&str> = asked.map(namespace).chain(counts.into_keys()).collect();
+        let all = gone.iter().cloned();
+        let (kept, rest): (Vec<_>, Vec<_>) = all.partition(|it| aside.contains(namespace(it)));
+        match is_many(rest.len()) {
+            true => (gone, Vec::new()),
+            false => (kept, rest),
+        }
+    }
+}
+
+fn namespace(gone: &Candidate) -> &str {
+    resource_of(&gone.address).map_or("", |home| home.namespace)
 }
 
 impl OpenConfirmation {
@@ -230,6 +276,34 @@ mod tests {
             uid: format!("u{n}"),
         };
         names.map(candidate).collect()
+    }
+
+    impl Judged {
+        fn all(self) -> Result<Vec<Candidate>, Many> {
+            self.many.map_or(Ok(self.gone), Err)
+        }
+    }
+
+    #[test]
+    fn a_deleted_namespace_holds_back_no_other_but_a_deletion_across_many_is_held() {
+        let of = |namespace: &str, count| {
+            let candidate = |n| Candidate {
+                address: format!("queue/{namespace}/{n}"),
+                uid: format!("{namespace}{n}"),
+            };
+            (0..count).map(candidate).collect::<Vec<_>>()
+        };
+        let (departures, start) = (Departures::default(), Instant::now());
+        let judge = |parts: &[Vec<Candidate>], after| {
+            let judged = departures.judge(&key(), parts.concat(), 60, None, start + seconds(after));
+            (judged.gone, judged.many.map(|many| (many.gone, many.word)))
+        };
+
+        let (gone, asked) = judge(&[of("a", 20), of("b", 2)], 0);
+        assert_eq!((gone, asked.as_ref().unwrap().0), (of("b", 2), 20));
+        assert_eq!(judge(&[of("a", 20), of("c", 1)], 100), (of("c", 1), asked));
+        let (gone, asked) = judge(&[of("a", 20), of("b", 6), of("c", 6)], 200);
+        assert_eq!((gone.len(), asked.unwrap().0), (0, 32));
     }
 
     fn key() -> ClusterKey {
@@ -289,7 +363,9 @@ mod tests {
         ] {
             let departures = Departures::default();
 
-            let judged = departures.judge(&key(), gone(0..count), held, None, Instant::now());
+            let judged = departures
+                .judge(&key(), gone(0..count), held, None, Instant::now())
+                .all();
 
             assert_eq!(judged.is_ok(), goes, "{count} of {held}");
         }
@@ -301,7 +377,7 @@ mod tests {
         let start = Instant::now();
         let judge = |names, held, after: Duration| {
             let judged = departures.judge(&key(), gone(names), held, None, start + after);
-            judged.map(|gone| gone.len())
+            judged.all().map(|gone| gone.len())
         };
 
         assert_eq!(judge(0..6, 60, seconds(0)), Ok(6));
@@ -316,7 +392,7 @@ mod tests {
         let departures = Departures::default();
         let now = Instant::now();
         let judge = |names, held, word: Option<&str>| {
-            departures.judge(&key(), gone(names), held, word, now)
+            departures.judge(&key(), gone(names), held, word, now).all()
         };
 
         let asked = judge(0..20, 40, None).unwrap_err();
@@ -334,6 +410,6 @@ mod tests {
         // The confirmation is still valid after a restart of the operator.
         let another = Departures::default();
         let judged = another.judge(&key(), gone(0..20), 40, Some(&word), now);
-        assert_eq!(judged, Ok(gone(0..20)));
+        assert_eq!(judged.all(), Ok(gone(0..20)));
     }
 }

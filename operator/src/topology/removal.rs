@@ -146,7 +146,7 @@ pub async fn data_since(client: &Client, key: &ClusterKey) -> kube::Result<Optio
 pub struct Confirmed {
     /// Candidates whose resources were certainly deleted.
     pub gone: Vec<Candidate>,
-    /// Why the other candidates stay: the resources in their namespace cannot be listed.
+    /// Why the other candidates stay: their namespace cannot be listed, or they are many.
     pub frozen: Option<Frozen>,
 }
 

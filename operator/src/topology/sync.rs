@@ -447,11 +447,14 @@ async fn confirmed(
     let judged = ctx
         .departures
         .judge(key, gone, served, word, Instant::now());
-    let gone = judged.map_err(|many| Frozen::Many {
+    let unconfirmed = judged.many.map(|many| Frozen::Many {
         cluster: key.clone(),
         many,
-    })?;
-    Ok(Confirmed { gone, frozen })
+    });
+    Ok(Confirmed {
+        gone: judged.gone,
+        frozen: unconfirmed.or(frozen),
+    })
 }
 
 #[cfg(test)]

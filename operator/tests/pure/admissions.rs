@@ -114,6 +114,7 @@ fn the_access_file_has_the_audience_and_the_keys_of_the_cluster() {
         keys: TokenKeys {
             issuers: vec![issuer.clone()],
             trouble: None,
+            gap: None,
         },
         ..claimless()
     };
@@ -164,6 +165,7 @@ fn keys_that_cannot_be_read_are_told_where_tokens_count() {
             keys: TokenKeys {
                 issuers: Vec::new(),
                 trouble: Some("no right".to_owned()),
+                gap: None,
             },
             ..claimless()
         };
@@ -232,6 +234,7 @@ fn running_brokers_get_the_file_when_somebody_asks_for_what_it_does() {
             image: DEFAULT_IMAGE.to_owned(),
             resources: Default::default(),
             tells_volume: true,
+            tells_zone: false,
             mounts_access: false,
         }),
         ..claimless()
@@ -299,6 +302,7 @@ fn the_longest_access_file_fits_into_an_environment_variable() {
         keys: TokenKeys {
             issuers: vec![Issuer { issuer, keys }],
             trouble: None,
+            gap: None,
         },
         ..claimless()
     };

@@ -186,7 +186,11 @@ impl Model {
         *trusted = authorities.iter().map(Certificate::fingerprint).collect();
         if let Some(node_id) = node_id {
             let broker = BrokerIdentity {
-                names: self.desired.certificate_names(pod),
+                names: [
+                    self.desired.key.certificate_names(pod),
+                    self.desired.further_hosts(pod),
+                ]
+                .concat(),
                 cluster_id: "id".to_owned(),
                 node_id,
             };
@@ -328,6 +332,19 @@ fn a_new_name_from_outside_gets_into_every_certificate_once() {
     let (first, _) = model.in_use()[0];
     assert!(first.has_host("orders-0.orders-nodes.shop.svc"));
     assert!(!first.has_host("example"));
+}
+
+#[test]
+fn certificates_get_the_domain_of_the_kubernetes_cluster() {
+    let mut model = Model::settled();
+
+    model.desired.platform.domain = Some("corp.test".to_owned());
+
+    assert_eq!(model.settle(usize::MAX).len(), 3);
+    let (first, _) = model.in_use()[0];
+    for host in ["orders", "orders-0.orders-nodes"] {
+        assert!(first.has_host(&format!("{host}.shop.svc.corp.test")));
+    }
 }
 
 #[test]

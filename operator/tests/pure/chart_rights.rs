@@ -55,6 +55,7 @@ fn the_chart_grants_exactly_what_the_operator_declares() {
         ("namespace", "namespaceRules"),
         ("definitions", "definitionRules"),
         ("tokens", "tokenRules"),
+        ("nodes", "nodeRules"),
         ("lease", "leaseRules"),
     ] {
         let granted = rights(&template(template_name));

@@ -111,6 +111,8 @@ fn a_row_of_the_table_is_all_that_pods_services_and_policy_need() {
         create_topics: None,
         advertised_host: None,
         advertised_port: None,
+        service: None,
+        brokers: Vec::new(),
     };
     desired.listeners.0.push((&LINE, listener));
 
@@ -203,7 +205,11 @@ fn clients_of_kafka_learn_the_name_of_each_pod_or_the_one_address_outside() {
         let found = variable(&desired, &format!("MILLRACE_{name}"));
         assert_eq!(found.as_deref(), value, "{name}");
     }
-    let names = desired.certificate_names("orders-1");
+    let names = [
+        desired.key.certificate_names("orders-1"),
+        desired.further_hosts("orders-1"),
+    ]
+    .concat();
     for name in ["orders-1.orders-nodes.shop.svc", "2001:db8::7"] {
         assert!(names.iter().any(|it| it == name), "{names:?}");
     }

@@ -17,6 +17,7 @@ mod growths;
 mod holds;
 mod listeners;
 mod networks;
+mod outside;
 mod plans;
 mod reason_list;
 mod recoveries;

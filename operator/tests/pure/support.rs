@@ -46,6 +46,7 @@ pub(crate) fn claimless() -> References {
         keys: TokenKeys::default(),
         client_authorities: Vec::new(),
         tenants: [].into(),
+        platform: Default::default(),
     }
 }
 
@@ -201,7 +202,7 @@ pub(crate) fn pod_of(ordinal: u32, template_hash: &str) -> Pod {
         address: None,
         trouble: None,
         volume_id: Some(format!("claim-{ordinal}")),
-        access_hash: None,
+        ..Pod::default()
     }
 }
 
@@ -261,6 +262,9 @@ pub(crate) fn words(plan: &Plan) -> Vec<String> {
         Step::Record(Record::RecoveryAccepted { .. }) => "record accepted".to_owned(),
         Step::Record(Record::RecoveryOver { state, .. }) => format!("record {state}"),
         Step::TellVolume { pod, volume_id, .. } => format!("tell {pod} {volume_id}"),
+        Step::Annotate {
+            pod, key, value, ..
+        } => format!("annotate {pod} {key}={value}"),
         Step::Refresh { pod, .. } => format!("refresh {pod}"),
         Step::Recover(Some(source)) => format!("recover {} {}", source.pod, source.node_id),
         Step::Recover(None) => "restore".to_owned(),

@@ -156,6 +156,7 @@ fn running_brokers_get_each_default_together_with_another_image() {
             image: image.to_owned(),
             resources: serde_json::from_value(resources.clone()).unwrap(),
             tells_volume: false,
+            tells_zone: false,
             mounts_access: false,
         })
     };

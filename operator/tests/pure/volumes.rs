@@ -54,6 +54,7 @@ fn running_brokers_are_told_together_with_another_image() {
             image: image.to_owned(),
             resources: Default::default(),
             tells_volume,
+            tells_zone: false,
             mounts_access: true,
         }),
         ..claimless()

@@ -70,6 +70,9 @@ rules:
   - apiGroups: [""]
     resources: [configmaps, serviceaccounts, services]
     verbs: [get, list, watch, create, patch]
+  - apiGroups: [""]
+    resources: [configmaps, services]
+    verbs: [delete]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, list, watch, create, patch]
@@ -382,6 +385,9 @@ spec:
     - self-test
     - --namespace=system
     - --timeout=180s
+    env:
+    - name: MILLRACE_SELF_TEST_TOKEN_FILE
+      value: /var/run/secrets/self-test/token
     securityContext:
       allowPrivilegeEscalation: false
       capabilities:
@@ -401,6 +407,12 @@ spec:
     volumeMounts:
     - name: tmp
       mountPath: /tmp
+    - name: token
+      mountPath: /var/run/secrets/self-test
   volumes:
   - name: tmp
     emptyDir: {}
+  - name: token
+    projected:
+      sources:
+      - serviceAccountToken: {path: token, audience: millrace.dev/self-test}

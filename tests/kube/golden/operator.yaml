@@ -135,6 +135,9 @@ rules:
   - apiGroups: [""]
     resources: [configmaps, serviceaccounts, services]
     verbs: [get, list, watch, create, patch]
+  - apiGroups: [""]
+    resources: [configmaps, services]
+    verbs: [delete]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, list, watch, create, patch]
@@ -169,6 +172,9 @@ rules:
   - apiGroups: [authentication.k8s.io]
     resources: [tokenreviews]
     verbs: [create]
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [get]
 ---
 # Source: millrace/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -452,6 +458,9 @@ spec:
     - self-test
     - --namespace=system
     - --timeout=180s
+    env:
+    - name: MILLRACE_SELF_TEST_TOKEN_FILE
+      value: /var/run/secrets/self-test/token
     securityContext:
       allowPrivilegeEscalation: false
       capabilities:
@@ -471,6 +480,12 @@ spec:
     volumeMounts:
     - name: tmp
       mountPath: /tmp
+    - name: token
+      mountPath: /var/run/secrets/self-test
   volumes:
   - name: tmp
     emptyDir: {}
+  - name: token
+    projected:
+      sources:
+      - serviceAccountToken: {path: token, audience: millrace.dev/self-test}

@@ -29,6 +29,10 @@ pub(crate) enum Act {
     StopApi,
     /// Start the API server again.
     StartApi,
+    /// Restart the API server with a new issuer of tokens. It still accepts the old one.
+    ChangeIssuer,
+    /// Restart the API server with a new key for tokens. It still accepts the old one.
+    ChangeKey,
     /// Kill the process of a broker, named by `CLUSTER-ID/POD`. The kubelet restarts it.
     KillBroker,
 }

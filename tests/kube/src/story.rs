@@ -12,6 +12,7 @@ mod fault;
 mod figures;
 mod helm;
 mod install;
+mod issuers;
 mod lifecycle;
 mod many;
 mod measure;
@@ -26,6 +27,7 @@ mod short;
 mod sqs;
 mod storage;
 mod stream;
+mod teams;
 mod tenancy;
 
 use crate::case::Case;
@@ -36,6 +38,7 @@ pub(crate) const SHORT: &[&[Case]] = &[chart::CASES, cluster_chart::CASES, short
 /// From the Helm installation to the deletion of all namespaces.
 pub(crate) const MAIN: &[&[Case]] = &[
     chart::CASES,
+    chart::PLATFORMS,
     cluster_chart::CASES,
     install::CASES,
     declare::CASES,
@@ -46,6 +49,7 @@ pub(crate) const MAIN: &[&[Case]] = &[
     sqs::CASES,
     access::LATER,
     protocols::CASES,
+    teams::CASES,
     certificates::CASES,
     stream::CASES,
     change::CASES,
@@ -53,6 +57,7 @@ pub(crate) const MAIN: &[&[Case]] = &[
     policy::CASES,
     fault::CASES,
     replicas::GROWTH,
+    issuers::CASES,
     remove::CASES,
     deletion::SAMPLE,
     crash::SAMPLE,

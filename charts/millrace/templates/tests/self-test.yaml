@@ -87,6 +87,9 @@ spec:
     {{- with .Values.selfTest.storageClassName }}
     - --storage-class={{ . }}
     {{- end }}
+    env:
+    - name: MILLRACE_SELF_TEST_TOKEN_FILE
+      value: /var/run/secrets/self-test/token
     {{- with $values.securityContext }}
     securityContext:
       {{- toYaml . | nindent 6 }}
@@ -98,9 +101,15 @@ spec:
     volumeMounts:
     - name: tmp
       mountPath: /tmp
+    - name: token
+      mountPath: /var/run/secrets/self-test
   volumes:
   - name: tmp
     emptyDir: {}
+  - name: token
+    projected:
+      sources:
+      - serviceAccountToken: {path: token, audience: millrace.dev/self-test}
   {{- with .Values.nodeSelector }}
   nodeSelector:
     {{- toYaml . | nindent 4 }}

@@ -15,7 +15,7 @@ pub(super) fn variables(desired: &Desired) -> Vec<EnvVar> {
     for (kind, listener) in &desired.listeners.0 {
         let connections = listener.max_connections.map(|most| most.to_string());
         let advertised = match kind.addressing {
-            Addressing::AnyNode => None,
+            Addressing::AnyNode | Addressing::EachService => None,
             // A name, because the address of a pod changes when it restarts.
             Addressing::EachNode => {
                 let host = desired.key.pod_host(&pod::own_name());

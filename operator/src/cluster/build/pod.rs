@@ -22,7 +22,7 @@ use crate::cluster::desired::Desired;
 use crate::{hash, labels, names};
 
 /// User and group of the broker, as in most `nonroot` images.
-const USER: i64 = 65_532;
+pub(in crate::cluster) const USER: i64 = 65_532;
 /// Path of the broker's binary in the image.
 const BROKER_PATH: &str = "/millrace";
 const DATA_PATH: &str = "/data";
@@ -58,8 +58,10 @@ const POD_NAME_VARIABLE: &str = "POD_NAME";
 const SETTINGS_VARIABLE: &str = "MILLRACE_SETTINGS_DIR";
 /// File in that directory with the id of the pod's volume.
 const VOLUME_ID_FILE: &str = "volume_id";
+/// File in that directory with the zone of the pod's machine.
+const ZONE_FILE: &str = "zone";
 /// The pod's zone. Kubernetes 1.35 and later copy the label from the node to the pod; on earlier
-/// versions the variable is empty. Reading the Node would need a cluster-wide right.
+/// versions the variable is empty, and the file counts.
 const ZONE_VARIABLE: &str = "MILLRACE_ZONE";
 
 /// Builds the pod template, with its own hash as an annotation.
@@ -103,7 +105,7 @@ fn unhashed(desired: &Desired) -> PodTemplateSpec {
                 (desired.drain_timeout + STOP_MARGIN).as_secs(),
             )
             .ok(),
-            security_context: Some(pod_security(&desired.security_context)),
+            security_context: Some(pod_security(desired)),
             image_pull_secrets: some_list(&desired.image.pull_secrets),
             affinity: spread::affinity(desired),
             topology_spread_constraints: spread::constraints(desired),
@@ -274,14 +276,6 @@ fn settings(desired: &Desired) -> Volume {
             ..volume
         };
     }
-    let volume_id = DownwardAPIVolumeFile {
-        path: VOLUME_ID_FILE.to_owned(),
-        field_ref: Some(field(&format!(
-            "metadata.annotations['{}']",
-            labels::VOLUME_ID
-        ))),
-        ..DownwardAPIVolumeFile::default()
-    };
     let sources = vec![
         VolumeProjection {
             config_map: Some(ConfigMapProjection {
@@ -293,7 +287,7 @@ fn settings(desired: &Desired) -> Volume {
         },
         VolumeProjection {
             downward_api: Some(DownwardAPIProjection {
-                items: Some(vec![volume_id]),
+                items: Some(annotation_files(desired)),
             }),
             ..VolumeProjection::default()
         },
@@ -305,6 +299,38 @@ fn settings(desired: &Desired) -> Volume {
         }),
         ..volume
     }
+}
+
+/// The settings files whose content the operator writes to annotations of the running pod.
+fn annotation_files(desired: &Desired) -> Vec<DownwardAPIVolumeFile> {
+    let file = |name: &str, annotation: &str| DownwardAPIVolumeFile {
+        path: name.to_owned(),
+        field_ref: Some(field(&format!("metadata.annotations['{annotation}']"))),
+        ..DownwardAPIVolumeFile::default()
+    };
+    let mut files = vec![file(VOLUME_ID_FILE, labels::VOLUME_ID)];
+    files.extend(
+        desired
+            .tells_zone
+            .then(|| file(ZONE_FILE, labels::MACHINE_ZONE)),
+    );
+    for (kind, _) in &desired.listeners.0 {
+        let name = kind.address_file();
+        files.extend(name.map(|name| file(&name, &labels::advertised(kind.name))));
+    }
+    files
+}
+
+/// Whether a broker pod has the file with its zone.
+#[must_use]
+pub fn tells_zone(pod: &PodSpec) -> bool {
+    let volumes = pod.volumes.iter().flatten();
+    let settings = volumes.filter(|volume| volume.name == SETTINGS_VOLUME);
+    let sources = settings.filter_map(|it| it.projected.as_ref()?.sources.as_ref());
+    let files = sources
+        .flatten()
+        .filter_map(|it| it.downward_api.as_ref()?.items.as_ref());
+    files.flatten().any(|file| file.path == ZONE_FILE)
 }
 
 /// Whether a broker pod tells its broker the id of the volume.
@@ -358,19 +384,20 @@ fn as_itself(key: &str) -> KeyToPath {
 }
 
 /// The default security context, overridden by what the cluster's spec sets.
-fn pod_security(chosen: &PodSecurityContext) -> PodSecurityContext {
+fn pod_security(desired: &Desired) -> PodSecurityContext {
+    let user = (!desired.platform.assigns_ids).then_some(USER);
     let mut security = PodSecurityContext {
         run_as_non_root: Some(true),
-        run_as_user: Some(USER),
-        run_as_group: Some(USER),
-        fs_group: Some(USER),
+        run_as_user: user,
+        run_as_group: user,
+        fs_group: user,
         // Changing the owner of every file in a large data directory would delay each start by
         // minutes.
         fs_group_change_policy: Some("OnRootMismatch".to_owned()),
         seccomp_profile: Some(runtime_default()),
         ..PodSecurityContext::default()
     };
-    security.merge_from(chosen.clone());
+    security.merge_from(desired.security_context.clone());
     security
 }
 

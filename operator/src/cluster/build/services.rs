@@ -1,18 +1,64 @@
-//! The two Services of a cluster: one for clients, one headless for the nodes.
+//! The Services of a cluster: one for clients, a headless one for the nodes, and for some listeners
+//! one for each broker.
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use millrace_crds::{ServiceType, TrafficPolicy};
+use millrace_crds::{ClientService, ServiceType, TrafficPolicy};
 
 use super::{listeners, meta};
 use crate::cluster::desired::Desired;
+use crate::cluster::outside;
 use crate::{labels, names};
 
 /// The Service that clients connect to. It has only ports for clients, and selects ready
 /// brokers.
 pub(super) fn client(desired: &Desired) -> Service {
-    let service = &desired.service;
+    let mut ports = vec![grpc_port(desired)];
+    ports.extend(listeners::of_service(desired));
+    exposed(
+        desired,
+        desired.key.client_service(),
+        &desired.service,
+        ports,
+    )
+}
+
+/// The Services that lead to one broker each. They also lead to one that is not ready, because
+/// clients are sent to a leader before Kubernetes knows that it serves.
+pub(super) fn of_brokers(desired: &Desired) -> Vec<Service> {
+    let of_broker = |(kind, listener): &outside::Declared, ordinal| {
+        let own = outside::overridden(listener, ordinal);
+        let mut settings = listener.service.clone().unwrap_or_default();
+        settings.annotations.extend(own.annotations);
+        let node_port = own
+            .node_port
+            .filter(|_| settings.type_ != ServiceType::ClusterIP);
+        let port = ServicePort {
+            node_port: node_port.map(i32::from),
+            ..port(kind.name, listener.port)
+        };
+        let name = desired.key.broker_service(ordinal, kind.protocol);
+        let mut service = exposed(desired, name, &settings, vec![port]);
+        let own_labels = service.metadata.labels.get_or_insert_default();
+        own_labels.insert(labels::LISTENER.to_owned(), kind.name.to_owned());
+        let spec = service.spec.get_or_insert_default();
+        spec.publish_not_ready_addresses = Some(true);
+        let selector = spec.selector.get_or_insert_default();
+        selector.insert(labels::POD_NAME.to_owned(), desired.key.pod(ordinal));
+        service
+    };
+    let each = |listener| (0..desired.replicas).map(move |ordinal| of_broker(listener, ordinal));
+    outside::listeners(desired).flat_map(each).collect()
+}
+
+/// A Service for all brokers with these settings.
+fn exposed(
+    desired: &Desired,
+    name: String,
+    service: &ClientService,
+    ports: Vec<ServicePort>,
+) -> Service {
     let type_ = match service.type_ {
         // The default of Kubernetes.
         ServiceType::ClusterIP => None,
@@ -26,12 +72,10 @@ pub(super) fn client(desired: &Desired) -> Service {
         TrafficPolicy::Local => "Local".to_owned(),
     });
     let ranges = &service.load_balancer_source_ranges;
-    let mut ports = vec![grpc_port(desired)];
-    ports.extend(listeners::of_service(desired));
     Service {
         metadata: ObjectMeta {
             annotations: (!service.annotations.is_empty()).then(|| service.annotations.clone()),
-            ..meta(desired, desired.key.client_service())
+            ..meta(desired, name)
         },
         spec: Some(ServiceSpec {
             type_,

@@ -13,6 +13,7 @@ use crate::cluster::build::{self, Token};
 use crate::cluster::desired::Desired;
 use crate::cluster::facts::Observed;
 use crate::cluster::observe::token;
+use crate::cluster::outside::further_hosts;
 use crate::cluster::plan::Step;
 use crate::context::Context;
 use crate::names::FIELD_MANAGER;
@@ -142,8 +143,14 @@ async fn certify(
             let authority = authority.ok_or_else(|| {
                 Unanswered("the authority has changed in the meantime".to_owned())
             })?;
+            let mut names = desired.key.certificate_names(name);
+            for host in further_hosts(desired, observed, name) {
+                if !names.contains(&host) {
+                    names.push(host);
+                }
+            }
             let broker = BrokerIdentity {
-                names: desired.certificate_names(name),
+                names,
                 cluster_id: desired.cluster_id.as_str().to_owned(),
                 node_id: node_id.to_owned(),
             };

@@ -18,6 +18,7 @@ use crate::cluster::certificates::{AuthorityState, BrokerCertificate, Certificat
 use crate::cluster::desired::Desired;
 use crate::cluster::facts::{Observed, Said};
 use crate::cluster::object::{Holder, Kind, holder};
+use crate::cluster::outside::further_hosts;
 use crate::cluster::size::size;
 
 /// Age at which a broker's certificate is renewed. It lives for 180 days, so that a cluster can be
@@ -143,8 +144,7 @@ fn certify(
             let is_of_another = trusted
                 .first()
                 .is_some_and(|it| !certificate.is_signed_by(it));
-            let lacks_host = !desired
-                .extra_hosts
+            let lacks_host = !further_hosts(desired, observed, pod)
                 .iter()
                 .all(|it| certificate.has_host(it));
             ends_soon(certificate, observed.now)

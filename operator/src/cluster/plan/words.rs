@@ -20,6 +20,7 @@ impl Step {
             Self::Bootstrap { pod, .. } => format!("tell pod {pod} to found the cluster"),
             Self::Steer { act, node_id } => format!("{} node {node_id}", act.verb()),
             Self::TellVolume { pod, .. } => format!("tell pod {pod} which volume it has"),
+            Self::Annotate { pod, key, .. } => format!("annotate pod {pod} with {key}"),
             Self::Refresh { pod, .. } => format!("bring pod {pod} the latest access file"),
             Self::Recover(Some(source)) => format!("go on from pod {}", source.pod),
             Self::Recover(None) => "go on from the latest copies".to_owned(),
@@ -40,6 +41,7 @@ impl Step {
         !matches!(
             self,
             Self::TellVolume { .. }
+                | Self::Annotate { .. }
                 | Self::Refresh { .. }
                 | Self::Certify { .. }
                 | Self::RequireEncryption { .. }

@@ -251,6 +251,7 @@ fn three_pods(status: &serde_json::Value) -> FakeApi {
         keys: TokenKeys::default(),
         client_authorities: Vec::new(),
         tenants: [].into(),
+        platform: Default::default(),
     };
     let desired = validate(&parsed, references).unwrap();
     for object in build::objects(&desired) {

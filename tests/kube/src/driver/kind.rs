@@ -56,7 +56,7 @@ impl Driver for KindCluster {
             Act::StartNode => "start",
             // A container that is disconnected and connected again may get another address.
             Act::CutNode | Act::HealNode => anyhow::bail!("kind's nodes stay plugged in"),
-            Act::StopApi | Act::StartApi | Act::KillBroker => {
+            Act::StopApi | Act::StartApi | Act::ChangeIssuer | Act::ChangeKey | Act::KillBroker => {
                 anyhow::bail!("kind's API server stays")
             }
         };

@@ -54,7 +54,7 @@ impl Driver for Minikube {
             Act::StopNode => self.minikube(&["node", "stop", node]),
             Act::StartNode => self.minikube(&["node", "start", node]),
             Act::CutNode | Act::HealNode => anyhow::bail!("minikube's nodes stay plugged in"),
-            Act::StopApi | Act::StartApi | Act::KillBroker => {
+            Act::StopApi | Act::StartApi | Act::ChangeIssuer | Act::ChangeKey | Act::KillBroker => {
                 anyhow::bail!("minikube's API server stays")
             }
         }

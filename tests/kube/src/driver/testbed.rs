@@ -100,6 +100,8 @@ impl Driver for Testbed {
             Act::HealNode => self.testbed(&["heal", node]),
             Act::StopApi => self.testbed(&["api", "stop"]),
             Act::StartApi => self.testbed(&["api", "start"]),
+            Act::ChangeIssuer => self.testbed(&["api", "issuer"]),
+            Act::ChangeKey => self.testbed(&["api", "key"]),
             Act::KillBroker => kill_broker(node),
         }
         .map(drop)

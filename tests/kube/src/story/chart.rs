@@ -50,6 +50,12 @@ pub(super) const CASES: &[Case] = &[
     },
 ];
 
+pub(super) const PLATFORMS: &[Case] = &[Case {
+    name: "the chart names no user where OpenShift assigns one",
+    need: Need::None,
+    run: on_openshift,
+}];
+
 /// Invalid values, each with a word that the error must contain.
 const REFUSED: [(&str, &str); 12] = [
     ("imagee.repository=x", "imagee"),
@@ -74,6 +80,21 @@ fn lint(world: &mut World) -> Result<Verdict> {
     world
         .shell
         .helm(["lint".as_ref(), "--strict".as_ref(), chart.as_os_str()])?;
+    Ok(Verdict::Holds)
+}
+
+fn on_openshift(world: &mut World) -> Result<Verdict> {
+    let chart = world.options.chart.to_string_lossy();
+    let yaml = world.shell.helm([
+        "template",
+        &chart,
+        "--api-versions=security.openshift.io/v1",
+        "--set=crds.enabled=false,podSecurityContext.fsGroup=7",
+    ])?;
+    ensure!(
+        !yaml.contains("65532") && yaml.contains("fsGroup: 7"),
+        "{yaml}"
+    );
     Ok(Verdict::Holds)
 }
 
@@ -180,6 +201,7 @@ fn rights(world: &mut World) -> Result<Verdict> {
             &declared["namespaces"],
             &declared["definitions"],
             &declared["tokens"],
+            &declared["nodes"],
         ],
         find(&whole, "ClusterRole", "system-millrace")?,
     )?;

@@ -37,12 +37,21 @@ pub(super) fn millrace<'a>(
     world: &World,
     arguments: impl IntoIterator<Item = &'a str>,
 ) -> Result<Command> {
+    millrace_in(world, SHOP, arguments)
+}
+
+/// Like [`millrace`], in any namespace.
+pub(super) fn millrace_in<'a>(
+    world: &World,
+    namespace: &str,
+    arguments: impl IntoIterator<Item = &'a str>,
+) -> Result<Command> {
     let plugins = world.options.plugin.parent().context("a folder")?;
     let path = env::var_os("PATH").unwrap_or_default();
     let folders = [plugins.to_owned()]
         .into_iter()
         .chain(env::split_paths(&path));
-    let mut command = world.shell.kubectl_command(["millrace", "-n", SHOP]);
+    let mut command = world.shell.kubectl_command(["millrace", "-n", namespace]);
     command
         .env("PATH", env::join_paths(folders)?)
         .args(arguments);

@@ -14,6 +14,7 @@ use millrace_cluster_tests::cache;
 use millrace_cluster_tests::python::Environment;
 use serde_json::{Value, json};
 
+use super::plugin::millrace_in;
 use super::remove::delete_namespace;
 use super::replicas::wait_stable;
 use crate::case::{Case, Need, Verdict};
@@ -28,6 +29,8 @@ const INFRA: &str = "millrace-test-infra";
 const TEAM: &str = "millrace-test-team";
 const PROGRAM: &str = "tests/cluster/python/kubernetes_clients.py";
 const MOUNTED: &str = "/var/run/secrets/millrace.dev";
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+const ZONE: &str = "east";
 /// Name of the Secret with the access key.
 const KEY: &str = "partner";
 const PASSWORD: &str = "twenty-characters-or-more";
@@ -48,15 +51,19 @@ fn served(world: &mut World) -> Result<Verdict> {
     let python = tokio::runtime::Runtime::new()?.block_on(python)?;
     let local_port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     let story = || {
+        label_machines(world, &format!("{ZONE_LABEL}={ZONE}"))?;
         let authorities = found(world, local_port)?;
+        know_their_zone(world)?;
         in_pod(world, &python)?;
-        outside(world, &python, &authorities, local_port)
+        outside(world, &python, &authorities, local_port)?;
+        at_node_ports(world, &python, &authorities)
     };
     let told = story().with_context(|| {
         let logs = ["logs", "-n", INFRA, "-l", "app.kubernetes.io/name=millrace"];
         world.shell.kubectl(&logs).unwrap_or_default()
     });
     let deleted = [TEAM, INFRA].map(|namespace| delete_namespace(world, namespace));
+    label_machines(world, &format!("{ZONE_LABEL}-"))?;
     told?;
     deleted.into_iter().collect::<Result<()>>()?;
     Ok(Verdict::Holds)
@@ -85,6 +92,7 @@ fn found(world: &World, local_port: u16) -> Result<String> {
                 "kafkasingle": {
                     "port": 9094, "advertisedHost": "127.0.0.1", "advertisedPort": local_port,
                 },
+                "kafkanodes": { "port": 9095, "service": { "type": "NodePort" } },
                 "amqp": { "port": 5672, "tlsPort": 5671 },
             },
         },
@@ -184,4 +192,59 @@ fn outside(world: &World, python: &Path, authorities: &str, local_port: u16) -> 
     client.arg(directory.path()).env("PASSWORD", PASSWORD);
     client.args([format!("127.0.0.1:{local_port}"), format!("{TEAM}.{KEY}")]);
     shell::run(&mut client).map(drop)
+}
+
+/// Logs in with SCRAM at the address of each broker, from the network of the machines. Then removes
+/// the listener.
+fn at_node_ports(world: &World, python: &Path, authorities: &str) -> Result<()> {
+    let object = format!("brokercluster/{CLUSTER}");
+    let status = &world.get(INFRA, &object)?["status"];
+    let mut listeners = status["listeners"].as_array().into_iter().flatten();
+    let listener = listeners.find(|it| it["name"] == "kafkanodes");
+    let endpoints = listener
+        .and_then(|it| it["endpoint"].as_str())
+        .unwrap_or_default();
+    let endpoints: Vec<&str> = endpoints.split(',').collect();
+    ensure!(endpoints.len() == 3, "{status}");
+    let directory = tempfile::tempdir()?;
+    fs::write(directory.path().join("ca.crt"), authorities)?;
+    for endpoint in endpoints {
+        let mut client = world
+            .driver
+            .inside(python)
+            .context("no way to the machines")?;
+        client.arg(cache::source(PROGRAM)).arg("outside");
+        client.arg(directory.path()).env("PASSWORD", PASSWORD);
+        shell::run(client.args([endpoint, &format!("{TEAM}.{KEY}")]))?;
+    }
+
+    let patch = json!({ "spec": { "listeners": { "kafkanodes": null } } }).to_string();
+    world
+        .shell
+        .kubectl(&["patch", "-n", INFRA, &object, "--type=merge", "-p", &patch])?;
+    wait::until_true("the Services of the brokers are deleted", LIMIT, || {
+        let services = [
+            "get",
+            "services",
+            "-n",
+            INFRA,
+            "-l",
+            "millrace.dev/listener",
+        ];
+        Ok(world.shell.json(&services)?["items"] == json!([]))
+    })
+}
+
+fn label_machines(world: &World, label: &str) -> Result<()> {
+    let label = ["label", "nodes", "--all", "--overwrite", label];
+    world.shell.kubectl(&label).map(drop)
+}
+
+/// Before Kubernetes 1.35, only the operator can tell the brokers.
+fn know_their_zone(world: &World) -> Result<()> {
+    wait::until_true("each broker knows its zone", LIMIT, || {
+        let nodes = shell::run(&mut millrace_in(world, INFRA, ["nodes", "-o", "json"])?)?;
+        let nodes: Vec<Value> = serde_json::from_str(&nodes)?;
+        Ok(nodes.iter().filter(|node| node["zone"] == ZONE).count() == 3)
+    })
 }

@@ -115,9 +115,10 @@ fn recreated(world: &mut World) -> Result<Verdict> {
 }
 
 fn helm_test(world: &mut World) -> Result<Verdict> {
-    world
+    let log = world
         .shell
         .helm(["test", RELEASE, "-n", SYSTEM, "--timeout", "180s", "--logs"])?;
+    ensure!(log.contains("a client without a token is refused"), "{log}");
     let left = world.shell.kubectl(&[
         "get",
         "-n",

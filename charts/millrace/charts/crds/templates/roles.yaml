@@ -23,3 +23,23 @@ rules:
   resources: [queues/messages, topics/messages, groups/members]
   verbs: {{ toJson $verbs }}
 {{- end }}
+---
+{{- /* What `kubectl millrace` needs in the namespace of a cluster. It gives no right to messages. */}}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: millrace-guest
+  annotations:
+    helm.sh/resource-policy: keep
+  labels:
+    {{- include "crds.labels" $ | nindent 4 }}
+rules:
+- apiGroups: [millrace.dev]
+  resources: [brokerclusters]
+  verbs: [get, list]
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [list]
+- apiGroups: [""]
+  resources: [pods/portforward]
+  verbs: [get, create]
