@@ -136,6 +136,15 @@ spec:
   service:
     loadBalancerSourceRanges: [10.0.0.0/8]
 ---
+# error: spec.listeners.kafkanodes.service
+apiVersion: millrace.dev/v1alpha1
+kind: BrokerCluster
+metadata:
+  name: a
+spec:
+  listeners:
+    kafkanodes: { port: 9095 }
+---
 # error: spec.service.type
 apiVersion: millrace.dev/v1alpha1
 kind: BrokerCluster

@@ -92,5 +92,9 @@ spec:
   listeners:
     kafka: { port: 9092, createTopics: false }
     kafkasingle: { port: 9094, advertisedHost: "2001:db8::7", advertisedPort: 443 }
+    kafkanodes:
+      port: 9095
+      service: { type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24] }
+      brokers: [{ ordinal: 0, advertisedHost: kafka-0.example, annotations: { a: b } }]
   tls: { extraHosts: [queues.example, 192.0.2.7] }
   tenancy: { clientObjects: { max: 0 } }
