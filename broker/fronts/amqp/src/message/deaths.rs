@@ -30,13 +30,13 @@ pub(super) fn add(message: &v1::Message, properties: &mut Properties) {
     let counts = counts(message);
     let mut deaths: Vec<Table> = counts.iter().map(table).collect();
     let headers = properties.headers.get_or_insert_default();
+    let first = counts.iter().position(|count| count.first);
+    let first = first.unwrap_or(deaths.len().saturating_sub(1));
+    if let Some(death) = deaths.get_mut(first) {
+        add_copied_keys(death, headers);
+    }
     if headers.get(FIRST[0]).is_none() {
-        let first = counts.iter().position(|count| count.first);
-        copy(
-            first.map_or(deaths.last(), |at| deaths.get(at)),
-            FIRST,
-            headers,
-        );
+        copy(deaths.get(first), FIRST, headers);
     }
     copy(deaths.first(), LAST, headers);
     let mut others = Vec::new();
@@ -96,6 +96,17 @@ fn table(death: &v1::DeathCount) -> Table {
         table.set("original-expiration", Value::Text(expiration));
     }
     table
+}
+
+/// The keys in the header `CC` are routing keys of the message as it was published.
+fn add_copied_keys(death: &mut Table, headers: &Table) {
+    if let (Some(Value::Array(keys)), Some(Value::Array(copied))) =
+        (death.get("routing-keys"), headers.get("CC"))
+    {
+        let copied = copied.iter().filter(|key| key.text().is_some());
+        let all = keys.iter().chain(copied).cloned().collect();
+        death.set("routing-keys", Value::Array(all));
+    }
 }
 
 fn copy(death: Option<&Table>, names: [&'static str; 3], headers: &mut Table) {
