@@ -82,6 +82,18 @@ pub const LISTENERS: &[ListenerKind] = &[
         clients_declare: true,
         since: "0.3.0",
     },
+    ListenerKind {
+        name: "rabbithttp",
+        protocol: "rabbithttp",
+        clients: "RabbitMQ's HTTP API",
+        port: 15672,
+        alpn: &["http/1.1"],
+        scheme: "http",
+        tls: TlsMode::RequiredInEnforce,
+        addressing: Addressing::AnyNode,
+        clients_declare: false,
+        since: "0.3.0",
+    },
 ];
 
 /// A row of the table. Its name and port are public, and never change after a release.

@@ -220,16 +220,26 @@ impl Cluster {
     }
 
     async fn is_granted<O: Protected>(&self, caller: &Caller, verb: Verb, address: &O) -> bool {
+        self.try_grant(caller, verb, address).await.unwrap_or(false)
+    }
+
+    /// As `is_granted`, but fails while the right cannot be decided.
+    pub(crate) async fn try_grant<O: Protected>(
+        &self,
+        caller: &Caller,
+        verb: Verb,
+        address: &O,
+    ) -> Result<bool, Refusal> {
         if self.access().mode() != Mode::Enforce {
-            return true;
+            return Ok(true);
         }
         let Some(principal) = caller.principal() else {
-            return caller.was_decided(Mode::Enforce);
+            return Ok(caller.was_decided(Mode::Enforce));
         };
         let until = Instant::now() + patience(caller);
         let right = (verb, address, Names::Known);
         let allowed = may(self.access(), principal, right, until);
-        allowed.await.is_ok_and(|grounds| grounds.is_some())
+        Ok(allowed.await?.is_some())
     }
 
     /// Whether a list of a namespace, or of all, may lack objects because of the caller's rights.

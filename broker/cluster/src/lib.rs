@@ -41,6 +41,7 @@ mod routing;
 mod rules;
 mod settle;
 mod subscription;
+mod survey;
 mod tasks;
 pub mod topology;
 mod trim;

@@ -16,6 +16,7 @@ pub(crate) const FRONTS: &[Mount] = &[
     millrace_sqs::MOUNT,
     millrace_kafka::MOUNT,
     millrace_amqp::MOUNT,
+    millrace_rabbithttp::MOUNT,
 ];
 
 /// A port for clients that is bound, and not served yet.

@@ -1,0 +1,189 @@
+//! Queues with their figures, and the overview, which adds them up.
+
+use std::collections::HashMap;
+
+use millrace_cluster::{Exit, List, QueueFacts, Summary, SummaryKind};
+use millrace_proto::v1;
+use millrace_proto::v1::topology_object::Spec;
+use millrace_types::{Address, RULES_LEVEL};
+use prost::Message as _;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::call::Call;
+use crate::fault::HttpFault;
+use crate::listing::Selection;
+use crate::rates::{Reading, SPAN_MIN};
+
+/// Appended to the name of a queue, this names its own dead-letter queue, as over AMQP.
+const DEAD_SUFFIX: &str = "--dead";
+/// Number of queues whose figures are fetched together.
+const FETCHED_AT_ONCE: usize = 1_000;
+
+/// The figures of a queue at one time.
+#[derive(Debug)]
+struct QueueState {
+    address: Address,
+    facts: QueueFacts,
+    auto_delete: bool,
+    is_exclusive: bool,
+    reading: Reading,
+}
+
+pub(crate) async fn one(call: &Call<'_>, host: &str, name: &str) -> Result<Value, HttpFault> {
+    let address = find(call, host, name).await?;
+    let found = objects(call, Some(host), std::slice::from_ref(&address)).await?;
+    let gone = || HttpFault::not_found(format!("{address} was deleted"));
+    found.into_iter().next().ok_or_else(gone)
+}
+
+pub(crate) async fn all(call: &Call<'_>, host: Option<&str>) -> Result<Value, HttpFault> {
+    let addresses = visible(call, host).await?;
+    let selection = Selection::new(call.target, addresses, Address::name).await?;
+    let objects = objects(call, host, &selection.items).await?;
+    Ok(selection.reply(call.target, objects))
+}
+
+/// The totals are those of the queues that the caller may browse.
+pub(crate) async fn overview(call: &Call<'_>) -> Result<Value, HttpFault> {
+    let (mut queues, mut ready, mut in_flight, mut consumers) = (0_u64, 0, 0, 0);
+    for addresses in visible(call, None).await?.chunks(FETCHED_AT_ONCE) {
+        for QueueState { facts, .. } in states(call, addresses).await? {
+            queues += 1;
+            ready += facts.stats.ready;
+            in_flight += facts.stats.in_flight;
+            consumers += u64::from(facts.stats.consumers);
+        }
+    }
+    Ok(json!({
+        "product_name": "Millrace",
+        "product_version": env!("CARGO_PKG_VERSION"),
+        "object_totals": {"queues": queues, "consumers": consumers},
+        "queue_totals": {
+            "messages": ready + in_flight,
+            "messages_ready": ready,
+            "messages_unacknowledged": in_flight,
+        },
+    }))
+}
+
+/// The address of a queue that exists, or of the dead-letter queue of one.
+pub(crate) async fn find(call: &Call<'_>, host: &str, name: &str) -> Result<Address, HttpFault> {
+    let namespace = call.namespace(host)?;
+    let queue = |name: &str| Address::Queue {
+        namespace: namespace.clone(),
+        name: name.to_owned(),
+    };
+    if queue(name).to_string().parse::<Address>().is_err() {
+        return Err(HttpFault::not_found("no queue can have this name"));
+    }
+    let parent = name.strip_suffix(DEAD_SUFFIX).filter(|it| !it.is_empty());
+    let mut addresses = vec![queue(name)];
+    addresses.extend(parent.and_then(|parent| queue(parent).dead_letter()));
+    let found = call.cluster.declaration(&call.caller, &addresses, |_| true);
+    Ok(found.await?.address)
+}
+
+pub(crate) async fn visible(
+    call: &Call<'_>,
+    host: Option<&str>,
+) -> Result<Vec<Address>, HttpFault> {
+    let kinds = List {
+        queues: true,
+        ..List::default()
+    };
+    call.survey(host, kinds).await
+}
+
+/// The queues as RabbitMQ shows them. Without an earlier reading for each, this takes a second.
+async fn objects(
+    call: &Call<'_>,
+    host: Option<&str>,
+    addresses: &[Address],
+) -> Result<Vec<Value>, HttpFault> {
+    let mut now = states(call, addresses).await?;
+    let columns = call.target.parameter("columns");
+    let wants_rates = !call.target.is_true("disable_stats")
+        && columns.is_none_or(|columns| columns.contains("message_stats"));
+    let mut bases = HashMap::new();
+    // Below this level, queues do not count the messages that have left them.
+    if wants_rates && call.cluster.has_level(RULES_LEVEL).await {
+        let readings: Vec<_> = now.iter().map(|it| (&it.address, it.reading)).collect();
+        let earlier = call.front.samples.exchange(&readings);
+        for (state, earlier) in now.iter().zip(&earlier) {
+            bases.insert(state.address.clone(), earlier.unwrap_or(state.reading));
+        }
+        if earlier.contains(&None) {
+            sleep(SPAN_MIN).await;
+            now = states(call, addresses).await?;
+        }
+    }
+    let object = |state: &QueueState| {
+        let mut object = state.object(call.host(host, &state.address));
+        let base = bases.get(&state.address);
+        if let Some(stats) = base.and_then(|base| state.reading.since(*base)) {
+            object["message_stats"] = stats;
+        }
+        object
+    };
+    Ok(now.iter().map(object).collect())
+}
+
+/// Leaves out the queues that are gone.
+async fn states(call: &Call<'_>, addresses: &[Address]) -> Result<Vec<QueueState>, HttpFault> {
+    let mut states = Vec::new();
+    for addresses in addresses.chunks(FETCHED_AT_ONCE) {
+        for summary in call.cluster.summaries(&call.caller, addresses).await? {
+            states.push(QueueState::of(summary)?);
+        }
+    }
+    Ok(states)
+}
+
+impl QueueState {
+    fn of(summary: Summary) -> Result<Self, HttpFault> {
+        let address = summary.address;
+        let Some(SummaryKind::Queue(facts)) = summary.kind else {
+            let text = format!("the leader of {address} does not answer");
+            return Err(HttpFault::unavailable(text));
+        };
+        let spec = match v1::TopologyObject::decode(summary.wire).map(|it| it.spec) {
+            Ok(Some(Spec::Queue(spec))) => spec,
+            _ => v1::QueueSpec::default(),
+        };
+        let stats = &facts.stats;
+        let left: u64 = Exit::ALL.iter().map(|exit| stats.removed.by(*exit)).sum();
+        let reading = Reading {
+            at: Instant::now(),
+            arrived: left + stats.ready + stats.in_flight + stats.delayed + stats.dying,
+            accepted: stats.removed.by(Exit::Accepted),
+        };
+        Ok(Self {
+            address,
+            facts,
+            auto_delete: spec.auto_delete,
+            is_exclusive: spec.owner.is_some(),
+            reading,
+        })
+    }
+
+    fn object(&self, host: &str) -> Value {
+        let stats = &self.facts.stats;
+        let name = match &self.address {
+            Address::DeadLetter { name, .. } => format!("{name}{DEAD_SUFFIX}"),
+            address => address.name().to_owned(),
+        };
+        json!({
+            "name": name,
+            "vhost": host,
+            "durable": !self.is_exclusive,
+            "auto_delete": self.auto_delete,
+            "exclusive": self.is_exclusive,
+            "consumers": u64::from(stats.consumers),
+            "messages": stats.ready + stats.in_flight,
+            "messages_ready": stats.ready,
+            "messages_unacknowledged": stats.in_flight,
+            "messages_delayed": stats.delayed,
+        })
+    }
+}

@@ -1,0 +1,132 @@
+//! Serves connections with HTTP/1.1.
+
+use std::convert::Infallible;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use millrace_cluster::Cluster;
+use millrace_front::{Connection, Front, Link, Listener, Mount, Portion};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::call;
+use crate::rates::Samples;
+
+/// Time limit for the head of a request, and for the pause between two requests.
+const REQUEST_WITHIN: Duration = Duration::from_secs(75);
+/// While the node drains, a connection has this time for the request that is under way.
+const LEAVE_WITHIN: Duration = Duration::from_secs(2);
+/// Upper bound for the buffer of a connection, and so for the head of a request.
+const BUFFER_BYTES_MAX: usize = 64 << 10;
+/// Upper bound for the lists that a node puts together at the same time.
+const LISTS_MAX: usize = 16;
+
+/// Makes the front for the listener of RabbitMQ's HTTP API.
+pub const MOUNT: Mount = Mount {
+    protocol: "rabbithttp",
+    front: |services| {
+        Box::new(HttpFront {
+            cluster: services.cluster.clone(),
+            samples: Arc::default(),
+            lists: Arc::new(Semaphore::new(LISTS_MAX)),
+        })
+    },
+};
+
+/// The parts that all connections of a node share.
+#[derive(Clone, Debug)]
+pub(crate) struct HttpFront {
+    pub(crate) cluster: Cluster,
+    pub(crate) samples: Arc<Samples>,
+    pub(crate) lists: Arc<Semaphore>,
+}
+
+/// The text of a reply, which counts in the memory budget until it is written.
+struct CountedText {
+    text: String,
+    _memory: Option<Portion>,
+}
+
+impl AsRef<[u8]> for CountedText {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
+
+impl Front for HttpFront {
+    fn serve(&self, listener: Listener) -> BoxFuture<'static, Result<(), String>> {
+        let (front, namespace) = (self.clone(), listener.settings().namespace.clone());
+        listener.serve_each(move |it| front.clone().converse(namespace.clone(), it))
+    }
+}
+
+impl HttpFront {
+    async fn converse(self, namespace: String, connection: Connection) -> io::Result<()> {
+        let link = connection.link().clone();
+        let service = service_fn(|request| {
+            let (front, link, namespace) = (self.clone(), link.clone(), namespace.clone());
+            async move { Ok::<_, Infallible>(front.answer(&link, &namespace, request).await) }
+        });
+        let mut server = http1::Builder::new();
+        server
+            .timer(TokioTimer::new())
+            .max_buf_size(BUFFER_BYTES_MAX)
+            .header_read_timeout(REQUEST_WITHIN);
+        let mut serving = pin!(server.serve_connection(TokioIo::new(connection), service));
+        // An error on this connection affects no other client.
+        tokio::select! {
+            biased;
+            () = link.draining() => serving.as_mut().graceful_shutdown(),
+            _gone = &mut serving => return Ok(()),
+        }
+        let _gone = timeout(LEAVE_WITHIN, serving).await;
+        Ok(())
+    }
+
+    async fn answer(
+        &self,
+        link: &Link,
+        namespace: &str,
+        request: Request<Incoming>,
+    ) -> Response<Full<Bytes>> {
+        link.greeted();
+        link.count_request();
+        let (head, _) = request.into_parts();
+        let answered = call::run(self, link, namespace, &head).await;
+        link.consumed_all();
+        let (status, text) = match answered {
+            Ok(Some(value)) => (StatusCode::OK, value.to_string()),
+            Ok(None) => (StatusCode::NO_CONTENT, String::new()),
+            Err(fault) => {
+                link.count_refusals(fault.code, 1);
+                (fault.status, fault.body().to_string())
+            }
+        };
+        let memory = link.unread().map(|it| it.enter(text.len() as u64));
+        let body = Bytes::from_owner(CountedText {
+            text,
+            _memory: memory,
+        });
+        let mut response = Response::new(Full::new(body));
+        *response.status_mut() = status;
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        if status == StatusCode::UNAUTHORIZED {
+            let challenge = HeaderValue::from_static("Basic realm=\"Millrace\"");
+            headers.insert(WWW_AUTHENTICATE, challenge);
+        }
+        response
+    }
+}
