@@ -8,7 +8,7 @@ use millrace_crds::Span;
 
 use crate::cluster_command::ClusterCommand;
 use crate::exit::{EXIT_CODES, Failure};
-use crate::{serve, topology};
+use crate::{import, serve, topology};
 
 /// Millrace, a message broker for Kubernetes: the broker itself, and commands to use it.
 #[derive(Debug, Parser)]
@@ -27,6 +27,9 @@ enum Verb {
     /// Check topology files: the YAML that declares queues and topics
     #[command(subcommand)]
     Topology(topology::TopologyVerb),
+    /// Print the definitions of another broker as YAML. Applies nothing
+    #[command(subcommand)]
+    Import(import::ImportVerb),
 }
 
 /// Parses a duration such as `250ms`, `10s`, `5m` or `1h30m`, in the same form as the Kubernetes
@@ -42,6 +45,7 @@ pub fn main() -> ExitCode {
     let outcome = match Cli::parse().verb {
         Verb::Serve(args) => return serve::run(*args),
         Verb::Topology(verb) => topology::run(verb),
+        Verb::Import(verb) => import::run(verb),
         Verb::ClusterCommand(command) => run((*command).run()),
     };
     match outcome {

@@ -15,6 +15,7 @@ mod describe;
 mod exit;
 mod export;
 mod groups;
+mod import;
 mod input;
 mod interrupt;
 mod json;

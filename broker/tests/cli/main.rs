@@ -8,6 +8,7 @@ mod access;
 mod consume;
 mod declare;
 mod groups;
+mod import;
 mod manage;
 mod node;
 mod ports;

@@ -1,0 +1,119 @@
+//! `millrace import rabbitmq`: turns RabbitMQ's exported definitions into YAML, and lists what has
+//! no counterpart. It calls no cluster.
+
+mod bindings;
+mod definitions;
+mod exchanges;
+mod findings;
+mod names;
+mod pattern;
+mod policies;
+mod queues;
+mod resources;
+mod settings;
+mod users;
+
+use std::path::PathBuf;
+
+use clap::ValueEnum;
+use serde_json::{Value, json};
+
+use self::definitions::Definitions;
+use self::findings::Findings;
+use self::names::Namespaces;
+use self::policies::Policies;
+use self::resources::Resources;
+use crate::exit::Failure;
+use crate::output;
+
+/// The brokers whose definitions can be read.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum ImportVerb {
+    /// Read the file of `rabbitmqctl export_definitions`, or of the management page
+    #[command(after_help = EXIT_CODES)]
+    Rabbitmq(Args),
+}
+
+const EXIT_CODES: &str = "\
+The YAML goes to stdout, and the list of differences to stderr.
+
+Exit codes:
+  0  everything was carried over; there may be notes
+  1  the YAML lacks what the list names as not carried, or the file cannot be read
+  2  wrong usage";
+
+/// What the YAML has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Printed {
+    /// Queues and Topics, for Kubernetes or `serve --topology`
+    Topology,
+    /// The users as ServiceAccounts, with Roles and RoleBindings
+    Rbac,
+    /// The users as a file for `serve --auth`
+    Access,
+}
+
+/// Options of `millrace import rabbitmq`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// The definitions in JSON; - reads stdin
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// The namespace for a virtual host, such as /=shop. Default: its name, and `default` for /
+    #[arg(long, value_name = "VHOST=NAMESPACE", value_parser = names::mapping)]
+    vhost: Vec<(String, String)>,
+    /// The BrokerCluster of all resources. Default: the only one in each namespace
+    #[arg(long, value_name = "[NAMESPACE/]NAME", value_parser = cluster_ref)]
+    cluster: Option<Value>,
+    /// What to print
+    #[arg(long, value_enum, default_value = "topology")]
+    print: Printed,
+}
+
+/// Prints the YAML and the list.
+pub(crate) fn run(verb: ImportVerb) -> Result<(), Failure> {
+    let ImportVerb::Rabbitmq(args) = verb;
+    let definitions = Definitions::read(&args.file)?;
+    let mut findings = Findings::default();
+    let namespaces = Namespaces::new(&definitions, args.vhost, &mut findings)?;
+    let documents = match args.print {
+        Printed::Topology => {
+            let resources = Resources::new(&namespaces, args.cluster);
+            topology(&definitions, resources, &mut findings)
+        }
+        Printed::Rbac => users::rbac(&definitions, &namespaces, &mut findings),
+        Printed::Access => vec![users::access_file(&definitions, &namespaces, &mut findings)],
+    };
+    let texts: Result<Vec<String>, _> = documents.iter().map(millrace_crds::to_yaml).collect();
+    output::text(&texts.map_err(Failure::failed)?.join("---\n"))?;
+    findings.print()
+}
+
+fn topology(
+    definitions: &Definitions,
+    mut resources: Resources<'_>,
+    findings: &mut Findings,
+) -> Vec<Value> {
+    let policies = Policies::new(definitions, findings);
+    for exchange in &definitions.exchanges {
+        exchanges::add(exchange, &policies, &mut resources, findings);
+    }
+    for queue in &definitions.queues {
+        queues::add(queue, &policies, &mut resources, findings);
+    }
+    for binding in &definitions.bindings {
+        bindings::add(binding, &mut resources, findings);
+    }
+    definitions.report_rest(findings);
+    resources.checked(findings)
+}
+
+fn cluster_ref(text: &str) -> Result<Value, String> {
+    if !text.splitn(2, '/').all(names::is_label) {
+        return Err("a name has up to 63 characters [a-z0-9-]".to_owned());
+    }
+    Ok(match text.split_once('/') {
+        Some((namespace, name)) => json!({"name": name, "namespace": namespace}),
+        None => json!({"name": text}),
+    })
+}

@@ -1,0 +1,186 @@
+//! Turns a queue into a Queue that has RabbitMQ's defaults written out, and a stream into a stored
+//! Topic.
+
+use millrace_types::IN_FLIGHT_MAX;
+use serde_json::{Value, json};
+
+use super::definitions::{ExportedObject, named, text};
+use super::findings::Findings;
+use super::policies::{ObjectType, Policies};
+use super::resources::{MESSAGE_SIZE, ResourceKey, Resources};
+use super::settings::ObjectSettings;
+
+/// The highest priority that a queue can tell apart.
+const PRIORITIES_MAX: u64 = 31;
+/// The number of redeliveries in a quorum queue that sets no limit.
+const QUORUM_DELIVERY_LIMIT: i64 = 20;
+const DELIVERIES_MAX: i64 = 1000;
+const REPLICAS_MAX: i64 = 5;
+
+pub(super) fn add(
+    queue: &ExportedObject,
+    policies: &Policies<'_>,
+    resources: &mut Resources<'_>,
+    findings: &mut Findings,
+) {
+    let subject = named("queue", &queue.name, &queue.vhost);
+    let key = ResourceKey::queue(&queue.vhost, &queue.name);
+    let expires = queue.arguments.contains_key("x-expires");
+    if queue.auto_delete || !queue.durable || expires || queue.name.starts_with("amq.") {
+        findings.note(&subject, "is temporary, and left to its clients");
+        resources.leave_to_clients(key);
+        return;
+    }
+    let declared = text(&queue.arguments, "x-queue-type");
+    let kind = match queue.kind.as_deref().unwrap_or(declared) {
+        "" | "classic" => ObjectType::Classic,
+        "quorum" => ObjectType::Quorum,
+        "stream" => ObjectType::Stream,
+        other => return findings.lose(&subject, format!("there is no queue of type {other:?}")),
+    };
+    let mut settings = ObjectSettings::new(queue, kind, policies, findings);
+    if kind == ObjectType::Stream {
+        let spec = stream(&mut settings);
+        settings.finish();
+        return resources.add_stream(key, spec, findings);
+    }
+    let spec = spec(&mut settings, kind, resources, &queue.vhost);
+    settings.finish();
+    resources.add(key, spec, findings);
+}
+
+fn spec(
+    settings: &mut ObjectSettings<'_>,
+    kind: ObjectType,
+    resources: &Resources<'_>,
+    vhost: &str,
+) -> Value {
+    let exchange = settings.text("dead-letter-exchange");
+    let mut dead_letter = match exchange.as_deref() {
+        None => json!({"drop": true}),
+        Some("") => json!({"bySubject": true}),
+        Some(name) => {
+            if resources.exchange_type(vhost, name).is_none() {
+                settings.note(&format!(
+                    "its dead letters wait until the exchange {name:?} exists, where RabbitMQ \
+                     drops them"
+                ));
+            }
+            json!({"topicRef": {"name": name}})
+        }
+    };
+    let subject = settings.text("dead-letter-routing-key");
+    if let Some(subject) = subject.filter(|_| exchange.is_some()) {
+        dead_letter["subject"] = subject.into();
+    }
+    let (displaced, expired) = match exchange {
+        Some(_) => ("DeadLetter", "DeadLetter"),
+        None => ("DropOldest", "Drop"),
+    };
+    let mut spec = json!({
+        "delivery": delivery(settings, kind),
+        "deadLetter": dead_letter,
+        "limits": limits(settings, displaced),
+        "expiry": {"action": expired},
+    });
+    if let Some(millis) = settings.take("message-ttl", Value::as_u64) {
+        spec["expiry"]["after"] = duration(millis).into();
+    }
+    if let Some(count) = settings.positive("quorum-initial-group-size") {
+        spec["replication"] = count.min(REPLICAS_MAX).into();
+    }
+    spec
+}
+
+fn delivery(settings: &mut ObjectSettings<'_>, kind: ObjectType) -> Value {
+    let is_quorum = kind == ObjectType::Quorum;
+    let allowed = |value: &Value| value.as_i64().filter(|limit| *limit < DELIVERIES_MAX);
+    let usual = if is_quorum { QUORUM_DELIVERY_LIMIT } else { -1 };
+    // RabbitMQ limits the redeliveries, and a queue here all deliveries. 0 stands for no limit.
+    let deliveries = settings.take("delivery-limit", allowed).unwrap_or(usual) + 1;
+    let usual = if is_quorum { PRIORITIES_MAX } else { 0 };
+    let priorities = settings
+        .take("max-priority", Value::as_u64)
+        .unwrap_or(usual);
+    if priorities > PRIORITIES_MAX {
+        settings.note(&format!("priorities above {PRIORITIES_MAX} are equal"));
+    }
+    let mut delivery = json!({
+        "maxInFlight": IN_FLIGHT_MAX,
+        "maxDeliveries": deliveries.max(0),
+        "backoff": {"initial": "0s", "max": "0s"},
+        "priorities": priorities.min(PRIORITIES_MAX),
+    });
+    if settings.take("single-active-consumer", Value::as_bool) == Some(true) {
+        delivery["singleConsumer"] = true.into();
+    }
+    delivery
+}
+
+/// `displaced` is the overflow that stands for `drop-head`.
+fn limits(settings: &mut ObjectSettings<'_>, displaced: &'static str) -> Value {
+    let mut limits = json!({"maxMessageBytes": MESSAGE_SIZE});
+    let overflow = match settings.text("overflow").as_deref() {
+        None | Some("drop-head") => displaced,
+        Some("reject-publish") => "Reject",
+        Some(other) => {
+            settings.lose(&format!("overflow {other:?} becomes reject-publish"));
+            "Reject"
+        }
+    };
+    let messages = settings.positive("max-length");
+    let bytes = settings.positive("max-length-bytes");
+    if let Some(messages) = messages {
+        limits["maxMessages"] = messages.into();
+    }
+    if let Some(bytes) = bytes {
+        settings.note("maxBytes counts whole messages, where RabbitMQ counts their bodies");
+        limits["maxBytes"] = bytes.to_string().into();
+    }
+    if messages.or(bytes).is_some() {
+        limits["overflow"] = overflow.into();
+        limits["excludeInFlight"] = true.into();
+    }
+    limits
+}
+
+fn stream(settings: &mut ObjectSettings<'_>) -> Value {
+    settings.note(
+        "is a stream, and becomes a stored topic. Clients of gRPC and Kafka read it; for AMQP it \
+         is an exchange of type topic",
+    );
+    let mut retention = json!({});
+    if let Some(millis) = settings.take("max-age", |value| age(value.as_str()?)) {
+        retention["age"] = duration(millis).into();
+    }
+    if let Some(bytes) = settings.positive("max-length-bytes") {
+        retention["bytes"] = bytes.to_string().into();
+    }
+    json!({"retention": retention, "limits": {"maxMessageBytes": MESSAGE_SIZE}})
+}
+
+/// The milliseconds of an age such as `7D`.
+fn age(text: &str) -> Option<u64> {
+    const DAY: u64 = 86_400;
+    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let seconds = match unit {
+        "Y" => 365 * DAY,
+        "M" => 30 * DAY,
+        "D" => DAY,
+        "h" => 3_600,
+        "m" => 60,
+        "s" => 1,
+        _ => return None,
+    };
+    number.parse::<u64>().ok()?.checked_mul(seconds * 1_000)
+}
+
+/// A duration in the largest unit that divides it.
+fn duration(millis: u64) -> String {
+    let units = [(3_600_000, "h"), (60_000, "m"), (1_000, "s")];
+    match units.iter().find(|it| millis.is_multiple_of(it.0)) {
+        _ if millis == 0 => "0s".to_owned(),
+        Some((size, unit)) => format!("{}{unit}", millis / size),
+        None => format!("{millis}ms"),
+    }
+}

@@ -1,0 +1,192 @@
+//! Collects the Queues and Topics. Each passes the rules of `topology check` before it is printed;
+//! a binding or resource that does not is reported and left out.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace_crds::{Checker, GROUP, Problem, VERSION};
+use serde_json::{Value, json};
+
+use super::definitions::named;
+use super::findings::Findings;
+use super::names::{Namespaces, label};
+
+/// RabbitMQ's default for the largest message.
+pub(super) const MESSAGE_SIZE: &str = "16Mi";
+/// Upper bound for `spec.bindings`.
+const BINDINGS_MAX: usize = 32;
+
+/// A queue or exchange of RabbitMQ.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ResourceKey {
+    vhost: String,
+    /// `exchange` or `queue`.
+    noun: &'static str,
+    name: String,
+}
+
+#[derive(Debug)]
+pub(super) struct Resources<'a> {
+    namespaces: &'a Namespaces,
+    cluster: Option<Value>,
+    drafts: BTreeMap<ResourceKey, Draft>,
+    /// Kind, namespace and name of each draft.
+    taken: BTreeSet<(&'static str, &'a str, String)>,
+    temporary: BTreeSet<ResourceKey>,
+}
+
+#[derive(Debug)]
+struct Draft {
+    document: Value,
+    /// The items of `spec.bindings`, each with its name in the findings.
+    bindings: Vec<(Value, String)>,
+}
+
+impl ResourceKey {
+    pub(super) fn queue(vhost: &str, name: &str) -> Self {
+        let (vhost, noun, name) = (vhost.to_owned(), "queue", name.to_owned());
+        Self { vhost, noun, name }
+    }
+
+    pub(super) fn exchange(vhost: &str, name: &str) -> Self {
+        let (vhost, noun, name) = (vhost.to_owned(), "exchange", name.to_owned());
+        Self { vhost, noun, name }
+    }
+
+    fn subject(&self) -> String {
+        named(self.noun, &self.name, &self.vhost)
+    }
+}
+
+impl<'a> Resources<'a> {
+    /// `cluster` is the `clusterRef` of all resources.
+    pub(super) fn new(namespaces: &'a Namespaces, cluster: Option<Value>) -> Self {
+        Self {
+            namespaces,
+            cluster,
+            drafts: BTreeMap::new(),
+            taken: BTreeSet::new(),
+            temporary: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn add(&mut self, key: ResourceKey, spec: Value, findings: &mut Findings) {
+        let kind = if key.noun == "queue" {
+            "Queue"
+        } else {
+            "Topic"
+        };
+        self.insert(kind, key, spec, findings);
+    }
+
+    pub(super) fn add_stream(&mut self, key: ResourceKey, spec: Value, findings: &mut Findings) {
+        self.insert("Topic", key, spec, findings);
+    }
+
+    pub(super) fn leave_to_clients(&mut self, key: ResourceKey) {
+        self.temporary.insert(key);
+    }
+
+    pub(super) fn is_left_to_clients(&self, key: &ResourceKey) -> bool {
+        self.temporary.contains(key)
+    }
+
+    /// The `type` of an exchange that was added, or that every namespace has.
+    pub(super) fn exchange_type(&self, vhost: &str, name: &str) -> Option<&str> {
+        match name {
+            "amq.direct" => Some("Direct"),
+            "amq.fanout" => Some("Fanout"),
+            "amq.topic" => Some("Topic"),
+            "amq.headers" | "amq.match" => Some("Headers"),
+            _ => {
+                let draft = self.drafts.get(&ResourceKey::exchange(vhost, name))?;
+                draft.document["spec"]["type"].as_str()
+            }
+        }
+    }
+
+    pub(super) fn bind(
+        &mut self,
+        destination: &ResourceKey,
+        entry: Value,
+        subject: String,
+        findings: &mut Findings,
+    ) {
+        match self.drafts.get_mut(destination) {
+            None => findings.lose(&subject, "its destination has no resource"),
+            Some(draft) if draft.bindings.iter().any(|it| it.0 == entry) => {}
+            Some(draft) if draft.bindings.len() == BINDINGS_MAX => {
+                let why = format!("a resource has at most {BINDINGS_MAX}; a client can make more");
+                findings.lose(&subject, why);
+            }
+            Some(draft) => draft.bindings.push((entry, subject)),
+        }
+    }
+
+    /// The valid documents.
+    pub(super) fn checked(self, findings: &mut Findings) -> Vec<Value> {
+        let mut checker = Checker::new();
+        let check = |(key, draft): (ResourceKey, Draft)| {
+            let checked = draft.checked(&mut checker, findings);
+            checked
+                .map_err(|why| findings.lose(&key.subject(), why))
+                .ok()
+        };
+        self.drafts.into_iter().filter_map(check).collect()
+    }
+
+    fn insert(
+        &mut self,
+        kind: &'static str,
+        key: ResourceKey,
+        settings: Value,
+        findings: &mut Findings,
+    ) {
+        let (namespace, name) = (self.namespaces.of(&key.vhost), label(&key.name));
+        if !self.taken.insert((kind, namespace, name.clone())) {
+            let why = format!("another {kind} has the name {name}");
+            return findings.lose(&key.subject(), why);
+        }
+        let mut spec = serde_json::Map::new();
+        if name != key.name {
+            spec.insert("name".to_owned(), key.name.clone().into());
+        }
+        spec.extend(self.cluster.clone().map(|it| ("clusterRef".to_owned(), it)));
+        if let Value::Object(settings) = settings {
+            spec.extend(settings);
+        }
+        let document = json!({
+            "apiVersion": format!("{GROUP}/{VERSION}"),
+            "kind": kind,
+            "metadata": {"name": name, "namespace": namespace},
+            "spec": spec,
+        });
+        let bindings = Vec::new();
+        self.drafts.insert(key, Draft { document, bindings });
+    }
+}
+
+impl Draft {
+    /// Removes bindings until the document is valid. Fails for an error in another field.
+    fn checked(mut self, checker: &mut Checker, findings: &mut Findings) -> Result<Value, String> {
+        loop {
+            let mut document = self.document.clone();
+            if !self.bindings.is_empty() {
+                document["spec"]["bindings"] =
+                    self.bindings.iter().map(|it| &it.0).cloned().collect();
+            }
+            let text = millrace_crds::to_yaml(&document).map_err(|error| error.to_string())?;
+            let report = checker.check(&text, millrace_crds::DEFAULT_NAMESPACE);
+            let Some(Problem { field, message, .. }) = report.errors.first() else {
+                return Ok(document);
+            };
+            let binding = field.strip_prefix("spec.bindings[").and_then(|rest| {
+                let (index, part) = rest.split_once("].")?;
+                let index = index.parse().ok().filter(|it| *it < self.bindings.len())?;
+                Some((index, part))
+            });
+            let (index, part) = binding.ok_or_else(|| format!("{field}: {message}"))?;
+            let why = format!("in YAML, {part}: {message}; a client can make the binding");
+            findings.lose(&self.bindings.remove(index).1, why);
+        }
+    }
+}

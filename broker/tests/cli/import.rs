@@ -1,0 +1,138 @@
+//! The import of a file that RabbitMQ 4.2 has exported. Its password hashes are removed.
+
+use std::io::Write as _;
+use std::process::Stdio;
+
+use serde_json::{Value, json};
+
+use crate::node::{Node, millrace};
+
+const DEFINITIONS: &str = include_str!("import/definitions.json");
+
+/// Returns the exit code, stdout and stderr.
+fn run(line: &str, input: &[u8]) -> (Option<i32>, String, String) {
+    let mut command = millrace(&line.split(' ').collect::<Vec<_>>());
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(input).unwrap();
+    let output = child.wait_with_output().unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    (
+        output.status.code(),
+        text(output.stdout),
+        text(output.stderr),
+    )
+}
+
+/// The spec of a resource, as `topology check` reads it.
+fn spec(yaml: &str, name: &str) -> Value {
+    let report = millrace_crds::check(yaml, "none");
+    assert_eq!(report.errors, []);
+    let is_named = |it: &&Value| it["metadata"]["name"] == name || it["spec"]["name"] == name;
+    let found = report.objects.iter().find(is_named);
+    found.map_or(Value::Null, |it| it["spec"].clone())
+}
+
+#[test]
+fn policies_are_folded_in_and_the_rest_is_listed() {
+    let (code, yaml, list) = run("import rabbitmq -", DEFINITIONS.as_bytes());
+
+    for (name, field, expected) in [
+        ("audit", "/limits/maxMessages", json!(500)),
+        ("audit", "/limits/overflow", json!("Reject")),
+        ("audit", "/expiry/after", Value::Null),
+        ("pdf", "/expiry/after", json!("24h")),
+        ("pdf", "/limits/maxBytes", json!("1000000")),
+        ("orders.retry", "/expiry/after", json!("30s")),
+        ("orders.retry", "/deadLetter/subject", json!("orders")),
+        ("orders", "/delivery/maxDeliveries", json!(6)),
+        ("orders", "/expiry/after", Value::Null),
+        ("invoices", "/delivery/maxDeliveries", json!(21)),
+        ("Shop.Mail", "/delivery/maxDeliveries", json!(0)),
+        ("Shop.Mail", "/delivery/priorities", json!(10)),
+        ("log", "/retention/age", json!("168h")),
+        ("scratch", "", Value::Null),
+    ] {
+        let found = spec(&yaml, name).pointer(field).cloned();
+        assert_eq!(found.unwrap_or_default(), expected, "{name} {field}");
+    }
+    let lost: Vec<&str> = list
+        .lines()
+        .filter(|it| it.contains("not carried"))
+        .collect();
+    assert_eq!((code, lost.len()), (Some(1), 3), "{list}");
+    for (line, word) in lost.iter().zip(["\"a*b\"", "key \"\"", "\"west\""]) {
+        assert!(line.contains(word), "{line}");
+    }
+    assert!(list.contains("gets 406") && !list.contains("amqp://"));
+}
+
+#[test]
+fn a_broker_routes_by_the_imported_bindings() {
+    let node = Node::serving(&run("import rabbitmq -", DEFINITIONS.as_bytes()).1);
+    for (exchange, option, queues) in [
+        (
+            "events",
+            "--subject=order.eu.placed",
+            "Shop.Mail audit log orders",
+        ),
+        ("work", "--subject=retry", "orders.retry"),
+        ("reports", "--header=kind=invoice", "pdf"),
+        ("amq.topic", "--subject=alarm.fire", "audit"),
+    ] {
+        let said = node.text(&["route", &format!("topic/{exchange}"), option], b"");
+        let mut found: Vec<&str> = said
+            .lines()
+            .filter_map(|it| it.rsplit('/').next())
+            .collect();
+        found.sort_unstable();
+        assert_eq!(found.join(" "), queues);
+    }
+}
+
+#[test]
+fn a_permission_becomes_the_names_that_it_matches() {
+    let definitions = DEFINITIONS.as_bytes();
+    let (_, yaml, list) = run(
+        "import rabbitmq - --print access --vhost /=shop",
+        definitions,
+    );
+    let words: Vec<&str> = yaml.split_whitespace().filter(|it| *it != "-").collect();
+    let expected = "users: shop verbs: publish topics: shop/events shop/work \
+                    users: shop verbs: consume browse queues: shop/orders shop/orders.retry";
+    assert!(words.join(" ").ends_with(expected), "{yaml}");
+    assert!(yaml.contains("billing-eu/*") && !yaml.contains("guest"));
+    assert!(list.contains("not carried: topic permission"), "{list}");
+
+    let rbac = run("import rabbitmq - --print rbac", definitions).1;
+    assert_eq!(rbac.matches("kind: RoleBinding").count(), 2);
+    assert_eq!(rbac.matches("resourceNames").count(), 2, "{rbac}");
+}
+
+#[test]
+fn names_that_yaml_could_misread_stay_texts() {
+    let names = ["no", "1e3", "007", "~", "a: #b", "1:30"];
+    let file = json!({"queues": names.map(|name| json!({"name": name, "arguments": []}))});
+    let units = "\u{feff}"
+        .encode_utf16()
+        .chain(file.to_string().encode_utf16().collect::<Vec<_>>());
+    let utf16: Vec<u8> = units.flat_map(u16::to_le_bytes).collect();
+    let (code, yaml, list) = run("import rabbitmq -", &utf16);
+    assert_eq!(code, Some(0), "{list}");
+    assert!(names.iter().all(|name| spec(&yaml, name).is_object()));
+}
+
+#[test]
+fn a_wrong_file_or_option_is_named() {
+    let hosts = r#"{"vhosts": [{"name": "/"}, {"name": "default"}]}"#;
+    for (options, file, code, words) in [
+        ("", "{\n\"queues\": [{}]}", 1, "`name` at line 2"),
+        ("", r#"{"kind": "Queue"}"#, 1, "has no definitions"),
+        ("", hosts, 2, "would share the namespace default"),
+        (" --vhost shop=shop", hosts, 2, "no vhost \"shop\""),
+    ] {
+        let said = run(&format!("import rabbitmq -{options}"), file.as_bytes());
+        assert_eq!((said.0, &*said.1), (Some(code), ""), "{file}");
+        assert!(said.2.contains(words), "{}", said.2);
+    }
+}
