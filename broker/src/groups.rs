@@ -37,7 +37,7 @@ pub(crate) struct Args {
     /// What to do
     #[arg(value_enum, default_value = "list", value_name = "ACTION")]
     verb: GroupVerb,
-    /// Name of the group, for all but `list`: the group.id of Kafka's clients
+    /// Name of the group, for all but `list`: that of `read --group`, or Kafka's group.id
     #[arg(value_name = "GROUP")]
     name: Option<String>,
     #[command(flatten)]

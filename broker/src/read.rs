@@ -1,6 +1,8 @@
 //! `millrace read`: prints the messages of a topic, one partition after the other, or waits for new
 //! ones in all partitions.
 
+mod group;
+
 use std::ops::Range;
 use std::pin::pin;
 use std::time::Duration;
@@ -45,6 +47,14 @@ pub(crate) struct Args {
     /// --follow, at the same time
     #[arg(long, value_name = "N")]
     partition: Option<u32>,
+    /// Read as a member of this consumer group: only the partitions that the broker assigns, from
+    /// the group's cursors on, which move with the output. Implies --follow; --from counts only
+    /// for a group that is new to the topic. NAME, or group/NAMESPACE/NAME
+    #[arg(long, value_name = "GROUP", conflicts_with = "partition")]
+    group: Option<String>,
+    /// With --group: keep the partitions for 30 seconds after the end, for a reader with this id
+    #[arg(long, value_name = "ID", requires = "group")]
+    instance: Option<String>,
     /// Wait for new messages at the end of the topic, instead of stopping there
     #[arg(short, long)]
     follow: bool,
@@ -76,7 +86,9 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     args.target.topic()?;
     let client = args.connection.client()?;
     let address = call::reach(&client, &args.target, args.timeout).await?;
-    if args.follow || args.wait.is_some() {
+    if let Some(name) = &args.group {
+        group::run(&args, name, &client, &address).await
+    } else if args.follow || args.wait.is_some() {
         follow(&args, &client, &address).await
     } else {
         replay(&args, &client, &address).await

@@ -56,6 +56,9 @@ impl Error {
     pub const CLOSED: &'static str = "CLOSED";
     /// No answer to a request came in time, or none can come any more.
     pub const NO_ANSWER: &'static str = "NO_ANSWER";
+    /// The handler of a group's reader has failed too often with one message. The metadata has its
+    /// `partition` and `offset`.
+    pub const HANDLER_FAILED: &'static str = "HANDLER_FAILED";
     /// The URL of the server or the control token is malformed.
     pub const INVALID_OPTION: &'static str = "INVALID_OPTION";
 

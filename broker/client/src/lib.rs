@@ -63,8 +63,8 @@ pub use millrace_proto::v1::{Death, Header, HeaderList, Message, Origin, death, 
 pub use publisher::{Ack, Durability, Pending, Publisher, PublisherOptions};
 pub use queue::{Peeked, ReceiveOptions, Received, Settle, Settlement};
 pub use reader::{
-    Event, PartitionStart, Position, ReadAnswer, ReadOptions, Reader, StoredMessage,
-    SubscribeOptions, Subscription,
+    Event, GroupOptions, HandlerError, PartitionStart, Position, ReadAnswer, ReadOptions, Reader,
+    StoredMessage, SubscribeOptions, Subscription,
 };
 
 /// Compiles the examples of the documentation.

@@ -1,5 +1,6 @@
 //! Reads topics. Reading does not remove messages.
 
+mod group;
 mod subscription;
 
 use std::time::{Duration, SystemTime};
@@ -11,6 +12,7 @@ use crate::error::Error;
 use crate::message::timestamp;
 use crate::routing::Route;
 
+pub use self::group::{GroupOptions, HandlerError};
 pub use self::subscription::{Event, SubscribeOptions, Subscription};
 
 /// Position in a partition at which to start reading.

@@ -1,8 +1,11 @@
 //! Consumer groups for every protocol and at any node. This file has the calls of members, and the
 //! rights: one to the group, and for a cursor also the right to read its topic.
 
+mod beats;
 mod cursors;
+mod reader;
 mod reset;
+mod shown;
 mod views;
 
 use std::borrow::Cow;
@@ -21,6 +24,7 @@ use crate::read::READING;
 
 pub use cursors::FoundCursors;
 pub(crate) use cursors::{FetchCursors, ForgetCursors};
+pub use reader::{GroupEvent, GroupReader, ReadInGroup};
 pub(crate) use views::{DescribeGroup, ListGroups};
 
 /// Either right shows a group: its members have to read its cursors.
@@ -42,7 +46,7 @@ struct WireName {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct MemberRequest {
-    #[prost(oneof = "MemberCall", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "MemberCall", tags = "1, 2, 3, 4, 5")]
     call: Option<MemberCall>,
     #[prost(message, required, tag = "15")]
     group: WireName,

@@ -61,7 +61,7 @@ pub use exchanges::{
     ExchangeBind, ExchangeBindings, ExchangeDeclaration, ExchangeDeletion, ExchangeOwner,
 };
 pub use failed::{DETAIL_TYPE_URL, detail, refusal_in};
-pub use groups::FoundCursors;
+pub use groups::{FoundCursors, GroupEvent, GroupReader, ReadInGroup};
 pub use layout::{Layout, NodeDirectory};
 pub use leader::LeaderWait;
 pub use login::{LoggedIn, Login};
@@ -87,7 +87,8 @@ pub use millrace_access::{
 /// Arguments and results of the calls about consumer groups.
 pub use millrace_engine::group::{Committer, GroupFault, GroupName};
 pub use millrace_node::{
-    JoinGroup, JoinedMember, MemberCall, MemberClaim, MemberReply, NamedBytes, NewCursor, SyncGroup,
+    BeatReply, JoinGroup, JoinedMember, MemberBeat, MemberCall, MemberClaim, MemberReply,
+    NamedBytes, NewCursor, OwnedPartition, OwnedPartitions, Presence, SyncGroup, TopicNames,
 };
 
 /// Arguments and results of the calls.

@@ -4,20 +4,27 @@
 //! The state has what a new leader needs to go on without a rebalance. Heartbeats and waiting calls
 //! are in the leader's memory only.
 
+mod assignment;
 mod change;
 mod cursors;
 mod fault;
 mod generation;
+mod membership;
 mod name;
 mod table;
 
 use millrace_types::Elapsed;
 use serde::{Deserialize, Serialize};
 
+pub use assignment::{
+    AssignedMember, AssignedTopic, Assignment, AssignmentChange, Assignor, TopicInterest,
+    TopicPartition,
+};
 pub use change::{Committer, GroupChange};
 pub use cursors::{CursorKey, GroupCursor, GroupCursors};
 pub use fault::GroupFault;
 pub use generation::{Generation, GenerationStage, GroupMember, MemberProtocol};
+use membership::Membership;
 pub use name::GroupName;
 pub(crate) use table::GroupMap;
 pub use table::GroupTable;
@@ -30,6 +37,8 @@ pub const MEMBERS_BYTES_MAX: usize = 4 << 20;
 pub const CURSOR_TEXT_BYTES_MAX: usize = 4_096;
 /// Upper bound of the cursors that one command changes, so that it does not block its worker.
 pub const COMMIT_CURSORS_MAX: usize = 20_000;
+/// Upper bound of the partitions that the broker assigns in one group. One command commits all.
+pub const ASSIGNED_PARTITIONS_MAX: usize = COMMIT_CURSORS_MAX;
 /// Upper bound of the groups of one namespace in one shard.
 pub const NAMESPACE_GROUPS_MAX: usize = 5_000;
 /// Upper bound of the state of these groups, so that one namespace cannot fill the shard.
@@ -53,26 +62,29 @@ pub struct Group {
     bytes: usize,
 }
 
-/// The members of a group, by the way in which they get their partitions. Each further way is a new
-/// variant at the end.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Membership {
-    /// One member assigns for all.
-    ByMember(Generation),
-}
-
-impl Default for Membership {
-    fn default() -> Self {
-        Self::ByMember(Generation::default())
-    }
-}
-
 impl Group {
-    /// The present members.
+    /// The members if one of them assigns; otherwise an empty generation.
     #[must_use]
     pub const fn generation(&self) -> &Generation {
-        let Membership::ByMember(generation) = &self.membership;
-        generation
+        self.membership.generation()
+    }
+
+    /// The members if the broker assigns; otherwise an empty assignment.
+    #[must_use]
+    pub const fn assignment(&self) -> &Assignment {
+        self.membership.assignment()
+    }
+
+    /// True if the broker assigns the partitions, or did so for the last members.
+    #[must_use]
+    pub const fn is_assigned_by_broker(&self) -> bool {
+        matches!(self.membership, Membership::ByBroker(_))
+    }
+
+    /// Number of members of either kind.
+    #[must_use]
+    pub fn member_count(&self) -> usize {
+        self.membership.len()
     }
 
     /// All cursors, including those in topics that were removed a moment ago.
@@ -88,6 +100,6 @@ impl Group {
             true => BLANK_GROUP_MS,
             false => IDLE_GROUP_MS,
         };
-        self.generation().members.is_empty() && now.millis_since(self.used) >= kept_ms
+        self.member_count() == 0 && now.millis_since(self.used) >= kept_ms
     }
 }

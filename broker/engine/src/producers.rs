@@ -11,7 +11,9 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use millrace_types::{Address, Count, DedupKey, Elapsed, ErrorCode, LogId, Offset, Refusal};
+use millrace_types::{
+    Address, Count, DedupKey, Elapsed, ErrorCode, LogId, Offset, Refusal, mutant,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::chunks::Chunks;
@@ -99,7 +101,7 @@ impl OrderedProducers {
                     return Ok(None);
                 }
                 if let Some(offsets) = known.batches.iter().find_map(|it| it.offsets(attempt)) {
-                    return Ok(Some(offsets));
+                    return Ok(Some(offsets).filter(|_| !mutant!(NumberAcceptedTwice)));
                 }
                 Some(next)
             }

@@ -65,6 +65,10 @@ pub use catalogue::routing::header_value;
 pub use catalogue::view::{Capacity, CatalogueView, Object, ObjectKind};
 pub use consumer::handover::Handover;
 pub use consumer::{Consumer, ConsumerEvent, ConsumerEvents, SettleResults};
+pub use groups::beats::{
+    BeatReply, FoundTopic, FoundTopics, MemberBeat, OwnedPartition, OwnedPartitions, Presence,
+    TopicNames,
+};
 pub use groups::calls::{
     JoinGroup, JoinedMember, MemberCall, MemberClaim, MemberReply, NamedBytes, SyncGroup,
 };

@@ -2,7 +2,8 @@
 
 use millrace_proto::v1::group_summary::State;
 use millrace_proto::v1::{
-    CursorReset, DescribeGroupResponse, GroupCursor, GroupMember, GroupSummary, GroupTopic,
+    AssignedPartitions, CursorReset, DescribeGroupResponse, GroupCursor, GroupMember, GroupSummary,
+    GroupTopic,
 };
 use serde_json::{Value, json};
 
@@ -87,6 +88,7 @@ pub(crate) fn summary_json(group: &GroupSummary) -> Value {
         "state": state(group),
         "protocol_type": group.protocol_type,
         "protocol": group.protocol,
+        "assigned_by_broker": group.assigned_by_broker,
         "generation": group.generation,
         "members": group.members,
         "shard": group.shard,
@@ -95,16 +97,16 @@ pub(crate) fn summary_json(group: &GroupSummary) -> Value {
 }
 
 pub(super) fn group_json(found: &DescribeGroupResponse) -> Value {
+    let topic = |it: &AssignedPartitions| json!({ "topic": it.topic, "partitions": it.partitions });
     let member = |member: &GroupMember| {
-        let assigned = member.assigned.iter();
-        let assigned = assigned.map(|it| json!({ "topic": it.topic, "partitions": it.partitions }));
         json!({
             "id": member.id,
             "instance": member.instance,
             "client": member.client,
             "host": member.host,
             "leads": member.leads,
-            "assigned": assigned.collect::<Value>(),
+            "assigned": member.assigned.iter().map(topic).collect::<Value>(),
+            "target": member.target.iter().map(topic).collect::<Value>(),
         })
     };
     let cursor = |cursor: &GroupCursor| {

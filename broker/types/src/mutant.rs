@@ -52,6 +52,12 @@ pub enum Mutant {
     /// Dead letters are sent to a queue's new dead-letter queue, although the previous one may have
     /// them.
     RecallSkipped,
+    /// A group takes a commit whatever member and generation it names.
+    OldGenerationCommits,
+    /// The repeated batch of an ordered producer is stored again.
+    NumberAcceptedTwice,
+    /// A member gets a partition that its former owner has not released.
+    TwoOwners,
     /// A replica sends its vote before it has synced it.
     VotedBeforeSync,
     /// A follower accepts entries before it has synced them.
@@ -130,6 +136,12 @@ impl Mutant {
         Self::DamageSpreads,
         Self::DamagedCheckpointSkipped,
         Self::RecallSkipped,
+    ];
+    /// Bugs that the seeds with consumer groups and ordered producers find.
+    pub const GROUPS: [Self; 3] = [
+        Self::OldGenerationCommits,
+        Self::NumberAcceptedTwice,
+        Self::TwoOwners,
     ];
     /// Bugs that the simulation of replicas (`broker/replica/tests`) finds.
     pub const REPLICA: [Self; 11] = [

@@ -83,7 +83,7 @@ impl Cluster {
     }
 
     /// The offset of the first message at a position; the partition's end if there is none.
-    async fn offset_of(
+    pub(super) async fn offset_of(
         &self,
         caller: &Caller,
         (topic, partition): (&Address, u32),

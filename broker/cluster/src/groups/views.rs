@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::{join_all, try_join_all};
 use millrace_access::ConsumerGroup;
-use millrace_engine::group::{GenerationStage, GroupMember, GroupName};
-use millrace_node::{GroupFacts, GroupSearch, PartitionEnds, Route, assigned_partitions};
+use millrace_engine::group::GroupName;
+use millrace_node::{GroupFacts, GroupSearch, PartitionEnds, Route};
 use millrace_proto::v1;
-use millrace_proto::v1::group_summary::State;
 use millrace_types::{Address, GROUPS_LEVEL, Offset, Refusal, ShardId};
 use prost::Message;
 
 use super::cursors::{LiveCursor, live_cursors};
+use super::shown::{members, summary};
 use super::{LOOKING, WireName};
 use crate::argument::{self, Bounded, invalid};
 use crate::caller::Caller;
@@ -60,10 +60,9 @@ impl Operation for DescribeGroup {
             lag: ends.lag(live.cursor),
             ..live.wire()
         };
-        let members = facts.group.generation().members.iter();
         Ok(v1::DescribeGroupResponse {
             summary: Some(summary(&facts, shard, topics(&live, &ends))),
-            members: members.map(|(id, it)| member(&facts, id, it)).collect(),
+            members: members(&facts),
             cursors: live.iter().map(cursor).collect(),
         })
     }
@@ -182,7 +181,7 @@ impl Cluster {
                 ..GroupSearch::default()
             };
             let mut found = broker.groups(shard, all).await.unwrap_or_default();
-            found.sort_by_key(|it| it.group.generation().members.is_empty());
+            found.sort_by_key(|it| it.group.member_count() == 0);
             let omitted = found.len().saturating_sub(share);
             found.truncate(share);
             (self.with_lag(shard, &found).await, omitted)
@@ -291,48 +290,4 @@ fn topics(live: &[LiveCursor<'_>], ends: &PartitionEnds) -> Vec<v1::GroupTopic> 
         lag,
     };
     lags.into_iter().map(topic).collect()
-}
-
-fn summary(facts: &GroupFacts, shard: ShardId, topics: Vec<v1::GroupTopic>) -> v1::GroupSummary {
-    let generation = facts.group.generation();
-    let state = match generation.stage {
-        _ if facts.is_joining => State::Joining,
-        _ if generation.members.is_empty() => State::Empty,
-        GenerationStage::Outdated => State::Joining,
-        GenerationStage::Assigning => State::Assigning,
-        GenerationStage::Stable => State::Stable,
-    };
-    v1::GroupSummary {
-        namespace: facts.name.namespace().to_owned(),
-        name: facts.name.name().to_owned(),
-        state: state.into(),
-        protocol_type: generation.protocol_type.clone(),
-        protocol: generation.protocol.clone(),
-        generation: generation.number,
-        members: u32::try_from(generation.members.len()).unwrap_or(u32::MAX),
-        shard: shard.get(),
-        topics,
-        assigned_by_broker: false,
-    }
-}
-
-fn member(facts: &GroupFacts, id: &str, member: &GroupMember) -> v1::GroupMember {
-    let generation = facts.group.generation();
-    let assigned = assigned_partitions(&facts.name, generation, member).into_iter();
-    let assigned = assigned.map(|(topic, partitions)| v1::AssignedPartitions {
-        topic: topic.to_string(),
-        partitions,
-    });
-    let subscription = member.subscription(&generation.protocol);
-    v1::GroupMember {
-        id: id.to_owned(),
-        instance: member.instance.clone(),
-        client: member.client.clone(),
-        host: member.host.clone(),
-        leads: id == generation.leader,
-        subscription: subscription.cloned().unwrap_or_default(),
-        assignment: member.assignment.clone(),
-        assigned: assigned.collect(),
-        ..Default::default()
-    }
 }

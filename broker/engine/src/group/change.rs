@@ -8,7 +8,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{CursorKey, Generation, GenerationStage, GroupCursors, GroupMember, GroupName};
+use super::{
+    AssignmentChange, CursorKey, Generation, GenerationStage, GroupCursors, GroupMember, GroupName,
+};
 use crate::command::Command;
 
 /// What `Command::Group` does. A refused change changes nothing.
@@ -51,6 +53,11 @@ pub enum GroupChange {
     Delete,
     /// Removes the group if it has been unused for long enough at the time of the entry.
     Expire,
+    /// Changes a group that the broker assigns, and creates the group if necessary.
+    Reassign(AssignmentChange),
+    /// Sets the first cursors of a group in some topics, whoever the members are. A topic in which
+    /// the group has a cursor stays as it is.
+    Start(GroupCursors),
 }
 
 /// The member that commits.

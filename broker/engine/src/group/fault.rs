@@ -36,10 +36,20 @@ pub enum GroupFault {
     HasMembers,
     /// Members of the group read the topic.
     Subscribed,
+    /// The member commits for a partition that it has not owned since the epoch that it names.
+    StaleEpoch,
+    /// The static member with this instance id has neither left nor timed out.
+    InstanceInUse,
+    /// The broker has no assignor with this name.
+    Assignor,
+    /// The members get their partitions in the other way.
+    OtherKind,
+    /// The regular expression of a subscription is invalid or too large.
+    Pattern,
 }
 
 impl GroupFault {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 16] = [
         Self::UnknownMember,
         Self::Fenced,
         Self::OldGeneration,
@@ -51,6 +61,11 @@ impl GroupFault {
         Self::LongText,
         Self::HasMembers,
         Self::Subscribed,
+        Self::StaleEpoch,
+        Self::InstanceInUse,
+        Self::Assignor,
+        Self::OtherKind,
+        Self::Pattern,
     ];
 
     /// The fault that a refusal carries, if it has one.
@@ -97,6 +112,11 @@ impl GroupFault {
             Self::LongText => ("LongText", InvalidArgument, "refuses so long a text"),
             Self::HasMembers => ("HasMembers", InUse, "has members; stop them first"),
             Self::Subscribed => ("Subscribed", InUse, "has members that read the topic"),
+            Self::StaleEpoch => ("StaleEpoch", RevisionConflict, "has moved the partition"),
+            Self::InstanceInUse => ("InstanceInUse", RevisionConflict, "has such an instance"),
+            Self::Assignor => ("Assignor", InvalidArgument, "assigns `uniform` or `range`"),
+            Self::OtherKind => ("OtherKind", InUse, "has members of another group protocol"),
+            Self::Pattern => ("Pattern", InvalidArgument, "refuses the regular expression"),
         }
     }
 }

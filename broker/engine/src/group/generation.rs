@@ -119,13 +119,9 @@ impl Generation {
         }
     }
 
-    /// Decides whether a client may commit. Members may do so while a rebalance waits for them,
+    /// Decides whether a member may commit. Members may do so while a rebalance waits for them,
     /// which is how they hand their partitions over.
-    pub(super) fn admit(&self, by: Option<&Committer>) -> Result<(), GroupFault> {
-        let Some(by) = by else {
-            let is_empty = self.members.is_empty();
-            return is_empty.then_some(()).ok_or(GroupFault::HasMembers);
-        };
+    pub(super) fn admit(&self, by: &Committer) -> Result<(), GroupFault> {
         self.member(&by.member, by.instance.as_deref())?;
         match self.stage {
             _ if by.generation != self.number => Err(GroupFault::OldGeneration),

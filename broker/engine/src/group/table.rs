@@ -10,9 +10,9 @@ use core::ops::Bound;
 use millrace_types::{Elapsed, ErrorCode, Refusal, Stamp};
 
 use super::{
-    COMMIT_CURSORS_MAX, CURSOR_TEXT_BYTES_MAX, CursorKey, Generation, Group, GroupChange,
-    GroupCursors, GroupFault, GroupName, MEMBERS_BYTES_MAX, MEMBERS_MAX, Membership,
-    NAMESPACE_GROUP_BYTES_MAX, NAMESPACE_GROUPS_MAX, SHARD_GROUP_BYTES_MAX, cursors,
+    COMMIT_CURSORS_MAX, CURSOR_TEXT_BYTES_MAX, CursorKey, Group, GroupChange, GroupCursors,
+    GroupFault, GroupName, MEMBERS_BYTES_MAX, MEMBERS_MAX, Membership, NAMESPACE_GROUP_BYTES_MAX,
+    NAMESPACE_GROUPS_MAX, SHARD_GROUP_BYTES_MAX, cursors,
 };
 use crate::command::Command;
 use crate::outcome::Outcome;
@@ -95,7 +95,7 @@ impl GroupTable {
         for (name, group) in groups {
             table.update(&name, |new| {
                 *new = Arc::unwrap_or_clone(group);
-                new.bytes = GROUP_BYTES + new.generation().bytes() + cursors::bytes(&new.cursors);
+                new.bytes = GROUP_BYTES + new.membership.bytes() + cursors::bytes(&new.cursors);
             });
         }
         table
@@ -118,51 +118,62 @@ impl GroupTable {
     /// Removes all members after a restore, since they may have been removed in lost entries.
     pub(crate) fn begin_anew(&mut self, now: Elapsed) {
         let groups = self.groups.iter();
-        let groups = groups.filter(|(_, group)| !group.generation().members.is_empty());
-        let emptied = groups.map(|(name, group)| (Arc::clone(name), group.generation().emptied()));
+        let groups = groups.filter(|(_, group)| group.member_count() > 0);
+        let emptied = groups.map(|(name, group)| (Arc::clone(name), group.membership.emptied()));
         for (name, next) in emptied.collect::<Vec<_>>() {
             self.install(&name, next, now);
         }
     }
 
     fn change(&mut self, name: &GroupName, change: &GroupChange, at: Stamp) -> Result<(), Refusal> {
-        let (group, none) = (self.groups.get(name), Generation::default());
-        let present = group.map_or(&none, |group| group.generation());
+        let (group, none) = (self.groups.get(name), Membership::default());
+        let present = group.map_or(&none, |group| &group.membership);
+        let (generation, fault) = (present.generation(), |it: GroupFault| it.refusal(name));
         let next = match change {
-            GroupChange::Begin(next) => present.begun(next),
+            GroupChange::Begin(next) => generation.begun(next).map(Membership::ByMember),
             GroupChange::Assign {
-                generation,
+                generation: number,
                 assignments,
-            } => present.assigned(*generation, assignments),
-            GroupChange::Remove(ids) => present.without(ids),
+            } => generation
+                .assigned(*number, assignments)
+                .map(Membership::ByMember),
+            GroupChange::Remove(ids) => generation.without(ids).map(Membership::ByMember),
             GroupChange::Replace {
                 old,
                 new,
                 member,
                 stage,
-            } => present.replaced(old, (new, member), *stage),
+            } => generation
+                .replaced(old, (new, member), *stage)
+                .map(Membership::ByMember),
+            GroupChange::Reassign(change) => {
+                let next = present.assignment().changed(change);
+                next.map(Membership::ByBroker)
+            }
             GroupChange::Commit {
                 by,
                 cursors,
                 removed,
             } => {
-                present.admit(by.as_ref()).map_err(|it| it.refusal(name))?;
+                present.admit(by.as_ref(), cursors).map_err(fault)?;
                 return self.commit(name, cursors, removed, at);
             }
+            GroupChange::Start(cursors) => return self.start(name, cursors, at),
             GroupChange::Forget(keys) => return self.forget(name, keys),
-            GroupChange::Delete => {
-                present.admit(None).map_err(|it| it.refusal(name))?;
-                return self.delete(name);
-            }
+            GroupChange::Delete if present.len() > 0 => Err(GroupFault::HasMembers),
+            GroupChange::Delete => return self.delete(name),
             GroupChange::Expire if group.is_some_and(|it| it.is_expired(at.elapsed)) => {
                 return self.delete(name);
             }
             GroupChange::Expire => return Ok(()),
         };
-        let next = next.map_err(|fault| fault.refusal(name))?;
+        let next = next.map_err(fault)?;
+        if !present.may_become(&next) {
+            return Err(fault(GroupFault::OtherKind));
+        }
         check_members(name, &next)?;
         let bytes = group.map_or(GROUP_BYTES, |group| group.bytes) - present.bytes() + next.bytes();
-        let reserve = match next.members.len() > present.members.len() {
+        let reserve = match next.len() > present.len() {
             true => 0,
             false => REBALANCE_RESERVE_BYTES,
         };
@@ -171,12 +182,23 @@ impl GroupTable {
         Ok(())
     }
 
-    fn install(&mut self, name: &GroupName, next: Generation, now: Elapsed) {
+    fn install(&mut self, name: &GroupName, next: Membership, now: Elapsed) {
         self.update(name, |group| {
-            group.bytes = group.bytes - group.generation().bytes() + next.bytes();
-            group.membership = Membership::ByMember(next);
+            group.bytes = group.bytes - group.membership.bytes() + next.bytes();
+            group.membership = next;
             group.used = now;
         });
+    }
+
+    /// Cursors in an earlier topic of the same name do not count.
+    fn start(&mut self, name: &GroupName, new: &GroupCursors, at: Stamp) -> Result<(), Refusal> {
+        let mut new = new.clone();
+        new.retain(|topic, cursors| {
+            let known = self.groups.get(name).and_then(|it| it.cursors.get(topic));
+            let mut known = known.into_iter().flatten();
+            !known.any(|(number, old)| cursors.get(number).is_none_or(|it| it.log <= old.log))
+        });
+        self.commit(name, &new, &[], at)
     }
 
     fn commit(
@@ -269,12 +291,13 @@ impl GroupTable {
     }
 }
 
-fn check_members(name: &GroupName, next: &Generation) -> Result<(), Refusal> {
-    let (limit, what) = if next.members.len() > MEMBERS_MAX {
+fn check_members(name: &GroupName, next: &Membership) -> Result<(), Refusal> {
+    let subscriptions = next.generation().subscription_bytes();
+    let (limit, what) = if next.len() > MEMBERS_MAX {
         (MEMBERS_MAX, "members")
-    } else if next.subscription_bytes() > MEMBERS_BYTES_MAX {
+    } else if subscriptions + next.assignment().subscription_bytes() > MEMBERS_BYTES_MAX {
         (MEMBERS_BYTES_MAX, "bytes of subscriptions")
-    } else if next.assignment_bytes() > MEMBERS_BYTES_MAX {
+    } else if next.generation().assignment_bytes() > MEMBERS_BYTES_MAX {
         (MEMBERS_BYTES_MAX, "bytes of assignments")
     } else {
         return Ok(());

@@ -75,6 +75,16 @@ static APIS: &[Api] = &[
     api!(SyncGroup, 0..=5, groups::sync_group),
     api!(Heartbeat, 0..=4, groups::heartbeat),
     api!(LeaveGroup, 0..=5, groups::leave_group),
+    api!(
+        ConsumerGroupHeartbeat,
+        0..=1,
+        groups::consumer_group_heartbeat
+    ),
+    api!(
+        ConsumerGroupDescribe,
+        0..=1,
+        groups::consumer_group_describe
+    ),
     api!(OffsetCommit, 2..=9, groups::offset_commit),
     api!(OffsetFetch, 1..=9, groups::offset_fetch),
     api!(OffsetDelete, 0..=0, groups::offset_delete),

@@ -1,9 +1,10 @@
-//! Kafka's classic protocol for consumer groups. This file finds the group of a request, and has
+//! Kafka's two protocols for consumer groups. This file finds the group of a request, and has
 //! the error codes; the cluster decides everything else.
 //!
 //! A group's id is its name in the caller's namespace, slashes included.
 
 mod commit;
+mod consumer;
 mod fetch;
 mod find;
 mod members;
@@ -17,6 +18,7 @@ use millrace_types::{ErrorCode, Refusal};
 use crate::call::Call;
 
 pub(crate) use commit::{offset_commit, offset_delete};
+pub(crate) use consumer::{consumer_group_describe, consumer_group_heartbeat};
 pub(crate) use fetch::offset_fetch;
 pub(crate) use find::find_coordinator;
 pub(crate) use members::{heartbeat, join_group, leave_group, sync_group};
@@ -56,12 +58,18 @@ fn group_error(refusal: &Refusal) -> ResponseError {
             GroupFault::OldGeneration => ResponseError::IllegalGeneration,
             GroupFault::Rebalancing => ResponseError::RebalanceInProgress,
             GroupFault::IdRequired => ResponseError::MemberIdRequired,
-            GroupFault::OtherProtocol => ResponseError::InconsistentGroupProtocol,
+            GroupFault::OtherProtocol | GroupFault::OtherKind => {
+                ResponseError::InconsistentGroupProtocol
+            }
             GroupFault::SessionTimeout => ResponseError::InvalidSessionTimeout,
             GroupFault::Full => ResponseError::GroupMaxSizeReached,
             GroupFault::LongText => ResponseError::OffsetMetadataTooLarge,
             GroupFault::HasMembers => ResponseError::NonEmptyGroup,
             GroupFault::Subscribed => ResponseError::GroupSubscribedToTopic,
+            GroupFault::StaleEpoch => ResponseError::StaleMemberEpoch,
+            GroupFault::InstanceInUse => ResponseError::UnreleasedInstanceId,
+            GroupFault::Assignor => ResponseError::UnsupportedAssignor,
+            GroupFault::Pattern => ResponseError::InvalidRegularExpression,
         };
     }
     let detail = |key: &str| refusal.metadata.get(key).map(String::as_str);

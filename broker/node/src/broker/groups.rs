@@ -114,6 +114,10 @@ impl Broker {
         call: MemberCall,
     ) -> Result<MemberReply, Refusal> {
         let shard = self.group_shard(name).await?;
+        if matches!(call, MemberCall::Beat(_)) {
+            // A deposed leader must not confirm partitions that its successor has given away.
+            self.node.ask_current(shard, |_| ()).await?;
+        }
         let waits = matches!(call, MemberCall::Join(_) | MemberCall::Sync(_));
         let (reply, pending) = Reply::channel();
         self.tell_coordinator(shard, GroupInput::Call(name.clone(), call, reply))?;
@@ -182,6 +186,29 @@ impl Broker {
         Ok(results)
     }
 
+    /// Gives a group a cursor in each partition of a topic, by partition number, unless it has one
+    /// in that topic.
+    ///
+    /// # Errors
+    /// `NO_SUCH_TOPIC`, `LIMIT_REACHED`, `NOT_LEADER`, `SHARD_UNAVAILABLE`.
+    pub async fn start_cursors(
+        &self,
+        name: &GroupName,
+        topic: &Address,
+        offsets: &[Offset],
+    ) -> Result<(), Refusal> {
+        let view = self.node.catalogue.view.borrow().clone();
+        let cursor = |(&(_, log), &offset): (&(ShardId, LogId), &Offset)| GroupCursor {
+            log,
+            revision: view.revision(),
+            offset,
+            ..GroupCursor::default()
+        };
+        let cursors = view.require_topic(topic)?.iter().zip(offsets).map(cursor);
+        let cursors = [(topic.clone(), (0..).zip(cursors).collect())].into();
+        self.change_group(name, GroupChange::Start(cursors)).await
+    }
+
     /// Deletes a group with its cursors.
     ///
     /// # Errors
@@ -201,6 +228,8 @@ impl Broker {
     ) -> Result<BTreeSet<Address>, Refusal> {
         let group = self.group(name).await?.group;
         let (generation, mut read) = (group.generation(), BTreeSet::new());
+        let assigned = group.assignment().topics.values();
+        read.extend(assigned.map(|topic| topic.address.clone()));
         for member in generation.members.values() {
             let topics = subscribed(name, generation, member);
             read.extend(topics.ok_or_else(|| GroupFault::HasMembers.refusal(name))?);

@@ -2,12 +2,16 @@
 //! another, so their field numbers never change.
 
 use bytes::Bytes;
+use millrace_engine::group::{GroupFault, GroupName};
+use millrace_types::Refusal;
 use prost::{Message, Oneof};
 
+use super::beats::{BeatReply, MemberBeat};
+
 /// Shortest session of a member, as in Kafka. A shorter one could end during an election.
-pub(super) const MEMBER_SESSION_MS_MIN: u32 = 6_000;
+const MEMBER_SESSION_MS_MIN: u32 = 6_000;
 /// Longest session of a member, as in Kafka. Its partitions can be unread for so long.
-pub(super) const MEMBER_SESSION_MS_MAX: u32 = 30 * 60_000;
+const MEMBER_SESSION_MS_MAX: u32 = 30 * 60_000;
 
 /// What a member asks of its group.
 #[derive(Clone, PartialEq, Oneof)]
@@ -25,6 +29,9 @@ pub enum MemberCall {
     /// Removes a member. The instance id is enough to name a static one.
     #[prost(message, tag = "4")]
     Leave(MemberClaim),
+    /// The only call of a member whose partitions the broker assigns.
+    #[prost(message, tag = "5")]
+    Beat(Box<MemberBeat>),
 }
 
 /// The member that a client claims to be.
@@ -129,6 +136,9 @@ pub struct MemberReply {
     /// After a sync: what the member got.
     #[prost(bytes = "bytes", tag = "8")]
     pub assignment: Bytes,
+    /// After a [`MemberCall::Beat`].
+    #[prost(message, optional, tag = "9")]
+    pub beat: Option<BeatReply>,
 }
 
 /// A member, as the leading one sees it.
@@ -143,4 +153,13 @@ pub struct JoinedMember {
     /// The member's subscription for the group's protocol.
     #[prost(bytes = "bytes", tag = "3")]
     pub subscription: Bytes,
+}
+
+pub(super) fn check_session(name: &GroupName, session_ms: u32) -> Result<(), Refusal> {
+    let (min, max) = (MEMBER_SESSION_MS_MIN, MEMBER_SESSION_MS_MAX);
+    if !(min..=max).contains(&session_ms) {
+        let text = format!("takes sessions of {min} to {max} ms, not {session_ms}");
+        return Err(GroupFault::SessionTimeout.because(name, &text));
+    }
+    Ok(())
 }

@@ -5,12 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_engine::group::{Generation, GroupChange, GroupName, GroupTable};
+use millrace_engine::group::{Generation, Group, GroupChange, GroupFault, GroupName, GroupTable};
 use millrace_types::{Elapsed, ErrorCode, Refusal};
 
+use super::beats::{MemberBeat, Presence};
 use super::calls::{MemberCall, MemberReply};
 use super::meeting::{Meeting, Step};
 use super::member_ids::MemberIds;
+use super::reconciler::{Reconciler, Turn};
 
 /// Upper bound of the bytes of the calls that wait in all groups of a shard.
 const WAITING_BYTES_MAX: usize = 64 << 20;
@@ -44,12 +46,21 @@ pub(crate) struct Coordinator {
     actions: Vec<GroupAction>,
 }
 
-/// A meeting, with what it has in the coordinator's deadlines and bytes.
+/// A group, with what it has in the coordinator's deadlines and bytes. At most one of meeting and
+/// reconciler has members or calls.
 #[derive(Debug, Default)]
 struct Scheduled {
     meeting: Meeting,
+    reconciler: Reconciler,
     deadline: Option<Elapsed>,
     bytes: usize,
+}
+
+/// Why the coordinator looks at a group.
+enum Occasion {
+    Call(CallTicket, MemberCall),
+    Stored(Result<(), Refusal>),
+    Time,
 }
 
 impl Coordinator {
@@ -60,8 +71,8 @@ impl Coordinator {
             ..Self::default()
         };
         for (name, group) in at.groups.after(None, None) {
-            if !group.generation().members.is_empty() {
-                this.change(name, at, |_, _| ());
+            if group.member_count() > 0 {
+                this.change(name, at, Occasion::Time);
             }
         }
         this
@@ -91,7 +102,7 @@ impl Coordinator {
                 let refusal = Refusal::new(ErrorCode::Overloaded, text);
                 self.actions.push(GroupAction::Reply(ticket, Err(refusal)));
             }
-            _ => self.change(name, at, |meeting, _| meeting.enqueue(ticket, call)),
+            _ => self.change(name, at, Occasion::Call(ticket, call)),
         }
     }
 
@@ -102,7 +113,7 @@ impl Coordinator {
         outcome: Result<(), Refusal>,
         at: GroupsNow<'_>,
     ) {
-        self.change(name, at, |meeting, step| meeting.stored(outcome, step));
+        self.change(name, at, Occasion::Stored(outcome));
     }
 
     /// When `on_time` is due next.
@@ -115,7 +126,7 @@ impl Coordinator {
         let due = self.deadlines.iter().take_while(|(due, _)| *due <= at.now);
         let due: Vec<GroupName> = due.map(|(_, name)| name.clone()).collect();
         for name in due {
-            self.change(&name, at, |_, _| ());
+            self.change(&name, at, Occasion::Time);
         }
     }
 
@@ -130,37 +141,91 @@ impl Coordinator {
         std::mem::take(&mut self.actions)
     }
 
-    /// Changes the meeting of a group, lets it do what is due, and schedules it.
-    fn change(
-        &mut self,
-        name: &GroupName,
-        at: GroupsNow<'_>,
-        change: impl FnOnce(&mut Meeting, &mut Step<'_>),
-    ) {
+    /// Passes an occasion to a group, lets it do what is due, and schedules it.
+    fn change(&mut self, name: &GroupName, at: GroupsNow<'_>, occasion: Occasion) {
         let mut known = self.meetings.remove(name).unwrap_or_default();
         if let Some(deadline) = known.deadline {
             self.deadlines.remove(&(deadline, name.clone()));
         }
         self.waiting_bytes -= known.bytes;
-        let none = Generation::default();
-        let stored = at.groups.get(name).map_or(&none, |it| it.generation());
-        let mut step = Step {
+        let none = Group::default();
+        let group = at.groups.get(name).map_or(&none, |it| &**it);
+        let mut outcome = None;
+        match occasion {
+            Occasion::Call(ticket, call) => {
+                if let Err(fault) = known.enqueue(ticket, call, group) {
+                    let refusal = Err(fault.refusal(name));
+                    self.actions.push(GroupAction::Reply(ticket, refusal));
+                }
+            }
+            Occasion::Stored(stored) => outcome = Some(stored),
+            Occasion::Time => {}
+        }
+        let mut turn = Turn {
             name,
-            stored,
+            stored: group.assignment(),
             now: at.now,
             ids: &mut self.ids,
             actions: &mut self.actions,
         };
-        change(&mut known.meeting, &mut step);
+        if let Some(outcome) = outcome.take_if(|_| !known.reconciler.is_idle()) {
+            known.reconciler.stored(&outcome, &mut turn);
+        }
+        known.reconciler.advance(&mut turn);
+        let mut step = Step {
+            name,
+            stored: group.generation(),
+            now: at.now,
+            ids: &mut self.ids,
+            actions: &mut self.actions,
+        };
+        if let Some(outcome) = outcome {
+            known.meeting.stored(outcome, &mut step);
+        }
         known.meeting.advance(&mut step);
-        if stored.members.is_empty() && known.meeting.is_idle() {
+        if group.member_count() == 0 && known.meeting.is_idle() && known.reconciler.is_idle() {
             return;
         }
-        known.deadline = known.meeting.deadline(stored, at.now);
-        known.bytes = known.meeting.waiting_bytes();
+        let of_meeting = || known.meeting.deadline(group.generation(), at.now);
+        known.deadline = known.reconciler.deadline().or_else(of_meeting);
+        known.bytes = known.meeting.waiting_bytes() + known.reconciler.waiting_bytes();
         self.waiting_bytes += known.bytes;
         self.deadlines
             .extend(known.deadline.map(|deadline| (deadline, name.clone())));
         self.meetings.insert(name.clone(), known);
+    }
+}
+
+impl Scheduled {
+    /// Queues a call, unless the group is in use by members of the other kind.
+    fn enqueue(
+        &mut self,
+        ticket: CallTicket,
+        call: MemberCall,
+        group: &Group,
+    ) -> Result<(), GroupFault> {
+        let meets = !group.generation().members.is_empty() || !self.meeting.is_idle();
+        let reconciles = !group.assignment().members.is_empty() || !self.reconciler.is_idle();
+        match call {
+            // A member that was removed has to learn that first, and release its partitions.
+            MemberCall::Beat(beat) if meets && beat.claim.generation > 0 => {
+                return Err(GroupFault::UnknownMember);
+            }
+            MemberCall::Beat(_) if meets => return Err(GroupFault::OtherKind),
+            MemberCall::Beat(beat) => self.reconciler.enqueue(ticket, *beat),
+            // Kafka's tools remove members of both kinds with this call.
+            MemberCall::Leave(claim) if reconciles => {
+                let beat = MemberBeat {
+                    claim,
+                    presence: Presence::Leaves.into(),
+                    ..MemberBeat::default()
+                };
+                self.reconciler.enqueue(ticket, beat);
+            }
+            MemberCall::Join(_) if reconciles => return Err(GroupFault::OtherKind),
+            _ if reconciles => return Err(GroupFault::UnknownMember),
+            call => self.meeting.enqueue(ticket, call),
+        }
+        Ok(())
     }
 }

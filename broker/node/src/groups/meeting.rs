@@ -20,9 +20,9 @@ use joining::Takeover;
 use round::JoinRound;
 
 /// Pause after the log has refused a change, as it does during a handover.
-const PAUSE_MS: u64 = 100;
+pub(super) const PAUSE_MS: u64 = 100;
 /// Bytes that a waiting call counts besides its content.
-const CALL_BYTES: usize = 512;
+pub(super) const CALL_BYTES: usize = 512;
 
 /// The surroundings of one step of a meeting.
 pub(super) struct Step<'a> {
@@ -122,7 +122,9 @@ impl Meeting {
                 MemberCall::Join(join) => self.join(ticket, join, step),
                 MemberCall::Sync(sync) => self.sync(ticket, sync, step),
                 MemberCall::Leave(claim) => self.leave(ticket, &claim, step),
-                MemberCall::Heartbeat(_) => unreachable!("heartbeats are answered at once"),
+                MemberCall::Heartbeat(_) | MemberCall::Beat(_) => {
+                    unreachable!("the coordinator queues no heartbeat here")
+                }
             };
             if let Err(refusal) = decided {
                 step.reply(ticket, Err(refusal));

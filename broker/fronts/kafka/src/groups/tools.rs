@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::{BufMut as _, Bytes};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -19,8 +20,6 @@ use crate::call::Call;
 use crate::errors::text;
 use crate::reader::{Malformed, Reader};
 
-/// Kafka's word for groups in which a member assigns.
-const CLASSIC: &str = "classic";
 const PAGE_SIZE: u32 = 1_000;
 
 /// Lists the groups that this node coordinates. Clients ask every broker.
@@ -33,8 +32,9 @@ pub(crate) async fn list_groups(
         false => Ok(Vec::new()),
     };
     let (states, types) = (filter(4)?, filter(5)?);
-    let passes = |filter: &[StrBytes], word: &str| {
-        filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(word))
+    let (states, types) = (words(&states), words(&types));
+    let passes = |filter: &BTreeSet<String>, word: &str| {
+        filter.is_empty() || filter.contains(&word.to_ascii_lowercase())
     };
     let response = ListGroupsResponse::default();
     let mut groups = match own_groups(call).await {
@@ -45,20 +45,11 @@ pub(crate) async fn list_groups(
         }
         Err(refusal) => return Ok(response.with_error_code(refused(call, &refusal))),
     };
-    let wanted = [
-        State::Empty,
-        State::Joining,
-        State::Assigning,
-        State::Stable,
-    ]
-    .into_iter();
-    let wanted = wanted.filter(|it| passes(&states, state(*it)) && passes(&types, CLASSIC));
-    let wanted: Vec<State> = wanted.collect();
-    groups.retain(|group| wanted.contains(&group.state()));
+    groups.retain(|it| passes(&states, state(it.state())) && passes(&types, kind(it)));
     let listed = |group: v1::GroupSummary| {
         ListedGroup::default()
             .with_group_state(StrBytes::from_static_str(state(group.state())))
-            .with_group_type(StrBytes::from_static_str(CLASSIC))
+            .with_group_type(StrBytes::from_static_str(kind(&group)))
             .with_group_id(GroupId(group.name.into()))
             .with_protocol_type(group.protocol_type.into())
     };
@@ -80,7 +71,7 @@ pub(crate) async fn describe_groups(
             call.cluster.describe_group(&call.caller, &group).await
         };
         let group = match found.await {
-            Ok(found) => described(found),
+            Ok(found) => described(call, found),
             Err(refusal) => undescribed(call, &refusal),
         };
         response.groups.push(group.with_group_id(GroupId(id)));
@@ -133,7 +124,18 @@ async fn own_groups(call: &Call) -> Result<Vec<v1::GroupSummary>, Refusal> {
     }
 }
 
-const fn state(state: State) -> &'static str {
+fn words(filter: &[StrBytes]) -> BTreeSet<String> {
+    filter.iter().map(|it| it.to_ascii_lowercase()).collect()
+}
+
+const fn kind(group: &v1::GroupSummary) -> &'static str {
+    match group.assigned_by_broker {
+        true => "consumer",
+        false => "classic",
+    }
+}
+
+pub(super) const fn state(state: State) -> &'static str {
     match state {
         State::Unspecified => "Unknown",
         State::Empty => "Empty",
@@ -144,22 +146,48 @@ const fn state(state: State) -> &'static str {
     }
 }
 
-fn described(found: v1::DescribeGroupResponse) -> DescribedGroup {
+fn described(call: &Call, found: v1::DescribeGroupResponse) -> DescribedGroup {
     let summary = found.summary.unwrap_or_default();
     let members = found.members.into_iter().map(|member| {
+        let assignment = match summary.assigned_by_broker {
+            true => classic_assignment(call, &member.assigned),
+            false => member.assignment,
+        };
         DescribedGroupMember::default()
             .with_member_id(member.id.into())
             .with_group_instance_id(member.instance.map(StrBytes::from_string))
             .with_client_id(member.client.into())
             .with_client_host(format!("/{}", member.host).into())
             .with_member_metadata(member.subscription)
-            .with_member_assignment(member.assignment)
+            .with_member_assignment(assignment)
     });
+    let members = members.collect();
     DescribedGroup::default()
         .with_group_state(StrBytes::from_static_str(state(summary.state())))
         .with_protocol_type(summary.protocol_type.into())
         .with_protocol_data(summary.protocol.into())
-        .with_members(members.collect())
+        .with_members(members)
+}
+
+/// Partitions as a classic member would have got them, for tools that know no other groups.
+fn classic_assignment(call: &Call, topics: &[v1::AssignedPartitions]) -> Bytes {
+    let count = |length: usize| u32::try_from(length).unwrap_or(0);
+    let named = |it: &v1::AssignedPartitions| Some(call.name_of(&it.topic.parse().ok()?));
+    let topics: Vec<_> = topics
+        .iter()
+        .filter_map(|it| Some((named(it)?, it)))
+        .collect();
+    let (mut bytes, version, no_user_data) = (Vec::new(), 0, -1);
+    bytes.put_i16(version);
+    bytes.put_u32(count(topics.len()));
+    for (name, topic) in topics {
+        bytes.put_u16(u16::try_from(name.len()).unwrap_or(0));
+        bytes.put_slice(name.as_bytes());
+        bytes.put_u32(count(topic.partitions.len()));
+        topic.partitions.iter().for_each(|it| bytes.put_u32(*it));
+    }
+    bytes.put_i32(no_user_data);
+    bytes.into()
 }
 
 /// Before version 6, a group that does not exist is no error, and its state is `Dead`.

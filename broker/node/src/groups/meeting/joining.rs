@@ -10,7 +10,7 @@ use millrace_types::{ErrorCode, NAME_BYTES_MAX, Refusal};
 
 use super::round::{Joiner, joined};
 use super::{Meeting, Step, Storing};
-use crate::groups::calls::{JoinGroup, MEMBER_SESSION_MS_MAX, MEMBER_SESSION_MS_MIN, NamedBytes};
+use crate::groups::calls::{JoinGroup, NamedBytes, check_session};
 use crate::groups::coordinator::CallTicket;
 use crate::groups::subscription::subscribed;
 
@@ -185,14 +185,7 @@ impl Meeting {
 
 /// Checks the arguments of a join. Subscriptions are copied, so that they keep no request alive.
 fn member_of(name: &GroupName, join: &JoinGroup) -> Result<GroupMember, Refusal> {
-    let (min, max) = (MEMBER_SESSION_MS_MIN, MEMBER_SESSION_MS_MAX);
-    if !(min..=max).contains(&join.session_ms) {
-        let text = format!(
-            "takes sessions of {min} to {max} ms, not {}",
-            join.session_ms
-        );
-        return Err(GroupFault::SessionTimeout.because(name, &text));
-    }
+    check_session(name, join.session_ms)?;
     if join.protocol_type.is_empty() || !(1..=PROTOCOLS_MAX).contains(&join.protocols.len()) {
         let text = format!("needs a protocol type and 1 to {PROTOCOLS_MAX} protocols");
         return Err(GroupFault::OtherProtocol.because(name, &text));

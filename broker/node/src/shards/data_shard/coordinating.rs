@@ -124,7 +124,15 @@ impl DataShard {
 
     /// Proposes a change whose outcome returns to the coordinator through the worker's inbox.
     fn propose_for_group(&mut self, name: GroupName, change: GroupChange, now: Instant) {
-        if let GroupChange::Remove(members) = &change {
+        let members: Vec<&String> = match &change {
+            GroupChange::Remove(members) => members.iter().collect(),
+            GroupChange::Reassign(change) => {
+                let gone = change.members.iter().filter(|(_, it)| it.is_none());
+                gone.map(|(id, _)| id).collect()
+            }
+            _ => Vec::new(),
+        };
+        if !members.is_empty() {
             tracing::info!(group = %name, ?members, "members have left their group or timed out");
         }
         let (shard, term) = (self.id, self.log.term());

@@ -8,7 +8,10 @@
 use std::time::Duration;
 
 use millrace_cluster::argument::{self, invalid};
-use millrace_cluster::{ANSWER_BYTES_MAX, Cluster, Credit, Subscribe, Subscription, draining};
+use millrace_cluster::{
+    ANSWER_BYTES_MAX, Cluster, Credit, PartitionRecords, Subscribe, Subscription, draining,
+};
+use millrace_front::Portion;
 use millrace_proto::encoded::subscribe_reply::Reply;
 use millrace_proto::v1::subscribe_frame::Frame;
 use millrace_proto::{encoded, v1};
@@ -16,6 +19,7 @@ use millrace_types::Refusal;
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
+use super::member::MemberStream;
 use crate::convert;
 use crate::services::consumer::Client;
 use crate::services::consumer::session::pings;
@@ -27,7 +31,7 @@ const OPEN_WITHIN: Duration = Duration::from_secs(10);
 /// Upper bound for the messages of one frame. After it, the next partition has its turn.
 const FRAME_MESSAGES_MAX: u32 = 1_000;
 
-type SubscriptionEnd = Result<Result<(), Refusal>, Gone>;
+pub(super) type SubscriptionEnd = Result<Result<(), Refusal>, Gone>;
 
 /// Serves a stream to its end.
 pub(super) async fn serve(
@@ -36,8 +40,20 @@ pub(super) async fn serve(
     mut frames: Streaming<v1::SubscribeFrame>,
     outbox: Outbox<encoded::SubscribeReply>,
 ) {
-    let ended = match open(&cluster, client, &mut frames, &outbox).await {
-        Ok((stream, opened)) => stream.run(&cluster, opened, frames).await,
+    let ended = match first_frame(&mut frames).await {
+        Ok(first) if !first.group.is_empty() => {
+            let stream = MemberStream {
+                cluster: &cluster,
+                client,
+                outbox: &outbox,
+                frames,
+            };
+            Box::pin(stream.serve(first)).await
+        }
+        Ok(first) => match open(&cluster, client, first, &outbox).await {
+            Ok((stream, opened)) => stream.run(&cluster, opened, frames).await,
+            Err(refusal) => Ok(Err(refusal)),
+        },
         Err(refusal) => Ok(Err(refusal)),
     };
     if let Ok(Err(refusal)) = ended {
@@ -45,12 +61,9 @@ pub(super) async fn serve(
     }
 }
 
-async fn open<'a>(
-    cluster: &Cluster,
-    client: Client,
+async fn first_frame(
     frames: &mut Streaming<v1::SubscribeFrame>,
-    outbox: &'a Outbox<encoded::SubscribeReply>,
-) -> Result<(TopicStream<'a>, v1::SubscribeOpened), Refusal> {
+) -> Result<v1::SubscribeOpen, Refusal> {
     let late = |_| invalid("open", format!("did not come within {OPEN_WITHIN:?}"));
     let first = timeout(OPEN_WITHIN, frames.message()).await.map_err(late)?;
     let first = first.map_err(|status| unreadable(&status))?;
@@ -58,6 +71,15 @@ async fn open<'a>(
         let text = "is missing: it is the first frame of a stream";
         return Err(invalid("open", text));
     };
+    Ok(open)
+}
+
+async fn open<'a>(
+    cluster: &Cluster,
+    client: Client,
+    open: v1::SubscribeOpen,
+    outbox: &'a Outbox<encoded::SubscribeReply>,
+) -> Result<(TopicStream<'a>, v1::SubscribeOpened), Refusal> {
     let mut credit = Balance::default();
     credit.add(open.credit.map(convert::credit).unwrap_or_default());
     let wanted = wanted(open)?;
@@ -81,6 +103,13 @@ async fn open<'a>(
 
 fn wanted(open: v1::SubscribeOpen) -> Result<Subscribe, Refusal> {
     let address = argument::address(&open.address)?;
+    let has_ids = !open.instance.is_empty() || !open.member.is_empty() || open.attempt > 0;
+    if has_ids || !open.held.is_empty() || open.session_timeout.is_some() {
+        return Err(invalid(
+            "group",
+            "is missing, but fields of a member are set",
+        ));
+    }
     let starts = open.partitions.into_iter().enumerate();
     let starts = starts.map(|(n, start)| {
         let field = format!("partitions[{n}]");
@@ -148,7 +177,7 @@ impl TopicStream<'_> {
         opened: v1::SubscribeOpened,
         mut frames: Streaming<v1::SubscribeFrame>,
     ) -> SubscriptionEnd {
-        self.send(Reply::Opened(opened)).await?;
+        send(self.outbox, Reply::Opened(opened)).await?;
         let stop = cluster.tasks().stop();
         let mut ping = pings();
         loop {
@@ -163,7 +192,7 @@ impl TopicStream<'_> {
                 () = stop.ended() => return Ok(Err(draining())),
                 () = stop.draining() => {
                     let reason = "the node is going down".to_owned();
-                    self.send(Reply::Drain(v1::Drain { reason })).await?;
+                    send(self.outbox, Reply::Drain(v1::Drain { reason })).await?;
                     return Ok(Ok(()));
                 }
                 () = self.outbox.closed() => return Err(Gone),
@@ -175,7 +204,7 @@ impl TopicStream<'_> {
                 more = self.subscription.more() => if let Err(refusal) = more {
                     return Ok(Err(refusal));
                 },
-                _ = ping.tick() => self.send(Reply::Ping(v1::Ping {})).await?,
+                _ = ping.tick() => send(self.outbox, Reply::Ping(v1::Ping {})).await?,
                 () = self.client.unread.roomy(), if sending && !has_room => {}
                 () = std::future::ready(()), if sending && has_room => {
                     if let Some(limits) = frame
@@ -215,31 +244,41 @@ impl TopicStream<'_> {
             Ok(None) => return Ok(Ok(())),
             Err(refusal) => return Ok(Err(refusal)),
         };
-        let partition = found.partition;
-        if let Some(missing) = found.missing {
-            let missing = Some(convert::offsets(&missing));
-            self.send(Reply::Gap(v1::Gap { partition, missing }))
-                .await?;
-        }
-        let mut records = found.records;
-        if records.is_empty() {
-            return Ok(Ok(()));
-        }
-        convert::detach(records.iter_mut().map(|one| &mut one.message));
-        let bytes = records.iter().map(|record| record.message.len()).sum();
-        self.credit.spend(records.len(), bytes);
-        let records = records.into_iter();
-        let messages = records.map(|record| convert::stream_message(partition, record));
-        let reply = Reply::Messages(encoded::StreamMessages {
-            messages: messages.collect(),
-        });
-        let reply = encoded::SubscribeReply { reply: Some(reply) };
-        let sent = self.outbox.send_large(reply, room.fit(bytes as u64));
-        sent.await.map(Ok)
+        let bytes = found.records.iter().map(|it| it.message.len()).sum();
+        self.credit.spend(found.records.len(), bytes);
+        send_records(self.outbox, found, room).await.map(Ok)
     }
+}
 
-    async fn send(&mut self, reply: Reply) -> Result<(), Gone> {
-        let reply = encoded::SubscribeReply { reply: Some(reply) };
-        self.outbox.send(reply).await
+pub(super) async fn send(
+    outbox: &Outbox<encoded::SubscribeReply>,
+    reply: Reply,
+) -> Result<(), Gone> {
+    let reply = encoded::SubscribeReply { reply: Some(reply) };
+    outbox.send(reply).await
+}
+
+/// Sends the gap and the messages of one read, for which `room` was reserved.
+pub(super) async fn send_records(
+    outbox: &Outbox<encoded::SubscribeReply>,
+    found: PartitionRecords,
+    room: Portion,
+) -> Result<(), Gone> {
+    let (partition, mut records) = (found.partition, found.records);
+    if let Some(missing) = found.missing {
+        let missing = Some(convert::offsets(&missing));
+        send(outbox, Reply::Gap(v1::Gap { partition, missing })).await?;
     }
+    if records.is_empty() {
+        return Ok(());
+    }
+    convert::detach(records.iter_mut().map(|one| &mut one.message));
+    let bytes: usize = records.iter().map(|record| record.message.len()).sum();
+    let records = records.into_iter();
+    let messages = records.map(|record| convert::stream_message(partition, record));
+    let reply = Reply::Messages(encoded::StreamMessages {
+        messages: messages.collect(),
+    });
+    let reply = encoded::SubscribeReply { reply: Some(reply) };
+    outbox.send_large(reply, room.fit(bytes as u64)).await
 }
