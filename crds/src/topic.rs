@@ -56,6 +56,7 @@ const SUBSCRIBER_PATTERN: &str = "^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$";
         json_path = ".status.content.messages"
     ),
     printcolumn(name = "Bytes", type_ = "string", json_path = ".status.content.bytes"),
+    printcolumn(name = "Lag", type_ = "string", json_path = ".status.content.lag"),
     printcolumn(
         name = "Age",
         type_ = "date",

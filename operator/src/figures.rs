@@ -7,6 +7,7 @@
 
 mod allowance;
 mod door;
+mod lags;
 mod rounded;
 mod samples;
 mod worth;
@@ -66,9 +67,9 @@ pub(crate) async fn reconcile(
         return Ok(Action::await_change());
     };
     match door.ask().await {
-        Ok(told) => {
+        Ok((told, lags)) => {
             let told = told.into_iter();
-            let told = told.filter_map(|summary| Figures::of(summary, Timestamp::now()));
+            let told = told.filter_map(|summary| Figures::of(summary, &lags, Timestamp::now()));
             let shown = shown(&ctx);
             let shown = |address: &str| shown.get(address).cloned();
             let allow = |wanted| ctx.allowance.take(wanted, now);

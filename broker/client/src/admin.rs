@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use millrace_proto::v1::{
     BindRequest, BindResponse, ChangeTopicRequest, DeclareRequest, DeclareResponse, DeleteRequest,
-    DescribeRequest, DescribeResponse, ListRequest, ListResponse, LocateRequest, NamespaceQuotas,
-    QuotasRequest, RouteRequest, Summary, TrimRequest, list_request::Kind,
+    DescribeRequest, DescribeResponse, GroupSummary, ListGroupsRequest, ListRequest, ListResponse,
+    LocateRequest, NamespaceQuotas, QuotasRequest, RouteRequest, Summary, TrimRequest,
+    list_request::Kind,
 };
 
 use tonic::Request;
@@ -106,6 +107,21 @@ impl Admin {
             }
             page_token = page.next_page_token;
         }
+    }
+
+    /// The consumer groups of all namespaces with their lag. Unlike [`Client::groups`], this also
+    /// works on a control port.
+    ///
+    /// # Errors
+    /// When no server can be reached, or the server refuses the call.
+    pub async fn group_lags(&self) -> Result<Vec<GroupSummary>, Error> {
+        let list = ListGroupsRequest {
+            page_size: PAGE_ITEMS,
+            with_topics: true,
+            ..ListGroupsRequest::default()
+        };
+        let listed = self.client.group_pages(list, |list| self.request(list));
+        Ok(listed.await?.groups)
     }
 
     /// Whether a queue or topic exists and the client has any right to it. Unlike `describe`, this

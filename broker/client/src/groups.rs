@@ -6,6 +6,7 @@ use millrace_proto::v1::{
     CursorReset, DeleteGroupRequest, DescribeGroupRequest, DescribeGroupResponse,
     ListGroupsRequest, ListGroupsResponse, ResetGroupRequest,
 };
+use tonic::Request;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -21,12 +22,20 @@ impl Client {
     /// # Errors
     /// When no server can be reached, or the server refuses the call. Below feature level 4,
     /// `INVALID_ARGUMENT` with `feature_level` in its metadata.
-    pub async fn groups(&self, mut list: ListGroupsRequest) -> Result<ListGroupsResponse, Error> {
+    pub async fn groups(&self, list: ListGroupsRequest) -> Result<ListGroupsResponse, Error> {
         self.require_groups().await?;
+        self.group_pages(list, Request::new).await
+    }
+
+    pub(crate) async fn group_pages(
+        &self,
+        mut list: ListGroupsRequest,
+        request: impl Fn(ListGroupsRequest) -> Request<ListGroupsRequest> + Sync,
+    ) -> Result<ListGroupsResponse, Error> {
         let mut groups = Vec::new();
         loop {
             let ask = |route: Route| {
-                let list = list.clone();
+                let list = request(list.clone());
                 async move { route.groups().list(list).await }
             };
             let page = self.call(None, Duration::ZERO, ask).await?;

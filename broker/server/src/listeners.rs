@@ -162,22 +162,22 @@ pub(crate) fn control(
     control_server(routes, guard)
 }
 
-/// Path of the call that lists queues and topics with their figures.
-const LIST: &str = "/millrace.v1.Admin/List";
+/// Paths of the calls that list queues, topics and groups with their figures.
+const LISTS: [&str; 2] = ["/millrace.v1.Admin/List", "/millrace.v1.Groups/List"];
 
-/// The services of the client port, of which the control port has one call.
+/// The services of the client port, of which the control port has the lists.
 #[derive(Clone)]
 struct Lists {
     services: axum::Router,
     guard: Arc<Guard>,
 }
 
-/// Lists queues and topics for the operator, which trusts the certificate of this port. All others
+/// Serves a list to the operator, which trusts the certificate of this port. All others
 /// are told the right port.
 async fn list(State(lists): State<Lists>, request: HttpRequest, next: Next) -> Response {
     let authorization = request.headers().get("authorization");
     let authorization = authorization.map(|value| value.as_bytes());
-    let is_list = request.uri().path() == LIST;
+    let is_list = LISTS.contains(&request.uri().path());
     if is_list && lists.guard.has_token() && lists.guard.check(authorization).is_ok() {
         let Ok(response) = lists.services.oneshot(request).await;
         return response;

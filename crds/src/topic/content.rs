@@ -23,6 +23,11 @@ pub struct TopicContent {
     #[serde(default = "unknown")]
     #[schemars(length(max = 16))]
     pub bytes: String,
+    /// Number of messages that the consumer group furthest behind has yet to read; `none` if no
+    /// group reads the topic.
+    #[serde(default = "unknown")]
+    #[schemars(length(max = 16))]
+    pub lag: String,
 }
 
 impl Default for TopicContent {
@@ -30,6 +35,7 @@ impl Default for TopicContent {
         Self {
             messages: unknown(),
             bytes: unknown(),
+            lag: unknown(),
         }
     }
 }

@@ -5,7 +5,9 @@ use std::time::Duration;
 use millrace_client::{ClientOptions, Control, Error};
 use millrace_proto::v1::Summary;
 use millrace_proto::v1::list_request::Kind;
+use millrace_proto::v1::summary::Stats;
 
+use super::lags::GroupLags;
 use crate::cluster::build::Token;
 use crate::names;
 
@@ -25,11 +27,11 @@ pub(crate) struct Door {
 }
 
 impl Door {
-    /// Lists all queues and topics with their figures.
+    /// Lists all queues and topics with their figures, and the lag of groups if there are topics.
     ///
     /// # Errors
     /// When no broker answers, or its version does not offer the list on this port.
-    pub(super) async fn ask(&self) -> Result<Vec<Summary>, Error> {
+    pub(super) async fn ask(&self) -> Result<(Vec<Summary>, GroupLags), Error> {
         let options = ClientOptions {
             // Only used if the URL begins with https.
             tls_authorities: Some(self.token.authorities().into()),
@@ -39,6 +41,15 @@ impl Door {
             ..ClientOptions::new(&self.url)
         };
         let control = Control::connect(options, self.token.reveal())?;
-        control.admin().list(Kind::Unspecified, "").await
+        let admin = control.admin();
+        let all = admin.list(Kind::Unspecified, "").await?;
+        let has_topics = all
+            .iter()
+            .any(|it| matches!(it.stats, Some(Stats::Topic(_))));
+        let groups = match has_topics {
+            true => admin.group_lags().await.ok(),
+            false => None,
+        };
+        Ok((all, GroupLags::of(groups)))
     }
 }

@@ -6,6 +6,7 @@ use millrace_proto::v1::summary::Stats;
 use millrace_proto::v1::{QueueStats, Summary, TopicStats};
 use serde::Serialize;
 
+use super::lags::{GroupLags, TopicLag};
 use crate::topology::declared::ResourceKind;
 
 /// Steps to which ages are rounded down, in seconds, with their names: users of `kubectl get` need
@@ -46,17 +47,17 @@ impl Figures {
     pub(crate) fn nothing(kind: ResourceKind) -> Self {
         match kind {
             ResourceKind::Queue => backlog(&QueueStats::default(), Timestamp::UNIX_EPOCH),
-            ResourceKind::Topic => content(&TopicStats::default()),
+            ResourceKind::Topic => content(&TopicStats::default(), TopicLag::NoGroup),
         }
     }
 
     /// Rounds a broker's figures; returns them with the address. `None` for an orphan, and if the
     /// broker cannot tell at the moment.
-    pub(super) fn of(summary: Summary, now: Timestamp) -> Option<(String, Self)> {
+    pub(super) fn of(summary: Summary, lags: &GroupLags, now: Timestamp) -> Option<(String, Self)> {
         let figures = match summary.stats? {
             _ if summary.orphaned => return None,
             Stats::Queue(stats) => backlog(&stats, now),
-            Stats::Topic(stats) => content(&stats),
+            Stats::Topic(stats) => content(&stats, lags.in_topic(&summary.address)),
         };
         Some((summary.address, figures))
     }
@@ -84,7 +85,7 @@ impl Figures {
                 &it.oldest,
                 &it.consumers,
             ],
-            Self::Content(it) => vec![&it.messages, &it.bytes],
+            Self::Content(it) => vec![&it.messages, &it.bytes, &it.lag],
         }
     }
 }
@@ -103,10 +104,15 @@ fn backlog(stats: &QueueStats, now: Timestamp) -> Figures {
     })
 }
 
-fn content(stats: &TopicStats) -> Figures {
+fn content(stats: &TopicStats, lag: TopicLag) -> Figures {
     Figures::Content(TopicContent {
         messages: count(stats.messages),
         bytes: bytes(stats.bytes),
+        lag: match lag {
+            TopicLag::NoGroup => "none".to_owned(),
+            TopicLag::Messages(messages) => count(messages),
+            TopicLag::Unknown => TopicContent::default().lag,
+        },
     })
 }
 

@@ -37,6 +37,7 @@ mod tests {
         Figures::Content(TopicContent {
             messages: messages.to_owned(),
             bytes: "1Ki".to_owned(),
+            lag: "none".to_owned(),
         })
     }
 
