@@ -35,3 +35,23 @@ fn a_group_that_is_reset_shows_its_lag_until_it_is_deleted() {
     assert!(run("groups describe billing").2.contains("NO_SUCH_GROUP"));
     assert_eq!(text("groups"), "");
 }
+
+#[test]
+fn a_reader_in_a_group_goes_on_where_the_last_one_has_stopped() {
+    let node = Node::serving(TOPIC);
+    let text = |line: &str| node.text(&line.split(' ').collect::<Vec<_>>(), b"");
+    node.text(&["publish", "topic/events", "--lines"], b"a\nb\nc\nd\n");
+    let read = |count| {
+        text(&format!(
+            "read topic/events --group billing --format raw -c {count}"
+        ))
+    };
+
+    assert_eq!(read(1), "a\n");
+    assert_eq!(read(2), "b\nc\n");
+
+    let found: Value = serde_json::from_str(&text("groups describe billing -o json")).unwrap();
+    assert_eq!(found["summary"]["state"], "Empty");
+    assert_eq!(found["summary"]["assigned_by_broker"], true);
+    assert_eq!(found["cursors"][0]["lag"], 1);
+}

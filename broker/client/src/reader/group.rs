@@ -1,8 +1,8 @@
 //! Reads a topic as a member of a consumer group, and passes its messages to a handler.
 //!
 //! Promises: the messages of a partition are handled one at a time and in order. A message is
-//! committed only after its handler has succeeded, and none is skipped. A partition is released only
-//! while no handler of it runs.
+//! committed only after its handler has succeeded, and none is skipped. A partition is released
+//! only while no handler of it runs.
 
 mod held;
 mod link;

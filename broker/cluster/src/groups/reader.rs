@@ -69,7 +69,7 @@ pub enum GroupEvent {
     Ping,
 }
 
-/// A member of a group while one of its streams lasts. The end of a stream needs `close` or `leave`.
+/// A member of a group while one of its streams lasts. Its end needs `close` or `leave`.
 pub struct GroupReader {
     member: Arc<ReadingMember>,
     holdings: Holdings,

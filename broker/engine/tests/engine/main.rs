@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod ahead;
+mod assignments;
 mod bindings;
 mod catalogue;
 mod catalogue_scale;

@@ -1,5 +1,6 @@
 //! The coordinator with a real shard, a clock that tests move, and a log that they can hold up.
 
+mod assigned;
 mod stories;
 mod walk;
 

@@ -2,6 +2,7 @@
 //! with the front's reader of requests or its converters of records.
 
 mod admin;
+mod assigned;
 mod connection;
 mod cursors;
 mod fetch;

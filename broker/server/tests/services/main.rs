@@ -24,6 +24,7 @@ mod errors;
 mod exchanges;
 mod failure_policy;
 mod garbage;
+mod group_stream;
 mod kafka;
 mod leader_wait;
 mod lifecycle;

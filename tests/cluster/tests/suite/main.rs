@@ -14,6 +14,7 @@ mod fronts;
 mod full_disk;
 mod given;
 mod go_client;
+mod group_readers;
 mod java_client;
 mod journey;
 mod lifecycle;
