@@ -7,7 +7,7 @@ use millrace_proto::v1::{ChangeTopicRequest, Label};
 
 use crate::cli::duration;
 use crate::connection::Connection;
-use crate::declare::{KeyHash, span};
+use crate::declare::{CompactionOptions, KeyHash, span};
 use crate::exit::Failure;
 use crate::target::Target;
 use crate::{call, tell};
@@ -24,12 +24,13 @@ pub(crate) struct Args {
     timeout: Duration,
     #[command(flatten)]
     changes: TopicChanges,
+    #[command(flatten)]
+    compaction: CompactionOptions,
 }
 
 /// The settings that change.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Settings; those that are not given stay")]
-#[group(required = true, multiple = true)]
 struct TopicChanges {
     /// Number of partitions; it can only grow, and some keys then move to another partition
     #[arg(long, value_name = "N")]
@@ -49,6 +50,9 @@ struct TopicChanges {
     /// The hash by which a key chooses its partition; keys move to other partitions
     #[arg(long, value_enum)]
     partitioner: Option<KeyHash>,
+    /// Switch compaction off
+    #[arg(long, conflicts_with = "CompactionOptions")]
+    no_compact: bool,
     /// Add or replace a label; can be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = label)]
     label: Vec<Label>,
@@ -81,7 +85,16 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         partitioner: changes.partitioner.map(KeyHash::wire),
         labels: changes.label,
         removed_labels: changes.remove_label,
+        compaction: args.compaction.wire(),
+        remove_compaction: changes.no_compact,
     };
+    let unchanged = ChangeTopicRequest {
+        address: address.to_string(),
+        ..ChangeTopicRequest::default()
+    };
+    if request == unchanged {
+        return Err(Failure::usage("no setting is given; --help lists them"));
+    }
     let client = args.connection.client()?;
     let admin = client.admin();
     let change = || admin.change_topic(request.clone());

@@ -1,5 +1,7 @@
 //! `millrace declare`: creates queues and topics without YAML, unless they exist.
 
+mod compaction;
+
 use std::time::Duration;
 
 use millrace_proto::v1::topology_object::Spec;
@@ -14,6 +16,8 @@ use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::{call, target, tell};
 
+pub(crate) use compaction::CompactionOptions;
+
 /// Options of `millrace declare`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -27,13 +31,15 @@ pub(crate) struct Args {
     pub(crate) namespace: Option<String>,
     #[command(flatten)]
     pub(crate) connection: Connection,
+    /// How long to keep trying while the server cannot be reached
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
+    timeout: Duration,
     #[command(flatten)]
     queue: QueueSettings,
     #[command(flatten)]
     topic: TopicSettings,
-    /// How long to keep trying while the server cannot be reached
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
-    timeout: Duration,
+    #[command(flatten)]
+    compaction: CompactionOptions,
 }
 
 /// Settings of the declared queues.
@@ -163,6 +169,10 @@ impl Args {
             let text = "--partitioner is for topics: declare queues separately";
             return Err(Failure::usage(text));
         }
+        if self.compaction.wire().is_some() {
+            let text = "compaction is for topics: declare queues separately";
+            return Err(Failure::usage(text));
+        }
         let QueueSettings {
             ack_deadline,
             max_deliveries,
@@ -218,6 +228,7 @@ impl Args {
         Ok(TopicSpec {
             partitions: self.topic.partitions.unwrap_or(0),
             retention: Some(retention),
+            compaction: self.compaction.wire(),
             partitioner: self.topic.partitioner.map_or(0, KeyHash::wire),
             exchange: self.exchange()?,
             ..TopicSpec::default()

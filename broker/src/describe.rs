@@ -1,6 +1,7 @@
 //! `millrace describe`: shows the declaration and state of one queue or topic.
 
 mod bindings;
+mod compaction;
 mod exchange;
 pub(crate) mod spec;
 
@@ -318,6 +319,7 @@ fn topic(fields: &mut FieldTable, spec: &TopicSpec) {
         parts.join(", ")
     };
     fields.add("Kept per partition", kept);
+    compaction::settings(fields, spec);
     fields.add("Max message bytes", size(spec.max_message_bytes));
     if let Some(partitioner) = spec::topic(spec).partitioner {
         fields.add("Partitioner", format_args!("{partitioner:?}"));
@@ -344,6 +346,7 @@ fn deletion(
 fn parts(fields: &mut FieldTable, described: &DescribeResponse) {
     bindings::add(fields, described);
     exchange::bindings(fields, described);
+    compaction::removed(fields, described);
     let rows = described.partitions.iter().map(|partition| {
         let offsets = partition.offsets.unwrap_or_default();
         vec![
@@ -475,6 +478,7 @@ fn value(described: &DescribeResponse) -> Value {
             "first": offsets.first,
             "end": offsets.end,
             "bytes": partition.bytes,
+            "compacted": partition.compacted,
             "oldest": partition.oldest.map(|at| time(millrace_client::timestamp(Some(at)))),
         })
     });

@@ -54,8 +54,8 @@ pub use queue::{
 pub use schema::{crds, to_yaml};
 pub use span::{ParseSpanError, Span};
 pub use topic::{
-    ExchangeType, Partitioner, Retention, Topic, TopicBinding, TopicContent, TopicLimits,
-    TopicSpec, TopicStatus, TopicStorage,
+    Compaction, ExchangeType, Partitioner, Retention, Topic, TopicBinding, TopicContent,
+    TopicLimits, TopicSpec, TopicStatus, TopicStorage,
 };
 pub use topology::{compiled, load};
 pub use values::values_schema;

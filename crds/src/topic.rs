@@ -15,10 +15,12 @@ use crate::status::{conditions, not_reconciled, unknown};
 use crate::{ClusterRef, Dedup, DeletionPolicy, Durability, Size, Span, TopicRef};
 
 mod binding;
+mod compaction;
 mod content;
 mod exchange;
 
 pub use binding::TopicBinding;
+pub use compaction::Compaction;
 pub use content::TopicContent;
 pub use exchange::{ExchangeType, TopicStorage};
 
@@ -72,6 +74,7 @@ const SUBSCRIBER_PATTERN: &str = "^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$";
 #[x_kube(validation = exchange::only_for_exchanges())]
 #[x_kube(validation = exchange::only_for_logs())]
 #[x_kube(validation = exchange::without_subscribers())]
+#[x_kube(validation = exchange::not_compacted())]
 pub struct TopicSpec {
     /// The BrokerCluster that holds the topic. Default: the only one in the namespace. Cannot be
     /// changed, added or removed once that cluster exists; a wrong name can be corrected.
@@ -135,6 +138,10 @@ pub struct TopicSpec {
     /// deleted. Default: messages are kept for ever.
     #[serde(default)]
     pub retention: Retention,
+    /// Makes each partition keep only the newest message of each key; `{}` has the defaults.
+    /// Messages without a key are refused. `retention` applies beside it. Default: no compaction.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compaction: Option<Compaction>,
     /// Limits of the topic.
     #[serde(default)]
     pub limits: TopicLimits,

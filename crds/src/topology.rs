@@ -9,8 +9,8 @@ use serde_json::Value;
 use thiserror::Error;
 
 use crate::{
-    Backoff, Binding, DEFAULT_NAMESPACE, DeadLetter, Dedup, DeletionPolicy, Delivery, Durability,
-    ExpiryAction, Match, OnFailure, Ordering, Overflow, ParseSizeError, ParseSpanError,
+    Backoff, Binding, Compaction, DEFAULT_NAMESPACE, DeadLetter, Dedup, DeletionPolicy, Delivery,
+    Durability, ExpiryAction, Match, OnFailure, Ordering, Overflow, ParseSizeError, ParseSpanError,
     Partitioner, Paused, Queue, QueueLimits, QueueSpec, Report, Retention, Size, Span, Topic,
     TopicRef, TopicStorage, check,
 };
@@ -105,6 +105,7 @@ pub fn compile_topic(topic: &Topic) -> Result<v1::TopologyObject, CompileError> 
         subscriber_namespaces: spec.subscriber_namespaces.clone(),
         partitions: spec.partitions,
         retention: Some(retention(&spec.retention)?),
+        compaction: spec.compaction.as_ref().map(compaction).transpose()?,
         max_message_bytes: bytes(
             "spec.limits.maxMessageBytes",
             Some(&spec.limits.max_message_bytes),
@@ -375,6 +376,15 @@ fn retention(retention: &Retention) -> Result<topic_spec::Retention, CompileErro
         age: duration("spec.retention.age", retention.age.as_ref())?,
         bytes: bytes("spec.retention.bytes", retention.bytes.as_ref())?,
         messages: count("spec.retention.messages", retention.messages)?,
+    })
+}
+
+fn compaction(settings: &Compaction) -> Result<topic_spec::Compaction, CompileError> {
+    Ok(topic_spec::Compaction {
+        tombstones: duration("spec.compaction.tombstones", settings.tombstones.as_ref())?,
+        min_lag: duration("spec.compaction.minLag", settings.min_lag.as_ref())?,
+        max_lag: duration("spec.compaction.maxLag", settings.max_lag.as_ref())?,
+        dirty_percent: settings.dirty_percent,
     })
 }
 

@@ -2,6 +2,7 @@
 //! refusal names the field and the limit that it breaks. Pure.
 
 mod headers;
+mod keys;
 mod level;
 mod message;
 mod produced;
@@ -19,6 +20,7 @@ use prost::encoding::decode_varint;
 use self::message::{content, counted_bytes};
 use crate::argument::{invalid, over};
 
+pub(crate) use keys::{missing_key, require_keys};
 pub(crate) use produced::ProducedTally;
 
 /// The limits that a message is checked against.

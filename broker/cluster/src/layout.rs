@@ -19,6 +19,8 @@ pub struct Layout {
     pub partitions: Vec<(ShardId, LogId)>,
     /// Upper bound of one message.
     pub message_bytes_max: u32,
+    /// True for a topic that keeps only the newest message of each key.
+    pub is_compacted: bool,
     /// The encoded `millrace.v1.TopologyObject`.
     pub declared: Bytes,
 }
@@ -45,6 +47,7 @@ impl Layout {
             address: address.clone(),
             partitions: object.queue().into_iter().chain(partitions).collect(),
             message_bytes_max: object.message_bytes_max,
+            is_compacted: object.is_compacted,
             declared: object.wire.clone(),
         }
     }

@@ -5,6 +5,7 @@
 //! that the resource is still the same one.
 
 mod bindings;
+mod compaction;
 pub(crate) mod exchanges;
 mod subscribers;
 
@@ -279,6 +280,7 @@ fn topic(spec: &v1::TopicSpec) -> Result<DeclaredTopic, Refusal> {
             messages_max: bound(kept.messages),
             message_bytes_max: bytes,
             dedup_ms: dedup_ms("topic.dedup_window", spec.dedup_window.as_ref())?,
+            compaction: spec.compaction.map(compaction::settings).transpose()?,
         },
         class: class("topic.replication", spec.replication)?,
         deletion: deletion("topic", spec.deletion_policy, spec.orphan_ttl.as_ref())?,

@@ -2,11 +2,13 @@
 
 use millrace_access::Verb;
 use millrace_engine::Needs;
+use millrace_engine::catalogue::Origin;
 use millrace_node::{Broker, check_level};
 use millrace_types::{Address, Offset, Refusal, STREAMS_LEVEL};
 
 use crate::caller::Caller;
 use crate::cluster::Cluster;
+use crate::door::DECLARING;
 use crate::leader::AtLeader;
 use crate::remote::Remote;
 
@@ -25,7 +27,12 @@ impl Cluster {
         before: Option<Offset>,
     ) -> Result<Offset, Refusal> {
         let caller = &caller.doing("trim");
-        let caller = &self.admit(caller, Verb::Manage, address).await?;
+        // The right to delete a topic of clients includes its messages. Kafka Streams relies on it.
+        let verbs: &[Verb] = match self.origin(address) {
+            Some(Origin::Client) => &DECLARING,
+            _ => &[Verb::Manage],
+        };
+        let caller = &self.admit_by(caller, verbs, address).await?;
         self.check_streams_level("trimming a topic")?;
         let shard = self.broker().partition_shard(address, partition).await?;
         let trimming = Trimming {

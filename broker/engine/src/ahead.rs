@@ -88,6 +88,7 @@ impl Ahead {
             | Command::Acquire { .. }
             | Command::Settle { .. }
             | Command::Trim { .. }
+            | Command::Compact { .. }
             | Command::Lead
             | Command::BeginAnew { .. }
             | Command::RecallDead { .. }

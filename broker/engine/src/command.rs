@@ -6,6 +6,7 @@
 //! because old journals are replayed. A fix is a new variant at the end. A new field of an existing
 //! variant is a numbered field, see `numbered!`.
 
+mod compact;
 mod consumers;
 mod dedup;
 mod part;
@@ -17,8 +18,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, Count, EXCHANGES_LEVEL, GROUPS_LEVEL, LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL,
-    RULES_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL, SUSPECTS_LEVEL, SessionId, Stamp, Wall,
+    Address, COMPACTION_LEVEL, Count, EXCHANGES_LEVEL, GROUPS_LEVEL, LogId, Offset, PATTERNS_LEVEL,
+    RESTORE_LEVEL, RULES_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL, SUSPECTS_LEVEL, SessionId,
+    Stamp, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +34,7 @@ use crate::routing::Scan;
 use crate::semantics::Semantics;
 use crate::spec::{DeadLetters, PartitionSpec, Paused, QueueSpec};
 
+pub use compact::{CompactionAction, CompactionStep, PassEnd, Superseded};
 pub use consumers::{Settle, Settlement, Sharing, Usage};
 pub use dedup::{Dedup, DedupId, OrderedBatch, SEQUENCE_MAX};
 pub use part::{PUBLISH_PARTS_MAX, PublishPart};
@@ -389,6 +392,14 @@ pub enum Command {
         /// At most `PUBLISH_PARTS_MAX`.
         parts: Vec<PublishPart>,
     },
+    /// Takes one step of a partition's compaction.
+    Compact {
+        /// Log id of the partition.
+        partition: LogId,
+        /// The step; every broker of the cluster has to know this command.
+        #[serde(skip)]
+        step: Option<Box<CompactionStep>>,
+    },
 }
 
 numbered! { enum Command {
@@ -417,6 +428,7 @@ numbered! { enum Command {
     NoteUse { 100: usage since RULES_LEVEL },
     Advance { 160: scan since RULES_LEVEL },
     PublishMany { 160: parts },
+    Compact { 130: step since COMPACTION_LEVEL },
 } }
 with_fields!(Command);
 

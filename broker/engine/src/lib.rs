@@ -48,8 +48,9 @@ pub use limits::{
     DELIVERIES_MAX, DETACHED_MAX, KEY_BATCH_MAX, LEAVING_BYTES_MAX, LEAVING_MAX,
     ORDERED_BATCHES_MAX, ORDERED_IDLE_MS_MAX, ORDERED_PRODUCERS_MAX, PRODUCER_BATCHES_MAX,
     RETRY_DELAY_MS_MAX, SENT_MAX, SESSION_TTL_MS_MAX, SESSIONS_MAX, SETTLEMENTS_MAX, SOURCES_MAX,
+    SUPERSEDED_MAX,
 };
-pub use partition::{Partition, ProducedSpan};
+pub use partition::{CompactionWork, Milestones, Partition, Pass, ProducedSpan, Uncounted};
 pub use partitioner::Partitioner;
 pub use policy::{FailurePolicy, Gone};
 pub use queue::{Queue, Way};

@@ -106,6 +106,8 @@ pub(crate) const REFUSED_KEYS_MAX: usize = 20_000;
 pub(crate) const REFUSED_KEY_MS: u64 = 60_000;
 /// Upper bound of messages that one `Change::Send` moves.
 pub const SENT_MAX: usize = 1_000;
+/// Upper bound of messages that one step of compaction removes, which takes about a millisecond.
+pub const SUPERSEDED_MAX: usize = 2_000;
 /// Longest time between two checks of the wall clock, while a queue has messages that become ready
 /// or expire at a time of day.
 pub(crate) const APPOINTMENT_LOOK_MS: u64 = 60_000;

@@ -77,6 +77,14 @@ pub enum BodyChange {
         /// The offsets to discard. Bodies of the same batch may lie outside this range and stay.
         offsets: Range<Offset>,
     },
+    /// Discards bodies between others that stay for long, because compaction has removed their
+    /// messages.
+    Thin {
+        /// Log id of the partition.
+        log: LogId,
+        /// The offsets to discard, in ascending order.
+        offsets: Vec<Range<Offset>>,
+    },
     /// Discards all bodies of a queue or partition that was removed.
     DiscardAll {
         /// Log id of the queue or partition.

@@ -1,14 +1,19 @@
 //! One partition of a topic: its offsets, and the sizes and times of its messages. Computes which
 //! messages retention no longer keeps; a `Trim` command removes them.
 
+mod compacted;
 mod first;
+mod milestones;
+mod passes;
 mod produced;
 mod skips;
 
 use alloc::format;
 use core::ops::Range;
 
-use millrace_types::{Address, LogId, Offset, RESTORE_LEVEL, Refusal, Stamp, Wall};
+use millrace_types::{
+    Address, COMPACTION_LEVEL, LogId, Offset, RESTORE_LEVEL, Refusal, Stamp, Wall,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::DecodeError;
@@ -21,9 +26,12 @@ use crate::refusal;
 use crate::shard::Changes;
 use crate::spans::Spans;
 use crate::spec::PartitionSpec;
+use compacted::Compacted;
 use skips::Skips;
 
 pub(crate) use first::PartitionV1;
+pub use milestones::Milestones;
+pub use passes::{CompactionWork, Pass, Uncounted};
 pub use produced::ProducedSpan;
 
 /// Upper bound of the time between the first and last message of a span. Retention by age removes a
@@ -50,9 +58,16 @@ pub struct Partition {
     /// Offsets that have no messages, because a restore skipped them.
     #[serde(skip)]
     skips: Skips,
+    #[serde(skip)]
+    compacted: Compacted,
 }
 
-numbered! { struct Partition { 1: spec, 2: skips since RESTORE_LEVEL, 90: spans } }
+numbered! { struct Partition {
+    1: spec,
+    2: skips since RESTORE_LEVEL,
+    90: spans,
+    130: compacted since COMPACTION_LEVEL,
+} }
 
 /// The declared state of a partition, as in `Command::ConfigurePartition`.
 pub(crate) struct PartitionConfiguration<'a> {
@@ -76,6 +91,7 @@ impl Partition {
             spans: Spans::default(),
             seen: Seen::default(),
             skips: Skips::default(),
+            compacted: Compacted::default(),
         }
     }
 
@@ -111,7 +127,10 @@ impl Partition {
         }
         if first > self.first {
             let (log, offsets) = (self.log, self.first..first);
-            self.spans.trim(first);
+            match self.compacted.removed {
+                0 => self.spans.trim(first),
+                _ => self.trim_among_gaps(first),
+            }
             self.first = first;
             changes.bodies.push(BodyChange::Discard { log, offsets });
         }
@@ -210,7 +229,8 @@ impl Partition {
         self.frozen
     }
 
-    /// Offset of the oldest message; the end of the partition if it is empty.
+    /// Offset of the oldest message, unless compaction has removed that; the end of the partition
+    /// if it is empty.
     #[must_use]
     pub const fn first(&self) -> Offset {
         self.first
@@ -228,17 +248,27 @@ impl Partition {
         self.skips.next(self.end)
     }
 
-    /// The offset from which on a reader at `from` misses no message: a later one than `from` if
-    /// retention has removed messages behind it, or a restore has lost some.
+    /// The offset from which on a reader misses no message if it finds none at these offsets: a
+    /// later one than their start if retention has removed messages there, or a restore has lost
+    /// some. A message that compaction has removed is not missed.
     #[must_use]
-    pub fn complete_from(&self, from: Offset) -> Offset {
-        self.skips.lost_until(from).unwrap_or(from).max(self.first)
+    pub fn complete_from(&self, passed: Range<Offset>) -> Offset {
+        let lost = self.skips.lost_until(&passed);
+        lost.unwrap_or(passed.start).max(self.first)
     }
 
-    /// Number of messages that were stored at these offsets.
+    /// The first offset from `from` on at which a restore may have lost a message.
+    #[must_use]
+    pub fn next_loss(&self, from: Offset) -> Option<Offset> {
+        self.skips.next_loss(from)
+    }
+
+    /// Number of messages that were stored at these offsets, without those that compaction has
+    /// removed. Where the range begins or ends among such gaps, the part of one span is estimated.
     #[must_use]
     pub fn count(&self, offsets: Range<Offset>) -> u64 {
-        self.skips.count(&offsets)
+        let stored = self.skips.count(&offsets);
+        stored.saturating_sub(self.removed_within(&offsets))
     }
 
     /// Bytes of all messages.
@@ -266,8 +296,8 @@ impl Partition {
 
     /// The offset below which retention no longer keeps messages at the time `wall`; `None` if all
     /// are kept. Retention by age removes whole spans, once their last message is too old. For
-    /// retention by bytes, a message counts as the average of its span. An orphan keeps all
-    /// messages.
+    /// retention by bytes, a message counts as the average of its span. A span in which compaction
+    /// has left gaps is only removed as a whole. An orphan keeps all messages.
     #[must_use]
     pub fn trim_point(&self, wall: Wall) -> Option<Offset> {
         self.trim_point_within(1, wall)
@@ -282,12 +312,19 @@ impl Partition {
         let times = |max: Option<u64>| max.map(|max| max.saturating_mul(factor));
         let by_count = times(self.spec.messages_max).map(|max| {
             let excess = self.count(self.first..self.end).saturating_sub(max);
-            self.skips.advance(self.first, excess)
+            match self.compacted.removed {
+                0 => self.skips.advance(self.first, excess),
+                _ => self.spans.advance(excess).unwrap_or(self.end),
+            }
         });
         let by_age = times(self.spec.age_ms_max).map(|age| self.first_within(age, wall));
         let by_bytes = times(self.spec.bytes_max).map(|max| self.first_of_last(max));
         let points = [by_count, by_age, by_bytes].into_iter().flatten();
-        points.max().filter(|point| *point > self.first)
+        let oldest = self.spans.iter().next().map(|(first, _)| first);
+        // Compaction does not move the beginning of a partition, and neither do its gaps.
+        let oldest = oldest.filter(|_| self.compacted.removed > 0);
+        let kept = oldest.unwrap_or(self.first);
+        points.max().filter(|point| *point > kept)
     }
 
     /// Start of the first span whose last message is at most `age_ms` old.
@@ -302,6 +339,9 @@ impl Partition {
     fn first_of_last(&self, bytes_max: u64) -> Offset {
         let mut excess = self.spans.bytes().saturating_sub(bytes_max);
         for (first, span) in self.spans.iter() {
+            if excess < span.bytes && span.has_gaps() {
+                return first;
+            }
             if excess < span.bytes {
                 let average = (span.bytes / span.live.max(1)).max(1);
                 return first.plus(excess.div_ceil(average).min(span.live));

@@ -6,6 +6,7 @@
 
 mod advance;
 mod clock;
+mod compacting;
 mod lives;
 mod ordered;
 mod publishing;
@@ -199,6 +200,9 @@ impl Shard {
             Command::Purge { queue, also } => self.purge(*queue, also.as_ref(), changes),
             Command::Upgrade { semantics } => self.upgrade(*semantics, changes),
             Command::Trim { partition, first } => self.trim(*partition, *first, changes),
+            Command::Compact { partition, step } => {
+                self.compact(*partition, step.as_deref(), changes)
+            }
             Command::Lead => {
                 self.leaders = self.leaders.saturating_add(1);
                 self.detaching = Some(SessionId::default());

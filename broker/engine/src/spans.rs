@@ -6,6 +6,8 @@
 //! In a queue that orders messages by key, spans also have the hash of each message's key: 4 bytes
 //! for a message. Where sizes matter or differ much, they have each size, for another 4 bytes.
 
+mod gaps;
+
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -18,6 +20,8 @@ use crate::codec::DecodeError;
 use crate::codec::fields::numbered;
 use crate::command::BatchHeader;
 use crate::marks::OrderKey;
+
+pub(crate) use gaps::JoinBounds;
 
 /// Upper bound of messages in one span. At this length, the 50 bytes of a span are negligible.
 const SPAN_MESSAGES_MAX: u64 = 4096;

@@ -4,7 +4,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use millrace_types::{Address, LogId, PATTERNS_LEVEL, RULES_LEVEL, Wall};
+use millrace_types::{Address, COMPACTION_LEVEL, LogId, PATTERNS_LEVEL, RULES_LEVEL, Wall};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::numbered;
@@ -194,9 +194,37 @@ pub struct PartitionSpec {
     pub message_bytes_max: u32,
     /// How long the partition remembers the dedup id of a published message.
     pub dedup_ms: u64,
+    /// `None`: a message does not remove the older ones of its key.
+    #[serde(skip)]
+    pub compaction: Option<Compaction>,
 }
 
-numbered! { struct PartitionSpec {} }
+numbered! { struct PartitionSpec { 130: compaction since COMPACTION_LEVEL } }
+
+/// Settings of a partition that keeps only the newest message of each key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Compaction {
+    /// How long a tombstone stays after the older messages of its key are removed.
+    pub tombstones_ms: u64,
+    /// A younger message neither is removed nor removes others.
+    pub lag_ms_min: u64,
+    /// A message of this age starts a pass, however few bytes are new. `None`: no bound.
+    pub lag_ms_max: Option<u64>,
+    /// The share of new bytes that starts a pass.
+    pub dirty_percent: u32,
+}
+
+impl Default for Compaction {
+    /// The defaults of Kafka.
+    fn default() -> Self {
+        Self {
+            tombstones_ms: 86_400_000,
+            lag_ms_min: 0,
+            lag_ms_max: None,
+            dirty_percent: 50,
+        }
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -221,6 +221,7 @@ async fn declare(brokers: &[Broker], address: &Address) -> Outcome<()> {
         messages_max: None,
         message_bytes_max: 1 << 20,
         dedup_ms: 120_000,
+        compaction: None,
     };
     let declared = Declared {
         address: address.clone(),

@@ -47,6 +47,7 @@ async fn run(publishers: u64, dir: PathBuf) -> Outcome<()> {
         messages_max: None,
         message_bytes_max: 1 << 20,
         dedup_ms: 120_000,
+        compaction: None,
     };
     let declared = Declared {
         address: address.clone(),

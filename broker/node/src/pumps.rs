@@ -3,6 +3,7 @@
 //! then ends. All state is in the engine (cursors, numbers), so a pump can be lost at any point and
 //! started again.
 
+pub(crate) mod compact;
 mod dead;
 mod death_counts;
 mod forget;
@@ -122,6 +123,8 @@ pub(super) struct Pumps {
     tracker: TaskTracker,
     stop: CancellationToken,
     permits: Arc<Semaphore>,
+    /// Limits the passes of compaction that run at a time.
+    passes: Semaphore,
     state: Mutex<PumpTable>,
     scans: transfer::Scans,
 }
@@ -190,6 +193,7 @@ impl Pumps {
             tracker: TaskTracker::new(),
             stop: CancellationToken::new(),
             permits: Arc::new(Semaphore::new(RUNNING_MAX)),
+            passes: Semaphore::new(compact::PASSES_MAX),
             state: Mutex::default(),
             scans: transfer::Scans::default(),
         }

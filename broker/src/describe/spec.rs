@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use millrace_crds::{
-    Backoff, Binding, DeadLetter, DeadLetterLimits, Dedup, DeletionPolicy, Delivery, Durability,
-    Expiry, ExpiryAction, HeaderMatch, Match, OnFailure, Ordering, Overflow, Partitioner, Paused,
-    QueueLimits, QueueRef, QueueSpec, Retention, Size, SourceRef, Span, TopicBinding, TopicLimits,
-    TopicRef, TopicSpec, TopicStorage,
+    Backoff, Binding, Compaction, DeadLetter, DeadLetterLimits, Dedup, DeletionPolicy, Delivery,
+    Durability, Expiry, ExpiryAction, HeaderMatch, Match, OnFailure, Ordering, Overflow,
+    Partitioner, Paused, QueueLimits, QueueRef, QueueSpec, Retention, Size, SourceRef, Span,
+    TopicBinding, TopicLimits, TopicRef, TopicSpec, TopicStorage,
 };
 use millrace_proto::v1;
 use millrace_proto::v1::{queue_rules, queue_spec};
@@ -117,6 +117,12 @@ pub(crate) fn topic(wire: &v1::TopicSpec) -> TopicSpec {
             bytes: size(retention.bytes),
             messages: count(retention.messages),
         },
+        compaction: wire.compaction.map(|wire| Compaction {
+            tombstones: span(wire.tombstones),
+            min_lag: span(wire.min_lag),
+            max_lag: span(wire.max_lag.filter(|lag| *lag != Default::default())),
+            dirty_percent: wire.dirty_percent,
+        }),
         limits: TopicLimits {
             max_message_bytes: Size::of_bytes(wire.max_message_bytes),
         },

@@ -51,6 +51,38 @@ impl RangeSet {
         }
     }
 
+    /// Takes a range out of the set.
+    pub(crate) fn remove(&mut self, range: Range<u64>) {
+        if range.is_empty() {
+            return;
+        }
+        if range.start < self.below {
+            self.ranges.insert(range.start, self.below);
+            self.below = range.start;
+        }
+        while let Some((&start, &end)) = self.ranges.range(..range.end).next_back()
+            && end > range.start
+        {
+            self.ranges.remove(&start);
+            if start < range.start {
+                self.ranges.insert(start, range.start);
+            }
+            if end > range.end {
+                self.ranges.insert(range.end, end);
+            }
+        }
+    }
+
+    /// Number of ranges, with the prefix.
+    pub(crate) fn len(&self) -> usize {
+        self.ranges.len() + usize::from(self.below > 0)
+    }
+
+    /// True if some number of the range is in the set.
+    pub(crate) fn touches(&self, range: Range<u64>) -> bool {
+        self.parts(range).next().is_some()
+    }
+
     /// True if every number of the range is in the set.
     pub(crate) fn covers(&self, range: Range<u64>) -> bool {
         if range.is_empty() || range.end <= self.below {
@@ -120,12 +152,17 @@ mod tests {
     proptest! {
         #[test]
         fn it_holds_exactly_the_numbers_inserted(
-            inserted in prop::collection::vec((0_u64..60, 0_u64..12), 0..30),
+            inserted in prop::collection::vec((0_u64..60, 0_u64..12, 0..4), 0..30),
             asked in (0_u64..70, 0_u64..20),
         ) {
             let mut set = RangeSet::default();
             let mut model = BTreeSet::new();
-            for (start, length) in inserted {
+            for (start, length, kind) in inserted {
+                if kind == 0 {
+                    set.remove(start..start + length);
+                    model.retain(|n| !(start..start + length).contains(n));
+                    continue;
+                }
                 set.insert(start..start + length);
                 model.extend(start..start + length);
             }

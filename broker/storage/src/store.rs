@@ -10,7 +10,7 @@
 //! The store does not decide what may be discarded. It is not durable by itself: until the next
 //! checkpoint, bodies are durable in the journal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -40,6 +40,7 @@ pub(crate) mod spill;
 mod stats;
 #[cfg(test)]
 mod tests;
+mod thinning;
 mod verify;
 
 use files::Files;
@@ -76,6 +77,8 @@ struct Logs {
     /// Logs without bodies, because all their messages are discarded, and where each ends. There
     /// may be very many.
     settled: BTreeMap<LogId, u64>,
+    /// Logs that may have thinned offsets.
+    thinned: BTreeSet<LogId>,
 }
 
 /// Upper bounds of a read.

@@ -34,6 +34,8 @@ pub const OPERATIONS_LEVEL: u32 = 4;
 /// Feature level from which on partitions and queues know ordered producers, and clients can change
 /// and trim their topics.
 pub const STREAMS_LEVEL: u32 = 4;
+/// Feature level from which on topics can be compacted.
+pub const COMPACTION_LEVEL: u32 = 4;
 /// Feature level from which on shards keep consumer groups.
 pub const GROUPS_LEVEL: u32 = 4;
 /// Feature level from which on topics can be exchanges, and queues have the settings that clients

@@ -17,6 +17,8 @@ pub enum Mutant {
     TailCutTooFar,
     /// The checksum of a message body is not verified.
     ChecksumSkipped,
+    /// Compaction removes a tombstone together with the older messages of its key.
+    TombstoneRemovedEarly,
     /// A state that was loaded from a checkpoint has no leases.
     LeaseNotPersisted,
     /// Trimming a partition removes one message too many.

@@ -65,6 +65,13 @@ pub(super) fn only_for_exchanges() -> Rule {
     .field_path(".storage")
 }
 
+/// Rule: an exchange has no messages to compact.
+pub(super) fn not_compacted() -> Rule {
+    Rule::new("!has(self.storage) || self.storage == 'Log' || !has(self.compaction)")
+        .message("must be Log with compaction")
+        .field_path(".storage")
+}
+
 /// Rule: an exchange leaves the settings of stored messages at their defaults.
 pub(super) fn only_for_logs() -> Rule {
     Rule::new(

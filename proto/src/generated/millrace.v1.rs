@@ -1569,6 +1569,10 @@ pub struct TopicSpec {
     /// `max_message_bytes`, `deletion_policy`, `orphan_ttl` and `bindings`. Needs feature level 4.
     #[prost(message, optional, tag = "20")]
     pub exchange: ::core::option::Option<Exchange>,
+    /// Makes each partition keep only the newest message of each key; retention applies beside it.
+    /// Messages without a key are refused. Needs feature level 4.
+    #[prost(message, optional, tag = "30")]
+    pub compaction: ::core::option::Option<topic_spec::Compaction>,
     /// The other namespaces whose queues may be bound to this stored topic, at most 256; `*` stands for
     /// all. This field and the next one need feature level 4, and are not for the topics of clients.
     #[prost(string, repeated, tag = "40")]
@@ -1580,6 +1584,23 @@ pub struct TopicSpec {
 }
 /// Nested message and enum types in `TopicSpec`.
 pub mod topic_spec {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Compaction {
+        /// How long a message with `no_payload` stays after the older ones of its key are removed;
+        /// unset: 24 hours.
+        #[prost(message, optional, tag = "1")]
+        pub tombstones: ::core::option::Option<::prost_types::Duration>,
+        /// A message that is younger than this neither is removed nor removes others.
+        #[prost(message, optional, tag = "2")]
+        pub min_lag: ::core::option::Option<::prost_types::Duration>,
+        /// A message removes the older ones of its key after this time, however few messages are new.
+        /// At least `min_lag`; unset or 0: no bound.
+        #[prost(message, optional, tag = "3")]
+        pub max_lag: ::core::option::Option<::prost_types::Duration>,
+        /// Otherwise a partition is compacted when this part of its bytes is new: 0 to 100; unset: 50.
+        #[prost(uint32, optional, tag = "4")]
+        pub dirty_percent: ::core::option::Option<u32>,
+    }
     /// For each partition; unset or 0: no bound.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Retention {
@@ -1852,6 +1873,12 @@ pub struct ChangeTopicRequest {
     /// Names of labels that are removed first.
     #[prost(string, repeated, tag = "9")]
     pub removed_labels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Switches compaction on. Those of its fields that are set replace the present ones.
+    #[prost(message, optional, tag = "30")]
+    pub compaction: ::core::option::Option<topic_spec::Compaction>,
+    /// Switches compaction off. Not together with `compaction`.
+    #[prost(bool, tag = "31")]
+    pub remove_compaction: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeTopicResponse {}
@@ -2353,6 +2380,9 @@ pub struct PartitionInfo {
     pub bytes: u64,
     #[prost(message, optional, tag = "5")]
     pub oldest: ::core::option::Option<::prost_types::Timestamp>,
+    /// Number of the offsets whose messages compaction has removed.
+    #[prost(uint64, tag = "30")]
+    pub compacted: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StartRedriveRequest {
@@ -2889,8 +2919,9 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("millrace.v1.Admin", "ChangeTopic"));
             self.inner.unary(req, path, codec).await
         }
-        /// Removes the oldest messages of a partition. Needs the right `manage`. Removes nothing, and is
-        /// refused with IN_USE, if a bound queue has not looked at all of them.
+        /// Removes the oldest messages of a partition. Needs the right `manage`, or `declare` if a client
+        /// has declared the topic. Removes nothing, and is refused with IN_USE, if a bound queue has not
+        /// looked at all of them.
         pub async fn trim(
             &mut self,
             request: impl tonic::IntoRequest<super::TrimRequest>,
@@ -2991,8 +3022,9 @@ pub mod admin_server {
             tonic::Response<super::ChangeTopicResponse>,
             tonic::Status,
         >;
-        /// Removes the oldest messages of a partition. Needs the right `manage`. Removes nothing, and is
-        /// refused with IN_USE, if a bound queue has not looked at all of them.
+        /// Removes the oldest messages of a partition. Needs the right `manage`, or `declare` if a client
+        /// has declared the topic. Removes nothing, and is refused with IN_USE, if a bound queue has not
+        /// looked at all of them.
         async fn trim(
             &self,
             request: tonic::Request<super::TrimRequest>,

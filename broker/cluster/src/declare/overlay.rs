@@ -19,6 +19,8 @@ use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 /// durations, are replaced as a whole.
 const PACKAGE: &str = ".millrace.v1.";
 const DURATION: &str = ".google.protobuf.Duration";
+/// A message of this type switches something on, even if none of its fields is set.
+const SWITCH: &str = ".millrace.v1.TopicSpec.Compaction";
 
 /// All message types of the protocol, by their full names.
 static TYPES: LazyLock<HashMap<String, DescriptorProto>> = LazyLock::new(|| {
@@ -81,6 +83,13 @@ pub(super) fn overlay(kind: &str, base: &[u8], over: &[u8]) -> Result<Overlaid, 
                 && field.label() != Label::Repeated
         });
         if let Some(parts) = parts {
+            if before.is_none() && parts.type_name() == SWITCH {
+                difference.get_or_insert_with(|| Difference {
+                    field: name.clone(),
+                    before: "off".to_owned(),
+                    after: "on".to_owned(),
+                });
+            }
             let content = before.map_or(&[][..], |before| &before.content);
             let inner = overlay(parts.type_name(), content, &after.content)?;
             difference = difference.or(inner.difference.map(|inner| Difference {

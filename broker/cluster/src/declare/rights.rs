@@ -112,7 +112,7 @@ impl Cluster {
     }
 
     /// The origin of a queue or topic that is in use, as far as this node knows.
-    fn origin(&self, address: &Address) -> Option<Origin> {
+    pub(crate) fn origin(&self, address: &Address) -> Option<Origin> {
         let view = self.broker().catalogue().borrow().clone();
         let object = view.lookup(address).filter(|object| !object.orphaned)?;
         Some(object.origin.clone())

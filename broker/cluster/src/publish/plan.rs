@@ -50,6 +50,7 @@ struct AddressRules {
     partitions: Option<u32>,
     partitioning: Partitioning,
     partitioner: Partitioner,
+    is_compacted: bool,
     content: Rules,
     /// Limits of the queue. A batch that is formed here stays below them, because a larger one
     /// would be refused as a whole.
@@ -99,6 +100,9 @@ impl Plan {
                 // The queue would refuse the whole batch for this message.
                 Ok(()) if target.is_ordered && message.priority.is_some_and(|it| it > 0) => {
                     Slot::Refused(priority_in_order(address))
+                }
+                Ok(()) if target.is_compacted && message.key_bytes().is_none() => {
+                    Slot::Refused(content::missing_key(&field))
                 }
                 Ok(()) => place(&mut open, &target, message),
                 Err(refusal) => Slot::Refused(refusal),
@@ -160,6 +164,7 @@ fn target(
         partitions: object.partition_count(),
         partitioning,
         partitioner: object.partitioner,
+        is_compacted: object.is_compacted,
         content: Rules {
             message_bytes_max: object.message_bytes_max,
             feature_level,
@@ -195,6 +200,9 @@ impl AddressRules {
     /// must go to the same one.
     fn check(&self, field: &str, batch: &v1::RecordBatch) -> Result<Checked, Refusal> {
         let checked = content::batch(field, batch, self.content)?;
+        if self.is_compacted {
+            content::require_keys(field, &batch.records)?;
+        }
         let dedup = dedup::of_batch(field, batch, checked.dedup_id.as_deref())?;
         if let Some(DedupId::Ordered(_)) = dedup.as_ref().map(|dedup| &dedup.id) {
             self.check_ordered(field)?;

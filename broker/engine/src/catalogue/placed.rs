@@ -263,6 +263,10 @@ impl Placed {
                 DeclaredSpec::Topic(topic) => topic.partitioner,
                 DeclaredSpec::Queue(_) | DeclaredSpec::Exchange(_) => Partitioner::default(),
             },
+            is_compacted: matches!(
+                &*self.spec,
+                DeclaredSpec::Topic(topic) if topic.partition.compaction.is_some()
+            ),
             kind,
             origin: &self.origin,
             bindings: &self.bindings,
@@ -310,6 +314,8 @@ pub struct Object<'a> {
     pub message_bytes_max: u32,
     /// How a key chooses its partition in a topic.
     pub partitioner: Partitioner,
+    /// True for a topic that keeps only the newest message of each key.
+    pub is_compacted: bool,
     /// Whether this is a queue or a topic, and where it lives.
     pub kind: ObjectKind<'a>,
     /// Whether a resource or a client declared the object.
@@ -359,6 +365,7 @@ impl<'a> Object<'a> {
         Some(Self {
             message_bytes_max: DeclaredExchange::builtin(address)?.message_bytes_max,
             partitioner: Partitioner::default(),
+            is_compacted: false,
             uid: "",
             generation: 0,
             orphaned: false,

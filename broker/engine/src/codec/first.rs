@@ -137,6 +137,7 @@ impl From<PartitionSpecV1> for PartitionSpec {
             messages_max: old.messages_max,
             message_bytes_max: old.message_bytes_max,
             dedup_ms: DEDUP_MS_DEFAULT,
+            compaction: None,
         }
     }
 }

@@ -4,6 +4,7 @@ use millrace_types::{Address, LogId, Offset};
 use serde::Deserialize;
 
 use super::Partition;
+use super::compacted::Compacted;
 use super::skips::Skips;
 use crate::codec::first;
 use crate::dedup::Seen;
@@ -37,6 +38,7 @@ impl From<PartitionV1> for Partition {
             spans: old.spans,
             seen: Seen::default(),
             skips: Skips::default(),
+            compacted: Compacted::default(),
         }
     }
 }

@@ -30,10 +30,17 @@ impl Skips {
         self.0.last().map_or(end, |last| last.end.max(end))
     }
 
-    /// The end of the skipped range that contains `offset`, if there is one.
-    pub(crate) fn lost_until(&self, offset: Offset) -> Option<Offset> {
-        let lost = self.0.iter().find(|skip| skip.contains(&offset));
-        lost.map(|skip| skip.end)
+    /// The end of the last skipped range that has one of these offsets.
+    pub(crate) fn lost_until(&self, offsets: &Range<Offset>) -> Option<Offset> {
+        let overlaps = |skip: &&Range<Offset>| skip.start < offsets.end && offsets.start < skip.end;
+        let lost = self.0.iter().rfind(overlaps);
+        lost.filter(|_| !offsets.is_empty()).map(|skip| skip.end)
+    }
+
+    /// The first skipped offset from `from` on.
+    pub(crate) fn next_loss(&self, from: Offset) -> Option<Offset> {
+        let lost = self.0.iter().find(|skip| skip.end > from);
+        lost.map(|skip| skip.start.max(from))
     }
 
     /// Number of offsets in a range that are not skipped.
@@ -101,7 +108,7 @@ mod tests {
     #[test]
     fn an_offset_whose_message_may_be_lost_is_known() {
         let skips = skips();
-        let lost = [9, 10, 99, 100, 110].map(|offset| skips.lost_until(at(offset)));
+        let lost = [9, 10, 99, 100, 110].map(|it| skips.lost_until(&(at(it)..at(it + 1))));
         assert_eq!(
             lost,
             [None, Some(at(100)), Some(at(100)), None, Some(at(1000))]

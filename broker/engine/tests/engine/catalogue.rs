@@ -163,6 +163,7 @@ pub(crate) fn declared(name: &str, spec: DeclaredSpec) -> Declared {
     let wire = format!("{name} {spec:?}").replace(&rules, "");
     let wire = wire.replace(", partitioner: Fnv", "");
     let wire = wire.replace(", subscriber_namespaces: [], bindings: []", "");
+    let wire = wire.replace(", compaction: None", "");
     let wire = wire.replace(", route: None", "");
     Declared {
         address: address(name),

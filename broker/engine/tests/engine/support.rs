@@ -53,6 +53,7 @@ pub(crate) fn partition_spec() -> PartitionSpec {
         messages_max: None,
         message_bytes_max: 1 << 20,
         dedup_ms: 120_000,
+        compaction: None,
     }
 }
 

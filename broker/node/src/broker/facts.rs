@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_engine::Milestones;
 use millrace_engine::catalogue::{DeclaredBinding, Object, Origin};
 use millrace_replica::Role;
 use millrace_storage::{Area, Reached, TimesSeen};
@@ -184,6 +185,12 @@ pub struct PartitionFacts {
     /// Number of offsets among them that have no message, because of a restore.
     #[serde(skip)]
     pub skipped: u64,
+    /// Number of offsets among them whose messages compaction has removed.
+    #[serde(skip)]
+    pub compacted: u64,
+    /// Where the messages between such offsets are.
+    #[serde(skip)]
+    pub milestones: Milestones,
 }
 
 impl PartitionFacts {
@@ -191,7 +198,9 @@ impl PartitionFacts {
     #[must_use]
     pub const fn messages(&self) -> u64 {
         let width = self.offsets.start.until(self.offsets.end);
-        width.saturating_sub(self.skipped)
+        width
+            .saturating_sub(self.skipped)
+            .saturating_sub(self.compacted)
     }
 }
 
@@ -311,6 +320,10 @@ pub struct Stats {
     pub settled_messages: Vec<(&'static str, u64)>,
     /// Messages that bindings moved from topics to queues.
     pub transferred_messages: u64,
+    /// Messages that compaction has removed from the partitions that this node leads.
+    pub compacted_messages: u64,
+    /// Passes of compaction that have ended.
+    pub compaction_passes: u64,
     /// Messages that arrived in a dead-letter queue.
     pub dead_lettered_messages: u64,
     /// Messages that were trimmed from a partition before a binding had read them.

@@ -79,7 +79,10 @@ impl PartitionEnds {
         let facts = self.0.get(&cursor.log)?;
         let from = cursor.offset.max(facts.offsets.start);
         let width = from.until(facts.offsets.end);
-        Some(width.checked_sub(facts.skipped).unwrap_or(width))
+        let among_gaps = facts.milestones.messages_from(from);
+        among_gaps
+            .or(width.checked_sub(facts.skipped))
+            .or(Some(width))
     }
 }
 

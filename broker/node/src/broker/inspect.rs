@@ -356,6 +356,8 @@ impl Broker {
             delivered_messages: figures.delivered_messages.get(),
             settled_messages: figures.settled_messages(),
             transferred_messages: figures.transferred_messages.get(),
+            compacted_messages: figures.compacted_messages.get(),
+            compaction_passes: figures.compaction_passes.get(),
             dead_lettered_messages: figures.dead_lettered_messages.get(),
             missed_messages: figures.missed_messages.get(),
             missed_by_queue: figures.missed.by_queue(),

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use millrace_engine::outcome::QueueStats;
-use millrace_engine::{ExitCounts, Shard};
+use millrace_engine::{ExitCounts, Milestones, Shard};
 use millrace_types::{ErrorCode, LogId, Refusal, ShardId};
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +32,13 @@ pub(crate) enum LogFacts {
     /// A queue at feature level 4, with the number of its parked messages and of those that have
     /// left it.
     CountingQueue(QueueStats, u64, ExitCounts),
+    /// A partition in which compaction has left gaps.
+    CompactedPartition {
+        facts: PartitionFacts,
+        skipped: u64,
+        compacted: u64,
+        milestones: Milestones,
+    },
 }
 
 impl LogFacts {
@@ -48,7 +55,9 @@ impl LogFacts {
                 removed: *removed,
                 ..*stats
             }),
-            Self::Partition(_) | Self::RestoredPartition(..) => None,
+            Self::Partition(_) | Self::RestoredPartition(..) | Self::CompactedPartition { .. } => {
+                None
+            }
         }
     }
 
@@ -59,6 +68,17 @@ impl LogFacts {
             Self::Partition(facts) => Some(facts.clone()),
             Self::RestoredPartition(facts, skipped) => Some(PartitionFacts {
                 skipped: *skipped,
+                ..facts.clone()
+            }),
+            Self::CompactedPartition {
+                facts,
+                skipped,
+                compacted,
+                milestones,
+            } => Some(PartitionFacts {
+                skipped: *skipped,
+                compacted: *compacted,
+                milestones: milestones.clone(),
                 ..facts.clone()
             }),
         }
@@ -89,7 +109,8 @@ fn of_log(shard: &Shard, log: LogId) -> Option<LogFacts> {
     let partition = shard.partition(log)?;
     let offsets = partition.first()..partition.end();
     let width = offsets.start.until(offsets.end);
-    let skipped = width - partition.count(offsets.clone());
+    let compacted = partition.compacted_messages();
+    let skipped = (width - partition.count(offsets.clone())).saturating_sub(compacted);
     let facts = PartitionFacts {
         partition: partition.partition(),
         shard: shard.id(),
@@ -97,8 +118,16 @@ fn of_log(shard: &Shard, log: LogId) -> Option<LogFacts> {
         bytes: partition.bytes(),
         oldest: partition.oldest(),
         skipped,
+        compacted,
+        milestones: Milestones::default(),
     };
     Some(match skipped {
+        _ if compacted > 0 => LogFacts::CompactedPartition {
+            facts,
+            skipped,
+            compacted,
+            milestones: partition.milestones(),
+        },
         // Nodes of earlier versions know only this variant.
         0 => LogFacts::Partition(facts),
         _ => LogFacts::RestoredPartition(facts, skipped),

@@ -55,17 +55,10 @@ impl Broker {
                 Err(ReadError::Discarded { .. }) => Vec::new(),
                 Err(error) => return Err(bodies.unreadable(&error)),
             };
-            found.truncate(unbroken(&found));
-            if let Some(first) = found.first().filter(|first| first.offset > from) {
-                // Messages before the first one found were trimmed during the read, or a restore
-                // has lost them. The partition's state knows the offset from which on no message is
-                // missing for this reader.
-                let start = self.node.ask(shard, move |shard| {
-                    let partition = shard.partition(log)?;
-                    Some(partition.complete_from(from))
-                });
-                let start = start.await?.unwrap_or(first.offset);
-                extent.start = start.min(first.offset).max(extent.start);
+            let is_dense = |last: &StoredRecord| from.until(last.offset) < found.len() as u64;
+            if !found.last().is_none_or(is_dense) {
+                let start = self.explain_gaps((shard, log), from, &mut found).await?;
+                extent.start = extent.start.max(start.unwrap_or_default());
             }
             let looked = found.len();
             let last = found.last().map(|record| record.offset.plus(1));
@@ -80,7 +73,9 @@ impl Broker {
                 .collect();
             skipped += looked;
             let next = last.unwrap_or(from);
-            let trimmed = looked == 0 && from < extent.end && extents.borrow().start > from;
+            // Retention has overtaken the read, or newer messages have superseded all it asked for.
+            let is_overtaken = |now: &Extent| now.start > from || now.end > extent.end;
+            let trimmed = looked == 0 && from < extent.end && is_overtaken(&extents.borrow());
             let too_old = looked > 0 && records.is_empty() && skipped < SKIPPED_MAX;
             if trimmed || too_old {
                 from = next;
@@ -92,6 +87,32 @@ impl Broker {
                 available: extent.range(),
             });
         }
+    }
+
+    /// Finds out why a read from `from` on has passed offsets. The gaps of compaction mean nothing
+    /// to a reader, but it has to learn of messages that were trimmed during the read or lost by a
+    /// restore. Ends the records at the next such loss, and returns the end of one before them.
+    async fn explain_gaps(
+        &self,
+        (shard, log): (ShardId, LogId),
+        from: Offset,
+        found: &mut Vec<StoredRecord>,
+    ) -> Result<Option<Offset>, Refusal> {
+        let first = found.first().map_or(from, |record| record.offset);
+        let known = self.node.ask(shard, move |shard| {
+            let partition = shard.partition(log).filter(|it| it.first() <= first)?;
+            let start = partition.complete_from(from..first);
+            Some((start, partition.next_loss(first)))
+        });
+        let (start, length) = match known.await? {
+            Some((start, loss)) => {
+                let is_before = |record: &StoredRecord| loss.is_none_or(|it| record.offset < it);
+                (start.min(first), found.partition_point(is_before))
+            }
+            None => (first, unbroken(found)),
+        };
+        found.truncate(length);
+        Ok(Some(start).filter(|start| *start > from))
     }
 
     async fn first(
@@ -191,14 +212,8 @@ impl Broker {
     }
 }
 
-/// Number of records before the first gap in their offsets. Only a restore leaves gaps. An answer
-/// ends at the gap, so that the next answer can report it to the reader.
+/// Number of records before the first gap in their offsets.
 fn unbroken(records: &[StoredRecord]) -> usize {
-    if let [first, .., last] = records
-        && first.offset.until(last.offset) == records.len() as u64 - 1
-    {
-        return records.len();
-    }
     let breaks = |pair: &[StoredRecord]| pair[0].offset.plus(1) != pair[1].offset;
     let before = records.windows(2).position(breaks);
     before.map_or(records.len(), |last| last + 1)

@@ -1,6 +1,7 @@
 //! Finds messages of a partition by the time that their producers gave them. The shard names a few
 //! spans, and their messages are read outside of its thread.
 
+use std::cmp::Reverse;
 use std::ops::ControlFlow;
 
 use millrace_engine::ProducedSpan;
@@ -71,20 +72,44 @@ impl Broker {
     ) -> Result<Offset, Refusal> {
         let asked = self.node.ask_current(shard, move |shard| {
             let partition = shard.partition(log)?;
-            Some((partition.produced_last(), partition.next()))
+            let has_gaps = partition.compacted_messages() > 0;
+            Some((partition.produced_last(), partition.next(), has_gaps))
         });
-        let (spans, next) = asked.await?.ok_or_else(gone)?;
-        let mut best: Option<(Offset, Wall)> = None;
+        let (spans, next, has_gaps) = asked.await?.ok_or_else(gone)?;
+        let mut best: Option<(Wall, Reverse<Offset>)> = None;
         for span in &spans {
-            let compare = |offset, at| {
-                if best.is_none_or(|(_, latest)| at > latest) {
-                    best = Some((offset, at));
-                }
-                ControlFlow::Continue(())
-            };
-            self.scan(shard, log, span, compare).await?;
+            best = best.max(self.latest_in(shard, log, span).await?);
         }
-        Ok(best.map_or(next, |(offset, _)| offset))
+        // Compaction may have removed the message by whose time a span was chosen.
+        let mut from = has_gaps.then_some(Offset::default());
+        while let Some(start) = from {
+            let time = best.map(|(time, _)| time).unwrap_or_default();
+            let asked = self.node.ask(shard, move |shard| {
+                shard.partition(log)?.produced_since(time, start)
+            });
+            let Some(span) = asked.await? else {
+                break;
+            };
+            best = best.max(self.latest_in(shard, log, &span).await?);
+            from = Some(span.offsets.end).filter(|end| *end < next);
+        }
+        Ok(best.map_or(next, |(_, Reverse(offset))| offset))
+    }
+
+    /// The latest time in a span, and the first message that has it.
+    async fn latest_in(
+        &self,
+        shard: ShardId,
+        log: LogId,
+        span: &ProducedSpan,
+    ) -> Result<Option<(Wall, Reverse<Offset>)>, Refusal> {
+        let mut best = None;
+        let compare = |offset, at| {
+            best = best.max(Some((at, Reverse(offset))));
+            ControlFlow::Continue(())
+        };
+        self.scan(shard, log, span, compare).await?;
+        Ok(best)
     }
 
     /// Shows `visit` the offset and the time of each message of a span, until it breaks.

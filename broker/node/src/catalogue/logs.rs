@@ -10,9 +10,8 @@ use millrace_types::{LogId, Offset, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-/// The range of a partition's offsets that are synced and applied. Retention and restores may leave
-/// gaps in it. Unless all messages are trimmed, the first and the last offset have a
-/// message.
+/// The range of a partition's offsets that are synced and applied. Compaction and restores may
+/// leave gaps in it. Unless all messages are trimmed, the last offset has a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Extent {
     /// Offset of the oldest message that was not trimmed.

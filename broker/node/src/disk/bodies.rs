@@ -84,8 +84,7 @@ impl Bodies {
         if from >= end {
             return Ok(Vec::new());
         }
-        let last = from.plus(limits.messages_max as u64).min(end);
-        let found = if self.store.is_resident(log, from..last) {
+        let found = if self.store.begins_resident(log, from) {
             self.store.read(log, from, limits)
         } else {
             self.on_disk(move |store| store.read(log, from, limits))

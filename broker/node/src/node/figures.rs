@@ -26,6 +26,10 @@ pub(crate) struct Figures {
     /// Reads of partitions by pumps.
     #[cfg(test)]
     pub(crate) partition_reads: Counter,
+    /// Messages that compaction has removed from the partitions that this node leads.
+    pub(crate) compacted_messages: Counter,
+    /// Passes of compaction that have ended.
+    pub(crate) compaction_passes: Counter,
     /// Messages that arrived in dead-letter queues.
     pub(crate) dead_lettered_messages: Counter,
     /// Messages that were trimmed before a binding had read them.

@@ -440,6 +440,11 @@ impl Lane<'_> {
         if moved || matches!(self.source, Source::There(_)) {
             return Stepped::On;
         }
+        let view = self.node.catalogue.view.borrow().clone();
+        if view.lookup(&self.bound.topic).is_some_and(|it| it.is_compacted) {
+            // Newer messages have superseded all that the read asked for. They wake the pump.
+            return Stepped::AtEnd;
+        }
         Stepped::Ended(PumpEnd::Stuck(format!(
             "partition {} has no message at {} though it should",
             self.partition, self.cursor

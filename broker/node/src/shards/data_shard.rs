@@ -2,6 +2,7 @@
 //! orders them, answers their callers and carries out effects. A follower only updates the state
 //! and what other parts of the node know of it.
 
+mod compacting;
 mod connections;
 mod coordinating;
 mod dedup_ids;
@@ -68,6 +69,7 @@ pub(crate) struct DataWork {
     trims: usize,
     /// The partition that retention checked last; `None` at the end of a round.
     trimmed: Option<LogId>,
+    compacting: compacting::Compacting,
     sweep: Sweep,
     /// Shard time up to which `NoteSent` has recorded which of the ending leases were sent.
     noted: Elapsed,
@@ -117,6 +119,7 @@ impl ShardWork for DataWork {
         for log in logs(&shard.state.shard) {
             shard.publish_log(log);
         }
+        shard.resume_thinning();
     }
 
     fn order(shard: &mut DataShard, mut proposal: Proposal, now: Instant) {
@@ -148,6 +151,7 @@ impl ShardWork for DataWork {
         for log in before.into_iter().chain(logs(&shard.state.shard)) {
             shard.publish_log(log);
         }
+        shard.resume_thinning();
         // Publish this last: readers then assume that all queues are known.
         shard.publish_configured();
     }

@@ -51,6 +51,7 @@ impl DataState {
                         .append(log, offsets.start, stored_at, count, records);
                 }
                 BodyChange::Discard { log, offsets } => self.store.discard(log, offsets),
+                BodyChange::Thin { log, offsets } => self.store.thin(log, &offsets),
                 BodyChange::DiscardAll { log } => self.store.discard_all(log),
             }
         }

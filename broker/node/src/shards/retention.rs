@@ -54,6 +54,7 @@ mod tests {
             messages_max: Some(10),
             message_bytes_max: 100,
             dedup_ms: 120_000,
+            compaction: None,
         };
         let configure = Command::ConfigurePartition {
             log: LOG,

@@ -72,6 +72,16 @@ pub(super) const NODE: [Metric<Stats>; 25] = [
         |s| count(s.transferred_messages),
     ),
     counter(
+        "compacted_messages",
+        "Messages that compaction removed from the partitions that this node leads",
+        |s| count(s.compacted_messages),
+    ),
+    counter(
+        "compaction_passes",
+        "Passes of compaction over partitions that this node leads",
+        |s| count(s.compaction_passes),
+    ),
+    counter(
         "dead_lettered_messages",
         "Messages that reached a dead-letter queue",
         |s| count(s.dead_lettered_messages),

@@ -101,7 +101,9 @@ fn list(
         !gone
     });
     let (first, last) = (runs.first()?.first, runs.last()?.end);
-    let discarded = state.discarded.within(first..last);
+    let omitted = changes.iter().map(|change| &change.omitted);
+    let discarded = state.listed_gaps(&runs, omitted);
+    let discarded = discarded.unwrap_or_else(|| state.discarded.within(first..last));
     Some(ListedLog {
         log: log.id,
         end: state.end,

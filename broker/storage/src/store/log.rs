@@ -32,8 +32,14 @@ pub(crate) struct LogState {
     pub(crate) batches: BTreeMap<u64, Resident>,
     /// The runs on disk, in ascending order and without overlaps.
     pub(crate) runs: Vec<Run>,
-    /// All discarded offsets. A discarded prefix takes no memory.
+    /// All discarded offsets, except thinned ones that no run and no batch has any more. A
+    /// discarded prefix takes no memory.
     pub(crate) discarded: RangeSet,
+    /// The offsets that `Store::thin` has discarded and no checkpoint has dealt with.
+    pub(crate) thinned: Option<Box<RangeSet>>,
+    /// How often offsets were taken out of `discarded`; wraps around. A place that was located
+    /// before may have discarded messages that are no longer known as such.
+    pub(crate) forgettings: u32,
     /// One past the last offset ever stored.
     pub(crate) end: u64,
     /// The log was removed. Nothing may be added through references that still exist.

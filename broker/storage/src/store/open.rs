@@ -73,11 +73,14 @@ pub(super) fn open_listed(
             active.insert(listed.log, Arc::new(log));
         }
     }
-    let settled = BTreeMap::new();
+    let logs = Logs {
+        active,
+        ..Logs::default()
+    };
     Ok(Arc::new(Store {
         dir: dir.clone(),
         shard,
-        logs: RwLock::new(Logs { active, settled }),
+        logs: RwLock::new(logs),
         epoch: AtomicU64::new(0),
         memory_bytes: AtomicU64::new(0),
         pinned: Pinned::default(),

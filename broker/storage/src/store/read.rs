@@ -65,7 +65,11 @@ pub(crate) fn read(
     let mut fetch = Fetch::new(store, &log);
     let (mut out, mut bytes, mut at) = (Vec::new(), 0, from.get());
     while out.len() < limits.messages_max {
-        let Some((live, place)) = log.lock().locate(at) else {
+        let (located, forgettings) = {
+            let state = log.lock();
+            (state.locate(at), state.forgettings)
+        };
+        let Some((live, place)) = located else {
             break;
         };
         let (offsets, stored_at, batch) = match fetch.find(live, &place)? {
@@ -82,7 +86,9 @@ pub(crate) fn read(
         };
         // One look-up of the discarded offsets for the whole batch.
         let end = offsets.range().end;
-        let gaps = log.lock().discarded.gaps(live..end);
+        let Some(gaps) = log.lock().undiscarded(live..end, forgettings) else {
+            continue;
+        };
         let mut gaps = gaps.into_iter().peekable();
         for (offset, record) in offsets.iter().zip(records::split(batch)) {
             while gaps.peek().is_some_and(|gap| gap.end <= offset) {

@@ -6,7 +6,8 @@
 //! and the file is removed. Each byte copied frees at least two dead ones, and a byte dies once, so
 //! this adds at most half of what was written before. Short runs of a log are joined with runs of
 //! similar size. This copies a byte about once for each of the `LEVELS` sizes, and only in logs
-//! that write less than `JOINED_BYTES_MAX` at a time.
+//! that write less than `JOINED_BYTES_MAX` at a time. A segment with bodies that compaction has
+//! removed is given up however much of it is alive.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -17,7 +18,7 @@ use super::files::FilesState;
 use super::log::Log;
 use super::offsets::Offsets;
 use super::run::Run;
-use super::segment::Frame;
+use super::segment::{Frame, SEGMENT_BYTES_MAX};
 use super::segment_writer::{BatchPart, Framing};
 use crate::error::{Corruption, ReadError};
 use crate::records;
@@ -30,6 +31,8 @@ const SPARED_BYTES_MAX: u64 = 32 << 10;
 /// Upper bound of the bytes that a checkpoint rewrites, unless the first segment has more. This is
 /// about what a checkpoint writes anyway.
 const REWRITE_BYTES_MAX: u64 = 16 << 20;
+/// The same for segments with thinned bodies, in addition: two whole segments.
+const THINNED_BYTES_MAX: u64 = 2 * SEGMENT_BYTES_MAX;
 /// This many neighbouring runs of similar size are joined.
 const JOINED_RUNS_MIN: usize = 8;
 /// Runs of this size are not joined: reading two of them costs no more than reading a longer one.
@@ -57,17 +60,27 @@ pub(super) struct Victims {
 /// Chooses the segments to give up, and closes them, so that nothing is appended to them.
 pub(super) fn choose(store: &Store, logs: &[Arc<Log>]) -> Victims {
     let mut live: BTreeMap<u64, u64> = BTreeMap::new();
+    let (mut thinned, damaged) = (BTreeSet::new(), store.files.lock().damaged.clone());
     for log in logs {
-        let state = log.lock();
+        let mut state = log.lock();
+        state.keep_thinned(|run| damaged.contains(&run.file));
         for run in &state.runs {
             *live.entry(run.file).or_default() += run.live_bytes(&state.discarded);
+            thinned.extend(state.is_thinned(run).then_some(run.file));
         }
     }
     let mut files = store.files.lock();
     let FilesState { known, damaged, .. } = &mut *files;
     let mut thin = Vec::new();
+    let (mut numbers, mut budget) = (BTreeSet::new(), THINNED_BYTES_MAX);
     for (number, known) in known {
         let live = live.get(number).copied().unwrap_or(0);
+        if thinned.contains(number) && (live <= budget || numbers.is_empty()) {
+            budget = budget.saturating_sub(live);
+            known.closed = true;
+            numbers.insert(*number);
+            continue;
+        }
         let much = known.bytes > SPARED_BYTES_MAX && live * LIVE_PARTS_MIN < known.bytes;
         // A segment without live data is removed anyway, provided that nothing is appended to it.
         known.closed |= much || live == 0;
@@ -76,9 +89,9 @@ pub(super) fn choose(store: &Store, logs: &[Arc<Log>]) -> Victims {
         }
     }
     thin.sort_unstable();
-    let (mut numbers, mut budget) = (BTreeSet::new(), REWRITE_BYTES_MAX);
+    let (thinned, mut budget) = (numbers.len(), REWRITE_BYTES_MAX);
     for (live, number) in thin {
-        if live <= budget || numbers.is_empty() {
+        if live <= budget || numbers.len() == thinned {
             budget = budget.saturating_sub(live);
             numbers.insert(number);
         }

@@ -19,6 +19,7 @@ use super::rewrite::{self, Rewriting, Victims};
 use super::run::Run;
 use super::segment::{self, SEGMENT_BYTES_MAX, SegmentHeader};
 use super::segment_writer::{BatchPart, Frames, Framing, SegmentWriter};
+use super::thinning::Omitted;
 use crate::disk::OpenMode;
 use crate::error::{Action, DiskFailure, failed};
 
@@ -76,6 +77,7 @@ struct Current {
     owner: Option<LogId>,
     replaces: Vec<Run>,
     written: Vec<Run>,
+    omitted: Omitted,
 }
 
 enum Source {
@@ -97,6 +99,7 @@ pub(super) struct RunsChange {
     pub(super) log: Arc<Log>,
     pub(super) removed: Vec<Run>,
     pub(super) added: Vec<Run>,
+    pub(super) omitted: Omitted,
 }
 
 impl Store {
@@ -200,6 +203,7 @@ impl Store {
             for part in parts {
                 let bytes = part.frame_bytes();
                 *budget = budget.saturating_sub(bytes);
+                current.omitted.written(&part.range);
                 let writer = self.writer(spill, current.owner)?;
                 writer.push(seed, part)?;
                 let full = writer.bytes() >= SEGMENT_BYTES_MAX;
@@ -323,6 +327,7 @@ impl Store {
             log,
             removed,
             added,
+            omitted,
         } in spill.changes
         {
             let mut state = log.lock();
@@ -330,6 +335,7 @@ impl Store {
                 continue;
             }
             state.runs = state.runs_after(&removed, &added);
+            state.forget(&omitted);
             let cut = spill.cut;
             let freed = state
                 .batches
@@ -350,6 +356,7 @@ impl Store {
                 idle.push(log);
             }
         }
+        self.forget_between_runs();
         self.forget_idle(idle);
         self.stats.checkpoints.add(1);
         spill.retired
@@ -409,6 +416,7 @@ impl Spill {
             log: current.log,
             removed: current.replaces,
             added: current.written,
+            omitted: current.omitted,
         });
     }
 
@@ -437,21 +445,29 @@ fn begin(task: Task, cut: Cut) -> Option<Current> {
         Task::Spill(log) => {
             let parts = live_parts(&log, cut);
             let bytes: u64 = parts.iter().map(BatchPart::frame_bytes).sum();
-            (!parts.is_empty()).then(|| Current {
+            let offsets = parts.first()?.range.start..parts.last()?.range.end;
+            let omitted = Omitted::new(&log.lock(), offsets);
+            Some(Current {
                 owner: own(&log, bytes),
                 log,
+                omitted,
                 source: Source::Memory(parts.into_iter().flat_map(BatchPart::frames)),
                 replaces: Vec::new(),
                 written: Vec::new(),
             })
         }
-        Task::Rewrite(rewriting) => Some(Current {
-            owner: own(&rewriting.log, rewriting.bytes),
-            log: Arc::clone(&rewriting.log),
-            replaces: rewriting.runs.iter().copied().collect(),
-            source: Source::Disk(rewriting),
-            written: Vec::new(),
-        }),
+        Task::Rewrite(rewriting) => {
+            let offsets = rewriting.runs.front()?.first..rewriting.runs.back()?.end;
+            let omitted = Omitted::new(&rewriting.log.lock(), offsets);
+            Some(Current {
+                owner: own(&rewriting.log, rewriting.bytes),
+                log: Arc::clone(&rewriting.log),
+                replaces: rewriting.runs.iter().copied().collect(),
+                source: Source::Disk(rewriting),
+                written: Vec::new(),
+                omitted,
+            })
+        }
     }
 }
 

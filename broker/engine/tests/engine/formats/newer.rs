@@ -46,5 +46,9 @@ pub(super) fn commands() -> Vec<Command> {
             scan: None,
         },
         Command::PublishMany { parts: Vec::new() },
+        Command::Compact {
+            partition: PARTITION,
+            step: None,
+        },
     ]
 }

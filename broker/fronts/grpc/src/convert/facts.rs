@@ -209,5 +209,6 @@ fn partition(facts: &PartitionFacts) -> v1::PartitionInfo {
         offsets: Some(offsets(&facts.offsets)),
         bytes: facts.bytes,
         oldest: facts.oldest.map(timestamp),
+        compacted: facts.compacted,
     }
 }

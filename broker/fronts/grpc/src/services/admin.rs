@@ -154,6 +154,10 @@ impl Admin for AdminService {
         let caller = caller(&request);
         let request = request.into_inner();
         let address = argument::address(&request.address).map_err(status)?;
+        if request.remove_compaction && request.compaction.is_some() {
+            let text = "cannot be set together with compaction";
+            return Err(status(invalid("remove_compaction", text)));
+        }
         let change = |spec: &mut v1::TopicSpec| {
             change(spec, &request);
             Ok(())
@@ -195,6 +199,15 @@ fn change(spec: &mut v1::TopicSpec, request: &v1::ChangeTopicRequest) {
     }
     retention.bytes = request.retention_bytes.unwrap_or(retention.bytes);
     retention.messages = request.retention_messages.unwrap_or(retention.messages);
+    if let Some(given) = request.compaction {
+        let compaction = spec.compaction.get_or_insert_default();
+        compaction.tombstones = given.tombstones.or(compaction.tombstones);
+        compaction.min_lag = given.min_lag.or(compaction.min_lag);
+        let max_lag = given.max_lag.or(compaction.max_lag);
+        compaction.max_lag = max_lag.filter(|lag| *lag != prost_types::Duration::default());
+        compaction.dirty_percent = given.dirty_percent.or(compaction.dirty_percent);
+    }
+    spec.compaction = spec.compaction.filter(|_| !request.remove_compaction);
     let kept = spec.labels.iter();
     let kept = kept.filter(|label| !request.removed_labels.contains(&label.name));
     let mut labels = BTreeMap::new();

@@ -20,6 +20,10 @@ pub(super) enum Meaning {
     RetentionBytes,
     MessageBytes,
     CleanupPolicy,
+    Tombstones,
+    LagMin,
+    LagMax,
+    DirtyRatio,
     TimestampType,
     /// The setting is only kept and shown, because tools and frameworks fail without it.
     Kept,
@@ -34,6 +38,7 @@ pub(super) struct Setting {
     pub(super) meaning: Meaning,
 }
 
+pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 pub(super) const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 pub(super) const RETENTION_MS_DEFAULT: &str = "604800000";
 pub(super) const MESSAGE_BYTES_DEFAULT: &str = "1048588";
@@ -41,7 +46,7 @@ const ENDLESS: &str = "9223372036854775807";
 
 /// All settings. A topic has room for a label for each of them.
 pub(super) static SETTINGS: &[Setting] = &[
-    kept("cleanup.policy", List, "delete").meaning(Meaning::CleanupPolicy),
+    kept(CLEANUP_POLICY, List, "delete").meaning(Meaning::CleanupPolicy),
     kept("max.message.bytes", Int, MESSAGE_BYTES_DEFAULT).meaning(Meaning::MessageBytes),
     kept(TIMESTAMP_TYPE, Text, "CreateTime").meaning(Meaning::TimestampType),
     kept("retention.bytes", Long, "-1").meaning(Meaning::RetentionBytes),
@@ -50,7 +55,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     kept("compression.lz4.level", Int, "9"),
     kept("compression.type", Text, "producer"),
     kept("compression.zstd.level", Int, "3"),
-    kept("delete.retention.ms", Long, "86400000"),
+    kept("delete.retention.ms", Long, "86400000").meaning(Meaning::Tombstones),
     kept("file.delete.delay.ms", Long, "60000"),
     kept("flush.messages", Long, ENDLESS),
     kept("flush.ms", Long, ENDLESS),
@@ -59,14 +64,14 @@ pub(super) static SETTINGS: &[Setting] = &[
     kept("leader.replication.throttled.replicas", List, ""),
     kept("local.retention.bytes", Long, "-2"),
     kept("local.retention.ms", Long, "-2"),
-    kept("max.compaction.lag.ms", Long, ENDLESS),
+    kept("max.compaction.lag.ms", Long, ENDLESS).meaning(Meaning::LagMax),
     kept("message.downconversion.enable", Boolean, "true"),
     kept("message.format.version", Text, "3.0-IV1"),
     kept("message.timestamp.after.max.ms", Long, ENDLESS),
     kept("message.timestamp.before.max.ms", Long, ENDLESS),
     kept("message.timestamp.difference.max.ms", Long, ENDLESS),
-    kept("min.cleanable.dirty.ratio", Double, "0.5"),
-    kept("min.compaction.lag.ms", Long, "0"),
+    kept("min.cleanable.dirty.ratio", Double, "0.5").meaning(Meaning::DirtyRatio),
+    kept("min.compaction.lag.ms", Long, "0").meaning(Meaning::LagMin),
     kept("min.insync.replicas", Int, "1"),
     kept("preallocate", Boolean, "false"),
     kept("remote.log.copy.disable", Boolean, "false"),
@@ -95,13 +100,30 @@ impl Setting {
 }
 
 impl Meaning {
+    /// The item of `cleanup.policy` without which the setting has no effect.
+    pub(super) const fn policy(self) -> Option<&'static str> {
+        match self {
+            Self::RetentionAge | Self::RetentionBytes => Some("delete"),
+            Self::Tombstones | Self::LagMin | Self::LagMax | Self::DirtyRatio => Some("compact"),
+            Self::MessageBytes | Self::CleanupPolicy | Self::TimestampType | Self::Kept => None,
+        }
+    }
+
     /// The documentation in DescribeConfigs.
     pub(super) const fn documentation(self) -> &'static str {
         match self {
             Self::RetentionAge => "Age of a message, by the broker's clock, at which it is deleted",
             Self::RetentionBytes => "Bytes that each partition keeps, without compression",
             Self::MessageBytes => "Size of the largest message, without compression",
-            Self::CleanupPolicy => "Always delete: Millrace has no compaction",
+            Self::CleanupPolicy => {
+                "delete applies retention; compact keeps each key's newest record"
+            }
+            Self::Tombstones => {
+                "Time that a tombstone stays after its key's older records are gone"
+            }
+            Self::LagMin => "Age below which compaction leaves a record alone",
+            Self::LagMax => "Age at which a record removes the older ones of its key at the latest",
+            Self::DirtyRatio => "Share of new bytes at which a partition is compacted",
             Self::TimestampType => "Whose time consumers get: the producer's or the broker's",
             Self::Kept => "Kept and shown, but without effect in Millrace",
         }

@@ -1,7 +1,10 @@
 //! Converts between Kafka's settings and the declaration of a topic. Pure.
 //!
 //! A setting with a field in the declaration lives there. Any other is a label of the topic, and so
-//! is a value that its field would not give back, such as one that equals the default.
+//! is a value that its field would not give back, such as one that equals the default, or one
+//! that `cleanup.policy` leaves without effect.
+
+mod cleanup;
 
 use std::time::Duration;
 
@@ -97,12 +100,22 @@ fn change(spec: &mut v1::TopicSpec, setting: &Setting, edit: Edit<'_>) -> Result
             left.collect::<Vec<_>>().join(",")
         }
     };
+    let is_policy = setting.meaning == Meaning::CleanupPolicy;
+    let dependent = |other: &&Setting| is_policy && other.meaning.policy().is_some();
+    let dependents = SETTINGS.iter().filter(dependent);
+    let dependents: Vec<_> = dependents.map(|it| (it, value(spec, it))).collect();
     assign(spec, setting, &text)?;
     spec.labels.retain(|label| label.name != setting.name);
-    if edit != Edit::Delete && value(spec, setting).as_ref() != Some(&text) {
+    // The fields alone would forget `delete` beside `compact` when retention has no bound.
+    if edit != Edit::Delete && (is_policy || value(spec, setting).as_ref() != Some(&text)) {
         let name = setting.name.to_owned();
         spec.labels.push(v1::Label { name, value: text });
         spec.labels.sort_by(|one, other| one.name.cmp(&other.name));
+    }
+    // Their values move between fields and labels.
+    for (dependent, value) in dependents {
+        let edit = value.as_deref().map_or(Edit::Delete, Edit::Set);
+        change(spec, dependent, edit)?;
     }
     Ok(())
 }
@@ -118,6 +131,7 @@ fn assign(spec: &mut v1::TopicSpec, setting: &Setting, text: &str) -> Result<(),
         Meaning::RetentionAge if text.parse().is_ok_and(|it: i64| it < -1) => {
             return Err(format!("is {text}; want at least -1"));
         }
+        Meaning::RetentionAge | Meaning::RetentionBytes if !cleanup::has_effect(spec, setting) => {}
         Meaning::RetentionAge => {
             let age = limit.filter(|millis| *millis <= AGE_MS_MAX);
             let age = age.and_then(|millis| Duration::from_millis(millis).try_into().ok());
@@ -132,24 +146,23 @@ fn assign(spec: &mut v1::TopicSpec, setting: &Setting, text: &str) -> Result<(),
             let wrong = || format!("is {text}; want 1 to {MESSAGE_BYTES_MAX}");
             spec.max_message_bytes = bytes.ok_or_else(wrong)?.into();
         }
-        Meaning::CleanupPolicy if items(text).any(|item| item == "compact") => {
-            let why = "cannot be compact: Millrace has no compaction. With delete and \
-                       retention.ms=-1, a topic keeps every message";
-            return Err(why.to_owned());
-        }
-        Meaning::CleanupPolicy if text != "delete" => {
-            return Err(format!("is {text:?}; want delete"));
+        Meaning::CleanupPolicy => cleanup::assign_policy(spec, text)?,
+        Meaning::Tombstones | Meaning::LagMin | Meaning::LagMax | Meaning::DirtyRatio => {
+            cleanup::assign(spec, setting, text)?;
         }
         Meaning::TimestampType if text != setting.default && text != APPEND_TIME => {
             return Err(format!("is {text:?}; want CreateTime or {APPEND_TIME}"));
         }
-        Meaning::CleanupPolicy | Meaning::TimestampType | Meaning::Kept => {}
+        Meaning::TimestampType | Meaning::Kept => {}
     }
     Ok(())
 }
 
 /// The value that the field of a setting has; `None` if there is no such field.
 fn field(spec: &v1::TopicSpec, setting: &Setting) -> Option<String> {
+    if !cleanup::has_effect(spec, setting) {
+        return None;
+    }
     let retention = spec.retention.unwrap_or_default();
     let limit = match setting.meaning {
         Meaning::RetentionAge => {
@@ -158,7 +171,11 @@ fn field(spec: &v1::TopicSpec, setting: &Setting) -> Option<String> {
         }
         Meaning::RetentionBytes => retention.bytes.into(),
         Meaning::MessageBytes => spec.max_message_bytes.into(),
-        Meaning::CleanupPolicy | Meaning::TimestampType | Meaning::Kept => return None,
+        Meaning::CleanupPolicy => return Some(cleanup::policy(spec).to_owned()),
+        Meaning::Tombstones | Meaning::LagMin | Meaning::LagMax | Meaning::DirtyRatio => {
+            return cleanup::field(spec, setting);
+        }
+        Meaning::TimestampType | Meaning::Kept => return None,
     };
     Some(match limit {
         0 => "-1".to_owned(),
@@ -223,6 +240,55 @@ mod tests {
     }
 
     #[test]
+    fn the_policy_decides_which_settings_have_effect_in_whatever_order_they_come() {
+        for (policy, retention, lag) in [
+            ("delete", Some(5), None),
+            ("compact", None, Some(7)),
+            ("delete,compact", Some(5), Some(7)),
+        ] {
+            let mut settings = [
+                ("cleanup.policy", policy),
+                ("retention.ms", "5000"),
+                ("min.compaction.lag.ms", "7000"),
+            ];
+            for before in ["delete", "compact", "compact,delete"] {
+                let mut spec = defaults();
+                edit(&mut spec, "cleanup.policy", Edit::Set(before)).unwrap();
+                settings.rotate_left(1);
+                for (name, text) in settings {
+                    edit(&mut spec, name, Edit::Set(text)).unwrap();
+                }
+                assert_eq!(
+                    spec.retention.unwrap().age.map(|it| it.seconds),
+                    retention,
+                    "{policy}"
+                );
+                assert_eq!(
+                    spec.compaction.and_then(|it| Some(it.min_lag?.seconds)),
+                    lag
+                );
+                for (name, text) in settings {
+                    assert_eq!(shown(&spec, name).as_deref(), Some(text), "{policy}");
+                }
+                reset(&mut spec);
+                assert_eq!(spec, defaults());
+            }
+        }
+    }
+
+    #[test]
+    fn a_compacted_topic_of_a_resource_shows_its_policy() {
+        let mut spec = v1::TopicSpec {
+            compaction: Some(Default::default()),
+            ..v1::TopicSpec::default()
+        };
+        assert_eq!(shown(&spec, "cleanup.policy").unwrap(), "compact");
+        assert_eq!(shown(&spec, "delete.retention.ms"), None);
+        spec.retention.get_or_insert_default().bytes = 9;
+        assert_eq!(shown(&spec, "cleanup.policy").unwrap(), "compact,delete");
+    }
+
+    #[test]
     fn a_list_gets_each_item_once() {
         let (mut spec, name) = (defaults(), "leader.replication.throttled.replicas");
         for one in [
@@ -238,13 +304,11 @@ mod tests {
     #[test]
     fn a_refusal_names_the_setting_and_the_reason() {
         for (name, wrong, reason) in [
-            (
-                "cleanup.policy",
-                Edit::Set("compact,delete"),
-                "no compaction",
-            ),
-            ("cleanup.policy", Edit::Append("compact"), "no compaction"),
+            ("cleanup.policy", Edit::Append("shred"), "want delete"),
             ("cleanup.policy", Edit::Subtract("delete"), "want delete"),
+            ("delete.retention.ms", Edit::Set("-1"), "at least 0"),
+            ("max.compaction.lag.ms", Edit::Set("0"), "at least 1"),
+            ("min.cleanable.dirty.ratio", Edit::Set("1.5"), "0 to 1"),
             ("retention.ms", Edit::Set("-2"), "at least -1"),
             ("retention.ms", Edit::Set("1h"), "whole number"),
             ("retention.ms", Edit::Append("1"), "no list"),

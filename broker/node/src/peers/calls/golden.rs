@@ -146,6 +146,8 @@ fn figures() -> LogFactsOf {
         bytes: 4,
         oldest: None,
         skipped: 0,
+        compacted: 0,
+        milestones: Default::default(),
     };
     let (queue, partition) = (LogFacts::Queue(queue), LogFacts::Partition(partition));
     vec![(LOG, queue), (LogId::new(8), partition)]

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use millrace_engine::command::Command;
-use millrace_types::Elapsed;
+use millrace_types::{Elapsed, LogId, Offset};
 
 use super::DataShard;
 use crate::peers::neighbours::{Hold, Neighbours};
@@ -78,10 +78,12 @@ impl DataShard {
             || self.node.peers.neighbours.asks(&self.node)
             || !self.shard().groups().is_empty()
             || self.shard().partitions().any(retention::has_bounds)
+            || self.has_compaction()
     }
 
     /// Maintains connections, leases and retention. Called about once a second.
     pub(super) fn keep_up(&mut self, now: Instant) {
+        self.free_thinned(now);
         if !self.log.leads() {
             self.look_around(now);
             return;
@@ -100,6 +102,7 @@ impl DataShard {
         self.check_groups(now);
         self.sweep(now);
         self.trim(now);
+        self.compact(now);
     }
 
     /// Trims partitions by retention, some in each call.
@@ -113,10 +116,7 @@ impl DataShard {
             let log = partition.log();
             left = left.saturating_sub(1 + self.node.catalogue.logs.bound_len(log));
             last = Some(log).filter(|_| left == 0);
-            let mut lowest = self.node.catalogue.logs.lowest_cursor(log);
-            if let Hold::From(cursor) = self.node.peers.neighbours.hold(&self.node, log) {
-                lowest = Some(lowest.map_or(cursor, |lowest| lowest.min(cursor)));
-            }
+            let lowest = self.lowest_cursor(log);
             let oldest = partition.oldest().unwrap_or_default();
             let wall = self.clock.time_for(oldest, now, time);
             if let Some(first) = retention::trim_to(partition, lowest, wall) {
@@ -131,6 +131,15 @@ impl DataShard {
         for (partition, first) in trims {
             let command = Command::Trim { partition, first };
             self.propose(Proposal::silent(self.id, command), now);
+        }
+    }
+
+    /// The first offset of a partition that some bound queue may not have read.
+    pub(super) fn lowest_cursor(&self, partition: LogId) -> Option<Offset> {
+        let lowest = self.node.catalogue.logs.lowest_cursor(partition);
+        match self.node.peers.neighbours.hold(&self.node, partition) {
+            Hold::From(cursor) => Some(lowest.map_or(cursor, |lowest| lowest.min(cursor))),
+            Hold::Nothing => lowest,
         }
     }
 

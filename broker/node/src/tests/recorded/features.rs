@@ -176,6 +176,7 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::OpenSession { user: Some(_), .. },
             Command::ConfirmRouted { .. }, Command::Advance { .. }, Command::PublishMany { .. },
             Command::Group { .. },
+            Command::Compact { .. },
             Command::OpenSession { sharing: Sharing { is_exclusive: true, .. }, .. },
             Command::OpenSession { sharing: Sharing { priority: ..=-1 | 1.., .. }, .. },
             Command::NoteUse { usage: Some(Usage::Cancelled(_)), .. }, Command::NoteUse { .. },
@@ -215,7 +216,7 @@ fn arguments(kinds: &mut Kinds, command: &Command) {
         Command::ConfigurePartition { spec, .. } => {
             settings!(kinds, PartitionSpec = spec, 1: [
                 age_ms_max, bytes_max, messages_max, message_bytes_max, dedup_ms,
-            ]);
+            ], 4: [compaction]);
         }
         Command::Publish { batch, dedup, .. } => {
             marks(kinds, "Publish.marks", batch);

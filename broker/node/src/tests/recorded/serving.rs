@@ -195,6 +195,7 @@ fn compare_description(now: &Description, object: &HeldObject) {
         }),
         bytes: it.bytes,
         oldest: it.oldest.map(timestamp),
+        compacted: it.compacted,
     });
     assert_eq!(Vec::from_iter(partitions), before.partitions, "{at}");
 }

@@ -89,7 +89,7 @@ async fn a_trial_is_refused_as_the_creation_is_and_creates_nothing() {
             plain("placed").with_assignments(vec![CreatableReplicaAssignment::default()]),
             39,
         ),
-        (new_topic("compact", &[("cleanup.policy", "compact")]), 40),
+        (new_topic("shred", &[("cleanup.policy", "shred")]), 40),
         (new_topic("typo", &[("retension.ms", "1")]), 40),
     ];
     let (topics, codes): (Vec<_>, Vec<i16>) = cases.into_iter().unzip();
@@ -100,7 +100,7 @@ async fn a_trial_is_refused_as_the_creation_is_and_creates_nothing() {
         let found: Vec<i16> = results.iter().map(|it| it.error_code).collect();
         assert_eq!(found, codes, "{version}");
         let reason = results[10].error_message.as_deref().unwrap();
-        assert!(reason.contains("no compaction"), "{reason}");
+        assert!(reason.contains("want delete, compact"), "{reason}");
     }
     assert_eq!(create(&mut wire, plain("new")).await.error_code, 36);
 

@@ -74,7 +74,7 @@ async fn settings_are_kept_changed_as_a_whole_and_take_effect() {
     ];
     let bad = [
         (SET, "retention.bytes", "7"),
-        (SET, "cleanup.policy", "compact"),
+        (SET, "cleanup.policy", "shred"),
     ];
     for (version, request, code) in [
         (
