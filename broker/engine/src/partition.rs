@@ -320,11 +320,12 @@ impl Partition {
         let by_age = times(self.spec.age_ms_max).map(|age| self.first_within(age, wall));
         let by_bytes = times(self.spec.bytes_max).map(|max| self.first_of_last(max));
         let points = [by_count, by_age, by_bytes].into_iter().flatten();
-        let oldest = self.spans.iter().next().map(|(first, _)| first);
-        // Compaction does not move the beginning of a partition, and neither do its gaps.
-        let oldest = oldest.filter(|_| self.compacted.removed > 0);
-        let kept = oldest.unwrap_or(self.first);
-        points.max().filter(|point| *point > kept)
+        let point = points.max().filter(|point| *point > self.first)?;
+        match self.compacted.removed {
+            0 => Some(point),
+            // A reader in the gap before the first message that stays has missed nothing.
+            _ => self.spans.end_below(point),
+        }
     }
 
     /// Start of the first span whose last message is at most `age_ms` old.

@@ -113,7 +113,8 @@ pub enum Mutant {
 
 impl Mutant {
     /// Bugs that the simulation of a single node finds.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 25] = [
+        Self::TombstoneRemovedEarly,
         Self::KeyIgnored,
         Self::ParkedYields,
         Self::StartForgotten,

@@ -184,7 +184,7 @@ fn topic(shape: &TopicShape) -> DeclaredTopic {
             messages_max: shape.messages_max,
             message_bytes_max: MESSAGE_BYTES_MAX,
             dedup_ms: 120_000,
-            compaction: None,
+            compaction: shape.compaction,
         },
         class: ShardClass::default(),
         deletion: deletion(shape.deletes),

@@ -8,6 +8,7 @@ mod bodies;
 mod by_key;
 mod catalogue;
 mod checksums;
+mod compacted;
 mod dead_letters;
 mod displaced;
 mod kept;
@@ -67,6 +68,7 @@ pub(crate) fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(anew::Anew),
         Box::new(transfers::Transfers::default()),
         Box::new(kept::Kept),
+        Box::new(compacted::Compacted::default()),
         Box::new(displaced::Displaced),
         Box::new(received::Received::default()),
         Box::new(catalogue::Catalogue::default()),

@@ -27,6 +27,8 @@ pub(crate) struct Asked {
     pub ttl_ms: Option<u64>,
     /// Time of day before which the message is not delivered.
     pub due_wall: Option<u64>,
+    /// The message has no payload, and its number is its id.
+    pub is_tombstone: bool,
 }
 
 /// A message to publish.
@@ -79,6 +81,10 @@ pub(crate) fn make(number: u64, bytes_max: u64, asked: Asked) -> Published {
         priority: asked.priority,
         ..Message::default()
     };
+    if asked.is_tombstone {
+        (message.payload, message.no_payload) = (Bytes::new(), true);
+        message.id = number.to_string();
+    }
     if let Some(ttl_ms) = asked.ttl_ms {
         let ttl = message.ttl.get_or_insert_default();
         (ttl.seconds, ttl.nanos) = seconds(ttl_ms);
@@ -129,7 +135,10 @@ pub(crate) fn read(stored: &Bytes) -> Result<StoredMessage, String> {
     if by_queue.iter().map(|it| it.count).sum::<u64>() > u64::from(deaths) {
         return Err("its counts by queue exceed its deaths".to_owned());
     }
-    let number = message.payload.first_chunk().copied();
+    let number = match message.no_payload {
+        true => message.id.parse().ok().map(u64::to_le_bytes),
+        false => message.payload.first_chunk().copied(),
+    };
     let number = number.ok_or("its payload is cut")?;
     let bytes = match is_untouched {
         true => stored.clone(),

@@ -32,6 +32,9 @@ const fn bound(mutant: Mutant) -> u64 {
 const fn seeds_alone(mutant: Mutant) -> fn(u64) -> bool {
     match mutant {
         Mutant::ParkedYields => |seed| !generate::has_several_nodes(seed) && generate::parks(seed),
+        Mutant::TombstoneRemovedEarly => {
+            |seed| !generate::has_several_nodes(seed) && generate::compacts(seed)
+        }
         Mutant::StartForgotten => {
             |seed| !generate::has_several_nodes(seed) && generate::starts_later(seed)
         }

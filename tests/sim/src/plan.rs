@@ -3,6 +3,7 @@
 
 mod by_clients;
 mod cluster;
+mod compaction;
 mod features;
 pub mod generate;
 mod script;
@@ -14,7 +15,7 @@ pub use by_clients::{Change, QUEUES as QUEUES_BY_CLIENTS};
 pub use cluster::{Between, Cluster, Cut, Direction, FounderStart, NodeChoice, Steer, Weather};
 pub use features::{Asking, Intervention};
 use millrace_engine::catalogue::BindingStart;
-use millrace_engine::spec::QueueRules;
+use millrace_engine::spec::{Compaction, QueueRules};
 use millrace_storage::{Fault, Operation};
 
 /// Everything that a run does. Random choices during the run come from `schedule`.
@@ -136,7 +137,7 @@ pub struct Bound {
 }
 
 /// The declaration of a topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct TopicShape {
     /// Number of partitions.
     pub partitions: u32,
@@ -146,6 +147,8 @@ pub struct TopicShape {
     pub age_ms_max: Option<u64>,
     /// Whether messages are deleted with the topic.
     pub deletes: bool,
+    /// Settings of a compacted topic.
+    pub compaction: Option<Compaction>,
 }
 
 /// How a message is settled.
@@ -457,6 +460,20 @@ impl fmt::Debug for QueueShape {
             .field("deletes", &self.deletes);
         if self.rules != QueueRules::default() {
             text.field("rules", &self.rules);
+        }
+        text.finish()
+    }
+}
+
+impl fmt::Debug for TopicShape {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut text = f.debug_struct("TopicShape");
+        text.field("partitions", &self.partitions)
+            .field("messages_max", &self.messages_max)
+            .field("age_ms_max", &self.age_ms_max)
+            .field("deletes", &self.deletes);
+        if let Some(compaction) = &self.compaction {
+            text.field("compaction", compaction);
         }
         text.finish()
     }

@@ -1,6 +1,7 @@
 //! Runs a few seeds as part of the normal tests. Longer runs use `cargo xtask sim`.
 
 use millrace_sim::campaign;
+use millrace_sim::plan::generate;
 
 /// Seeds that have failed before.
 const FAILED: &str = include_str!("../seeds.txt");
@@ -22,6 +23,15 @@ fn a_seed_that_once_failed_does_not_fail_again() {
 fn equal_seeds_give_equal_runs() {
     for seed in 0..6 {
         let report = campaign::one(seed, true);
+        assert_eq!(report.violation, None, "cargo xtask sim --seed {seed}");
+    }
+}
+
+#[test]
+fn seeds_with_compacted_topics_keep_every_invariant() {
+    let seeds = (0..).filter(|seed| generate::compacts(*seed));
+    for seed in seeds.take(4) {
+        let report = campaign::one(seed, false);
         assert_eq!(report.violation, None, "cargo xtask sim --seed {seed}");
     }
 }

@@ -165,6 +165,13 @@ impl Spans {
         None
     }
 
+    /// One past the last offset below `end` that a span covers.
+    pub(crate) fn end_below(&self, end: Offset) -> Option<Offset> {
+        let last = Offset::new(end.get().checked_sub(1)?);
+        let (first, span) = self.by_first.last_upto(&last)?;
+        Some(first.plus(span.width).min(end))
+    }
+
     /// Number of messages at these offsets, which lie below `gaps_end`. A span that lies partly
     /// outside counts in proportion.
     pub(crate) fn messages_within(&self, offsets: &Range<Offset>, gaps_end: Offset) -> u64 {

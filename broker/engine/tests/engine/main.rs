@@ -10,6 +10,7 @@ mod catalogue;
 mod catalogue_scale;
 mod classes;
 mod clients;
+mod compaction;
 mod dead_letters;
 mod dedup;
 mod exchange_matching;

@@ -328,8 +328,7 @@ pub struct Read {
 pub struct ReadAnswer {
     /// Sorted by offset.
     pub records: Vec<Record>,
-    /// Offset to continue from. If `next - records.len()` is above the requested offset, the
-    /// messages between were trimmed.
+    /// Offset to continue from.
     pub next: Offset,
     /// Offsets that the partition holds.
     pub available: Range<Offset>,

@@ -441,7 +441,10 @@ impl Lane<'_> {
             return Stepped::On;
         }
         let view = self.node.catalogue.view.borrow().clone();
-        if view.lookup(&self.bound.topic).is_some_and(|it| it.is_compacted) {
+        if view
+            .lookup(&self.bound.topic)
+            .is_some_and(|it| it.is_compacted)
+        {
             // Newer messages have superseded all that the read asked for. They wake the pump.
             return Stepped::AtEnd;
         }

@@ -4,6 +4,7 @@ mod apart;
 mod catching_up;
 mod classes;
 mod clocks;
+mod compaction;
 pub(crate) mod configuring;
 mod current;
 mod elsewhere;

@@ -104,6 +104,7 @@ mod index;
 mod memory;
 mod rewriting;
 mod space;
+mod thinning;
 mod walking;
 
 #[test]

@@ -248,5 +248,6 @@ fn asked(asking: Asking, number: u64, wall: u64) -> Asked {
     if asking.times && random.percent(20) {
         asked.due_wall = Some(wall + *random.pick(&[200, 3_000, 20_000]));
     }
+    asked.is_tombstone = asking.tombstones && random.percent(30);
     asked
 }

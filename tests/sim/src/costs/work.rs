@@ -163,6 +163,7 @@ fn shape(work: Work) -> Shape {
             partitions: 1,
             messages_max: None,
             age_ms_max: None,
+            compaction: None,
             deletes: true,
         }),
     }

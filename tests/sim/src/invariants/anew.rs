@@ -30,7 +30,7 @@ impl Invariant for Anew {
         match event {
             Event::ReadThrough { log, offsets } => {
                 let mut batches = batches.filter(|batch| batch.log == *log);
-                batches.try_for_each(|batch| is_read(batch, offsets, beginning))
+                batches.try_for_each(|batch| is_read(facts, batch, offsets, beginning))
             }
             Event::Drained => batches
                 .filter(|batch| batch.asked > beginning.events)
@@ -41,7 +41,12 @@ impl Invariant for Anew {
 }
 
 /// Checks that a reader was given all messages of a batch.
-fn is_read(batch: &Batch, offsets: &[u64], beginning: Beginning) -> Result<(), String> {
+fn is_read(
+    facts: &Facts,
+    batch: &Batch,
+    offsets: &[u64],
+    beginning: Beginning,
+) -> Result<(), String> {
     let Answer::Done(stored) = &batch.answer else {
         return Ok(());
     };
@@ -55,7 +60,11 @@ fn is_read(batch: &Batch, offsets: &[u64], beginning: Beginning) -> Result<(), S
     }
     // Retention has removed what comes before the first message.
     let first = offsets.first().copied().unwrap_or(u64::MAX);
-    let mut kept = stored.clone().filter(|offset| *offset >= first);
+    let kept = stored.clone().zip(batch.messages.clone());
+    let kept = kept.filter(|(at, number)| !facts.may_be_compacted_away(batch.log, *at, *number));
+    let mut kept = kept
+        .map(|(offset, _)| offset)
+        .filter(|offset| *offset >= first);
     match kept.find(|offset| offsets.binary_search(offset).is_err()) {
         Some(missing) => Err(format!(
             "a reader of log {} was never given the acknowledged offset {missing}",
@@ -71,8 +80,12 @@ fn has_arrived(facts: &Facts, batch: &Batch) -> Result<(), String> {
         return Ok(());
     };
     let mut topics = facts.topics(home.object, 0);
-    if topics.any(|topic| topic.messages_max.is_some() || topic.age_ms_max.is_some()) {
-        // Retention may remove messages before they are copied.
+    if topics.any(|topic| topic.messages_max.is_some() || topic.age_ms_max.is_some())
+        || facts
+            .compactions(batch.log)
+            .any(|it| it.lag_ms_max.is_some())
+    {
+        // Retention and compaction may remove messages before they are copied.
         return Ok(());
     }
     for (object, eras) in facts.eras.iter().enumerate() {

@@ -1,5 +1,6 @@
-//! Offsets have no gaps, ascend, and always refer to the same message, for publishers, readers and
-//! consumers, before and after restarts. An acknowledged message can be read from then on.
+//! Offsets ascend, and always refer to the same message, for publishers, readers and consumers,
+//! before and after restarts. An acknowledged message can be read from then on. Only compaction
+//! leaves gaps, which the invariant `compacted` judges.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -122,13 +123,16 @@ impl Offsets {
             }
         }
         let offsets = read.records.iter().map(|(offset, _, _)| *offset);
-        dense_or_ascending(offsets.clone(), 1)?;
+        let has_gaps = facts.may_be_compacted(log);
+        dense_or_ascending(offsets.clone(), u64::from(!has_gaps))?;
         if let Some(from) = read.from {
             let first = from.max(read.available.start);
             match offsets.clone().next() {
-                Some(got) if got != first => {
+                Some(got) if got < first || (got > first && !has_gaps) => {
                     return Err(format!("a read of log {log} from {from} began at {got}"));
                 }
+                // The bodies of a snapshot can lack what entries after it have removed.
+                None if has_gaps && facts.is_cluster => {}
                 None if first < read.available.end => {
                     return Err(format!("a read of log {log} from {from} found nothing"));
                 }

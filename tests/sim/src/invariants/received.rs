@@ -89,7 +89,7 @@ impl Received {
     }
 }
 
-/// Whether a message was seen anywhere, or may have been deleted by retention.
+/// Whether a message was seen anywhere, or may have been deleted by retention or compaction.
 fn is_there(facts: &Facts, log: LogId, number: u64) -> bool {
     let object = facts.logs.get(&log).map(|log| log.object);
     let eras = object.and_then(|object| facts.eras.get(object));
@@ -104,6 +104,7 @@ fn is_there(facts: &Facts, log: LogId, number: u64) -> bool {
     let trims = shapes.any(|topic| topic.messages_max.is_some() || topic.age_ms_max.is_some());
     let mut stored = facts.stored.get(&log).into_iter().flatten();
     trims
+        || facts.may_be_compacted_away(log, 0, number)
         || stored.any(|(_, held)| *held == number)
         || facts.seen.values().any(|seen| seen.number == number)
 }

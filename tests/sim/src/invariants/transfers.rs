@@ -182,6 +182,7 @@ impl Transfers {
                     if due
                         && !self.came(facts, queue, number)
                         && !may_miss(facts, batch, queue, offset)
+                        && !may_be_overtaken(facts, batch, queue, (offset, number))
                         && !vanishes(number)
                     {
                         return Err(format!(
@@ -283,6 +284,20 @@ fn was_always_bound(facts: &Facts, queue: LogId, partition: LogId) -> bool {
         let mut bindings = shape.bindings.iter();
         bindings.any(|bound| bound.topic == topic.object)
     })
+}
+
+/// Whether compaction may have removed a message before the binding copied it.
+fn may_be_overtaken(
+    facts: &Facts,
+    batch: &Batch,
+    queue: usize,
+    (offset, number): (u64, u64),
+) -> bool {
+    let mut shapes = facts.shapes(queue, batch.sent_ms);
+    let mut lags = facts.compactions(batch.log).filter_map(|it| it.lag_ms_max);
+    let has_not_waited = shapes.any(|shape| shape.is_none())
+        || lags.any(|lag_ms| facts.may_be_as_old(batch, lag_ms * LAG_FACTOR));
+    has_not_waited && facts.may_be_compacted_away(batch.log, offset, number)
 }
 
 /// Whether retention may have deleted a message before the binding copied it.

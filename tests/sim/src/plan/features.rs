@@ -77,6 +77,8 @@ pub enum Intervention {
 /// What some of the published messages ask of their queues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Asking {
+    /// Some messages have no payload.
+    pub tombstones: bool,
     /// Some messages have a priority.
     pub priorities: bool,
     /// Some messages have a due time or a time to live.
@@ -99,6 +101,7 @@ pub(super) fn add(plan: &mut Plan) {
     let has = |feature| uses(seed, feature);
     let mut random = Random::new(mix(seed ^ SALT ^ 1));
     plan.asking = Asking {
+        tombstones: false,
         priorities: has(Feature::Priorities),
         times: has(Feature::Times),
     };

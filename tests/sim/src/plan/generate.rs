@@ -6,7 +6,7 @@ use millrace_engine::spec::QueueRules;
 use millrace_storage::Operation;
 
 use super::features::Feature;
-use super::{Asking, by_clients, cluster, features, script, spice};
+use super::{Asking, by_clients, cluster, compaction, features, script, spice};
 use super::{
     Bound, Cluster, End, From, LEASE_MS_MIN, Loss, NodeShape, Plan, QueueShape, Shape, Step,
     TopicShape,
@@ -62,6 +62,7 @@ pub fn plan(seed: u64) -> Plan {
         steps,
     };
     features::add(&mut plan);
+    compaction::add(&mut plan);
     cluster::spread(&mut plan);
     plan
 }
@@ -94,6 +95,12 @@ pub fn loses_a_replica(seed: u64) -> bool {
 #[must_use]
 pub fn rolls_a_disk_back(seed: u64) -> bool {
     cluster::losses(seed) == Some(cluster::Losses::AnOldDisk)
+}
+
+/// Whether topics are compacted in this plan.
+#[must_use]
+pub const fn compacts(seed: u64) -> bool {
+    compaction::is_used(seed)
 }
 
 /// Whether messages are parked in this plan.
@@ -145,6 +152,7 @@ fn topic(random: &mut Random) -> TopicShape {
         partitions: *random.pick(&[1, 1, 2, 3]),
         messages_max: bounded.then(|| random.within(1, 40)),
         age_ms_max: (bounded && random.percent(40)).then(|| random.within(1_000, 60_000)),
+        compaction: None,
         deletes: random.percent(40),
     }
 }
