@@ -52,7 +52,7 @@ const fn gauge<T>(
 }
 
 /// Metrics of the whole node. The name of a counter gets the suffix `_total`.
-pub(super) const NODE: [Metric<Stats>; 25] = [
+pub(super) const NODE: [Metric<Stats>; 27] = [
     counter(
         "published_messages",
         "Messages that publishers sent and this node acknowledged",

@@ -93,6 +93,13 @@ async fn declare_is_for_objects_of_clients_and_moves_no_messages() {
         "consume"
     );
 
+    let (own_topic, events) = ("topic/test/own", address("topic/test/events"));
+    admin.declare(declare("of-maker", own_topic)).await.unwrap();
+    let own_topic = address(own_topic);
+    cluster.trim(&maker, &own_topic, 0, None).await.unwrap();
+    let trimmed = cluster.trim(&maker, &events, 0, None).await;
+    assert_eq!(missing(trimmed), "manage");
+
     let delete = async |address: &str| {
         let addresses = [address.to_owned()];
         cluster

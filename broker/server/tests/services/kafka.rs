@@ -3,6 +3,7 @@
 
 mod admin;
 mod assigned;
+mod compaction;
 mod connection;
 mod cursors;
 mod fetch;

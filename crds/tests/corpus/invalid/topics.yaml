@@ -173,3 +173,20 @@ metadata:
 spec:
   storage: None
   retention: {age: 1h}
+---
+# error: spec.storage
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata:
+  name: a
+spec:
+  storage: None
+  compaction: {}
+---
+# error: spec.compaction.maxLag
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata:
+  name: a
+spec:
+  compaction: {minLag: 2h, maxLag: 1h}

@@ -83,3 +83,17 @@ spec:
   type: Direct
   alternateRef: {name: amq.fanout}
   internal: true
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata:
+  name: compacted
+spec:
+  compaction: {tombstones: 0s, minLag: 1h, maxLag: 1h, dirtyPercent: 100}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata:
+  name: compacted-plainly
+spec:
+  compaction: {}

@@ -35,7 +35,11 @@ fn set(result: &DescribeConfigsResult) -> Vec<String> {
         .collect()
 }
 
-fn altering(kind: i8, name: &str, changes: &[(i8, &str, &str)]) -> IncrementalAlterConfigsRequest {
+pub(super) fn altering(
+    kind: i8,
+    name: &str,
+    changes: &[(i8, &str, &str)],
+) -> IncrementalAlterConfigsRequest {
     use incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
     let changes = changes.iter().map(|(operation, name, value)| {
         AlterableConfig::default()
