@@ -37,6 +37,7 @@ mod other_protocol;
 mod publish;
 mod publish_stream;
 mod quotas;
+mod rabbithttp;
 mod readiness;
 mod receive;
 mod redrive;
