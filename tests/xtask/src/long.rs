@@ -9,7 +9,7 @@ use crate::needs::Need;
 use crate::nextest::{self, Group};
 use crate::report::Report;
 use crate::tally::Tally;
-use crate::{clients, fuzz, kube, processes, released, sim};
+use crate::{clients, fuzz, kube, processes, rabbitmq, released, sim};
 
 /// Faults that hit one of three nodes, in groups that share a run.
 const FAULTS: [&str; 4] = [
@@ -40,6 +40,8 @@ pub(crate) enum Area {
     Clients,
     /// The SDKs for SQS in other languages, Celery, and Moto's tests
     Sqs,
+    /// Clients of RabbitMQ with their own tests, and random sequences beside RabbitMQ itself
+    Rabbitmq,
     /// Every kind of fault on real processes, with the ledger and a check of linearizability
     Faults,
     /// The simulator, with 3000 further seeds
@@ -85,6 +87,13 @@ impl Area {
             Self::Sqs => {
                 report.run("sdks", &[], || nextest::run(house, Group::SqsClients));
                 report.run("moto", &[Need::Python, Need::Namespaces], || moto(house));
+            }
+            Self::Rabbitmq => {
+                let scenarios = || nextest::run(house, Group::RabbitmqClients);
+                report.run("rabbitmq scenarios", &[], scenarios);
+                report.run("rabbitmq suites", &rabbitmq::NEEDS, || {
+                    rabbitmq::suites(house)
+                });
             }
             Self::Faults => faults(house, report),
             Self::Simulation => {

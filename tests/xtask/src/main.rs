@@ -20,6 +20,7 @@ mod needs;
 mod nextest;
 mod passed;
 mod processes;
+mod rabbitmq;
 mod released;
 mod report;
 mod sim;
@@ -65,6 +66,8 @@ enum Command {
     Figures(figures::Options),
     /// Compare the release build with NATS, Kafka and RabbitMQ under the same load
     Bench(bench::Options),
+    /// Compare the release build with RabbitMQ's quorum queues, by RabbitMQ's PerfTest
+    Perftest(rabbitmq::Options),
     /// Install the systems that `bench` compares with
     #[command(subcommand)]
     Peers(bench::Peers),
@@ -105,6 +108,7 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Clients(options) => Ok(clients::run(&house, &options)?.exit_code()),
         Command::Figures(options) => figures::run(&house, &options).map(|()| ExitCode::SUCCESS),
         Command::Bench(options) => bench::run(&house, &options).map(|()| ExitCode::SUCCESS),
+        Command::Perftest(it) => rabbitmq::perftest(&house, &it).map(|()| ExitCode::SUCCESS),
         Command::Peers(peers) => bench::peers(&house, &peers).map(|()| ExitCode::SUCCESS),
         Command::Fuzz(options) => fuzz::run(&house, &options).map(|()| ExitCode::SUCCESS),
         Command::Sim(options) => Ok(sim::run(&house, &options)?.exit_code()),

@@ -23,6 +23,8 @@ pub(crate) enum Group {
     Benchmarks,
     /// Installing, compiling and linting what is not Rust.
     Languages,
+    /// The scenarios with clients of RabbitMQ other than pika.
+    RabbitmqClients,
     /// The client libraries' own tests, and their conformance.
     Clients,
     /// Other tests that start broker processes.
@@ -32,7 +34,7 @@ pub(crate) enum Group {
 }
 
 /// A test belongs to the first group whose filter selects it, so that none is forgotten.
-const GROUPS: [(Group, &str); 8] = [
+const GROUPS: &[(Group, &str)] = &[
     (Group::Simulator, "package(millrace-sim)"),
     (Group::Released, "binary(suite) & test(/^released::/)"),
     (Group::SqsClients, "binary(suite) & test(/^sqs_clients::/)"),
@@ -43,6 +45,10 @@ const GROUPS: [(Group, &str); 8] = [
         r"binary(suite) & test(/^(conformance|(go|java|node|python)_client)::/)",
     ),
     (
+        Group::RabbitmqClients,
+        "binary(suite) & test(/^rabbitmq_clients::/)",
+    ),
+    (
         Group::Processes,
         "kind(test) & package(/^millrace(-cluster-tests)?$/)",
     ),
@@ -51,7 +57,10 @@ const GROUPS: [(Group, &str); 8] = [
 
 /// What tests of the process suite need, as patterns of their names.
 const NEEDS: [(Need, &str); 8] = [
-    (Need::Go, "^go_client::|the_go_client|go_programs|_for_go_"),
+    (
+        Need::Go,
+        "^go_client::|the_go_client|go_programs|_for_go_|amqp091_go",
+    ),
     (Need::Java, "java_"),
     (
         Need::Node,
@@ -71,7 +80,7 @@ impl Group {
     /// The tests of the group, as a filter of nextest.
     fn filter(self) -> String {
         let mut earlier = String::new();
-        for (group, filter) in GROUPS {
+        for (group, filter) in GROUPS.iter().copied() {
             if group == self {
                 return format!("({filter}){earlier}");
             }

@@ -24,6 +24,7 @@ mod prepare;
 mod python;
 mod python_client;
 mod quorum;
+mod rabbitmq_clients;
 mod recorded;
 mod released;
 mod replicated;

@@ -12,7 +12,7 @@ use crate::amqp::pika;
 
 millrace_test_kit::scenarios!(Amqp);
 
-struct Amqp;
+pub(crate) struct Amqp;
 
 impl Front for Amqp {
     type Driver = Subprocess;
