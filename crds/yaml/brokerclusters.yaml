@@ -370,6 +370,138 @@ spec:
                     required:
                     - port
                     type: object
+                  kafkanodes:
+                    description: |-
+                      Port for clients of Apache Kafka with an outside address for each node, usually 9095; `tls` is RequiredInEnforce unless it is set.
+                      The brokers restart when it is added or removed. Default: no such port.
+                    properties:
+                      brokers:
+                        description: >-
+                          Settings of single brokers. Can be changed at any time, without a restart. At
+                          most 9.
+                        items:
+                          description: Settings for the Service and the address of one broker.
+                          properties:
+                            advertisedHost:
+                              description: |-
+                                DNS name or IP address at which clients reach the broker; its certificate gets it. Default:
+                                that of its load balancer, of its machine for NodePort, or of its Service for ClusterIP.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: >-
+                                ^([a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*|[0-9a-f]*:[0-9a-f]*:[0-9a-f:]*)$
+                              type: string
+                            advertisedPort:
+                              description: |-
+                                Port at which clients reach that host. 1 to 65535. Default: the node port for NodePort,
+                                otherwise `port`.
+                              maximum: 65535.0
+                              minimum: 1.0
+                              type: integer
+                            annotations:
+                              additionalProperties:
+                                maxLength: 4096
+                                type: string
+                              description: Further annotations of this broker's Service, such as a DNS name. At most 32.
+                              maxProperties: 32
+                              type: object
+                            nodePort:
+                              description: |-
+                                Node port of the Service, unless its type is ClusterIP. 1 to 65535. Default: Kubernetes
+                                chooses one.
+                              maximum: 65535.0
+                              minimum: 1.0
+                              type: integer
+                            ordinal:
+                              description: Number at the end of the pod's name. 0 to 8.
+                              maximum: 8.0
+                              minimum: 0.0
+                              type: integer
+                          required:
+                          - ordinal
+                          type: object
+                        maxItems: 9
+                        type: array
+                      createTopics:
+                        description: |-
+                          Whether a topic is created when a client first uses it, if the client may declare it. The
+                          brokers restart when it changes. Default: true.
+                        type: boolean
+                      maxConnections:
+                        description: |-
+                          Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
+                          4096.
+                        maximum: 1048576.0
+                        minimum: 1.0
+                        type: integer
+                      port:
+                        description: >-
+                          Port of the Service that clients connect to. Can be changed at any time. 1 to
+                          65535.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                        x-kubernetes-validations:
+                        - message: is the port for gRPC
+                          rule: self != 7070
+                      service:
+                        description: The Service that each broker gets, `POD-kafka`. Can be changed at any time.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              maxLength: 4096
+                              type: string
+                            description: |-
+                              Annotations of the Service; load balancers of many clouds are configured by them. At most
+                              32.
+                            maxProperties: 32
+                            type: object
+                          externalTrafficPolicy:
+                            description: How connections from outside of the Kubernetes cluster reach a broker.
+                            enum:
+                            - Cluster
+                            - Local
+                            type: string
+                          loadBalancerSourceRanges:
+                            description: |-
+                              Address ranges that may connect to the load balancer, such as `10.0.0.0/8`. Default: all. At
+                              most 32.
+                            items:
+                              maxLength: 43
+                              type: string
+                            maxItems: 32
+                            type: array
+                          type:
+                            default: ClusterIP
+                            description: |-
+                              From where the Service can be reached. Unless `auth.mode` is Enforce, every client that can
+                              connect can read and write all queues and topics. Default: ClusterIP.
+                            enum:
+                            - ClusterIP
+                            - NodePort
+                            - LoadBalancer
+                            type: string
+                        required:
+                        - type
+                        type: object
+                        x-kubernetes-validations:
+                        - fieldPath: .loadBalancerSourceRanges
+                          message: must be address ranges like 10.0.0.0/8
+                          rule: "!has(self.loadBalancerSourceRanges) || self.loadBalancerSourceRanges.all(range, range.matches('^[0-9a-fA-F.:]+/[0-9]{1,3}$'))"
+                        - fieldPath: .loadBalancerSourceRanges
+                          message: is for type LoadBalancer
+                          rule: "!has(self.loadBalancerSourceRanges) || size(self.loadBalancerSourceRanges) == 0 || self.type == 'LoadBalancer'"
+                      tls:
+                        description: Whether clients have to use TLS.
+                        enum:
+                        - Optional
+                        - Required
+                        - RequiredInEnforce
+                        type: string
+                    required:
+                    - port
+                    - service
+                    type: object
                   kafkasingle:
                     description: |-
                       Port for clients of Apache Kafka behind one address, usually 9094; `tls` is RequiredInEnforce unless it is set.
@@ -430,6 +562,45 @@ spec:
                         type: integer
                     required:
                     - advertisedHost
+                    - port
+                    type: object
+                  rabbithttp:
+                    description: |-
+                      Port for clients of RabbitMQ's HTTP API, usually 15672; `tls` is RequiredInEnforce unless it is set.
+                      The brokers restart when it is added or removed. Default: no such port.
+                    properties:
+                      maxConnections:
+                        description: |-
+                          Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
+                          4096.
+                        maximum: 1048576.0
+                        minimum: 1.0
+                        type: integer
+                      port:
+                        description: >-
+                          Port of the Service that clients connect to. Can be changed at any time. 1 to
+                          65535.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                        x-kubernetes-validations:
+                        - message: is the port for gRPC
+                          rule: self != 7070
+                      tls:
+                        description: Whether clients have to use TLS.
+                        enum:
+                        - Optional
+                        - Required
+                        - RequiredInEnforce
+                        type: string
+                      tlsPort:
+                        description: |-
+                          A second port of the Service, for clients that expect TLS at a port of its own. Both lead to
+                          the same listener. 1 to 65535. Default: none.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                    required:
                     - port
                     type: object
                   sqs:
@@ -884,8 +1055,8 @@ spec:
                     type: object
                   securityContext:
                     description: |-
-                      User and groups of the broker, as in Kubernetes' Pod. For platforms such as OpenShift, which
-                      assign each namespace its own users.
+                      User and groups of the broker, as in Kubernetes' Pod. On OpenShift, a cluster that names no
+                      user or group gets those of its namespace.
                     properties:
                       fsGroup:
                         description: "Group that the disks belong to. Default: 65532."
@@ -2158,8 +2329,8 @@ spec:
                   type:
                     default: ClusterIP
                     description: |-
-                      From where the Service can be reached. Brokers ask clients for no credentials: everyone who
-                      can connect can read and write all queues and topics. Default: ClusterIP.
+                      From where the Service can be reached. Unless `auth.mode` is Enforce, every client that can
+                      connect can read and write all queues and topics. Default: ClusterIP.
                     enum:
                     - ClusterIP
                     - NodePort
@@ -2762,8 +2933,8 @@ spec:
                   description: Where clients reach a listener.
                   properties:
                     endpoint:
-                      description: "Address for clients: `HOST:PORT`."
-                      maxLength: 320
+                      description: "Address for clients: `HOST:PORT`. Where each broker has one, all of them with commas."
+                      maxLength: 2400
                       type: string
                     name:
                       description: Name of the field in `spec.listeners`.

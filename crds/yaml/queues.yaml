@@ -137,14 +137,22 @@ spec:
                       properties:
                         name:
                           description: |-
-                            Name of a topic in the same namespace: the `spec.name` of the Topic, or the name of the
-                            resource if it has none. 1 to 255 characters.
+                            Name of a topic: the `spec.name` of the Topic, or the name of the resource if it has none. 1
+                            to 255 characters.
                           maxLength: 255
                           minLength: 1
                           type: string
                           x-kubernetes-validations:
                           - message: must have at most 255 bytes and no control characters
                             rule: size(bytes(self)) <= 255 && !self.matches('\\p{Cc}')
+                        namespace:
+                          description: |-
+                            Namespace of the Topic, which must use the same BrokerCluster and have this namespace in
+                            `spec.subscriberNamespaces`. Default: this namespace.
+                          maxLength: 63
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
                       required:
                       - name
                       type: object

@@ -38,6 +38,9 @@ spec:
     - jsonPath: .status.content.bytes
       name: Bytes
       type: string
+    - jsonPath: .status.content.lag
+      name: Lag
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -75,6 +78,76 @@ spec:
                 required:
                 - name
                 type: object
+              bindings:
+                description: |-
+                  Exchanges of this namespace that pass messages on to this topic, which may be an exchange
+                  itself. At most 32. Default: none.
+                items:
+                  description: Passes on the messages of an exchange whose subject and headers match.
+                  properties:
+                    headers:
+                      description: "Conditions on the message's headers. At most 16. Default: none."
+                      items:
+                        description: A condition on a header.
+                        properties:
+                          name:
+                            description: Name of the header, 1 to 128 characters.
+                            maxLength: 128
+                            minLength: 1
+                            type: string
+                            x-kubernetes-validations:
+                            - message: at most 128 bytes
+                              rule: size(bytes(self)) <= 128
+                          value:
+                            description: "The value as text, at most 255 characters. Default: the header may have any value."
+                            maxLength: 255
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      maxItems: 16
+                      type: array
+                    match:
+                      description: "Whether all of `headers` must hold, or any one of them. Default: All."
+                      enum:
+                      - All
+                      - Any
+                      type: string
+                    subject:
+                      description: |-
+                        Compared with the subject of a message as the `type` of the exchange says. At most 255
+                        characters, default `#`.
+                      maxLength: 255
+                      minLength: 1
+                      type: string
+                      x-kubernetes-validations:
+                      - message: >-
+                          must be at most 32 words separated by dots, 255 bytes in all, each word being
+                          `*`, `#`, or free of both
+                        rule: >-
+                          self.matches('^([^.*#]+|[*]|#)([.]([^.*#]+|[*]|#)){0,31}$') &&
+                          size(bytes(self)) <= 255
+                    topic:
+                      description: "The exchange: a Topic with `storage: None`. It may be created later."
+                      properties:
+                        name:
+                          description: |-
+                            Name of a topic in the same namespace: the `spec.name` of the Topic, or the name of the
+                            resource if it has none. 1 to 255 characters.
+                          maxLength: 255
+                          minLength: 1
+                          type: string
+                          x-kubernetes-validations:
+                          - message: must have at most 255 bytes and no control characters
+                            rule: size(bytes(self)) <= 255 && !self.matches('\\p{Cc}')
+                      required:
+                      - name
+                      type: object
+                  required:
+                  - topic
+                  type: object
+                maxItems: 32
+                type: array
               clusterRef:
                 description: |-
                   The BrokerCluster that holds the topic. Default: the only one in the namespace. Cannot be
@@ -258,6 +331,18 @@ spec:
                 - Log
                 - None
                 type: string
+              subscriberNamespaces:
+                description: |-
+                  Other namespaces whose queues may be bound to the topic, and so get its messages; `*` stands
+                  for all that use the BrokerCluster. A namespace that is taken off the list gets no newer
+                  messages. At most 256, and only with `storage: Log`. Default: none.
+                items:
+                  maxLength: 63
+                  minLength: 1
+                  pattern: ^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$
+                  type: string
+                maxItems: 256
+                type: array
               type:
                 description: How an exchange compares the subject of a binding with that of a message.
                 enum:
@@ -297,6 +382,9 @@ spec:
                 must be Log with partitions, partitioner, retention, replication, durability or
                 dedup
               rule: "!has(self.storage) || self.storage == 'Log' || (self.partitions == 1 && !has(self.retention.age) && !has(self.retention.bytes) && !has(self.retention.messages) && !has(self.replication) && !has(self.partitioner) && self.durability == 'Synced' && self.dedup.window == '2m')"
+            - fieldPath: .storage
+              message: must be Log with subscriberNamespaces
+              rule: "!has(self.storage) || self.storage == 'Log' || !has(self.subscriberNamespaces)"
           status:
             default: {}
             description: The observed state of a Topic.
@@ -372,11 +460,19 @@ spec:
                 default:
                   messages: unknown
                   bytes: unknown
+                  lag: unknown
                 description: Number and size of the topic's messages.
                 properties:
                   bytes:
                     default: unknown
                     description: Bytes of the topic's messages.
+                    maxLength: 16
+                    type: string
+                  lag:
+                    default: unknown
+                    description: |-
+                      Number of messages that the consumer group furthest behind has yet to read; `none` if no
+                      group reads the topic.
                     maxLength: 16
                     type: string
                   messages:

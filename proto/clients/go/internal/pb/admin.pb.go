@@ -69,7 +69,7 @@ func (x ListRequest_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ListRequest_Kind.Descriptor instead.
 func (ListRequest_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{19, 0}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{24, 0}
 }
 
 type Redrive_State int32
@@ -127,7 +127,7 @@ func (x Redrive_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Redrive_State.Descriptor instead.
 func (Redrive_State) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{32, 0}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{37, 0}
 }
 
 // Fields that are not set stay as they are.
@@ -1003,6 +1003,406 @@ func (x *Replay) GetMessages() uint64 {
 	return 0
 }
 
+// A filter that is empty selects all connections.
+type ListConnectionsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The id of a node, or its first digits.
+	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// Such as `grpc`, `sqs`, `kafka` or `amqp`.
+	Protocol string `protobuf:"bytes,2,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	User     string `protobuf:"bytes,3,opt,name=user,proto3" json:"user,omitempty"`
+	// Selects the ServiceAccounts of this namespace.
+	Namespace string `protobuf:"bytes,4,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// 1..=1000; 0 means 1000.
+	PageSize uint32 `protobuf:"varint,5,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// From `next_page_token`.
+	PageToken     string `protobuf:"bytes,6,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListConnectionsRequest) Reset() {
+	*x = ListConnectionsRequest{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListConnectionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListConnectionsRequest) ProtoMessage() {}
+
+func (x *ListConnectionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListConnectionsRequest.ProtoReflect.Descriptor instead.
+func (*ListConnectionsRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ListConnectionsRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *ListConnectionsRequest) GetProtocol() string {
+	if x != nil {
+		return x.Protocol
+	}
+	return ""
+}
+
+func (x *ListConnectionsRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *ListConnectionsRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ListConnectionsRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListConnectionsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+type ListConnectionsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// By node, and then the oldest first.
+	Connections []*Connection `protobuf:"bytes,1,rep,name=connections,proto3" json:"connections,omitempty"`
+	// Empty at the end.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// Brokers that did not answer; their connections are missing.
+	SilentNodes []string `protobuf:"bytes,3,rep,name=silent_nodes,json=silentNodes,proto3" json:"silent_nodes,omitempty"`
+	// The caller may see only the connections of its own user.
+	Filtered      bool `protobuf:"varint,4,opt,name=filtered,proto3" json:"filtered,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListConnectionsResponse) Reset() {
+	*x = ListConnectionsResponse{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListConnectionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListConnectionsResponse) ProtoMessage() {}
+
+func (x *ListConnectionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListConnectionsResponse.ProtoReflect.Descriptor instead.
+func (*ListConnectionsResponse) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *ListConnectionsResponse) GetConnections() []*Connection {
+	if x != nil {
+		return x.Connections
+	}
+	return nil
+}
+
+func (x *ListConnectionsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *ListConnectionsResponse) GetSilentNodes() []string {
+	if x != nil {
+		return x.SilentNodes
+	}
+	return nil
+}
+
+func (x *ListConnectionsResponse) GetFiltered() bool {
+	if x != nil {
+		return x.Filtered
+	}
+	return false
+}
+
+// A connection of a client to a broker.
+type Connection struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Unique in the cluster, also over restarts.
+	Id       string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Node     string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	Protocol string `protobuf:"bytes,3,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	Listener string `protobuf:"bytes,4,opt,name=listener,proto3" json:"listener,omitempty"`
+	// `HOST:PORT`.
+	ClientAddress string                 `protobuf:"bytes,5,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
+	Encrypted     bool                   `protobuf:"varint,6,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	Since         *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=since,proto3" json:"since,omitempty"`
+	// The first identity that was proven on the connection. Mode `Open` proves none.
+	User string `protobuf:"bytes,8,opt,name=user,proto3" json:"user,omitempty"`
+	// The name that the client gives itself. Nothing proves it.
+	ClientName string `protobuf:"bytes,9,opt,name=client_name,json=clientName,proto3" json:"client_name,omitempty"`
+	// Calls or requests so far.
+	Requests uint64 `protobuf:"varint,10,opt,name=requests,proto3" json:"requests,omitempty"`
+	// From the client, after decryption.
+	ReceivedBytes uint64 `protobuf:"varint,11,opt,name=received_bytes,json=receivedBytes,proto3" json:"received_bytes,omitempty"`
+	// To the client, before encryption.
+	SentBytes     uint64 `protobuf:"varint,12,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Connection) Reset() {
+	*x = Connection{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Connection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Connection) ProtoMessage() {}
+
+func (x *Connection) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Connection.ProtoReflect.Descriptor instead.
+func (*Connection) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *Connection) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Connection) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *Connection) GetProtocol() string {
+	if x != nil {
+		return x.Protocol
+	}
+	return ""
+}
+
+func (x *Connection) GetListener() string {
+	if x != nil {
+		return x.Listener
+	}
+	return ""
+}
+
+func (x *Connection) GetClientAddress() string {
+	if x != nil {
+		return x.ClientAddress
+	}
+	return ""
+}
+
+func (x *Connection) GetEncrypted() bool {
+	if x != nil {
+		return x.Encrypted
+	}
+	return false
+}
+
+func (x *Connection) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *Connection) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *Connection) GetClientName() string {
+	if x != nil {
+		return x.ClientName
+	}
+	return ""
+}
+
+func (x *Connection) GetRequests() uint64 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+func (x *Connection) GetReceivedBytes() uint64 {
+	if x != nil {
+		return x.ReceivedBytes
+	}
+	return 0
+}
+
+func (x *Connection) GetSentBytes() uint64 {
+	if x != nil {
+		return x.SentBytes
+	}
+	return 0
+}
+
+type CloseConnectionRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// For the audit log, and for a client whose protocol can tell it. At most 1 KiB.
+	Reason        string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CloseConnectionRequest) Reset() {
+	*x = CloseConnectionRequest{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CloseConnectionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CloseConnectionRequest) ProtoMessage() {}
+
+func (x *CloseConnectionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CloseConnectionRequest.ProtoReflect.Descriptor instead.
+func (*CloseConnectionRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *CloseConnectionRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *CloseConnectionRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+type CloseConnectionResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False if the caller cannot see a connection with this id.
+	Closed        bool `protobuf:"varint,1,opt,name=closed,proto3" json:"closed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CloseConnectionResponse) Reset() {
+	*x = CloseConnectionResponse{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CloseConnectionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CloseConnectionResponse) ProtoMessage() {}
+
+func (x *CloseConnectionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CloseConnectionResponse.ProtoReflect.Descriptor instead.
+func (*CloseConnectionResponse) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *CloseConnectionResponse) GetClosed() bool {
+	if x != nil {
+		return x.Closed
+	}
+	return false
+}
+
 type QuotasRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty shows all namespaces.
@@ -1013,7 +1413,7 @@ type QuotasRequest struct {
 
 func (x *QuotasRequest) Reset() {
 	*x = QuotasRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1025,7 +1425,7 @@ func (x *QuotasRequest) String() string {
 func (*QuotasRequest) ProtoMessage() {}
 
 func (x *QuotasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1038,7 +1438,7 @@ func (x *QuotasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotasRequest.ProtoReflect.Descriptor instead.
 func (*QuotasRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *QuotasRequest) GetNamespace() string {
@@ -1058,7 +1458,7 @@ type QuotasResponse struct {
 
 func (x *QuotasResponse) Reset() {
 	*x = QuotasResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[16]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1070,7 +1470,7 @@ func (x *QuotasResponse) String() string {
 func (*QuotasResponse) ProtoMessage() {}
 
 func (x *QuotasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[16]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1083,7 +1483,7 @@ func (x *QuotasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotasResponse.ProtoReflect.Descriptor instead.
 func (*QuotasResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *QuotasResponse) GetNamespaces() []*NamespaceQuotas {
@@ -1109,7 +1509,7 @@ type NamespaceQuotas struct {
 
 func (x *NamespaceQuotas) Reset() {
 	*x = NamespaceQuotas{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[17]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1121,7 +1521,7 @@ func (x *NamespaceQuotas) String() string {
 func (*NamespaceQuotas) ProtoMessage() {}
 
 func (x *NamespaceQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[17]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1134,7 +1534,7 @@ func (x *NamespaceQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceQuotas.ProtoReflect.Descriptor instead.
 func (*NamespaceQuotas) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *NamespaceQuotas) GetNamespace() string {
@@ -1176,7 +1576,7 @@ type QuotaLevel struct {
 
 func (x *QuotaLevel) Reset() {
 	*x = QuotaLevel{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[18]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1188,7 +1588,7 @@ func (x *QuotaLevel) String() string {
 func (*QuotaLevel) ProtoMessage() {}
 
 func (x *QuotaLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[18]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1201,7 +1601,7 @@ func (x *QuotaLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLevel.ProtoReflect.Descriptor instead.
 func (*QuotaLevel) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *QuotaLevel) GetUsed() uint64 {
@@ -1236,7 +1636,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[19]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1248,7 +1648,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[19]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1261,7 +1661,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListRequest) GetKind() ListRequest_Kind {
@@ -1314,7 +1714,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[20]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1326,7 +1726,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[20]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1339,7 +1739,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListResponse) GetItems() []*Summary {
@@ -1384,7 +1784,7 @@ type Summary struct {
 
 func (x *Summary) Reset() {
 	*x = Summary{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[21]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1396,7 +1796,7 @@ func (x *Summary) String() string {
 func (*Summary) ProtoMessage() {}
 
 func (x *Summary) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[21]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1409,7 +1809,7 @@ func (x *Summary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Summary.ProtoReflect.Descriptor instead.
 func (*Summary) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Summary) GetAddress() string {
@@ -1513,7 +1913,7 @@ type QueueStats struct {
 
 func (x *QueueStats) Reset() {
 	*x = QueueStats{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[22]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1525,7 +1925,7 @@ func (x *QueueStats) String() string {
 func (*QueueStats) ProtoMessage() {}
 
 func (x *QueueStats) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[22]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1538,7 +1938,7 @@ func (x *QueueStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueStats.ProtoReflect.Descriptor instead.
 func (*QueueStats) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *QueueStats) GetReady() uint64 {
@@ -1632,7 +2032,7 @@ type RemovedMessages struct {
 
 func (x *RemovedMessages) Reset() {
 	*x = RemovedMessages{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[23]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1644,7 +2044,7 @@ func (x *RemovedMessages) String() string {
 func (*RemovedMessages) ProtoMessage() {}
 
 func (x *RemovedMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[23]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1657,7 +2057,7 @@ func (x *RemovedMessages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovedMessages.ProtoReflect.Descriptor instead.
 func (*RemovedMessages) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RemovedMessages) GetAccepted() uint64 {
@@ -1728,7 +2128,7 @@ type TopicStats struct {
 
 func (x *TopicStats) Reset() {
 	*x = TopicStats{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[24]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1740,7 +2140,7 @@ func (x *TopicStats) String() string {
 func (*TopicStats) ProtoMessage() {}
 
 func (x *TopicStats) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[24]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1753,7 +2153,7 @@ func (x *TopicStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicStats.ProtoReflect.Descriptor instead.
 func (*TopicStats) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TopicStats) GetPartitions() uint32 {
@@ -1786,7 +2186,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[25]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1798,7 +2198,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[25]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1811,7 +2211,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DescribeRequest) GetAddress() string {
@@ -1845,7 +2245,7 @@ type DescribeResponse struct {
 
 func (x *DescribeResponse) Reset() {
 	*x = DescribeResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[26]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1857,7 +2257,7 @@ func (x *DescribeResponse) String() string {
 func (*DescribeResponse) ProtoMessage() {}
 
 func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[26]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1870,7 +2270,7 @@ func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeResponse.ProtoReflect.Descriptor instead.
 func (*DescribeResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DescribeResponse) GetSummary() *Summary {
@@ -1958,7 +2358,7 @@ type QueueCondition struct {
 
 func (x *QueueCondition) Reset() {
 	*x = QueueCondition{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[27]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1970,7 +2370,7 @@ func (x *QueueCondition) String() string {
 func (*QueueCondition) ProtoMessage() {}
 
 func (x *QueueCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[27]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1983,7 +2383,7 @@ func (x *QueueCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueCondition.ProtoReflect.Descriptor instead.
 func (*QueueCondition) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *QueueCondition) GetPaused() Paused {
@@ -2020,7 +2420,7 @@ type ConsumerInfo struct {
 
 func (x *ConsumerInfo) Reset() {
 	*x = ConsumerInfo{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[28]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2032,7 +2432,7 @@ func (x *ConsumerInfo) String() string {
 func (*ConsumerInfo) ProtoMessage() {}
 
 func (x *ConsumerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[28]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2045,7 +2445,7 @@ func (x *ConsumerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerInfo.ProtoReflect.Descriptor instead.
 func (*ConsumerInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ConsumerInfo) GetName() string {
@@ -2093,7 +2493,7 @@ type BindingInfo struct {
 
 func (x *BindingInfo) Reset() {
 	*x = BindingInfo{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[29]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2105,7 +2505,7 @@ func (x *BindingInfo) String() string {
 func (*BindingInfo) ProtoMessage() {}
 
 func (x *BindingInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[29]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2118,7 +2518,7 @@ func (x *BindingInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindingInfo.ProtoReflect.Descriptor instead.
 func (*BindingInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BindingInfo) GetTopic() string {
@@ -2169,7 +2569,7 @@ type PartitionInfo struct {
 
 func (x *PartitionInfo) Reset() {
 	*x = PartitionInfo{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[30]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2181,7 +2581,7 @@ func (x *PartitionInfo) String() string {
 func (*PartitionInfo) ProtoMessage() {}
 
 func (x *PartitionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[30]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2194,7 +2594,7 @@ func (x *PartitionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionInfo.ProtoReflect.Descriptor instead.
 func (*PartitionInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PartitionInfo) GetPartition() uint32 {
@@ -2261,7 +2661,7 @@ type StartRedriveRequest struct {
 
 func (x *StartRedriveRequest) Reset() {
 	*x = StartRedriveRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[31]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2273,7 +2673,7 @@ func (x *StartRedriveRequest) String() string {
 func (*StartRedriveRequest) ProtoMessage() {}
 
 func (x *StartRedriveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[31]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2286,7 +2686,7 @@ func (x *StartRedriveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRedriveRequest.ProtoReflect.Descriptor instead.
 func (*StartRedriveRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *StartRedriveRequest) GetAddress() string {
@@ -2373,7 +2773,7 @@ type Redrive struct {
 
 func (x *Redrive) Reset() {
 	*x = Redrive{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[32]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2385,7 +2785,7 @@ func (x *Redrive) String() string {
 func (*Redrive) ProtoMessage() {}
 
 func (x *Redrive) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[32]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2398,7 +2798,7 @@ func (x *Redrive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redrive.ProtoReflect.Descriptor instead.
 func (*Redrive) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Redrive) GetId() string {
@@ -2470,7 +2870,7 @@ type RedriveTarget struct {
 
 func (x *RedriveTarget) Reset() {
 	*x = RedriveTarget{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[33]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2482,7 +2882,7 @@ func (x *RedriveTarget) String() string {
 func (*RedriveTarget) ProtoMessage() {}
 
 func (x *RedriveTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[33]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2495,7 +2895,7 @@ func (x *RedriveTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveTarget.ProtoReflect.Descriptor instead.
 func (*RedriveTarget) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RedriveTarget) GetAddress() string {
@@ -2531,7 +2931,7 @@ type ListRedrivesRequest struct {
 
 func (x *ListRedrivesRequest) Reset() {
 	*x = ListRedrivesRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[34]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2543,7 +2943,7 @@ func (x *ListRedrivesRequest) String() string {
 func (*ListRedrivesRequest) ProtoMessage() {}
 
 func (x *ListRedrivesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[34]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2556,7 +2956,7 @@ func (x *ListRedrivesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRedrivesRequest.ProtoReflect.Descriptor instead.
 func (*ListRedrivesRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListRedrivesRequest) GetAddress() string {
@@ -2586,7 +2986,7 @@ type ListRedrivesResponse struct {
 
 func (x *ListRedrivesResponse) Reset() {
 	*x = ListRedrivesResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[35]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2598,7 +2998,7 @@ func (x *ListRedrivesResponse) String() string {
 func (*ListRedrivesResponse) ProtoMessage() {}
 
 func (x *ListRedrivesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[35]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2611,7 +3011,7 @@ func (x *ListRedrivesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRedrivesResponse.ProtoReflect.Descriptor instead.
 func (*ListRedrivesResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{35}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListRedrivesResponse) GetRedrives() []*Redrive {
@@ -2637,7 +3037,7 @@ type CancelRedriveRequest struct {
 
 func (x *CancelRedriveRequest) Reset() {
 	*x = CancelRedriveRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[36]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2649,7 +3049,7 @@ func (x *CancelRedriveRequest) String() string {
 func (*CancelRedriveRequest) ProtoMessage() {}
 
 func (x *CancelRedriveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[36]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2662,7 +3062,7 @@ func (x *CancelRedriveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRedriveRequest.ProtoReflect.Descriptor instead.
 func (*CancelRedriveRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{36}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CancelRedriveRequest) GetId() string {
@@ -2682,7 +3082,7 @@ type CancelRedriveResponse struct {
 
 func (x *CancelRedriveResponse) Reset() {
 	*x = CancelRedriveResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2694,7 +3094,7 @@ func (x *CancelRedriveResponse) String() string {
 func (*CancelRedriveResponse) ProtoMessage() {}
 
 func (x *CancelRedriveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2707,7 +3107,7 @@ func (x *CancelRedriveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRedriveResponse.ProtoReflect.Descriptor instead.
 func (*CancelRedriveResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CancelRedriveResponse) GetRedrive() *Redrive {
@@ -2733,7 +3133,7 @@ type PurgeRequest struct {
 
 func (x *PurgeRequest) Reset() {
 	*x = PurgeRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2745,7 +3145,7 @@ func (x *PurgeRequest) String() string {
 func (*PurgeRequest) ProtoMessage() {}
 
 func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2758,7 +3158,7 @@ func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{38}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PurgeRequest) GetAddress() string {
@@ -2800,7 +3200,7 @@ type PurgeResponse struct {
 
 func (x *PurgeResponse) Reset() {
 	*x = PurgeResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2812,7 +3212,7 @@ func (x *PurgeResponse) String() string {
 func (*PurgeResponse) ProtoMessage() {}
 
 func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2825,7 +3225,7 @@ func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeResponse.ProtoReflect.Descriptor instead.
 func (*PurgeResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{39}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PurgeResponse) GetRemoved() uint64 {
@@ -2853,7 +3253,7 @@ type PauseRequest struct {
 
 func (x *PauseRequest) Reset() {
 	*x = PauseRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2865,7 +3265,7 @@ func (x *PauseRequest) String() string {
 func (*PauseRequest) ProtoMessage() {}
 
 func (x *PauseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2878,7 +3278,7 @@ func (x *PauseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRequest.ProtoReflect.Descriptor instead.
 func (*PauseRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{40}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PauseRequest) GetAddress() string {
@@ -2903,7 +3303,7 @@ type PauseResponse struct {
 
 func (x *PauseResponse) Reset() {
 	*x = PauseResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2915,7 +3315,7 @@ func (x *PauseResponse) String() string {
 func (*PauseResponse) ProtoMessage() {}
 
 func (x *PauseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2928,7 +3328,7 @@ func (x *PauseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseResponse.ProtoReflect.Descriptor instead.
 func (*PauseResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{41}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{46}
 }
 
 type CancelRequest struct {
@@ -2942,7 +3342,7 @@ type CancelRequest struct {
 
 func (x *CancelRequest) Reset() {
 	*x = CancelRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[42]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2954,7 +3354,7 @@ func (x *CancelRequest) String() string {
 func (*CancelRequest) ProtoMessage() {}
 
 func (x *CancelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[42]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2967,7 +3367,7 @@ func (x *CancelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRequest.ProtoReflect.Descriptor instead.
 func (*CancelRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{42}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *CancelRequest) GetAddress() string {
@@ -2994,7 +3394,7 @@ type CancelResponse struct {
 
 func (x *CancelResponse) Reset() {
 	*x = CancelResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[43]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3006,7 +3406,7 @@ func (x *CancelResponse) String() string {
 func (*CancelResponse) ProtoMessage() {}
 
 func (x *CancelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[43]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3019,7 +3419,7 @@ func (x *CancelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResponse.ProtoReflect.Descriptor instead.
 func (*CancelResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{43}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *CancelResponse) GetMissed() []uint64 {
@@ -3040,7 +3440,7 @@ type RetryRequest struct {
 
 func (x *RetryRequest) Reset() {
 	*x = RetryRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[44]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3052,7 +3452,7 @@ func (x *RetryRequest) String() string {
 func (*RetryRequest) ProtoMessage() {}
 
 func (x *RetryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[44]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3065,7 +3465,7 @@ func (x *RetryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
 func (*RetryRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{44}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RetryRequest) GetAddress() string {
@@ -3093,7 +3493,7 @@ type RetryResponse struct {
 
 func (x *RetryResponse) Reset() {
 	*x = RetryResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[45]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3105,7 +3505,7 @@ func (x *RetryResponse) String() string {
 func (*RetryResponse) ProtoMessage() {}
 
 func (x *RetryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[45]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3118,7 +3518,7 @@ func (x *RetryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResponse.ProtoReflect.Descriptor instead.
 func (*RetryResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{45}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RetryResponse) GetRetried() uint64 {
@@ -3148,7 +3548,7 @@ type SendRequest struct {
 
 func (x *SendRequest) Reset() {
 	*x = SendRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[46]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3160,7 +3560,7 @@ func (x *SendRequest) String() string {
 func (*SendRequest) ProtoMessage() {}
 
 func (x *SendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[46]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3173,7 +3573,7 @@ func (x *SendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendRequest.ProtoReflect.Descriptor instead.
 func (*SendRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{46}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SendRequest) GetAddress() string {
@@ -3207,7 +3607,7 @@ type SendResponse struct {
 
 func (x *SendResponse) Reset() {
 	*x = SendResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[47]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3219,7 +3619,7 @@ func (x *SendResponse) String() string {
 func (*SendResponse) ProtoMessage() {}
 
 func (x *SendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[47]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3232,7 +3632,7 @@ func (x *SendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendResponse.ProtoReflect.Descriptor instead.
 func (*SendResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{47}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SendResponse) GetSent() uint64 {
@@ -3250,7 +3650,7 @@ type TrimRequest_All struct {
 
 func (x *TrimRequest_All) Reset() {
 	*x = TrimRequest_All{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[48]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3262,7 +3662,7 @@ func (x *TrimRequest_All) String() string {
 func (*TrimRequest_All) ProtoMessage() {}
 
 func (x *TrimRequest_All) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[48]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3341,7 +3741,42 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\tR\x05topic\x12\x1f\n" +
 	"\bmessages\x18\x03 \x01(\x04H\x00R\bmessages\x88\x01\x01B\v\n" +
-	"\t_messages\"-\n" +
+	"\t_messages\"\xb6\x01\n" +
+	"\x16ListConnectionsRequest\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1a\n" +
+	"\bprotocol\x18\x02 \x01(\tR\bprotocol\x12\x12\n" +
+	"\x04user\x18\x03 \x01(\tR\x04user\x12\x1c\n" +
+	"\tnamespace\x18\x04 \x01(\tR\tnamespace\x12\x1b\n" +
+	"\tpage_size\x18\x05 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x06 \x01(\tR\tpageToken\"\xc5\x01\n" +
+	"\x17ListConnectionsResponse\x12C\n" +
+	"\vconnections\x18\x01 \x03(\v2!.millrace_go_client.v1.ConnectionR\vconnections\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12!\n" +
+	"\fsilent_nodes\x18\x03 \x03(\tR\vsilentNodes\x12\x1a\n" +
+	"\bfiltered\x18\x04 \x01(\bR\bfiltered\"\xf6\x02\n" +
+	"\n" +
+	"Connection\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12\x1a\n" +
+	"\bprotocol\x18\x03 \x01(\tR\bprotocol\x12\x1a\n" +
+	"\blistener\x18\x04 \x01(\tR\blistener\x12%\n" +
+	"\x0eclient_address\x18\x05 \x01(\tR\rclientAddress\x12\x1c\n" +
+	"\tencrypted\x18\x06 \x01(\bR\tencrypted\x120\n" +
+	"\x05since\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x12\n" +
+	"\x04user\x18\b \x01(\tR\x04user\x12\x1f\n" +
+	"\vclient_name\x18\t \x01(\tR\n" +
+	"clientName\x12\x1a\n" +
+	"\brequests\x18\n" +
+	" \x01(\x04R\brequests\x12%\n" +
+	"\x0ereceived_bytes\x18\v \x01(\x04R\rreceivedBytes\x12\x1d\n" +
+	"\n" +
+	"sent_bytes\x18\f \x01(\x04R\tsentBytes\"@\n" +
+	"\x16CloseConnectionRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"1\n" +
+	"\x17CloseConnectionResponse\x12\x16\n" +
+	"\x06closed\x18\x01 \x01(\bR\x06closed\"-\n" +
 	"\rQuotasRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"X\n" +
 	"\x0eQuotasResponse\x12F\n" +
@@ -3526,7 +3961,7 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x18\n" +
 	"\aoffsets\x18\x03 \x03(\x04R\aoffsets\"\"\n" +
 	"\fSendResponse\x12\x12\n" +
-	"\x04sent\x18\x01 \x01(\x04R\x04sent2\x99\x06\n" +
+	"\x04sent\x18\x01 \x01(\x04R\x04sent2\xfd\a\n" +
 	"\x05Admin\x12O\n" +
 	"\x04List\x12\".millrace_go_client.v1.ListRequest\x1a#.millrace_go_client.v1.ListResponse\x12[\n" +
 	"\bDescribe\x12&.millrace_go_client.v1.DescribeRequest\x1a'.millrace_go_client.v1.DescribeResponse\x12X\n" +
@@ -3534,7 +3969,9 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\x06Delete\x12$.millrace_go_client.v1.DeleteRequest\x1a%.millrace_go_client.v1.DeleteResponse\x12O\n" +
 	"\x04Bind\x12\".millrace_go_client.v1.BindRequest\x1a#.millrace_go_client.v1.BindResponse\x12R\n" +
 	"\x05Route\x12#.millrace_go_client.v1.RouteRequest\x1a$.millrace_go_client.v1.RouteResponse\x12U\n" +
-	"\x06Quotas\x12$.millrace_go_client.v1.QuotasRequest\x1a%.millrace_go_client.v1.QuotasResponse\x12d\n" +
+	"\x06Quotas\x12$.millrace_go_client.v1.QuotasRequest\x1a%.millrace_go_client.v1.QuotasResponse\x12p\n" +
+	"\x0fListConnections\x12-.millrace_go_client.v1.ListConnectionsRequest\x1a..millrace_go_client.v1.ListConnectionsResponse\x12p\n" +
+	"\x0fCloseConnection\x12-.millrace_go_client.v1.CloseConnectionRequest\x1a..millrace_go_client.v1.CloseConnectionResponse\x12d\n" +
 	"\vChangeTopic\x12).millrace_go_client.v1.ChangeTopicRequest\x1a*.millrace_go_client.v1.ChangeTopicResponse\x12O\n" +
 	"\x04Trim\x12\".millrace_go_client.v1.TrimRequest\x1a#.millrace_go_client.v1.TrimResponse2\xdd\x05\n" +
 	"\x06Queues\x12R\n" +
@@ -3560,159 +3997,170 @@ func file_millrace_go_client_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_millrace_go_client_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_millrace_go_client_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
+var file_millrace_go_client_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
 var file_millrace_go_client_v1_admin_proto_goTypes = []any{
-	(ListRequest_Kind)(0),         // 0: millrace_go_client.v1.ListRequest.Kind
-	(Redrive_State)(0),            // 1: millrace_go_client.v1.Redrive.State
-	(*ChangeTopicRequest)(nil),    // 2: millrace_go_client.v1.ChangeTopicRequest
-	(*ChangeTopicResponse)(nil),   // 3: millrace_go_client.v1.ChangeTopicResponse
-	(*TrimRequest)(nil),           // 4: millrace_go_client.v1.TrimRequest
-	(*TrimResponse)(nil),          // 5: millrace_go_client.v1.TrimResponse
-	(*DeclareRequest)(nil),        // 6: millrace_go_client.v1.DeclareRequest
-	(*DeclareResponse)(nil),       // 7: millrace_go_client.v1.DeclareResponse
-	(*Warning)(nil),               // 8: millrace_go_client.v1.Warning
-	(*DeleteRequest)(nil),         // 9: millrace_go_client.v1.DeleteRequest
-	(*DeleteResponse)(nil),        // 10: millrace_go_client.v1.DeleteResponse
-	(*BindRequest)(nil),           // 11: millrace_go_client.v1.BindRequest
-	(*QueueBinding)(nil),          // 12: millrace_go_client.v1.QueueBinding
-	(*RouteRequest)(nil),          // 13: millrace_go_client.v1.RouteRequest
-	(*RouteResponse)(nil),         // 14: millrace_go_client.v1.RouteResponse
-	(*BindResponse)(nil),          // 15: millrace_go_client.v1.BindResponse
-	(*Replay)(nil),                // 16: millrace_go_client.v1.Replay
-	(*QuotasRequest)(nil),         // 17: millrace_go_client.v1.QuotasRequest
-	(*QuotasResponse)(nil),        // 18: millrace_go_client.v1.QuotasResponse
-	(*NamespaceQuotas)(nil),       // 19: millrace_go_client.v1.NamespaceQuotas
-	(*QuotaLevel)(nil),            // 20: millrace_go_client.v1.QuotaLevel
-	(*ListRequest)(nil),           // 21: millrace_go_client.v1.ListRequest
-	(*ListResponse)(nil),          // 22: millrace_go_client.v1.ListResponse
-	(*Summary)(nil),               // 23: millrace_go_client.v1.Summary
-	(*QueueStats)(nil),            // 24: millrace_go_client.v1.QueueStats
-	(*RemovedMessages)(nil),       // 25: millrace_go_client.v1.RemovedMessages
-	(*TopicStats)(nil),            // 26: millrace_go_client.v1.TopicStats
-	(*DescribeRequest)(nil),       // 27: millrace_go_client.v1.DescribeRequest
-	(*DescribeResponse)(nil),      // 28: millrace_go_client.v1.DescribeResponse
-	(*QueueCondition)(nil),        // 29: millrace_go_client.v1.QueueCondition
-	(*ConsumerInfo)(nil),          // 30: millrace_go_client.v1.ConsumerInfo
-	(*BindingInfo)(nil),           // 31: millrace_go_client.v1.BindingInfo
-	(*PartitionInfo)(nil),         // 32: millrace_go_client.v1.PartitionInfo
-	(*StartRedriveRequest)(nil),   // 33: millrace_go_client.v1.StartRedriveRequest
-	(*Redrive)(nil),               // 34: millrace_go_client.v1.Redrive
-	(*RedriveTarget)(nil),         // 35: millrace_go_client.v1.RedriveTarget
-	(*ListRedrivesRequest)(nil),   // 36: millrace_go_client.v1.ListRedrivesRequest
-	(*ListRedrivesResponse)(nil),  // 37: millrace_go_client.v1.ListRedrivesResponse
-	(*CancelRedriveRequest)(nil),  // 38: millrace_go_client.v1.CancelRedriveRequest
-	(*CancelRedriveResponse)(nil), // 39: millrace_go_client.v1.CancelRedriveResponse
-	(*PurgeRequest)(nil),          // 40: millrace_go_client.v1.PurgeRequest
-	(*PurgeResponse)(nil),         // 41: millrace_go_client.v1.PurgeResponse
-	(*PauseRequest)(nil),          // 42: millrace_go_client.v1.PauseRequest
-	(*PauseResponse)(nil),         // 43: millrace_go_client.v1.PauseResponse
-	(*CancelRequest)(nil),         // 44: millrace_go_client.v1.CancelRequest
-	(*CancelResponse)(nil),        // 45: millrace_go_client.v1.CancelResponse
-	(*RetryRequest)(nil),          // 46: millrace_go_client.v1.RetryRequest
-	(*RetryResponse)(nil),         // 47: millrace_go_client.v1.RetryResponse
-	(*SendRequest)(nil),           // 48: millrace_go_client.v1.SendRequest
-	(*SendResponse)(nil),          // 49: millrace_go_client.v1.SendResponse
-	(*TrimRequest_All)(nil),       // 50: millrace_go_client.v1.TrimRequest.All
-	(*durationpb.Duration)(nil),   // 51: google.protobuf.Duration
-	(Partitioner)(0),              // 52: millrace_go_client.v1.Partitioner
-	(*Label)(nil),                 // 53: millrace_go_client.v1.Label
-	(*TopologyObject)(nil),        // 54: millrace_go_client.v1.TopologyObject
-	(*Binding)(nil),               // 55: millrace_go_client.v1.Binding
-	(*Message)(nil),               // 56: millrace_go_client.v1.Message
-	(DeclaredBy)(0),               // 57: millrace_go_client.v1.DeclaredBy
-	(*timestamppb.Timestamp)(nil), // 58: google.protobuf.Timestamp
-	(Paused)(0),                   // 59: millrace_go_client.v1.Paused
-	(*OffsetRange)(nil),           // 60: millrace_go_client.v1.OffsetRange
-	(Death_Reason)(0),             // 61: millrace_go_client.v1.Death.Reason
-	(*Error)(nil),                 // 62: millrace_go_client.v1.Error
+	(ListRequest_Kind)(0),           // 0: millrace_go_client.v1.ListRequest.Kind
+	(Redrive_State)(0),              // 1: millrace_go_client.v1.Redrive.State
+	(*ChangeTopicRequest)(nil),      // 2: millrace_go_client.v1.ChangeTopicRequest
+	(*ChangeTopicResponse)(nil),     // 3: millrace_go_client.v1.ChangeTopicResponse
+	(*TrimRequest)(nil),             // 4: millrace_go_client.v1.TrimRequest
+	(*TrimResponse)(nil),            // 5: millrace_go_client.v1.TrimResponse
+	(*DeclareRequest)(nil),          // 6: millrace_go_client.v1.DeclareRequest
+	(*DeclareResponse)(nil),         // 7: millrace_go_client.v1.DeclareResponse
+	(*Warning)(nil),                 // 8: millrace_go_client.v1.Warning
+	(*DeleteRequest)(nil),           // 9: millrace_go_client.v1.DeleteRequest
+	(*DeleteResponse)(nil),          // 10: millrace_go_client.v1.DeleteResponse
+	(*BindRequest)(nil),             // 11: millrace_go_client.v1.BindRequest
+	(*QueueBinding)(nil),            // 12: millrace_go_client.v1.QueueBinding
+	(*RouteRequest)(nil),            // 13: millrace_go_client.v1.RouteRequest
+	(*RouteResponse)(nil),           // 14: millrace_go_client.v1.RouteResponse
+	(*BindResponse)(nil),            // 15: millrace_go_client.v1.BindResponse
+	(*Replay)(nil),                  // 16: millrace_go_client.v1.Replay
+	(*ListConnectionsRequest)(nil),  // 17: millrace_go_client.v1.ListConnectionsRequest
+	(*ListConnectionsResponse)(nil), // 18: millrace_go_client.v1.ListConnectionsResponse
+	(*Connection)(nil),              // 19: millrace_go_client.v1.Connection
+	(*CloseConnectionRequest)(nil),  // 20: millrace_go_client.v1.CloseConnectionRequest
+	(*CloseConnectionResponse)(nil), // 21: millrace_go_client.v1.CloseConnectionResponse
+	(*QuotasRequest)(nil),           // 22: millrace_go_client.v1.QuotasRequest
+	(*QuotasResponse)(nil),          // 23: millrace_go_client.v1.QuotasResponse
+	(*NamespaceQuotas)(nil),         // 24: millrace_go_client.v1.NamespaceQuotas
+	(*QuotaLevel)(nil),              // 25: millrace_go_client.v1.QuotaLevel
+	(*ListRequest)(nil),             // 26: millrace_go_client.v1.ListRequest
+	(*ListResponse)(nil),            // 27: millrace_go_client.v1.ListResponse
+	(*Summary)(nil),                 // 28: millrace_go_client.v1.Summary
+	(*QueueStats)(nil),              // 29: millrace_go_client.v1.QueueStats
+	(*RemovedMessages)(nil),         // 30: millrace_go_client.v1.RemovedMessages
+	(*TopicStats)(nil),              // 31: millrace_go_client.v1.TopicStats
+	(*DescribeRequest)(nil),         // 32: millrace_go_client.v1.DescribeRequest
+	(*DescribeResponse)(nil),        // 33: millrace_go_client.v1.DescribeResponse
+	(*QueueCondition)(nil),          // 34: millrace_go_client.v1.QueueCondition
+	(*ConsumerInfo)(nil),            // 35: millrace_go_client.v1.ConsumerInfo
+	(*BindingInfo)(nil),             // 36: millrace_go_client.v1.BindingInfo
+	(*PartitionInfo)(nil),           // 37: millrace_go_client.v1.PartitionInfo
+	(*StartRedriveRequest)(nil),     // 38: millrace_go_client.v1.StartRedriveRequest
+	(*Redrive)(nil),                 // 39: millrace_go_client.v1.Redrive
+	(*RedriveTarget)(nil),           // 40: millrace_go_client.v1.RedriveTarget
+	(*ListRedrivesRequest)(nil),     // 41: millrace_go_client.v1.ListRedrivesRequest
+	(*ListRedrivesResponse)(nil),    // 42: millrace_go_client.v1.ListRedrivesResponse
+	(*CancelRedriveRequest)(nil),    // 43: millrace_go_client.v1.CancelRedriveRequest
+	(*CancelRedriveResponse)(nil),   // 44: millrace_go_client.v1.CancelRedriveResponse
+	(*PurgeRequest)(nil),            // 45: millrace_go_client.v1.PurgeRequest
+	(*PurgeResponse)(nil),           // 46: millrace_go_client.v1.PurgeResponse
+	(*PauseRequest)(nil),            // 47: millrace_go_client.v1.PauseRequest
+	(*PauseResponse)(nil),           // 48: millrace_go_client.v1.PauseResponse
+	(*CancelRequest)(nil),           // 49: millrace_go_client.v1.CancelRequest
+	(*CancelResponse)(nil),          // 50: millrace_go_client.v1.CancelResponse
+	(*RetryRequest)(nil),            // 51: millrace_go_client.v1.RetryRequest
+	(*RetryResponse)(nil),           // 52: millrace_go_client.v1.RetryResponse
+	(*SendRequest)(nil),             // 53: millrace_go_client.v1.SendRequest
+	(*SendResponse)(nil),            // 54: millrace_go_client.v1.SendResponse
+	(*TrimRequest_All)(nil),         // 55: millrace_go_client.v1.TrimRequest.All
+	(*durationpb.Duration)(nil),     // 56: google.protobuf.Duration
+	(Partitioner)(0),                // 57: millrace_go_client.v1.Partitioner
+	(*Label)(nil),                   // 58: millrace_go_client.v1.Label
+	(*TopologyObject)(nil),          // 59: millrace_go_client.v1.TopologyObject
+	(*Binding)(nil),                 // 60: millrace_go_client.v1.Binding
+	(*Message)(nil),                 // 61: millrace_go_client.v1.Message
+	(*timestamppb.Timestamp)(nil),   // 62: google.protobuf.Timestamp
+	(DeclaredBy)(0),                 // 63: millrace_go_client.v1.DeclaredBy
+	(Paused)(0),                     // 64: millrace_go_client.v1.Paused
+	(*OffsetRange)(nil),             // 65: millrace_go_client.v1.OffsetRange
+	(Death_Reason)(0),               // 66: millrace_go_client.v1.Death.Reason
+	(*Error)(nil),                   // 67: millrace_go_client.v1.Error
 }
 var file_millrace_go_client_v1_admin_proto_depIdxs = []int32{
-	51, // 0: millrace_go_client.v1.ChangeTopicRequest.retention_age:type_name -> google.protobuf.Duration
-	52, // 1: millrace_go_client.v1.ChangeTopicRequest.partitioner:type_name -> millrace_go_client.v1.Partitioner
-	53, // 2: millrace_go_client.v1.ChangeTopicRequest.labels:type_name -> millrace_go_client.v1.Label
-	50, // 3: millrace_go_client.v1.TrimRequest.all:type_name -> millrace_go_client.v1.TrimRequest.All
-	54, // 4: millrace_go_client.v1.DeclareRequest.objects:type_name -> millrace_go_client.v1.TopologyObject
+	56, // 0: millrace_go_client.v1.ChangeTopicRequest.retention_age:type_name -> google.protobuf.Duration
+	57, // 1: millrace_go_client.v1.ChangeTopicRequest.partitioner:type_name -> millrace_go_client.v1.Partitioner
+	58, // 2: millrace_go_client.v1.ChangeTopicRequest.labels:type_name -> millrace_go_client.v1.Label
+	55, // 3: millrace_go_client.v1.TrimRequest.all:type_name -> millrace_go_client.v1.TrimRequest.All
+	59, // 4: millrace_go_client.v1.DeclareRequest.objects:type_name -> millrace_go_client.v1.TopologyObject
 	8,  // 5: millrace_go_client.v1.DeclareResponse.warnings:type_name -> millrace_go_client.v1.Warning
 	12, // 6: millrace_go_client.v1.BindRequest.bindings:type_name -> millrace_go_client.v1.QueueBinding
 	12, // 7: millrace_go_client.v1.BindRequest.removed:type_name -> millrace_go_client.v1.QueueBinding
-	55, // 8: millrace_go_client.v1.QueueBinding.binding:type_name -> millrace_go_client.v1.Binding
-	56, // 9: millrace_go_client.v1.RouteRequest.message:type_name -> millrace_go_client.v1.Message
+	60, // 8: millrace_go_client.v1.QueueBinding.binding:type_name -> millrace_go_client.v1.Binding
+	61, // 9: millrace_go_client.v1.RouteRequest.message:type_name -> millrace_go_client.v1.Message
 	8,  // 10: millrace_go_client.v1.BindResponse.warnings:type_name -> millrace_go_client.v1.Warning
 	16, // 11: millrace_go_client.v1.BindResponse.replays:type_name -> millrace_go_client.v1.Replay
-	19, // 12: millrace_go_client.v1.QuotasResponse.namespaces:type_name -> millrace_go_client.v1.NamespaceQuotas
-	20, // 13: millrace_go_client.v1.NamespaceQuotas.bytes:type_name -> millrace_go_client.v1.QuotaLevel
-	20, // 14: millrace_go_client.v1.NamespaceQuotas.messages_per_second:type_name -> millrace_go_client.v1.QuotaLevel
-	20, // 15: millrace_go_client.v1.NamespaceQuotas.connections:type_name -> millrace_go_client.v1.QuotaLevel
-	0,  // 16: millrace_go_client.v1.ListRequest.kind:type_name -> millrace_go_client.v1.ListRequest.Kind
-	23, // 17: millrace_go_client.v1.ListResponse.items:type_name -> millrace_go_client.v1.Summary
-	24, // 18: millrace_go_client.v1.Summary.queue:type_name -> millrace_go_client.v1.QueueStats
-	26, // 19: millrace_go_client.v1.Summary.topic:type_name -> millrace_go_client.v1.TopicStats
-	57, // 20: millrace_go_client.v1.Summary.declared_by:type_name -> millrace_go_client.v1.DeclaredBy
-	55, // 21: millrace_go_client.v1.Summary.client_bindings:type_name -> millrace_go_client.v1.Binding
-	54, // 22: millrace_go_client.v1.Summary.declared:type_name -> millrace_go_client.v1.TopologyObject
-	58, // 23: millrace_go_client.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
-	25, // 24: millrace_go_client.v1.QueueStats.removed:type_name -> millrace_go_client.v1.RemovedMessages
-	23, // 25: millrace_go_client.v1.DescribeResponse.summary:type_name -> millrace_go_client.v1.Summary
-	54, // 26: millrace_go_client.v1.DescribeResponse.declared:type_name -> millrace_go_client.v1.TopologyObject
-	30, // 27: millrace_go_client.v1.DescribeResponse.consumers:type_name -> millrace_go_client.v1.ConsumerInfo
-	31, // 28: millrace_go_client.v1.DescribeResponse.bindings:type_name -> millrace_go_client.v1.BindingInfo
-	32, // 29: millrace_go_client.v1.DescribeResponse.partitions:type_name -> millrace_go_client.v1.PartitionInfo
-	29, // 30: millrace_go_client.v1.DescribeResponse.condition:type_name -> millrace_go_client.v1.QueueCondition
-	55, // 31: millrace_go_client.v1.DescribeResponse.declared_bindings:type_name -> millrace_go_client.v1.Binding
-	8,  // 32: millrace_go_client.v1.DescribeResponse.warnings:type_name -> millrace_go_client.v1.Warning
-	12, // 33: millrace_go_client.v1.DescribeResponse.exchange_bindings:type_name -> millrace_go_client.v1.QueueBinding
-	59, // 34: millrace_go_client.v1.QueueCondition.paused:type_name -> millrace_go_client.v1.Paused
-	60, // 35: millrace_go_client.v1.PartitionInfo.offsets:type_name -> millrace_go_client.v1.OffsetRange
-	58, // 36: millrace_go_client.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
-	61, // 37: millrace_go_client.v1.StartRedriveRequest.reason:type_name -> millrace_go_client.v1.Death.Reason
-	33, // 38: millrace_go_client.v1.Redrive.request:type_name -> millrace_go_client.v1.StartRedriveRequest
-	1,  // 39: millrace_go_client.v1.Redrive.state:type_name -> millrace_go_client.v1.Redrive.State
-	58, // 40: millrace_go_client.v1.Redrive.started_at:type_name -> google.protobuf.Timestamp
-	35, // 41: millrace_go_client.v1.Redrive.targets:type_name -> millrace_go_client.v1.RedriveTarget
-	62, // 42: millrace_go_client.v1.Redrive.error:type_name -> millrace_go_client.v1.Error
-	62, // 43: millrace_go_client.v1.RedriveTarget.error:type_name -> millrace_go_client.v1.Error
-	34, // 44: millrace_go_client.v1.ListRedrivesResponse.redrives:type_name -> millrace_go_client.v1.Redrive
-	34, // 45: millrace_go_client.v1.CancelRedriveResponse.redrive:type_name -> millrace_go_client.v1.Redrive
-	59, // 46: millrace_go_client.v1.PauseRequest.paused:type_name -> millrace_go_client.v1.Paused
-	21, // 47: millrace_go_client.v1.Admin.List:input_type -> millrace_go_client.v1.ListRequest
-	27, // 48: millrace_go_client.v1.Admin.Describe:input_type -> millrace_go_client.v1.DescribeRequest
-	6,  // 49: millrace_go_client.v1.Admin.Declare:input_type -> millrace_go_client.v1.DeclareRequest
-	9,  // 50: millrace_go_client.v1.Admin.Delete:input_type -> millrace_go_client.v1.DeleteRequest
-	11, // 51: millrace_go_client.v1.Admin.Bind:input_type -> millrace_go_client.v1.BindRequest
-	13, // 52: millrace_go_client.v1.Admin.Route:input_type -> millrace_go_client.v1.RouteRequest
-	17, // 53: millrace_go_client.v1.Admin.Quotas:input_type -> millrace_go_client.v1.QuotasRequest
-	2,  // 54: millrace_go_client.v1.Admin.ChangeTopic:input_type -> millrace_go_client.v1.ChangeTopicRequest
-	4,  // 55: millrace_go_client.v1.Admin.Trim:input_type -> millrace_go_client.v1.TrimRequest
-	40, // 56: millrace_go_client.v1.Queues.Purge:input_type -> millrace_go_client.v1.PurgeRequest
-	42, // 57: millrace_go_client.v1.Queues.Pause:input_type -> millrace_go_client.v1.PauseRequest
-	44, // 58: millrace_go_client.v1.Queues.Cancel:input_type -> millrace_go_client.v1.CancelRequest
-	46, // 59: millrace_go_client.v1.Queues.Retry:input_type -> millrace_go_client.v1.RetryRequest
-	48, // 60: millrace_go_client.v1.Queues.Send:input_type -> millrace_go_client.v1.SendRequest
-	33, // 61: millrace_go_client.v1.Queues.StartRedrive:input_type -> millrace_go_client.v1.StartRedriveRequest
-	36, // 62: millrace_go_client.v1.Queues.ListRedrives:input_type -> millrace_go_client.v1.ListRedrivesRequest
-	38, // 63: millrace_go_client.v1.Queues.CancelRedrive:input_type -> millrace_go_client.v1.CancelRedriveRequest
-	22, // 64: millrace_go_client.v1.Admin.List:output_type -> millrace_go_client.v1.ListResponse
-	28, // 65: millrace_go_client.v1.Admin.Describe:output_type -> millrace_go_client.v1.DescribeResponse
-	7,  // 66: millrace_go_client.v1.Admin.Declare:output_type -> millrace_go_client.v1.DeclareResponse
-	10, // 67: millrace_go_client.v1.Admin.Delete:output_type -> millrace_go_client.v1.DeleteResponse
-	15, // 68: millrace_go_client.v1.Admin.Bind:output_type -> millrace_go_client.v1.BindResponse
-	14, // 69: millrace_go_client.v1.Admin.Route:output_type -> millrace_go_client.v1.RouteResponse
-	18, // 70: millrace_go_client.v1.Admin.Quotas:output_type -> millrace_go_client.v1.QuotasResponse
-	3,  // 71: millrace_go_client.v1.Admin.ChangeTopic:output_type -> millrace_go_client.v1.ChangeTopicResponse
-	5,  // 72: millrace_go_client.v1.Admin.Trim:output_type -> millrace_go_client.v1.TrimResponse
-	41, // 73: millrace_go_client.v1.Queues.Purge:output_type -> millrace_go_client.v1.PurgeResponse
-	43, // 74: millrace_go_client.v1.Queues.Pause:output_type -> millrace_go_client.v1.PauseResponse
-	45, // 75: millrace_go_client.v1.Queues.Cancel:output_type -> millrace_go_client.v1.CancelResponse
-	47, // 76: millrace_go_client.v1.Queues.Retry:output_type -> millrace_go_client.v1.RetryResponse
-	49, // 77: millrace_go_client.v1.Queues.Send:output_type -> millrace_go_client.v1.SendResponse
-	34, // 78: millrace_go_client.v1.Queues.StartRedrive:output_type -> millrace_go_client.v1.Redrive
-	37, // 79: millrace_go_client.v1.Queues.ListRedrives:output_type -> millrace_go_client.v1.ListRedrivesResponse
-	39, // 80: millrace_go_client.v1.Queues.CancelRedrive:output_type -> millrace_go_client.v1.CancelRedriveResponse
-	64, // [64:81] is the sub-list for method output_type
-	47, // [47:64] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	19, // 12: millrace_go_client.v1.ListConnectionsResponse.connections:type_name -> millrace_go_client.v1.Connection
+	62, // 13: millrace_go_client.v1.Connection.since:type_name -> google.protobuf.Timestamp
+	24, // 14: millrace_go_client.v1.QuotasResponse.namespaces:type_name -> millrace_go_client.v1.NamespaceQuotas
+	25, // 15: millrace_go_client.v1.NamespaceQuotas.bytes:type_name -> millrace_go_client.v1.QuotaLevel
+	25, // 16: millrace_go_client.v1.NamespaceQuotas.messages_per_second:type_name -> millrace_go_client.v1.QuotaLevel
+	25, // 17: millrace_go_client.v1.NamespaceQuotas.connections:type_name -> millrace_go_client.v1.QuotaLevel
+	0,  // 18: millrace_go_client.v1.ListRequest.kind:type_name -> millrace_go_client.v1.ListRequest.Kind
+	28, // 19: millrace_go_client.v1.ListResponse.items:type_name -> millrace_go_client.v1.Summary
+	29, // 20: millrace_go_client.v1.Summary.queue:type_name -> millrace_go_client.v1.QueueStats
+	31, // 21: millrace_go_client.v1.Summary.topic:type_name -> millrace_go_client.v1.TopicStats
+	63, // 22: millrace_go_client.v1.Summary.declared_by:type_name -> millrace_go_client.v1.DeclaredBy
+	60, // 23: millrace_go_client.v1.Summary.client_bindings:type_name -> millrace_go_client.v1.Binding
+	59, // 24: millrace_go_client.v1.Summary.declared:type_name -> millrace_go_client.v1.TopologyObject
+	62, // 25: millrace_go_client.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
+	30, // 26: millrace_go_client.v1.QueueStats.removed:type_name -> millrace_go_client.v1.RemovedMessages
+	28, // 27: millrace_go_client.v1.DescribeResponse.summary:type_name -> millrace_go_client.v1.Summary
+	59, // 28: millrace_go_client.v1.DescribeResponse.declared:type_name -> millrace_go_client.v1.TopologyObject
+	35, // 29: millrace_go_client.v1.DescribeResponse.consumers:type_name -> millrace_go_client.v1.ConsumerInfo
+	36, // 30: millrace_go_client.v1.DescribeResponse.bindings:type_name -> millrace_go_client.v1.BindingInfo
+	37, // 31: millrace_go_client.v1.DescribeResponse.partitions:type_name -> millrace_go_client.v1.PartitionInfo
+	34, // 32: millrace_go_client.v1.DescribeResponse.condition:type_name -> millrace_go_client.v1.QueueCondition
+	60, // 33: millrace_go_client.v1.DescribeResponse.declared_bindings:type_name -> millrace_go_client.v1.Binding
+	8,  // 34: millrace_go_client.v1.DescribeResponse.warnings:type_name -> millrace_go_client.v1.Warning
+	12, // 35: millrace_go_client.v1.DescribeResponse.exchange_bindings:type_name -> millrace_go_client.v1.QueueBinding
+	64, // 36: millrace_go_client.v1.QueueCondition.paused:type_name -> millrace_go_client.v1.Paused
+	65, // 37: millrace_go_client.v1.PartitionInfo.offsets:type_name -> millrace_go_client.v1.OffsetRange
+	62, // 38: millrace_go_client.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
+	66, // 39: millrace_go_client.v1.StartRedriveRequest.reason:type_name -> millrace_go_client.v1.Death.Reason
+	38, // 40: millrace_go_client.v1.Redrive.request:type_name -> millrace_go_client.v1.StartRedriveRequest
+	1,  // 41: millrace_go_client.v1.Redrive.state:type_name -> millrace_go_client.v1.Redrive.State
+	62, // 42: millrace_go_client.v1.Redrive.started_at:type_name -> google.protobuf.Timestamp
+	40, // 43: millrace_go_client.v1.Redrive.targets:type_name -> millrace_go_client.v1.RedriveTarget
+	67, // 44: millrace_go_client.v1.Redrive.error:type_name -> millrace_go_client.v1.Error
+	67, // 45: millrace_go_client.v1.RedriveTarget.error:type_name -> millrace_go_client.v1.Error
+	39, // 46: millrace_go_client.v1.ListRedrivesResponse.redrives:type_name -> millrace_go_client.v1.Redrive
+	39, // 47: millrace_go_client.v1.CancelRedriveResponse.redrive:type_name -> millrace_go_client.v1.Redrive
+	64, // 48: millrace_go_client.v1.PauseRequest.paused:type_name -> millrace_go_client.v1.Paused
+	26, // 49: millrace_go_client.v1.Admin.List:input_type -> millrace_go_client.v1.ListRequest
+	32, // 50: millrace_go_client.v1.Admin.Describe:input_type -> millrace_go_client.v1.DescribeRequest
+	6,  // 51: millrace_go_client.v1.Admin.Declare:input_type -> millrace_go_client.v1.DeclareRequest
+	9,  // 52: millrace_go_client.v1.Admin.Delete:input_type -> millrace_go_client.v1.DeleteRequest
+	11, // 53: millrace_go_client.v1.Admin.Bind:input_type -> millrace_go_client.v1.BindRequest
+	13, // 54: millrace_go_client.v1.Admin.Route:input_type -> millrace_go_client.v1.RouteRequest
+	22, // 55: millrace_go_client.v1.Admin.Quotas:input_type -> millrace_go_client.v1.QuotasRequest
+	17, // 56: millrace_go_client.v1.Admin.ListConnections:input_type -> millrace_go_client.v1.ListConnectionsRequest
+	20, // 57: millrace_go_client.v1.Admin.CloseConnection:input_type -> millrace_go_client.v1.CloseConnectionRequest
+	2,  // 58: millrace_go_client.v1.Admin.ChangeTopic:input_type -> millrace_go_client.v1.ChangeTopicRequest
+	4,  // 59: millrace_go_client.v1.Admin.Trim:input_type -> millrace_go_client.v1.TrimRequest
+	45, // 60: millrace_go_client.v1.Queues.Purge:input_type -> millrace_go_client.v1.PurgeRequest
+	47, // 61: millrace_go_client.v1.Queues.Pause:input_type -> millrace_go_client.v1.PauseRequest
+	49, // 62: millrace_go_client.v1.Queues.Cancel:input_type -> millrace_go_client.v1.CancelRequest
+	51, // 63: millrace_go_client.v1.Queues.Retry:input_type -> millrace_go_client.v1.RetryRequest
+	53, // 64: millrace_go_client.v1.Queues.Send:input_type -> millrace_go_client.v1.SendRequest
+	38, // 65: millrace_go_client.v1.Queues.StartRedrive:input_type -> millrace_go_client.v1.StartRedriveRequest
+	41, // 66: millrace_go_client.v1.Queues.ListRedrives:input_type -> millrace_go_client.v1.ListRedrivesRequest
+	43, // 67: millrace_go_client.v1.Queues.CancelRedrive:input_type -> millrace_go_client.v1.CancelRedriveRequest
+	27, // 68: millrace_go_client.v1.Admin.List:output_type -> millrace_go_client.v1.ListResponse
+	33, // 69: millrace_go_client.v1.Admin.Describe:output_type -> millrace_go_client.v1.DescribeResponse
+	7,  // 70: millrace_go_client.v1.Admin.Declare:output_type -> millrace_go_client.v1.DeclareResponse
+	10, // 71: millrace_go_client.v1.Admin.Delete:output_type -> millrace_go_client.v1.DeleteResponse
+	15, // 72: millrace_go_client.v1.Admin.Bind:output_type -> millrace_go_client.v1.BindResponse
+	14, // 73: millrace_go_client.v1.Admin.Route:output_type -> millrace_go_client.v1.RouteResponse
+	23, // 74: millrace_go_client.v1.Admin.Quotas:output_type -> millrace_go_client.v1.QuotasResponse
+	18, // 75: millrace_go_client.v1.Admin.ListConnections:output_type -> millrace_go_client.v1.ListConnectionsResponse
+	21, // 76: millrace_go_client.v1.Admin.CloseConnection:output_type -> millrace_go_client.v1.CloseConnectionResponse
+	3,  // 77: millrace_go_client.v1.Admin.ChangeTopic:output_type -> millrace_go_client.v1.ChangeTopicResponse
+	5,  // 78: millrace_go_client.v1.Admin.Trim:output_type -> millrace_go_client.v1.TrimResponse
+	46, // 79: millrace_go_client.v1.Queues.Purge:output_type -> millrace_go_client.v1.PurgeResponse
+	48, // 80: millrace_go_client.v1.Queues.Pause:output_type -> millrace_go_client.v1.PauseResponse
+	50, // 81: millrace_go_client.v1.Queues.Cancel:output_type -> millrace_go_client.v1.CancelResponse
+	52, // 82: millrace_go_client.v1.Queues.Retry:output_type -> millrace_go_client.v1.RetryResponse
+	54, // 83: millrace_go_client.v1.Queues.Send:output_type -> millrace_go_client.v1.SendResponse
+	39, // 84: millrace_go_client.v1.Queues.StartRedrive:output_type -> millrace_go_client.v1.Redrive
+	42, // 85: millrace_go_client.v1.Queues.ListRedrives:output_type -> millrace_go_client.v1.ListRedrivesResponse
+	44, // 86: millrace_go_client.v1.Queues.CancelRedrive:output_type -> millrace_go_client.v1.CancelRedriveResponse
+	68, // [68:87] is the sub-list for method output_type
+	49, // [49:68] is the sub-list for method input_type
+	49, // [49:49] is the sub-list for extension type_name
+	49, // [49:49] is the sub-list for extension extendee
+	0,  // [0:49] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_admin_proto_init() }
@@ -3729,19 +4177,19 @@ func file_millrace_go_client_v1_admin_proto_init() {
 		(*TrimRequest_All_)(nil),
 	}
 	file_millrace_go_client_v1_admin_proto_msgTypes[14].OneofWrappers = []any{}
-	file_millrace_go_client_v1_admin_proto_msgTypes[18].OneofWrappers = []any{}
-	file_millrace_go_client_v1_admin_proto_msgTypes[21].OneofWrappers = []any{
+	file_millrace_go_client_v1_admin_proto_msgTypes[23].OneofWrappers = []any{}
+	file_millrace_go_client_v1_admin_proto_msgTypes[26].OneofWrappers = []any{
 		(*Summary_Queue)(nil),
 		(*Summary_Topic)(nil),
 	}
-	file_millrace_go_client_v1_admin_proto_msgTypes[31].OneofWrappers = []any{}
+	file_millrace_go_client_v1_admin_proto_msgTypes[36].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_admin_proto_rawDesc), len(file_millrace_go_client_v1_admin_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   49,
+			NumMessages:   54,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

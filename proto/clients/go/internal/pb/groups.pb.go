@@ -33,6 +33,8 @@ const (
 	// A rebalance waits for the leading member to assign the partitions.
 	GroupSummary_STATE_ASSIGNING GroupSummary_State = 3
 	GroupSummary_STATE_STABLE    GroupSummary_State = 4
+	// The broker is handing partitions over; the others are being read.
+	GroupSummary_STATE_RECONCILING GroupSummary_State = 5
 )
 
 // Enum value maps for GroupSummary_State.
@@ -43,6 +45,7 @@ var (
 		2: "STATE_JOINING",
 		3: "STATE_ASSIGNING",
 		4: "STATE_STABLE",
+		5: "STATE_RECONCILING",
 	}
 	GroupSummary_State_value = map[string]int32{
 		"STATE_UNSPECIFIED": 0,
@@ -50,6 +53,7 @@ var (
 		"STATE_JOINING":     2,
 		"STATE_ASSIGNING":   3,
 		"STATE_STABLE":      4,
+		"STATE_RECONCILING": 5,
 	}
 )
 
@@ -238,9 +242,12 @@ type GroupSummary struct {
 	// The shard whose leader coordinates the group.
 	Shard uint32 `protobuf:"varint,8,opt,name=shard,proto3" json:"shard,omitempty"`
 	// The topics in which the group has cursors.
-	Topics        []*GroupTopic `protobuf:"bytes,9,rep,name=topics,proto3" json:"topics,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Topics []*GroupTopic `protobuf:"bytes,9,rep,name=topics,proto3" json:"topics,omitempty"`
+	// The broker assigns the partitions, as for native readers and for Kafka's
+	// `group.protocol=consumer`. Otherwise one of the members does.
+	AssignedByBroker bool `protobuf:"varint,10,opt,name=assigned_by_broker,json=assignedByBroker,proto3" json:"assigned_by_broker,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GroupSummary) Reset() {
@@ -334,6 +341,13 @@ func (x *GroupSummary) GetTopics() []*GroupTopic {
 		return x.Topics
 	}
 	return nil
+}
+
+func (x *GroupSummary) GetAssignedByBroker() bool {
+	if x != nil {
+		return x.AssignedByBroker
+	}
+	return false
 }
 
 type GroupTopic struct {
@@ -505,7 +519,7 @@ func (x *DescribeGroupResponse) GetCursors() []*GroupCursor {
 
 type GroupMember struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Given by the broker.
+	// Unique in the group.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Set by a static member, which keeps its partitions over a restart.
 	Instance *string `protobuf:"bytes,2,opt,name=instance,proto3,oneof" json:"instance,omitempty"`
@@ -517,8 +531,15 @@ type GroupMember struct {
 	// What the member asks for and what it got, in the format of the group's protocol type.
 	Subscription []byte `protobuf:"bytes,6,opt,name=subscription,proto3" json:"subscription,omitempty"`
 	Assignment   []byte `protobuf:"bytes,7,opt,name=assignment,proto3" json:"assignment,omitempty"`
-	// The content of `assignment`, if the protocol type is `consumer`.
-	Assigned      []*AssignedPartitions `protobuf:"bytes,8,rep,name=assigned,proto3" json:"assigned,omitempty"`
+	// The partitions that the member owns, if the protocol type is `consumer`.
+	Assigned []*AssignedPartitions `protobuf:"bytes,8,rep,name=assigned,proto3" json:"assigned,omitempty"`
+	// The rest is set if the broker assigns. The last generation that the member has caught up with.
+	Epoch uint32 `protobuf:"varint,9,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// The partitions that the member will own when all handovers are done.
+	Target []*AssignedPartitions `protobuf:"bytes,10,rep,name=target,proto3" json:"target,omitempty"`
+	// The topics that the member names, as `topic/NAMESPACE/NAME`, and its regular expression.
+	Topics        []string `protobuf:"bytes,11,rep,name=topics,proto3" json:"topics,omitempty"`
+	Pattern       string   `protobuf:"bytes,12,opt,name=pattern,proto3" json:"pattern,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -607,6 +628,34 @@ func (x *GroupMember) GetAssigned() []*AssignedPartitions {
 		return x.Assigned
 	}
 	return nil
+}
+
+func (x *GroupMember) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *GroupMember) GetTarget() []*AssignedPartitions {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *GroupMember) GetTopics() []string {
+	if x != nil {
+		return x.Topics
+	}
+	return nil
+}
+
+func (x *GroupMember) GetPattern() string {
+	if x != nil {
+		return x.Pattern
+	}
+	return ""
 }
 
 type AssignedPartitions struct {
@@ -1064,7 +1113,7 @@ const file_millrace_go_client_v1_groups_proto_rawDesc = "" +
 	"\x12ListGroupsResponse\x12;\n" +
 	"\x06groups\x18\x01 \x03(\v2#.millrace_go_client.v1.GroupSummaryR\x06groups\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1a\n" +
-	"\bfiltered\x18\x03 \x01(\bR\bfiltered\"\xb8\x03\n" +
+	"\bfiltered\x18\x03 \x01(\bR\bfiltered\"\xfe\x03\n" +
 	"\fGroupSummary\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12?\n" +
@@ -1076,13 +1125,16 @@ const file_millrace_go_client_v1_groups_proto_rawDesc = "" +
 	"generation\x12\x18\n" +
 	"\amembers\x18\a \x01(\rR\amembers\x12\x14\n" +
 	"\x05shard\x18\b \x01(\rR\x05shard\x129\n" +
-	"\x06topics\x18\t \x03(\v2!.millrace_go_client.v1.GroupTopicR\x06topics\"i\n" +
+	"\x06topics\x18\t \x03(\v2!.millrace_go_client.v1.GroupTopicR\x06topics\x12,\n" +
+	"\x12assigned_by_broker\x18\n" +
+	" \x01(\bR\x10assignedByBroker\"\x80\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vSTATE_EMPTY\x10\x01\x12\x11\n" +
 	"\rSTATE_JOINING\x10\x02\x12\x13\n" +
 	"\x0fSTATE_ASSIGNING\x10\x03\x12\x10\n" +
-	"\fSTATE_STABLE\x10\x04\"E\n" +
+	"\fSTATE_STABLE\x10\x04\x12\x15\n" +
+	"\x11STATE_RECONCILING\x10\x05\"E\n" +
 	"\n" +
 	"GroupTopic\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x15\n" +
@@ -1094,7 +1146,7 @@ const file_millrace_go_client_v1_groups_proto_rawDesc = "" +
 	"\x15DescribeGroupResponse\x12=\n" +
 	"\asummary\x18\x01 \x01(\v2#.millrace_go_client.v1.GroupSummaryR\asummary\x12<\n" +
 	"\amembers\x18\x02 \x03(\v2\".millrace_go_client.v1.GroupMemberR\amembers\x12<\n" +
-	"\acursors\x18\x03 \x03(\v2\".millrace_go_client.v1.GroupCursorR\acursors\"\x98\x02\n" +
+	"\acursors\x18\x03 \x03(\v2\".millrace_go_client.v1.GroupCursorR\acursors\"\xa3\x03\n" +
 	"\vGroupMember\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\binstance\x18\x02 \x01(\tH\x00R\binstance\x88\x01\x01\x12\x16\n" +
@@ -1105,7 +1157,12 @@ const file_millrace_go_client_v1_groups_proto_rawDesc = "" +
 	"\n" +
 	"assignment\x18\a \x01(\fR\n" +
 	"assignment\x12E\n" +
-	"\bassigned\x18\b \x03(\v2).millrace_go_client.v1.AssignedPartitionsR\bassignedB\v\n" +
+	"\bassigned\x18\b \x03(\v2).millrace_go_client.v1.AssignedPartitionsR\bassigned\x12\x14\n" +
+	"\x05epoch\x18\t \x01(\rR\x05epoch\x12A\n" +
+	"\x06target\x18\n" +
+	" \x03(\v2).millrace_go_client.v1.AssignedPartitionsR\x06target\x12\x16\n" +
+	"\x06topics\x18\v \x03(\tR\x06topics\x12\x18\n" +
+	"\apattern\x18\f \x01(\tR\apatternB\v\n" +
 	"\t_instance\"J\n" +
 	"\x12AssignedPartitions\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1e\n" +
@@ -1190,22 +1247,23 @@ var file_millrace_go_client_v1_groups_proto_depIdxs = []int32{
 	7,  // 4: millrace_go_client.v1.DescribeGroupResponse.members:type_name -> millrace_go_client.v1.GroupMember
 	9,  // 5: millrace_go_client.v1.DescribeGroupResponse.cursors:type_name -> millrace_go_client.v1.GroupCursor
 	8,  // 6: millrace_go_client.v1.GroupMember.assigned:type_name -> millrace_go_client.v1.AssignedPartitions
-	15, // 7: millrace_go_client.v1.GroupCursor.committed_at:type_name -> google.protobuf.Timestamp
-	16, // 8: millrace_go_client.v1.ResetGroupRequest.to:type_name -> millrace_go_client.v1.Position
-	12, // 9: millrace_go_client.v1.ResetGroupResponse.cursors:type_name -> millrace_go_client.v1.CursorReset
-	1,  // 10: millrace_go_client.v1.Groups.List:input_type -> millrace_go_client.v1.ListGroupsRequest
-	5,  // 11: millrace_go_client.v1.Groups.Describe:input_type -> millrace_go_client.v1.DescribeGroupRequest
-	10, // 12: millrace_go_client.v1.Groups.Reset:input_type -> millrace_go_client.v1.ResetGroupRequest
-	13, // 13: millrace_go_client.v1.Groups.Delete:input_type -> millrace_go_client.v1.DeleteGroupRequest
-	2,  // 14: millrace_go_client.v1.Groups.List:output_type -> millrace_go_client.v1.ListGroupsResponse
-	6,  // 15: millrace_go_client.v1.Groups.Describe:output_type -> millrace_go_client.v1.DescribeGroupResponse
-	11, // 16: millrace_go_client.v1.Groups.Reset:output_type -> millrace_go_client.v1.ResetGroupResponse
-	14, // 17: millrace_go_client.v1.Groups.Delete:output_type -> millrace_go_client.v1.DeleteGroupResponse
-	14, // [14:18] is the sub-list for method output_type
-	10, // [10:14] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	8,  // 7: millrace_go_client.v1.GroupMember.target:type_name -> millrace_go_client.v1.AssignedPartitions
+	15, // 8: millrace_go_client.v1.GroupCursor.committed_at:type_name -> google.protobuf.Timestamp
+	16, // 9: millrace_go_client.v1.ResetGroupRequest.to:type_name -> millrace_go_client.v1.Position
+	12, // 10: millrace_go_client.v1.ResetGroupResponse.cursors:type_name -> millrace_go_client.v1.CursorReset
+	1,  // 11: millrace_go_client.v1.Groups.List:input_type -> millrace_go_client.v1.ListGroupsRequest
+	5,  // 12: millrace_go_client.v1.Groups.Describe:input_type -> millrace_go_client.v1.DescribeGroupRequest
+	10, // 13: millrace_go_client.v1.Groups.Reset:input_type -> millrace_go_client.v1.ResetGroupRequest
+	13, // 14: millrace_go_client.v1.Groups.Delete:input_type -> millrace_go_client.v1.DeleteGroupRequest
+	2,  // 15: millrace_go_client.v1.Groups.List:output_type -> millrace_go_client.v1.ListGroupsResponse
+	6,  // 16: millrace_go_client.v1.Groups.Describe:output_type -> millrace_go_client.v1.DescribeGroupResponse
+	11, // 17: millrace_go_client.v1.Groups.Reset:output_type -> millrace_go_client.v1.ResetGroupResponse
+	14, // 18: millrace_go_client.v1.Groups.Delete:output_type -> millrace_go_client.v1.DeleteGroupResponse
+	15, // [15:19] is the sub-list for method output_type
+	11, // [11:15] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_groups_proto_init() }

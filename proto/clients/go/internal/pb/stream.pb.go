@@ -9,6 +9,7 @@ package pb
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -392,6 +393,9 @@ type SubscribeFrame struct {
 	//	*SubscribeFrame_Open
 	//	*SubscribeFrame_Credit
 	//	*SubscribeFrame_Pong
+	//	*SubscribeFrame_Commit
+	//	*SubscribeFrame_Released
+	//	*SubscribeFrame_Leave
 	Frame         isSubscribeFrame_Frame `protobuf_oneof:"frame"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -461,6 +465,33 @@ func (x *SubscribeFrame) GetPong() *Pong {
 	return nil
 }
 
+func (x *SubscribeFrame) GetCommit() *Commit {
+	if x != nil {
+		if x, ok := x.Frame.(*SubscribeFrame_Commit); ok {
+			return x.Commit
+		}
+	}
+	return nil
+}
+
+func (x *SubscribeFrame) GetReleased() *Released {
+	if x != nil {
+		if x, ok := x.Frame.(*SubscribeFrame_Released); ok {
+			return x.Released
+		}
+	}
+	return nil
+}
+
+func (x *SubscribeFrame) GetLeave() *Leave {
+	if x != nil {
+		if x, ok := x.Frame.(*SubscribeFrame_Leave); ok {
+			return x.Leave
+		}
+	}
+	return nil
+}
+
 type isSubscribeFrame_Frame interface {
 	isSubscribeFrame_Frame()
 }
@@ -471,11 +502,26 @@ type SubscribeFrame_Open struct {
 }
 
 type SubscribeFrame_Credit struct {
+	// Not in a group, where `commit` makes room for more messages.
 	Credit *ConsumeCredit `protobuf:"bytes,2,opt,name=credit,proto3,oneof"`
 }
 
 type SubscribeFrame_Pong struct {
+	// The answer to each `ping`. A member of a group stays one only while it answers.
 	Pong *Pong `protobuf:"bytes,3,opt,name=pong,proto3,oneof"`
+}
+
+type SubscribeFrame_Commit struct {
+	// These three are for members of a group.
+	Commit *Commit `protobuf:"bytes,4,opt,name=commit,proto3,oneof"`
+}
+
+type SubscribeFrame_Released struct {
+	Released *Released `protobuf:"bytes,5,opt,name=released,proto3,oneof"`
+}
+
+type SubscribeFrame_Leave struct {
+	Leave *Leave `protobuf:"bytes,6,opt,name=leave,proto3,oneof"`
 }
 
 func (*SubscribeFrame_Open) isSubscribeFrame_Frame() {}
@@ -484,16 +530,49 @@ func (*SubscribeFrame_Credit) isSubscribeFrame_Frame() {}
 
 func (*SubscribeFrame_Pong) isSubscribeFrame_Frame() {}
 
+func (*SubscribeFrame_Commit) isSubscribeFrame_Frame() {}
+
+func (*SubscribeFrame_Released) isSubscribeFrame_Frame() {}
+
+func (*SubscribeFrame_Leave) isSubscribeFrame_Frame() {}
+
 type SubscribeOpen struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Address string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	// The partitions to read; if empty, all partitions.
+	// The partitions to read; if empty, all partitions. Has to be empty in a group.
 	Partitions []*PartitionStart `protobuf:"bytes,2,rep,name=partitions,proto3" json:"partitions,omitempty"`
-	// Position for partitions that are not in `partitions`.
-	From          *Position      `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
-	Credit        *ConsumeCredit `protobuf:"bytes,4,opt,name=credit,proto3" json:"credit,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Position for partitions that are not in `partitions`. In a group: where the group begins if it
+	// has no cursor in the topic yet. Partitions that are added later are read from their beginning.
+	From *Position `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
+	// In a group: the window of messages that are sent and not committed, 1 to 65536. Each partition
+	// has an equal share and at least one message, so a slow partition does not hold up the others.
+	Credit *ConsumeCredit `protobuf:"bytes,4,opt,name=credit,proto3" json:"credit,omitempty"`
+	// Reads as a member of a consumer group: the broker assigns partitions, and stores how far they
+	// are read. `group/NAMESPACE/NAME`, or `NAME` for a group in the namespace of the topic. Needs
+	// feature level 4; an older broker ignores the field, so a client has to check the level first.
+	//
+	// A member outlives its streams. When one ends, the client drops the messages that it has not
+	// begun to handle, and opens the next at any node, with the same `member`, a higher `attempt` and
+	// its `held` partitions. The other members notice nothing. A stream that has been silent for half
+	// of `session_timeout` counts as ended.
+	Group string `protobuf:"bytes,5,opt,name=group,proto3" json:"group,omitempty"`
+	// Makes the member static: after `leave`, its partitions wait for `session_timeout` for a member
+	// with the same instance. A second member with an instance that is in use gets no partitions
+	// until the first has left or timed out. At most 255 bytes.
+	Instance string `protobuf:"bytes,6,opt,name=instance,proto3" json:"instance,omitempty"`
+	// Required in a group: an id that the client draws at random when it begins to read, for example
+	// 32 hexadecimal digits. At most 255 bytes.
+	Member string `protobuf:"bytes,7,opt,name=member,proto3" json:"member,omitempty"`
+	// Required in a group: 1 for the member's first stream, and higher for each later one. The stream
+	// with the highest number replaces the others.
+	Attempt uint32 `protobuf:"varint,8,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// The partitions that earlier streams have assigned, and that the client has not released. Each
+	// one continues without another `assigned`, or gets a `revoke`.
+	Held []*HeldPartition `protobuf:"bytes,9,rep,name=held,proto3" json:"held,omitempty"`
+	// A member that is silent for this long loses its partitions. 6 s to 30 min; unset means 30 s.
+	SessionTimeout *durationpb.Duration `protobuf:"bytes,10,opt,name=session_timeout,json=sessionTimeout,proto3" json:"session_timeout,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SubscribeOpen) Reset() {
@@ -554,6 +633,305 @@ func (x *SubscribeOpen) GetCredit() *ConsumeCredit {
 	return nil
 }
 
+func (x *SubscribeOpen) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *SubscribeOpen) GetInstance() string {
+	if x != nil {
+		return x.Instance
+	}
+	return ""
+}
+
+func (x *SubscribeOpen) GetMember() string {
+	if x != nil {
+		return x.Member
+	}
+	return ""
+}
+
+func (x *SubscribeOpen) GetAttempt() uint32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *SubscribeOpen) GetHeld() []*HeldPartition {
+	if x != nil {
+		return x.Held
+	}
+	return nil
+}
+
+func (x *SubscribeOpen) GetSessionTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.SessionTimeout
+	}
+	return nil
+}
+
+type HeldPartition struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Partition uint32                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	// `Assigned.epoch`.
+	Epoch uint32 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// The first offset to send: one past the last message that the client has begun to handle, or
+	// `Assigned.start`. This commits nothing.
+	Next          uint64 `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HeldPartition) Reset() {
+	*x = HeldPartition{}
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HeldPartition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HeldPartition) ProtoMessage() {}
+
+func (x *HeldPartition) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HeldPartition.ProtoReflect.Descriptor instead.
+func (*HeldPartition) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *HeldPartition) GetPartition() uint32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *HeldPartition) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *HeldPartition) GetNext() uint64 {
+	if x != nil {
+		return x.Next
+	}
+	return 0
+}
+
+// Says how far the messages of some partitions are handled. There is no reply: the broker stores
+// the cursors within a fraction of a second, and always before it hands a partition over. After
+// `opened`, a client commits all its partitions again, since the last stream may have lost a frame.
+type Commit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cursors       []*PartitionCursor     `protobuf:"bytes,1,rep,name=cursors,proto3" json:"cursors,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Commit) Reset() {
+	*x = Commit{}
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Commit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Commit) ProtoMessage() {}
+
+func (x *Commit) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Commit.ProtoReflect.Descriptor instead.
+func (*Commit) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Commit) GetCursors() []*PartitionCursor {
+	if x != nil {
+		return x.Cursors
+	}
+	return nil
+}
+
+type PartitionCursor struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Partition uint32                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	// One past the last handled message, or `Assigned.start`. An offset beyond what was sent ends the
+	// stream with `INVALID_ARGUMENT`; one below an earlier commit is ignored.
+	Offset        uint64 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PartitionCursor) Reset() {
+	*x = PartitionCursor{}
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PartitionCursor) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PartitionCursor) ProtoMessage() {}
+
+func (x *PartitionCursor) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PartitionCursor.ProtoReflect.Descriptor instead.
+func (*PartitionCursor) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *PartitionCursor) GetPartition() uint32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *PartitionCursor) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+// Gives a partition back, and commits. No handler of the partition runs any more, and the client
+// forgets it. Usually the answer to `revoke`, but allowed at any time, also on a later stream.
+type Released struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Partition uint32                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	// As `PartitionCursor.offset`.
+	Offset        uint64 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Released) Reset() {
+	*x = Released{}
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Released) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Released) ProtoMessage() {}
+
+func (x *Released) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Released.ProtoReflect.Descriptor instead.
+func (*Released) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Released) GetPartition() uint32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *Released) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+// The member's last frame, which releases all its partitions at their last commit. The stream ends
+// with the status OK when all is stored. Every other end of a member's stream is an error.
+type Leave struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Leave) Reset() {
+	*x = Leave{}
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Leave) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Leave) ProtoMessage() {}
+
+func (x *Leave) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Leave.ProtoReflect.Descriptor instead.
+func (*Leave) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{10}
+}
+
 type PartitionStart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Partition     uint32                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
@@ -564,7 +942,7 @@ type PartitionStart struct {
 
 func (x *PartitionStart) Reset() {
 	*x = PartitionStart{}
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -576,7 +954,7 @@ func (x *PartitionStart) String() string {
 func (*PartitionStart) ProtoMessage() {}
 
 func (x *PartitionStart) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -589,7 +967,7 @@ func (x *PartitionStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionStart.ProtoReflect.Descriptor instead.
 func (*PartitionStart) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PartitionStart) GetPartition() uint32 {
@@ -615,6 +993,8 @@ type SubscribeReply struct {
 	//	*SubscribeReply_Ping
 	//	*SubscribeReply_Gap
 	//	*SubscribeReply_Drain
+	//	*SubscribeReply_Assigned
+	//	*SubscribeReply_Revoke
 	Reply         isSubscribeReply_Reply `protobuf_oneof:"reply"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -622,7 +1002,7 @@ type SubscribeReply struct {
 
 func (x *SubscribeReply) Reset() {
 	*x = SubscribeReply{}
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -634,7 +1014,7 @@ func (x *SubscribeReply) String() string {
 func (*SubscribeReply) ProtoMessage() {}
 
 func (x *SubscribeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -647,7 +1027,7 @@ func (x *SubscribeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeReply.ProtoReflect.Descriptor instead.
 func (*SubscribeReply) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SubscribeReply) GetReply() isSubscribeReply_Reply {
@@ -702,6 +1082,24 @@ func (x *SubscribeReply) GetDrain() *Drain {
 	return nil
 }
 
+func (x *SubscribeReply) GetAssigned() *Assigned {
+	if x != nil {
+		if x, ok := x.Reply.(*SubscribeReply_Assigned); ok {
+			return x.Assigned
+		}
+	}
+	return nil
+}
+
+func (x *SubscribeReply) GetRevoke() *Revoke {
+	if x != nil {
+		if x, ok := x.Reply.(*SubscribeReply_Revoke); ok {
+			return x.Revoke
+		}
+	}
+	return nil
+}
+
 type isSubscribeReply_Reply interface {
 	isSubscribeReply_Reply()
 }
@@ -729,6 +1127,15 @@ type SubscribeReply_Drain struct {
 	Drain *Drain `protobuf:"bytes,5,opt,name=drain,proto3,oneof"`
 }
 
+type SubscribeReply_Assigned struct {
+	// These two are for members of a group.
+	Assigned *Assigned `protobuf:"bytes,6,opt,name=assigned,proto3,oneof"`
+}
+
+type SubscribeReply_Revoke struct {
+	Revoke *Revoke `protobuf:"bytes,7,opt,name=revoke,proto3,oneof"`
+}
+
 func (*SubscribeReply_Opened) isSubscribeReply_Reply() {}
 
 func (*SubscribeReply_Messages) isSubscribeReply_Reply() {}
@@ -739,16 +1146,144 @@ func (*SubscribeReply_Gap) isSubscribeReply_Reply() {}
 
 func (*SubscribeReply_Drain) isSubscribeReply_Reply() {}
 
+func (*SubscribeReply_Assigned) isSubscribeReply_Reply() {}
+
+func (*SubscribeReply_Revoke) isSubscribeReply_Reply() {}
+
+// The member owns a partition from now on, and its messages follow. Never names a partition that
+// the client holds.
+type Assigned struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Partition uint32                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	// The group's cursor: no message below it will be sent.
+	Start uint64 `protobuf:"varint,2,opt,name=start,proto3" json:"start,omitempty"`
+	// Names this ownership in `HeldPartition`.
+	Epoch         uint32 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Assigned) Reset() {
+	*x = Assigned{}
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Assigned) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Assigned) ProtoMessage() {}
+
+func (x *Assigned) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Assigned.ProtoReflect.Descriptor instead.
+func (*Assigned) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Assigned) GetPartition() uint32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *Assigned) GetStart() uint64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *Assigned) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+// Asks for a partition back; no more messages of it follow. The client drops those that it has not
+// begun to handle, waits for the running handler, and sends `released`. The next owner waits for
+// that, at most for 5 minutes. A `revoke` of a partition that the client does not hold, or is
+// releasing already, is ignored.
+type Revoke struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Partition uint32                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	// The member was away for too long, and the partition may have another owner already. The client
+	// does the same, and the broker ignores its commits.
+	Lost          bool `protobuf:"varint,2,opt,name=lost,proto3" json:"lost,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Revoke) Reset() {
+	*x = Revoke{}
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Revoke) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Revoke) ProtoMessage() {}
+
+func (x *Revoke) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Revoke.ProtoReflect.Descriptor instead.
+func (*Revoke) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Revoke) GetPartition() uint32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *Revoke) GetLost() bool {
+	if x != nil {
+		return x.Lost
+	}
+	return false
+}
+
+// The first reply of each stream.
 type SubscribeOpened struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Partitions    []*PartitionOpened     `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty in a group.
+	Partitions    []*PartitionOpened `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SubscribeOpened) Reset() {
 	*x = SubscribeOpened{}
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -760,7 +1295,7 @@ func (x *SubscribeOpened) String() string {
 func (*SubscribeOpened) ProtoMessage() {}
 
 func (x *SubscribeOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -773,7 +1308,7 @@ func (x *SubscribeOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeOpened.ProtoReflect.Descriptor instead.
 func (*SubscribeOpened) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{8}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SubscribeOpened) GetPartitions() []*PartitionOpened {
@@ -795,7 +1330,7 @@ type PartitionOpened struct {
 
 func (x *PartitionOpened) Reset() {
 	*x = PartitionOpened{}
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -807,7 +1342,7 @@ func (x *PartitionOpened) String() string {
 func (*PartitionOpened) ProtoMessage() {}
 
 func (x *PartitionOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -820,7 +1355,7 @@ func (x *PartitionOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionOpened.ProtoReflect.Descriptor instead.
 func (*PartitionOpened) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{9}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PartitionOpened) GetPartition() uint32 {
@@ -846,7 +1381,7 @@ type StreamMessages struct {
 
 func (x *StreamMessages) Reset() {
 	*x = StreamMessages{}
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -858,7 +1393,7 @@ func (x *StreamMessages) String() string {
 func (*StreamMessages) ProtoMessage() {}
 
 func (x *StreamMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -871,7 +1406,7 @@ func (x *StreamMessages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamMessages.ProtoReflect.Descriptor instead.
 func (*StreamMessages) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{10}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *StreamMessages) GetMessages() []*StreamMessage {
@@ -891,7 +1426,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -903,7 +1438,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -916,7 +1451,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{11}
+	return file_millrace_go_client_v1_stream_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Gap) GetPartition() uint32 {
@@ -941,7 +1476,7 @@ type Position_Earliest struct {
 
 func (x *Position_Earliest) Reset() {
 	*x = Position_Earliest{}
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -953,7 +1488,7 @@ func (x *Position_Earliest) String() string {
 func (*Position_Earliest) ProtoMessage() {}
 
 func (x *Position_Earliest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -977,7 +1512,7 @@ type Position_Latest struct {
 
 func (x *Position_Latest) Reset() {
 	*x = Position_Latest{}
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -989,7 +1524,7 @@ func (x *Position_Latest) String() string {
 func (*Position_Latest) ProtoMessage() {}
 
 func (x *Position_Latest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1013,7 +1548,7 @@ type Position_LastProduced struct {
 
 func (x *Position_LastProduced) Reset() {
 	*x = Position_LastProduced{}
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1025,7 +1560,7 @@ func (x *Position_LastProduced) String() string {
 func (*Position_LastProduced) ProtoMessage() {}
 
 func (x *Position_LastProduced) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_stream_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1045,7 +1580,7 @@ var File_millrace_go_client_v1_stream_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\"millrace_go_client/v1/stream.proto\x12\x15millrace_go_client.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/consumer.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a%millrace_go_client/v1/publisher.proto\"\x9b\x03\n" +
+	"\"millrace_go_client/v1/stream.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/consumer.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a%millrace_go_client/v1/publisher.proto\"\x9b\x03\n" +
 	"\bPosition\x12F\n" +
 	"\bearliest\x18\x01 \x01(\v2(.millrace_go_client.v1.Position.EarliestH\x00R\bearliest\x12@\n" +
 	"\x06latest\x18\x02 \x01(\v2&.millrace_go_client.v1.Position.LatestH\x00R\x06latest\x12\x18\n" +
@@ -1072,30 +1607,61 @@ const file_millrace_go_client_v1_stream_proto_rawDesc = "" +
 	"\amessage\x18\x01 \x01(\v2\x1e.millrace_go_client.v1.MessageR\amessage\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x127\n" +
-	"\tstored_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bstoredAt\"\xc8\x01\n" +
+	"\tstored_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bstoredAt\"\xf6\x02\n" +
 	"\x0eSubscribeFrame\x12:\n" +
 	"\x04open\x18\x01 \x01(\v2$.millrace_go_client.v1.SubscribeOpenH\x00R\x04open\x12>\n" +
 	"\x06credit\x18\x02 \x01(\v2$.millrace_go_client.v1.ConsumeCreditH\x00R\x06credit\x121\n" +
-	"\x04pong\x18\x03 \x01(\v2\x1b.millrace_go_client.v1.PongH\x00R\x04pongB\a\n" +
-	"\x05frame\"\xe9\x01\n" +
+	"\x04pong\x18\x03 \x01(\v2\x1b.millrace_go_client.v1.PongH\x00R\x04pong\x127\n" +
+	"\x06commit\x18\x04 \x01(\v2\x1d.millrace_go_client.v1.CommitH\x00R\x06commit\x12=\n" +
+	"\breleased\x18\x05 \x01(\v2\x1f.millrace_go_client.v1.ReleasedH\x00R\breleased\x124\n" +
+	"\x05leave\x18\x06 \x01(\v2\x1c.millrace_go_client.v1.LeaveH\x00R\x05leaveB\a\n" +
+	"\x05frame\"\xc5\x03\n" +
 	"\rSubscribeOpen\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12E\n" +
 	"\n" +
 	"partitions\x18\x02 \x03(\v2%.millrace_go_client.v1.PartitionStartR\n" +
 	"partitions\x123\n" +
 	"\x04from\x18\x03 \x01(\v2\x1f.millrace_go_client.v1.PositionR\x04from\x12<\n" +
-	"\x06credit\x18\x04 \x01(\v2$.millrace_go_client.v1.ConsumeCreditR\x06creditJ\x04\b\x05\x10\n" +
-	"\"c\n" +
+	"\x06credit\x18\x04 \x01(\v2$.millrace_go_client.v1.ConsumeCreditR\x06credit\x12\x14\n" +
+	"\x05group\x18\x05 \x01(\tR\x05group\x12\x1a\n" +
+	"\binstance\x18\x06 \x01(\tR\binstance\x12\x16\n" +
+	"\x06member\x18\a \x01(\tR\x06member\x12\x18\n" +
+	"\aattempt\x18\b \x01(\rR\aattempt\x128\n" +
+	"\x04held\x18\t \x03(\v2$.millrace_go_client.v1.HeldPartitionR\x04held\x12B\n" +
+	"\x0fsession_timeout\x18\n" +
+	" \x01(\v2\x19.google.protobuf.DurationR\x0esessionTimeout\"W\n" +
+	"\rHeldPartition\x12\x1c\n" +
+	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x12\n" +
+	"\x04next\x18\x03 \x01(\x04R\x04next\"J\n" +
+	"\x06Commit\x12@\n" +
+	"\acursors\x18\x01 \x03(\v2&.millrace_go_client.v1.PartitionCursorR\acursors\"G\n" +
+	"\x0fPartitionCursor\x12\x1c\n" +
+	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\"@\n" +
+	"\bReleased\x12\x1c\n" +
+	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\"\a\n" +
+	"\x05Leave\"c\n" +
 	"\x0ePartitionStart\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x123\n" +
-	"\x04from\x18\x02 \x01(\v2\x1f.millrace_go_client.v1.PositionR\x04from\"\xb9\x02\n" +
+	"\x04from\x18\x02 \x01(\v2\x1f.millrace_go_client.v1.PositionR\x04from\"\xb1\x03\n" +
 	"\x0eSubscribeReply\x12@\n" +
 	"\x06opened\x18\x01 \x01(\v2&.millrace_go_client.v1.SubscribeOpenedH\x00R\x06opened\x12C\n" +
 	"\bmessages\x18\x02 \x01(\v2%.millrace_go_client.v1.StreamMessagesH\x00R\bmessages\x121\n" +
 	"\x04ping\x18\x03 \x01(\v2\x1b.millrace_go_client.v1.PingH\x00R\x04ping\x12.\n" +
 	"\x03gap\x18\x04 \x01(\v2\x1a.millrace_go_client.v1.GapH\x00R\x03gap\x124\n" +
-	"\x05drain\x18\x05 \x01(\v2\x1c.millrace_go_client.v1.DrainH\x00R\x05drainB\a\n" +
-	"\x05reply\"Y\n" +
+	"\x05drain\x18\x05 \x01(\v2\x1c.millrace_go_client.v1.DrainH\x00R\x05drain\x12=\n" +
+	"\bassigned\x18\x06 \x01(\v2\x1f.millrace_go_client.v1.AssignedH\x00R\bassigned\x127\n" +
+	"\x06revoke\x18\a \x01(\v2\x1d.millrace_go_client.v1.RevokeH\x00R\x06revokeB\a\n" +
+	"\x05reply\"T\n" +
+	"\bAssigned\x12\x1c\n" +
+	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x14\n" +
+	"\x05start\x18\x02 \x01(\x04R\x05start\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\rR\x05epoch\":\n" +
+	"\x06Revoke\x12\x1c\n" +
+	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x12\n" +
+	"\x04lost\x18\x02 \x01(\bR\x04lost\"Y\n" +
 	"\x0fSubscribeOpened\x12F\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2&.millrace_go_client.v1.PartitionOpenedR\n" +
@@ -1124,7 +1690,7 @@ func file_millrace_go_client_v1_stream_proto_rawDescGZIP() []byte {
 	return file_millrace_go_client_v1_stream_proto_rawDescData
 }
 
-var file_millrace_go_client_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_millrace_go_client_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_millrace_go_client_v1_stream_proto_goTypes = []any{
 	(*Position)(nil),              // 0: millrace_go_client.v1.Position
 	(*ReadRequest)(nil),           // 1: millrace_go_client.v1.ReadRequest
@@ -1132,58 +1698,74 @@ var file_millrace_go_client_v1_stream_proto_goTypes = []any{
 	(*StreamMessage)(nil),         // 3: millrace_go_client.v1.StreamMessage
 	(*SubscribeFrame)(nil),        // 4: millrace_go_client.v1.SubscribeFrame
 	(*SubscribeOpen)(nil),         // 5: millrace_go_client.v1.SubscribeOpen
-	(*PartitionStart)(nil),        // 6: millrace_go_client.v1.PartitionStart
-	(*SubscribeReply)(nil),        // 7: millrace_go_client.v1.SubscribeReply
-	(*SubscribeOpened)(nil),       // 8: millrace_go_client.v1.SubscribeOpened
-	(*PartitionOpened)(nil),       // 9: millrace_go_client.v1.PartitionOpened
-	(*StreamMessages)(nil),        // 10: millrace_go_client.v1.StreamMessages
-	(*Gap)(nil),                   // 11: millrace_go_client.v1.Gap
-	(*Position_Earliest)(nil),     // 12: millrace_go_client.v1.Position.Earliest
-	(*Position_Latest)(nil),       // 13: millrace_go_client.v1.Position.Latest
-	(*Position_LastProduced)(nil), // 14: millrace_go_client.v1.Position.LastProduced
-	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
-	(*OffsetRange)(nil),           // 16: millrace_go_client.v1.OffsetRange
-	(*Message)(nil),               // 17: millrace_go_client.v1.Message
-	(*ConsumeCredit)(nil),         // 18: millrace_go_client.v1.ConsumeCredit
-	(*Pong)(nil),                  // 19: millrace_go_client.v1.Pong
-	(*Ping)(nil),                  // 20: millrace_go_client.v1.Ping
-	(*Drain)(nil),                 // 21: millrace_go_client.v1.Drain
+	(*HeldPartition)(nil),         // 6: millrace_go_client.v1.HeldPartition
+	(*Commit)(nil),                // 7: millrace_go_client.v1.Commit
+	(*PartitionCursor)(nil),       // 8: millrace_go_client.v1.PartitionCursor
+	(*Released)(nil),              // 9: millrace_go_client.v1.Released
+	(*Leave)(nil),                 // 10: millrace_go_client.v1.Leave
+	(*PartitionStart)(nil),        // 11: millrace_go_client.v1.PartitionStart
+	(*SubscribeReply)(nil),        // 12: millrace_go_client.v1.SubscribeReply
+	(*Assigned)(nil),              // 13: millrace_go_client.v1.Assigned
+	(*Revoke)(nil),                // 14: millrace_go_client.v1.Revoke
+	(*SubscribeOpened)(nil),       // 15: millrace_go_client.v1.SubscribeOpened
+	(*PartitionOpened)(nil),       // 16: millrace_go_client.v1.PartitionOpened
+	(*StreamMessages)(nil),        // 17: millrace_go_client.v1.StreamMessages
+	(*Gap)(nil),                   // 18: millrace_go_client.v1.Gap
+	(*Position_Earliest)(nil),     // 19: millrace_go_client.v1.Position.Earliest
+	(*Position_Latest)(nil),       // 20: millrace_go_client.v1.Position.Latest
+	(*Position_LastProduced)(nil), // 21: millrace_go_client.v1.Position.LastProduced
+	(*timestamppb.Timestamp)(nil), // 22: google.protobuf.Timestamp
+	(*OffsetRange)(nil),           // 23: millrace_go_client.v1.OffsetRange
+	(*Message)(nil),               // 24: millrace_go_client.v1.Message
+	(*ConsumeCredit)(nil),         // 25: millrace_go_client.v1.ConsumeCredit
+	(*Pong)(nil),                  // 26: millrace_go_client.v1.Pong
+	(*durationpb.Duration)(nil),   // 27: google.protobuf.Duration
+	(*Ping)(nil),                  // 28: millrace_go_client.v1.Ping
+	(*Drain)(nil),                 // 29: millrace_go_client.v1.Drain
 }
 var file_millrace_go_client_v1_stream_proto_depIdxs = []int32{
-	12, // 0: millrace_go_client.v1.Position.earliest:type_name -> millrace_go_client.v1.Position.Earliest
-	13, // 1: millrace_go_client.v1.Position.latest:type_name -> millrace_go_client.v1.Position.Latest
-	15, // 2: millrace_go_client.v1.Position.time:type_name -> google.protobuf.Timestamp
-	15, // 3: millrace_go_client.v1.Position.produced:type_name -> google.protobuf.Timestamp
-	14, // 4: millrace_go_client.v1.Position.last_produced:type_name -> millrace_go_client.v1.Position.LastProduced
+	19, // 0: millrace_go_client.v1.Position.earliest:type_name -> millrace_go_client.v1.Position.Earliest
+	20, // 1: millrace_go_client.v1.Position.latest:type_name -> millrace_go_client.v1.Position.Latest
+	22, // 2: millrace_go_client.v1.Position.time:type_name -> google.protobuf.Timestamp
+	22, // 3: millrace_go_client.v1.Position.produced:type_name -> google.protobuf.Timestamp
+	21, // 4: millrace_go_client.v1.Position.last_produced:type_name -> millrace_go_client.v1.Position.LastProduced
 	0,  // 5: millrace_go_client.v1.ReadRequest.from:type_name -> millrace_go_client.v1.Position
 	3,  // 6: millrace_go_client.v1.ReadResponse.messages:type_name -> millrace_go_client.v1.StreamMessage
-	16, // 7: millrace_go_client.v1.ReadResponse.available:type_name -> millrace_go_client.v1.OffsetRange
-	17, // 8: millrace_go_client.v1.StreamMessage.message:type_name -> millrace_go_client.v1.Message
-	15, // 9: millrace_go_client.v1.StreamMessage.stored_at:type_name -> google.protobuf.Timestamp
+	23, // 7: millrace_go_client.v1.ReadResponse.available:type_name -> millrace_go_client.v1.OffsetRange
+	24, // 8: millrace_go_client.v1.StreamMessage.message:type_name -> millrace_go_client.v1.Message
+	22, // 9: millrace_go_client.v1.StreamMessage.stored_at:type_name -> google.protobuf.Timestamp
 	5,  // 10: millrace_go_client.v1.SubscribeFrame.open:type_name -> millrace_go_client.v1.SubscribeOpen
-	18, // 11: millrace_go_client.v1.SubscribeFrame.credit:type_name -> millrace_go_client.v1.ConsumeCredit
-	19, // 12: millrace_go_client.v1.SubscribeFrame.pong:type_name -> millrace_go_client.v1.Pong
-	6,  // 13: millrace_go_client.v1.SubscribeOpen.partitions:type_name -> millrace_go_client.v1.PartitionStart
-	0,  // 14: millrace_go_client.v1.SubscribeOpen.from:type_name -> millrace_go_client.v1.Position
-	18, // 15: millrace_go_client.v1.SubscribeOpen.credit:type_name -> millrace_go_client.v1.ConsumeCredit
-	0,  // 16: millrace_go_client.v1.PartitionStart.from:type_name -> millrace_go_client.v1.Position
-	8,  // 17: millrace_go_client.v1.SubscribeReply.opened:type_name -> millrace_go_client.v1.SubscribeOpened
-	10, // 18: millrace_go_client.v1.SubscribeReply.messages:type_name -> millrace_go_client.v1.StreamMessages
-	20, // 19: millrace_go_client.v1.SubscribeReply.ping:type_name -> millrace_go_client.v1.Ping
-	11, // 20: millrace_go_client.v1.SubscribeReply.gap:type_name -> millrace_go_client.v1.Gap
-	21, // 21: millrace_go_client.v1.SubscribeReply.drain:type_name -> millrace_go_client.v1.Drain
-	9,  // 22: millrace_go_client.v1.SubscribeOpened.partitions:type_name -> millrace_go_client.v1.PartitionOpened
-	3,  // 23: millrace_go_client.v1.StreamMessages.messages:type_name -> millrace_go_client.v1.StreamMessage
-	16, // 24: millrace_go_client.v1.Gap.missing:type_name -> millrace_go_client.v1.OffsetRange
-	1,  // 25: millrace_go_client.v1.StreamReader.Read:input_type -> millrace_go_client.v1.ReadRequest
-	4,  // 26: millrace_go_client.v1.StreamReader.Subscribe:input_type -> millrace_go_client.v1.SubscribeFrame
-	2,  // 27: millrace_go_client.v1.StreamReader.Read:output_type -> millrace_go_client.v1.ReadResponse
-	7,  // 28: millrace_go_client.v1.StreamReader.Subscribe:output_type -> millrace_go_client.v1.SubscribeReply
-	27, // [27:29] is the sub-list for method output_type
-	25, // [25:27] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	25, // 11: millrace_go_client.v1.SubscribeFrame.credit:type_name -> millrace_go_client.v1.ConsumeCredit
+	26, // 12: millrace_go_client.v1.SubscribeFrame.pong:type_name -> millrace_go_client.v1.Pong
+	7,  // 13: millrace_go_client.v1.SubscribeFrame.commit:type_name -> millrace_go_client.v1.Commit
+	9,  // 14: millrace_go_client.v1.SubscribeFrame.released:type_name -> millrace_go_client.v1.Released
+	10, // 15: millrace_go_client.v1.SubscribeFrame.leave:type_name -> millrace_go_client.v1.Leave
+	11, // 16: millrace_go_client.v1.SubscribeOpen.partitions:type_name -> millrace_go_client.v1.PartitionStart
+	0,  // 17: millrace_go_client.v1.SubscribeOpen.from:type_name -> millrace_go_client.v1.Position
+	25, // 18: millrace_go_client.v1.SubscribeOpen.credit:type_name -> millrace_go_client.v1.ConsumeCredit
+	6,  // 19: millrace_go_client.v1.SubscribeOpen.held:type_name -> millrace_go_client.v1.HeldPartition
+	27, // 20: millrace_go_client.v1.SubscribeOpen.session_timeout:type_name -> google.protobuf.Duration
+	8,  // 21: millrace_go_client.v1.Commit.cursors:type_name -> millrace_go_client.v1.PartitionCursor
+	0,  // 22: millrace_go_client.v1.PartitionStart.from:type_name -> millrace_go_client.v1.Position
+	15, // 23: millrace_go_client.v1.SubscribeReply.opened:type_name -> millrace_go_client.v1.SubscribeOpened
+	17, // 24: millrace_go_client.v1.SubscribeReply.messages:type_name -> millrace_go_client.v1.StreamMessages
+	28, // 25: millrace_go_client.v1.SubscribeReply.ping:type_name -> millrace_go_client.v1.Ping
+	18, // 26: millrace_go_client.v1.SubscribeReply.gap:type_name -> millrace_go_client.v1.Gap
+	29, // 27: millrace_go_client.v1.SubscribeReply.drain:type_name -> millrace_go_client.v1.Drain
+	13, // 28: millrace_go_client.v1.SubscribeReply.assigned:type_name -> millrace_go_client.v1.Assigned
+	14, // 29: millrace_go_client.v1.SubscribeReply.revoke:type_name -> millrace_go_client.v1.Revoke
+	16, // 30: millrace_go_client.v1.SubscribeOpened.partitions:type_name -> millrace_go_client.v1.PartitionOpened
+	3,  // 31: millrace_go_client.v1.StreamMessages.messages:type_name -> millrace_go_client.v1.StreamMessage
+	23, // 32: millrace_go_client.v1.Gap.missing:type_name -> millrace_go_client.v1.OffsetRange
+	1,  // 33: millrace_go_client.v1.StreamReader.Read:input_type -> millrace_go_client.v1.ReadRequest
+	4,  // 34: millrace_go_client.v1.StreamReader.Subscribe:input_type -> millrace_go_client.v1.SubscribeFrame
+	2,  // 35: millrace_go_client.v1.StreamReader.Read:output_type -> millrace_go_client.v1.ReadResponse
+	12, // 36: millrace_go_client.v1.StreamReader.Subscribe:output_type -> millrace_go_client.v1.SubscribeReply
+	35, // [35:37] is the sub-list for method output_type
+	33, // [33:35] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_stream_proto_init() }
@@ -1207,13 +1789,18 @@ func file_millrace_go_client_v1_stream_proto_init() {
 		(*SubscribeFrame_Open)(nil),
 		(*SubscribeFrame_Credit)(nil),
 		(*SubscribeFrame_Pong)(nil),
+		(*SubscribeFrame_Commit)(nil),
+		(*SubscribeFrame_Released)(nil),
+		(*SubscribeFrame_Leave)(nil),
 	}
-	file_millrace_go_client_v1_stream_proto_msgTypes[7].OneofWrappers = []any{
+	file_millrace_go_client_v1_stream_proto_msgTypes[12].OneofWrappers = []any{
 		(*SubscribeReply_Opened)(nil),
 		(*SubscribeReply_Messages)(nil),
 		(*SubscribeReply_Ping)(nil),
 		(*SubscribeReply_Gap)(nil),
 		(*SubscribeReply_Drain)(nil),
+		(*SubscribeReply_Assigned)(nil),
+		(*SubscribeReply_Revoke)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1221,7 +1808,7 @@ func file_millrace_go_client_v1_stream_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_stream_proto_rawDesc), len(file_millrace_go_client_v1_stream_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1016,7 +1016,7 @@ func (x *QueueLimits) GetMaxMessageBytes() uint64 {
 
 type Binding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// `topic/NAMESPACE/NAME`.
+	// `topic/NAMESPACE/NAME`. A topic of another namespace has to allow it: `subscriber_namespaces`.
 	Topic string `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
 	// Subject pattern: `*` one word, `#` any number of words, also none. The type of an exchange gives
 	// it another meaning.
@@ -1190,8 +1190,14 @@ type TopicSpec struct {
 	// As of a queue. The settings of Kafka's clients that Millrace has no field for are kept here.
 	Labels []*Label `protobuf:"bytes,11,rep,name=labels,proto3" json:"labels,omitempty"`
 	// Makes the topic an exchange, which keeps nothing. Of the other fields, it has only
-	// `max_message_bytes`, `deletion_policy` and `orphan_ttl`. Needs feature level 4.
-	Exchange      *Exchange `protobuf:"bytes,20,opt,name=exchange,proto3" json:"exchange,omitempty"`
+	// `max_message_bytes`, `deletion_policy`, `orphan_ttl` and `bindings`. Needs feature level 4.
+	Exchange *Exchange `protobuf:"bytes,20,opt,name=exchange,proto3" json:"exchange,omitempty"`
+	// The other namespaces whose queues may be bound to this stored topic, at most 256; `*` stands for
+	// all. This field and the next one need feature level 4, and are not for the topics of clients.
+	SubscriberNamespaces []string `protobuf:"bytes,40,rep,name=subscriber_namespaces,json=subscriberNamespaces,proto3" json:"subscriber_namespaces,omitempty"`
+	// The exchanges of the same namespace that pass messages on to this topic, at most 32; without a
+	// start.
+	Bindings      []*Binding `protobuf:"bytes,41,rep,name=bindings,proto3" json:"bindings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1299,6 +1305,20 @@ func (x *TopicSpec) GetLabels() []*Label {
 func (x *TopicSpec) GetExchange() *Exchange {
 	if x != nil {
 		return x.Exchange
+	}
+	return nil
+}
+
+func (x *TopicSpec) GetSubscriberNamespaces() []string {
+	if x != nil {
+		return x.SubscriberNamespaces
+	}
+	return nil
+}
+
+func (x *TopicSpec) GetBindings() []*Binding {
+	if x != nil {
+		return x.Bindings
 	}
 	return nil
 }
@@ -1900,7 +1920,7 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\tH\x00R\x05value\x88\x01\x01\x123\n" +
 	"\x05typed\x18\x03 \x01(\v2\x1d.millrace_go_client.v1.HeaderR\x05typedB\b\n" +
-	"\x06_value\"\x88\x06\n" +
+	"\x06_value\"\xf9\x06\n" +
 	"\tTopicSpec\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x01 \x01(\rR\n" +
@@ -1918,7 +1938,9 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\vpartitioner\x18\n" +
 	" \x01(\x0e2\".millrace_go_client.v1.PartitionerR\vpartitioner\x124\n" +
 	"\x06labels\x18\v \x03(\v2\x1c.millrace_go_client.v1.LabelR\x06labels\x12;\n" +
-	"\bexchange\x18\x14 \x01(\v2\x1f.millrace_go_client.v1.ExchangeR\bexchange\x1aj\n" +
+	"\bexchange\x18\x14 \x01(\v2\x1f.millrace_go_client.v1.ExchangeR\bexchange\x123\n" +
+	"\x15subscriber_namespaces\x18( \x03(\tR\x14subscriberNamespaces\x12:\n" +
+	"\bbindings\x18) \x03(\v2\x1e.millrace_go_client.v1.BindingR\bbindings\x1aj\n" +
 	"\tRetention\x12+\n" +
 	"\x03age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x1a\n" +
@@ -2047,20 +2069,21 @@ var file_millrace_go_client_v1_topology_proto_depIdxs = []int32{
 	1,  // 28: millrace_go_client.v1.TopicSpec.partitioner:type_name -> millrace_go_client.v1.Partitioner
 	11, // 29: millrace_go_client.v1.TopicSpec.labels:type_name -> millrace_go_client.v1.Label
 	17, // 30: millrace_go_client.v1.TopicSpec.exchange:type_name -> millrace_go_client.v1.Exchange
-	8,  // 31: millrace_go_client.v1.Exchange.type:type_name -> millrace_go_client.v1.Exchange.Type
-	9,  // 32: millrace_go_client.v1.TopologyObject.queue:type_name -> millrace_go_client.v1.QueueSpec
-	16, // 33: millrace_go_client.v1.TopologyObject.topic:type_name -> millrace_go_client.v1.TopicSpec
-	23, // 34: millrace_go_client.v1.QueueSpec.Delivery.ack_deadline:type_name -> google.protobuf.Duration
-	20, // 35: millrace_go_client.v1.QueueSpec.Delivery.backoff:type_name -> millrace_go_client.v1.QueueSpec.Backoff
-	23, // 36: millrace_go_client.v1.QueueSpec.Backoff.initial:type_name -> google.protobuf.Duration
-	23, // 37: millrace_go_client.v1.QueueSpec.Backoff.max:type_name -> google.protobuf.Duration
-	13, // 38: millrace_go_client.v1.QueueSpec.DeadLetter.limits:type_name -> millrace_go_client.v1.QueueLimits
-	23, // 39: millrace_go_client.v1.TopicSpec.Retention.age:type_name -> google.protobuf.Duration
-	40, // [40:40] is the sub-list for method output_type
-	40, // [40:40] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	14, // 31: millrace_go_client.v1.TopicSpec.bindings:type_name -> millrace_go_client.v1.Binding
+	8,  // 32: millrace_go_client.v1.Exchange.type:type_name -> millrace_go_client.v1.Exchange.Type
+	9,  // 33: millrace_go_client.v1.TopologyObject.queue:type_name -> millrace_go_client.v1.QueueSpec
+	16, // 34: millrace_go_client.v1.TopologyObject.topic:type_name -> millrace_go_client.v1.TopicSpec
+	23, // 35: millrace_go_client.v1.QueueSpec.Delivery.ack_deadline:type_name -> google.protobuf.Duration
+	20, // 36: millrace_go_client.v1.QueueSpec.Delivery.backoff:type_name -> millrace_go_client.v1.QueueSpec.Backoff
+	23, // 37: millrace_go_client.v1.QueueSpec.Backoff.initial:type_name -> google.protobuf.Duration
+	23, // 38: millrace_go_client.v1.QueueSpec.Backoff.max:type_name -> google.protobuf.Duration
+	13, // 39: millrace_go_client.v1.QueueSpec.DeadLetter.limits:type_name -> millrace_go_client.v1.QueueLimits
+	23, // 40: millrace_go_client.v1.TopicSpec.Retention.age:type_name -> google.protobuf.Duration
+	41, // [41:41] is the sub-list for method output_type
+	41, // [41:41] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_topology_proto_init() }

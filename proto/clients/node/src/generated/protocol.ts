@@ -285,6 +285,80 @@ export const Applied = {
   UNKNOWN: 3,
 } as const;
 
+export interface Assigned {
+  partition: number;
+  start: bigint;
+  epoch: number;
+}
+
+export function readAssigned(from: Reader, end: number): Assigned {
+  const made: Assigned = {
+    partition: 0,
+    start: 0n,
+    epoch: 0,
+  };
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      case 8:
+        made.partition = from.number();
+        break;
+      case 16:
+        made.start = from.big();
+        break;
+      case 24:
+        made.epoch = from.number();
+        break;
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeAssigned(to: Writer, message: Draft<Assigned>): void {
+  if (message.epoch) {
+    to.number(24, message.epoch);
+  }
+  if (message.start) {
+    to.big(16, message.start);
+  }
+  if (message.partition) {
+    to.number(8, message.partition);
+  }
+}
+
+export interface Commit {
+  cursors: PartitionCursor[];
+}
+
+export function readCommit(from: Reader, end: number): Commit {
+  const made: Commit = {
+    cursors: [],
+  };
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      case 10:
+        made.cursors.push(readPartitionCursor(from, from.end()));
+        break;
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeCommit(to: Writer, message: Draft<Commit>): void {
+  for (const one of (message.cursors ?? []).toReversed()) {
+    const before = to.length;
+    writePartitionCursor(to, one);
+    to.nest(10, before);
+  }
+}
+
 export interface ConsumeClose {
 }
 
@@ -1356,6 +1430,50 @@ export function writeHeaderList(to: Writer, message: Draft<HeaderList>): void {
   }
 }
 
+export interface HeldPartition {
+  partition: number;
+  epoch: number;
+  next: bigint;
+}
+
+export function readHeldPartition(from: Reader, end: number): HeldPartition {
+  const made: HeldPartition = {
+    partition: 0,
+    epoch: 0,
+    next: 0n,
+  };
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      case 8:
+        made.partition = from.number();
+        break;
+      case 16:
+        made.epoch = from.number();
+        break;
+      case 24:
+        made.next = from.big();
+        break;
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeHeldPartition(to: Writer, message: Draft<HeldPartition>): void {
+  if (message.next) {
+    to.big(24, message.next);
+  }
+  if (message.epoch) {
+    to.number(16, message.epoch);
+  }
+  if (message.partition) {
+    to.number(8, message.partition);
+  }
+}
+
 export interface LeasesLost {
   tags: string[];
 }
@@ -1382,6 +1500,25 @@ export function writeLeasesLost(to: Writer, message: Draft<LeasesLost>): void {
   for (const one of (message.tags ?? []).toReversed()) {
     to.name(10, one);
   }
+}
+
+export interface Leave {
+}
+
+export function readLeave(from: Reader, end: number): Leave {
+  const made: Leave = {};
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeLeave(_to: Writer, _message: Draft<Leave>): void {
 }
 
 export interface LocateRequest {
@@ -1862,6 +1999,42 @@ export function writeOrigin(to: Writer, message: Draft<Origin>): void {
   }
   if (message.protocol) {
     to.string(10, message.protocol);
+  }
+}
+
+export interface PartitionCursor {
+  partition: number;
+  offset: bigint;
+}
+
+export function readPartitionCursor(from: Reader, end: number): PartitionCursor {
+  const made: PartitionCursor = {
+    partition: 0,
+    offset: 0n,
+  };
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      case 8:
+        made.partition = from.number();
+        break;
+      case 16:
+        made.offset = from.big();
+        break;
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writePartitionCursor(to: Writer, message: Draft<PartitionCursor>): void {
+  if (message.offset) {
+    to.big(16, message.offset);
+  }
+  if (message.partition) {
+    to.number(8, message.partition);
   }
 }
 
@@ -2748,6 +2921,78 @@ export const RecordBatchCodec = {
   NONE: 0,
 } as const;
 
+export interface Released {
+  partition: number;
+  offset: bigint;
+}
+
+export function readReleased(from: Reader, end: number): Released {
+  const made: Released = {
+    partition: 0,
+    offset: 0n,
+  };
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      case 8:
+        made.partition = from.number();
+        break;
+      case 16:
+        made.offset = from.big();
+        break;
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeReleased(to: Writer, message: Draft<Released>): void {
+  if (message.offset) {
+    to.big(16, message.offset);
+  }
+  if (message.partition) {
+    to.number(8, message.partition);
+  }
+}
+
+export interface Revoke {
+  partition: number;
+  lost: boolean;
+}
+
+export function readRevoke(from: Reader, end: number): Revoke {
+  const made: Revoke = {
+    partition: 0,
+    lost: false,
+  };
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      case 8:
+        made.partition = from.number();
+        break;
+      case 16:
+        made.lost = from.boolean();
+        break;
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeRevoke(to: Writer, message: Draft<Revoke>): void {
+  if (message.lost) {
+    to.boolean(16, message.lost);
+  }
+  if (message.partition) {
+    to.number(8, message.partition);
+  }
+}
+
 export interface RoutingNode {
   nodeId: string;
   clientAddress: string;
@@ -3214,6 +3459,9 @@ export interface SubscribeFrame {
   open: SubscribeOpen | undefined;
   credit: ConsumeCredit | undefined;
   pong: Pong | undefined;
+  commit: Commit | undefined;
+  released: Released | undefined;
+  leave: Leave | undefined;
 }
 
 export function readSubscribeFrame(from: Reader, end: number): SubscribeFrame {
@@ -3221,6 +3469,9 @@ export function readSubscribeFrame(from: Reader, end: number): SubscribeFrame {
     open: undefined,
     credit: undefined,
     pong: undefined,
+    commit: undefined,
+    released: undefined,
+    leave: undefined,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -3234,6 +3485,15 @@ export function readSubscribeFrame(from: Reader, end: number): SubscribeFrame {
       case 26:
         made.pong = readPong(from, from.end());
         break;
+      case 34:
+        made.commit = readCommit(from, from.end());
+        break;
+      case 42:
+        made.released = readReleased(from, from.end());
+        break;
+      case 50:
+        made.leave = readLeave(from, from.end());
+        break;
       default:
         from.skip(tag);
     }
@@ -3243,6 +3503,21 @@ export function readSubscribeFrame(from: Reader, end: number): SubscribeFrame {
 }
 
 export function writeSubscribeFrame(to: Writer, message: Draft<SubscribeFrame>): void {
+  if (message.leave !== undefined) {
+    const before = to.length;
+    writeLeave(to, message.leave);
+    to.nest(50, before);
+  }
+  if (message.released !== undefined) {
+    const before = to.length;
+    writeReleased(to, message.released);
+    to.nest(42, before);
+  }
+  if (message.commit !== undefined) {
+    const before = to.length;
+    writeCommit(to, message.commit);
+    to.nest(34, before);
+  }
   if (message.pong !== undefined) {
     const before = to.length;
     writePong(to, message.pong);
@@ -3265,6 +3540,12 @@ export interface SubscribeOpen {
   partitions: PartitionStart[];
   from: Position | undefined;
   credit: ConsumeCredit | undefined;
+  group: string;
+  instance: string;
+  member: string;
+  attempt: number;
+  held: HeldPartition[];
+  sessionTimeout: Duration | undefined;
 }
 
 export function readSubscribeOpen(from: Reader, end: number): SubscribeOpen {
@@ -3273,6 +3554,12 @@ export function readSubscribeOpen(from: Reader, end: number): SubscribeOpen {
     partitions: [],
     from: undefined,
     credit: undefined,
+    group: "",
+    instance: "",
+    member: "",
+    attempt: 0,
+    held: [],
+    sessionTimeout: undefined,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -3289,6 +3576,24 @@ export function readSubscribeOpen(from: Reader, end: number): SubscribeOpen {
       case 34:
         made.credit = readConsumeCredit(from, from.end());
         break;
+      case 42:
+        made.group = from.string();
+        break;
+      case 50:
+        made.instance = from.string();
+        break;
+      case 58:
+        made.member = from.string();
+        break;
+      case 64:
+        made.attempt = from.number();
+        break;
+      case 74:
+        made.held.push(readHeldPartition(from, from.end()));
+        break;
+      case 82:
+        made.sessionTimeout = readDuration(from, from.end());
+        break;
       default:
         from.skip(tag);
     }
@@ -3298,6 +3603,28 @@ export function readSubscribeOpen(from: Reader, end: number): SubscribeOpen {
 }
 
 export function writeSubscribeOpen(to: Writer, message: Draft<SubscribeOpen>): void {
+  if (message.sessionTimeout !== undefined) {
+    const before = to.length;
+    writeDuration(to, message.sessionTimeout);
+    to.nest(82, before);
+  }
+  for (const one of (message.held ?? []).toReversed()) {
+    const before = to.length;
+    writeHeldPartition(to, one);
+    to.nest(74, before);
+  }
+  if (message.attempt) {
+    to.number(64, message.attempt);
+  }
+  if (message.member) {
+    to.string(58, message.member);
+  }
+  if (message.instance) {
+    to.string(50, message.instance);
+  }
+  if (message.group) {
+    to.string(42, message.group);
+  }
   if (message.credit !== undefined) {
     const before = to.length;
     writeConsumeCredit(to, message.credit);
@@ -3354,6 +3681,8 @@ export interface SubscribeReply {
   ping: Ping | undefined;
   gap: Gap | undefined;
   drain: Drain | undefined;
+  assigned: Assigned | undefined;
+  revoke: Revoke | undefined;
 }
 
 export function readSubscribeReply(from: Reader, end: number): SubscribeReply {
@@ -3363,6 +3692,8 @@ export function readSubscribeReply(from: Reader, end: number): SubscribeReply {
     ping: undefined,
     gap: undefined,
     drain: undefined,
+    assigned: undefined,
+    revoke: undefined,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -3382,6 +3713,12 @@ export function readSubscribeReply(from: Reader, end: number): SubscribeReply {
       case 42:
         made.drain = readDrain(from, from.end());
         break;
+      case 50:
+        made.assigned = readAssigned(from, from.end());
+        break;
+      case 58:
+        made.revoke = readRevoke(from, from.end());
+        break;
       default:
         from.skip(tag);
     }
@@ -3391,6 +3728,16 @@ export function readSubscribeReply(from: Reader, end: number): SubscribeReply {
 }
 
 export function writeSubscribeReply(to: Writer, message: Draft<SubscribeReply>): void {
+  if (message.revoke !== undefined) {
+    const before = to.length;
+    writeRevoke(to, message.revoke);
+    to.nest(58, before);
+  }
+  if (message.assigned !== undefined) {
+    const before = to.length;
+    writeAssigned(to, message.assigned);
+    to.nest(50, before);
+  }
   if (message.drain !== undefined) {
     const before = to.length;
     writeDrain(to, message.drain);

@@ -169,6 +169,64 @@ final class Protocol {
     static final int UNKNOWN = 3;
   }
 
+  static final class Assigned implements WireWriter.Part {
+    int partition;
+    long start;
+    int epoch;
+
+    static Assigned read(WireReader from, int end) {
+      Assigned made = new Assigned();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          case 8 -> made.partition = from.integer();
+          case 16 -> made.start = from.number();
+          case 24 -> made.epoch = from.integer();
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {
+      if (epoch != 0) {
+        to.integer(24, epoch);
+      }
+      if (start != 0) {
+        to.number(16, start);
+      }
+      if (partition != 0) {
+        to.integer(8, partition);
+      }
+    }
+  }
+
+  static final class Commit implements WireWriter.Part {
+    final List<PartitionCursor> cursors = new ArrayList<>();
+
+    static Commit read(WireReader from, int end) {
+      Commit made = new Commit();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          case 10 -> made.cursors.add(PartitionCursor.read(from, from.end()));
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {
+      for (int place = cursors.size() - 1; place >= 0; place--) {
+        to.message(10, cursors.get(place));
+      }
+    }
+  }
+
   static final class ConsumeClose implements WireWriter.Part {
 
     static ConsumeClose read(WireReader from, int end) {
@@ -915,6 +973,40 @@ final class Protocol {
     }
   }
 
+  static final class HeldPartition implements WireWriter.Part {
+    int partition;
+    int epoch;
+    long next;
+
+    static HeldPartition read(WireReader from, int end) {
+      HeldPartition made = new HeldPartition();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          case 8 -> made.partition = from.integer();
+          case 16 -> made.epoch = from.integer();
+          case 24 -> made.next = from.number();
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {
+      if (next != 0) {
+        to.number(24, next);
+      }
+      if (epoch != 0) {
+        to.integer(16, epoch);
+      }
+      if (partition != 0) {
+        to.integer(8, partition);
+      }
+    }
+  }
+
   static final class LeasesLost implements WireWriter.Part {
     final List<String> tags = new ArrayList<>();
 
@@ -937,6 +1029,24 @@ final class Protocol {
         to.name(10, tags.get(place));
       }
     }
+  }
+
+  static final class Leave implements WireWriter.Part {
+
+    static Leave read(WireReader from, int end) {
+      Leave made = new Leave();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {}
   }
 
   static final class LocateRequest implements WireWriter.Part {
@@ -1277,6 +1387,35 @@ final class Protocol {
       }
       if (!protocol.isEmpty()) {
         to.string(10, protocol);
+      }
+    }
+  }
+
+  static final class PartitionCursor implements WireWriter.Part {
+    int partition;
+    long offset;
+
+    static PartitionCursor read(WireReader from, int end) {
+      PartitionCursor made = new PartitionCursor();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          case 8 -> made.partition = from.integer();
+          case 16 -> made.offset = from.number();
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {
+      if (offset != 0) {
+        to.number(16, offset);
+      }
+      if (partition != 0) {
+        to.integer(8, partition);
       }
     }
   }
@@ -1937,6 +2076,64 @@ final class Protocol {
     static final int NONE = 0;
   }
 
+  static final class Released implements WireWriter.Part {
+    int partition;
+    long offset;
+
+    static Released read(WireReader from, int end) {
+      Released made = new Released();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          case 8 -> made.partition = from.integer();
+          case 16 -> made.offset = from.number();
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {
+      if (offset != 0) {
+        to.number(16, offset);
+      }
+      if (partition != 0) {
+        to.integer(8, partition);
+      }
+    }
+  }
+
+  static final class Revoke implements WireWriter.Part {
+    int partition;
+    boolean lost;
+
+    static Revoke read(WireReader from, int end) {
+      Revoke made = new Revoke();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          case 8 -> made.partition = from.integer();
+          case 16 -> made.lost = from.bool();
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {
+      if (lost) {
+        to.bool(16, lost);
+      }
+      if (partition != 0) {
+        to.integer(8, partition);
+      }
+    }
+  }
+
   static final class RoutingNode implements WireWriter.Part {
     String nodeId = "";
     String clientAddress = "";
@@ -2286,6 +2483,9 @@ final class Protocol {
     SubscribeOpen open;
     ConsumeCredit credit;
     Pong pong;
+    Commit commit;
+    Released released;
+    Leave leave;
 
     static SubscribeFrame read(WireReader from, int end) {
       SubscribeFrame made = new SubscribeFrame();
@@ -2295,6 +2495,9 @@ final class Protocol {
           case 10 -> made.open = SubscribeOpen.read(from, from.end());
           case 18 -> made.credit = ConsumeCredit.read(from, from.end());
           case 26 -> made.pong = Pong.read(from, from.end());
+          case 34 -> made.commit = Commit.read(from, from.end());
+          case 42 -> made.released = Released.read(from, from.end());
+          case 50 -> made.leave = Leave.read(from, from.end());
           default -> from.skip(tag);
         }
       }
@@ -2304,6 +2507,15 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (leave != null) {
+        to.message(50, leave);
+      }
+      if (released != null) {
+        to.message(42, released);
+      }
+      if (commit != null) {
+        to.message(34, commit);
+      }
       if (pong != null) {
         to.message(26, pong);
       }
@@ -2321,6 +2533,12 @@ final class Protocol {
     final List<PartitionStart> partitions = new ArrayList<>();
     Position from;
     ConsumeCredit credit;
+    String group = "";
+    String instance = "";
+    String member = "";
+    int attempt;
+    final List<HeldPartition> held = new ArrayList<>();
+    Duration sessionTimeout;
 
     static SubscribeOpen read(WireReader from, int end) {
       SubscribeOpen made = new SubscribeOpen();
@@ -2331,6 +2549,12 @@ final class Protocol {
           case 18 -> made.partitions.add(PartitionStart.read(from, from.end()));
           case 26 -> made.from = Position.read(from, from.end());
           case 34 -> made.credit = ConsumeCredit.read(from, from.end());
+          case 42 -> made.group = from.string();
+          case 50 -> made.instance = from.string();
+          case 58 -> made.member = from.string();
+          case 64 -> made.attempt = from.integer();
+          case 74 -> made.held.add(HeldPartition.read(from, from.end()));
+          case 82 -> made.sessionTimeout = from.duration();
           default -> from.skip(tag);
         }
       }
@@ -2340,6 +2564,24 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (sessionTimeout != null) {
+        to.duration(82, sessionTimeout);
+      }
+      for (int place = held.size() - 1; place >= 0; place--) {
+        to.message(74, held.get(place));
+      }
+      if (attempt != 0) {
+        to.integer(64, attempt);
+      }
+      if (!member.isEmpty()) {
+        to.string(58, member);
+      }
+      if (!instance.isEmpty()) {
+        to.string(50, instance);
+      }
+      if (!group.isEmpty()) {
+        to.string(42, group);
+      }
       if (credit != null) {
         to.message(34, credit);
       }
@@ -2385,6 +2627,8 @@ final class Protocol {
     Ping ping;
     Gap gap;
     Drain drain;
+    Assigned assigned;
+    Revoke revoke;
 
     static SubscribeReply read(WireReader from, int end) {
       SubscribeReply made = new SubscribeReply();
@@ -2396,6 +2640,8 @@ final class Protocol {
           case 26 -> made.ping = Ping.read(from, from.end());
           case 34 -> made.gap = Gap.read(from, from.end());
           case 42 -> made.drain = Drain.read(from, from.end());
+          case 50 -> made.assigned = Assigned.read(from, from.end());
+          case 58 -> made.revoke = Revoke.read(from, from.end());
           default -> from.skip(tag);
         }
       }
@@ -2405,6 +2651,12 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (revoke != null) {
+        to.message(58, revoke);
+      }
+      if (assigned != null) {
+        to.message(50, assigned);
+      }
       if (drain != null) {
         to.message(42, drain);
       }
