@@ -191,7 +191,7 @@ metadata:
     name: orders
     uid: 11111111-2222-3333-4444-555555555555
   annotations:
-    millrace.dev/applied-hash: e87580007ee04d5c
+    millrace.dev/applied-hash: a7c4732dd3c0092a
 spec:
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
@@ -207,7 +207,7 @@ spec:
   template:
     metadata:
       annotations:
-        millrace.dev/template-hash: ff2a123bcee663bb
+        millrace.dev/template-hash: eee9c999e10dc0a2
       labels:
         app.kubernetes.io/component: broker
         app.kubernetes.io/instance: orders
@@ -367,6 +367,10 @@ spec:
                   apiVersion: v1
                   fieldPath: metadata.annotations['millrace.dev/volume-id']
                 path: volume_id
+              - fieldRef:
+                  apiVersion: v1
+                  fieldPath: metadata.annotations['millrace.dev/zone']
+                path: zone
   updateStrategy:
     type: OnDelete
   volumeClaimTemplates:

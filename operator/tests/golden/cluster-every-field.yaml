@@ -257,7 +257,7 @@ metadata:
     name: orders
     uid: 11111111-2222-3333-4444-555555555555
   annotations:
-    millrace.dev/applied-hash: bb318a3416ad2747
+    millrace.dev/applied-hash: e0c8d28357ff61cb
 spec:
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
@@ -273,7 +273,7 @@ spec:
   template:
     metadata:
       annotations:
-        millrace.dev/template-hash: 08bb51e697b61afa
+        millrace.dev/template-hash: c3d0ce98e1d94bf5
         note: kept
       labels:
         app.kubernetes.io/component: broker
@@ -471,6 +471,10 @@ spec:
                   apiVersion: v1
                   fieldPath: metadata.annotations['millrace.dev/volume-id']
                 path: volume_id
+              - fieldRef:
+                  apiVersion: v1
+                  fieldPath: metadata.annotations['millrace.dev/zone']
+                path: zone
       - name: tls
         secret:
           defaultMode: 288
