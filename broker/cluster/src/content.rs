@@ -68,7 +68,10 @@ pub(crate) fn batch(
     rules: Rules,
 ) -> Result<CheckedBatch, Refusal> {
     if batch.codec != v1::record_batch::Codec::None as i32 {
-        let text = format!("codec {} is not known; only NONE is", batch.codec);
+        let text = format!(
+            "is {}; want NONE, or KAFKA for the only batch of a publish to a topic",
+            batch.codec
+        );
         return Err(invalid(format!("{field}.codec"), text));
     }
     let records = &batch.records;

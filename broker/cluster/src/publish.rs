@@ -7,6 +7,7 @@ mod dedup;
 mod durability;
 mod entries;
 mod fanout;
+mod packed;
 mod partitioning;
 mod plan;
 mod routed;
@@ -181,12 +182,17 @@ impl Cluster {
     pub(crate) async fn plan(&self, publish: Publish, pace: Pace) -> Result<Planned, Unplanned> {
         let Publish {
             address,
-            entries,
+            mut entries,
             partitioning,
             acknowledge,
         } = publish;
         if let Err(refusal) = self.find(&address, partitioning.named()).await {
             return Err(Unplanned::Decided(vec![Err(refusal); entries.len()]));
+        }
+        if entries.needs_unpacking()
+            && let Err(refusal) = Box::pin(self.check_packed(&mut entries)).await
+        {
+            return Err(Unplanned::Decided(vec![Err(refusal)]));
         }
         let view = self.broker().catalogue();
         let view = view.borrow().clone();

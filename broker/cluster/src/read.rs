@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use millrace_access::Verb;
-use millrace_node::{Broker, Position, Read, ReadAnswer};
+use millrace_node::{Broker, PackedAnswer, Position, Read, ReadAnswer};
 use millrace_proto::v1;
 use millrace_types::{Address, Offset, Refusal, Wall};
 
@@ -55,6 +55,25 @@ impl Cluster {
         self.read(caller, read).await
     }
 
+    /// Reads packed batches from an offset on, as they are stored. The last may exceed `bytes_max`.
+    /// `None` if this node cannot answer; `read_on` has the messages then.
+    ///
+    /// # Errors
+    /// The refusal.
+    pub async fn read_packed(
+        &self,
+        caller: &Caller,
+        (address, partition): (&Address, u32),
+        from: Offset,
+        bytes_max: u64,
+    ) -> Result<Option<PackedAnswer>, Refusal> {
+        self.admit_by(caller, &READING, address).await?;
+        let read = self
+            .broker()
+            .read_packed(address, partition, from, bytes_max);
+        read.await
+    }
+
     /// When a partition stored the message at an offset, for a caller that may publish there;
     /// `None` if it has no such message.
     ///
@@ -68,6 +87,10 @@ impl Cluster {
         offset: Offset,
     ) -> Result<Option<Wall>, Refusal> {
         let caller = &self.admit(caller, Verb::Publish, address).await?;
+        let packed = self.broker().read_packed(address, partition, offset, 0);
+        if let Some(batch) = packed.await?.and_then(|mut it| it.batches.pop()) {
+            return Ok(Some(batch.stored_at));
+        }
         let read = Read {
             address: address.clone(),
             partition,

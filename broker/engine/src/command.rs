@@ -522,12 +522,16 @@ pub struct BatchHeader {
     /// For a partition: the times that producers gave the messages; `None` if none has one.
     #[serde(skip)]
     pub produced: Option<ProducedTimes>,
+    /// For a partition: the body is one batch of Kafka, and not a record for each message.
+    #[serde(skip)]
+    pub is_packed: bool,
 }
 
 numbered! { struct BatchHeader {
     1: marks since PATTERNS_LEVEL,
     20: details since RULES_LEVEL,
     90: produced since STREAMS_LEVEL,
+    140: is_packed since STREAMS_LEVEL,
 } }
 
 /// Upper bound of what a session has in flight.

@@ -4,7 +4,8 @@
 use core::ops::Range;
 
 use millrace_types::{
-    Address, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Elapsed, LogId, Offset, Refusal, Stamp,
+    Address, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Elapsed, LogId, Offset, PACKED_MESSAGES_MAX,
+    Refusal, Stamp,
 };
 
 use crate::ahead::Ahead;
@@ -148,7 +149,8 @@ pub(crate) trait Log {
 
 /// Refuses batches that exceed the broker's limits; a correct proposer never sends them.
 pub(crate) fn check_batch(batch: &BatchHeader) -> Result<(), Refusal> {
-    if batch.count == 0 || batch.count > BATCH_MESSAGES_MAX {
+    let is_long_packed = || batch.is_packed && batch.count <= PACKED_MESSAGES_MAX;
+    if batch.count == 0 || (batch.count > BATCH_MESSAGES_MAX && !is_long_packed()) {
         return Err(refusal::invalid(alloc::format!(
             "a batch has 1 to {BATCH_MESSAGES_MAX} messages, not {}",
             batch.count

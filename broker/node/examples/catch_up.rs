@@ -279,6 +279,7 @@ async fn publish(
                 dedup: None,
                 pipeline: None,
                 produced: None,
+                is_packed: false,
             };
             if broker.publish(address, vec![batch]).await.remove(0).is_ok() {
                 return Ok(began.elapsed());

@@ -111,6 +111,7 @@ async fn fill(broker: &Broker, address: &Address, count: u64) -> Outcome<()> {
         dedup: None,
         pipeline: None,
         produced: None,
+        is_packed: false,
     };
     for _ in 0..count / u64::from(BATCH) {
         let mut results = broker.publish(address, vec![batch.clone()]).await;

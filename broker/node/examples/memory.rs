@@ -117,6 +117,7 @@ async fn publish(
             dedup: None,
             pipeline: None,
             produced: None,
+            is_packed: false,
         };
         drop(read);
         let answers = broker.publish(&address, vec![batch]).await;

@@ -110,6 +110,7 @@ async fn publish(broker: Broker, address: Address, number: u64, count: Count) ->
         dedup: None,
         pipeline: None,
         produced: None,
+        is_packed: false,
     };
     let (start, mut batches) = (Instant::now(), 0);
     while start.elapsed() < WATCH {

@@ -212,6 +212,7 @@ impl Bystander {
                     dedup: None,
                     pipeline: None,
                     produced: None,
+                    is_packed: false,
                 };
                 let start = Instant::now();
                 broker.publish(&address, vec![batch]).await.remove(0)?;

@@ -4,8 +4,10 @@
 pub(crate) mod bodies;
 pub(crate) mod checkpoint_plan;
 pub(crate) mod loading;
+pub(crate) mod readers;
 pub(crate) mod records;
 pub(crate) mod recovery;
+mod unpacked;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,8 +16,8 @@ use std::time::Instant;
 use millrace_storage::{CheckpointerHandle, DataDir, JournalHandle, NextFile};
 use tokio::sync::Semaphore;
 
-use crate::node::options::READERS_MAX;
 use loading::LOADS_MAX;
+use readers::Readers;
 
 /// How long a measurement of free disk space stays in use, in milliseconds.
 const DISK_LOOK_MS: u64 = 200;
@@ -25,8 +27,7 @@ pub(crate) struct LocalDisk {
     pub(crate) data_dir: DataDir,
     pub(crate) journal: JournalHandle,
     pub(crate) checkpointer: CheckpointerHandle,
-    /// Bounds concurrent reads of message bodies from the disk.
-    pub(crate) readers: Arc<Semaphore>,
+    pub(crate) readers: Arc<Readers>,
     /// Bounds concurrent reads of the journal for followers.
     pub(crate) loads: Semaphore,
     look: Look,
@@ -46,13 +47,14 @@ impl LocalDisk {
         data_dir: DataDir,
         journal: JournalHandle,
         checkpointer: CheckpointerHandle,
+        readers: Readers,
         now: Instant,
     ) -> Self {
         Self {
             data_dir,
             journal,
             checkpointer,
-            readers: Arc::new(Semaphore::new(READERS_MAX)),
+            readers: Arc::new(readers),
             loads: Semaphore::new(LOADS_MAX),
             look: Look {
                 start: now,

@@ -39,6 +39,7 @@ mod worker;
 #[cfg(test)]
 mod tests;
 
+pub use broker::PackedAnswer;
 pub use broker::api::{
     Acknowledge, Acknowledged, Batch, Credit, Delivered, Guarantee, OpenConsumer, Peek, PeekAnswer,
     Peeked, PeekedState, Position, PublishOptions, Read, ReadAnswer, Receive, Record, Resume,
@@ -78,7 +79,7 @@ pub use millrace_engine::catalogue::{Hosting, Leading, NODE_ADDRESSES_MAX, NodeA
 pub use millrace_engine::command::Change;
 pub use millrace_engine::{Exit, ExitCounts, FailurePolicy, RETRY_DELAY_MS_MAX};
 pub use millrace_replica::{Lane, Role, ShardMessage};
-pub use millrace_storage::{Area, Cluster, Times, TimesSeen};
+pub use millrace_storage::{Area, Cluster, PackedBatch, Times, TimesSeen};
 pub use node::leader_wait::is_elsewhere;
 pub use node::levels::check_level;
 pub use node::options::{

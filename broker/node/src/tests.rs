@@ -257,6 +257,7 @@ fn batch(messages: &[Message]) -> Batch {
         dedup: None,
         pipeline: None,
         produced: None,
+        is_packed: false,
     }
 }
 

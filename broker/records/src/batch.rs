@@ -29,9 +29,12 @@ pub struct KafkaBatch {
     pub producer: Option<ProducerSequence>,
     /// Number of records, at least 1.
     pub count: u32,
-    codec: Codec,
-    base_timestamp: i64,
-    records: Bytes,
+    pub(crate) codec: Codec,
+    pub(crate) attributes: i16,
+    pub(crate) last_offset_delta: i32,
+    pub(crate) base_timestamp: i64,
+    /// The header and the records.
+    pub(crate) bytes: Bytes,
 }
 
 /// The place of a batch among those of an idempotent producer in one partition.
@@ -69,6 +72,24 @@ impl KafkaBatch {
     /// # Errors
     /// If the header or the checksum is wrong, or the batch is part of a transaction.
     pub fn parse(bytes: Bytes) -> Result<Self, BatchError> {
+        Self::read(bytes, |bytes, claimed| match crc32c::crc32c(bytes) {
+            actual if actual == claimed => Ok(()),
+            actual => Err(BatchError::Checksum { claimed, actual }),
+        })
+    }
+
+    /// Reads a batch that a topic has stored. The store has verified its own checksum.
+    ///
+    /// # Errors
+    /// If the header is wrong.
+    pub fn stored(bytes: Bytes) -> Result<Self, BatchError> {
+        Self::read(bytes, |_, _| Ok(()))
+    }
+
+    fn read(
+        bytes: Bytes,
+        verify: impl FnOnce(&[u8], u32) -> Result<(), BatchError>,
+    ) -> Result<Self, BatchError> {
         let format = bytes.get(FORMAT_AT).map(|it| it.cast_signed());
         if let Some(format) = format.filter(|it| *it != FORMAT) {
             return Err(BatchError::Format(format));
@@ -82,11 +103,8 @@ impl KafkaBatch {
             return Err(BatchError::Malformed(text));
         }
         let (_leader_epoch, _format) = (header.get_i32(), header.get_i8());
-        let (claimed, actual) = (header.get_u32(), crc32c::crc32c(&bytes[CHECKED_FROM..]));
-        if claimed != actual {
-            return Err(BatchError::Checksum { claimed, actual });
-        }
-        let (attributes, _last_offset_delta) = (header.get_i16(), header.get_i32());
+        verify(&bytes[CHECKED_FROM..], header.get_u32())?;
+        let (attributes, last_offset_delta) = (header.get_i16(), header.get_i32());
         if attributes & TRANSACTION_BITS != 0 {
             return Err(BatchError::Transactional);
         }
@@ -106,8 +124,10 @@ impl KafkaBatch {
             producer,
             count: count.ok_or(BatchError::Malformed("there are no records"))?,
             codec: Codec::of(attributes)?,
+            attributes,
+            last_offset_delta,
             base_timestamp,
-            records: bytes.slice(HEADER_BYTES..),
+            bytes,
         })
     }
 
@@ -120,7 +140,21 @@ impl KafkaBatch {
     /// Size of the records as they were sent.
     #[must_use]
     pub fn sent_bytes(&self) -> usize {
-        self.records.len()
+        self.bytes.len() - HEADER_BYTES
+    }
+
+    /// The records as they were sent.
+    #[must_use]
+    pub fn records(&self) -> Bytes {
+        self.bytes.slice(HEADER_BYTES..)
+    }
+
+    /// The records without compression.
+    ///
+    /// # Errors
+    /// If they are damaged, or compressed and larger than `limit`.
+    pub fn unpack(&self, limit: usize) -> Result<Bytes, BatchError> {
+        self.codec.unpack(self.records(), limit)
     }
 
     /// The messages in their order, in as few batches as the limits of a batch allow. The cuts
@@ -130,7 +164,7 @@ impl KafkaBatch {
     /// If any record is malformed, or a limit is exceeded.
     pub fn convert(&self, limits: Limits) -> Result<Vec<v1::RecordBatch>, BatchError> {
         let limit = limits.unpacked_bytes_max;
-        let mut rest = self.codec.unpack(&self.records, limit)?;
+        let mut rest = self.unpack(limit)?;
         let (mut parts, mut total) = (Vec::new(), 0);
         let (mut records, mut count) = (Vec::with_capacity(rest.len().min(limit)), 0);
         for index in 0..self.count {

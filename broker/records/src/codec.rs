@@ -1,7 +1,7 @@
 //! Unpacks the records of a batch. No input makes a decoder take much more memory than the limit.
 
 use std::fmt::Display;
-use std::io::Read;
+use std::io::{BufRead as _, Read};
 
 use bytes::{Buf as _, Bytes};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
@@ -9,12 +9,14 @@ use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use crate::error::BatchError;
 
 /// The bits of a batch's attributes that name the compression.
-const CODEC_BITS: i16 = 0b111;
+pub(crate) const CODEC_BITS: i16 = 0b111;
 /// Beginning of snappy in the framing of Java's library. Two versions of 4 bytes each follow.
 pub(crate) const SNAPPY_MAGIC: &[u8] = b"\x82SNAPPY\0";
 const SNAPPY_HEADER_BYTES: usize = SNAPPY_MAGIC.len() + 8;
 /// Three bytes of snappy unpack to 64 at most.
 const SNAPPY_RATIO_MAX: usize = 22;
+/// The first buffer for unpacked records has this many times their compressed size.
+const USUAL_RATIO: usize = 2;
 
 /// The compressions that Kafka defines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,21 +40,17 @@ impl Codec {
         }
     }
 
-    pub(crate) fn unpack(self, packed: &Bytes, limit: usize) -> Result<Bytes, BatchError> {
+    pub(crate) fn unpack(self, packed: Bytes, limit: usize) -> Result<Bytes, BatchError> {
+        let room = || Vec::with_capacity(limit.min(packed.len() * USUAL_RATIO));
         let unpacked = match self {
-            Self::None => return Ok(packed.clone()),
-            Self::Gzip => read_all(
-                "gzip",
-                flate2::bufread::MultiGzDecoder::new(&packed[..]),
-                limit,
-            ),
-            Self::Snappy => snappy(packed, limit),
-            Self::Lz4 => read_all(
-                "lz4",
-                lz4_flex::frame::FrameDecoder::new(&packed[..]),
-                limit,
-            ),
-            Self::Zstd => zstd(packed, limit),
+            Self::None => return Ok(packed),
+            Self::Gzip => {
+                let decoder = flate2::bufread::MultiGzDecoder::new(&packed[..]);
+                gzip(decoder, room(), limit)
+            }
+            Self::Snappy => snappy(&packed, limit),
+            Self::Lz4 => lz4(&packed, room(), limit),
+            Self::Zstd => zstd(&packed, limit),
         };
         unpacked.map(Bytes::from)
     }
@@ -63,13 +61,28 @@ fn damaged(codec: &'static str, reason: impl Display) -> BatchError {
     BatchError::Unpack { codec, reason }
 }
 
-fn read_all(codec: &'static str, decoder: impl Read, limit: usize) -> Result<Vec<u8>, BatchError> {
-    let mut out = Vec::new();
+fn gzip(decoder: impl Read, mut out: Vec<u8>, limit: usize) -> Result<Vec<u8>, BatchError> {
     let read = decoder.take(limit as u64 + 1).read_to_end(&mut out);
-    if read.map_err(|error| damaged(codec, error))? > limit {
+    if read.map_err(|error| damaged("gzip", error))? > limit {
         return Err(BatchError::UnpackedSize { limit });
     }
     Ok(out)
+}
+
+fn lz4(packed: &[u8], mut out: Vec<u8>, limit: usize) -> Result<Vec<u8>, BatchError> {
+    let mut decoder = lz4_flex::frame::FrameDecoder::new(packed);
+    loop {
+        let block = decoder.fill_buf().map_err(|error| damaged("lz4", error))?;
+        let length = block.len();
+        if length == 0 {
+            return Ok(out);
+        }
+        if out.len() + length > limit {
+            return Err(BatchError::UnpackedSize { limit });
+        }
+        out.extend_from_slice(block);
+        decoder.consume(length);
+    }
 }
 
 fn snappy(packed: &[u8], limit: usize) -> Result<Vec<u8>, BatchError> {

@@ -1,5 +1,7 @@
 //! Converts between record batches of Kafka and messages. Pure.
 //!
+//! A topic stores a batch *packed*, as it came, and its records are converted when they are read.
+//!
 //! A record that becomes a message and then a record again is unchanged: key, value, time, and
 //! headers in their order. What a message cannot hold in its fields is kept in its `origin`.
 
@@ -7,6 +9,7 @@ mod batch;
 mod codec;
 mod error;
 mod message;
+mod packed;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -16,4 +19,5 @@ mod writer;
 pub use batch::{KafkaBatch, Limits, ProducerSequence};
 pub use error::BatchError;
 pub use message::timestamp;
+pub use packed::{PackableBatch, PackedMessages, UNPACKED_BYTES_MAX, unpacked_bytes_max};
 pub use writer::BatchWriter;

@@ -18,7 +18,7 @@ pub(crate) const PROTOCOL: &str = "kafka";
 const HAS_TIME: u8 = 1;
 const HAS_HEADERS: u8 = 2;
 /// The times of records that `produced_at` holds: from 1970 to the year 9999, in milliseconds.
-const TIMES: std::ops::RangeInclusive<i64> = 0..=253_402_300_799_999;
+pub(crate) const TIMES: std::ops::RangeInclusive<i64> = 0..=253_402_300_799_999;
 
 /// The parts of a record that a message has in its origin.
 #[derive(Default)]

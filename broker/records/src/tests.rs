@@ -164,6 +164,25 @@ proptest! {
     }
 
     #[test]
+    fn a_packed_batch_has_the_messages_of_a_converted_one(
+        records in vec(any_record(), 1..6),
+        packing in 0..6_usize,
+        skipped in 0..3_usize,
+    ) {
+        let sent = packed(&records, PACKINGS[packing]);
+        let converted = messages(&convert(sent.clone(), LIMITS).unwrap());
+        let checked = KafkaBatch::parse(sent).unwrap().check(1 << 20).unwrap().unwrap();
+        let timed = converted.iter().filter(|it| it.produced_at.is_some());
+        prop_assert_eq!(checked.timed as usize, timed.count());
+        prop_assert_eq!(checked.has_keyless, records.iter().any(|it| it.key.is_none()));
+        let stored = KafkaBatch::stored(checked.bytes).unwrap();
+        let mut read = stored.messages(stored.unpack(1 << 20).unwrap());
+        for (index, message) in (0..).zip(converted).skip(skipped) {
+            prop_assert_eq!(read.at(index).unwrap(), message.encode_to_vec());
+        }
+    }
+
+    #[test]
     fn a_changed_byte_fails_the_checksum_and_never_panics_behind_it(
         records in vec(any_record(), 1..3),
         packing in 0..6_usize,
@@ -175,7 +194,10 @@ proptest! {
         let refused = KafkaBatch::parse(batch.clone().into());
         let is_noticed = matches!(refused, Err(BatchError::Checksum { .. }));
         prop_assert!(is_noticed);
-        drop(convert(sealed(batch), LIMITS));
+        let batch = sealed(batch);
+        let checked = KafkaBatch::parse(batch.clone()).and_then(|it| it.check(1 << 20));
+        let converted = convert(batch, LIMITS);
+        prop_assert!(converted.is_ok() || !matches!(checked, Ok(Some(_))));
     }
 }
 
@@ -284,4 +306,32 @@ fn sequence_numbers_wrap_around() {
         sequence: i32::MAX.cast_unsigned(),
     };
     assert_eq!(last.after(3).sequence, 2);
+}
+
+#[test]
+fn a_batch_with_offsets_or_times_of_its_own_is_not_stored_as_it_is() {
+    let good = plain(&[of_value(vec![1]), of_value(vec![2])]);
+    let (append_time, last_offset_delta, first_offset_delta) = (22, 26, HEADER_BYTES + 3);
+    for (place, byte) in [
+        (append_time, 8),
+        (last_offset_delta, 7),
+        (first_offset_delta, 2),
+    ] {
+        let mut batch = good.clone();
+        batch[place] = byte;
+        let batch = KafkaBatch::parse(sealed(batch)).unwrap();
+        assert!(batch.check(1000).unwrap().is_none(), "{place}");
+        assert!(batch.convert(LIMITS).is_ok());
+    }
+}
+
+#[test]
+fn the_header_for_a_consumer_keeps_the_checksum_right() {
+    let batch = KafkaBatch::parse(packed(&[of_value(vec![1])], PACKINGS[4])).unwrap();
+    for time in [None, Some(Wall::from_millis(77))] {
+        let header = batch.header(Offset::new(9), time);
+        assert_eq!(header[..8], 9_u64.to_be_bytes());
+        assert_eq!(header[42], if time.is_some() { 77 } else { 1 });
+        KafkaBatch::parse([&header[..], &batch.records()].concat().into()).unwrap();
+    }
 }

@@ -1,27 +1,34 @@
 //! The numbers and byte strings that records consist of. Numbers are zigzag varints, and a length
 //! of -1 stands for null.
 
-use bytes::{BufMut as _, Bytes};
+use bytes::{Buf, BufMut as _, Bytes};
 use prost::encoding::{decode_varint, encode_varint};
 
 use crate::error::BatchError;
 
-pub(crate) fn take_number(rest: &mut Bytes) -> Result<i64, BatchError> {
+pub(crate) const NULL: BatchError = BatchError::Malformed("a record or a header name is null");
+
+pub(crate) fn take_number(rest: &mut impl Buf) -> Result<i64, BatchError> {
     let zigzag = decode_varint(rest).map_err(|_| BatchError::Malformed("a number has no end"))?;
     Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
 }
 
-pub(crate) fn take_nullable(rest: &mut Bytes) -> Result<Option<Bytes>, BatchError> {
+/// Takes a length, of which at least that many bytes are left.
+pub(crate) fn take_length(rest: &mut impl Buf) -> Result<Option<usize>, BatchError> {
     let length = take_number(rest)?;
     match usize::try_from(length) {
-        Ok(length) if length <= rest.len() => Ok(Some(rest.split_to(length))),
+        Ok(length) if length <= rest.remaining() => Ok(Some(length)),
         Err(_) if length == -1 => Ok(None),
         _ => Err(BatchError::Malformed("a length is beyond the end")),
     }
 }
 
+pub(crate) fn take_nullable(rest: &mut Bytes) -> Result<Option<Bytes>, BatchError> {
+    Ok(take_length(rest)?.map(|length| rest.split_to(length)))
+}
+
 pub(crate) fn take_bytes(rest: &mut Bytes) -> Result<Bytes, BatchError> {
-    take_nullable(rest)?.ok_or(BatchError::Malformed("a record or a header name is null"))
+    take_nullable(rest)?.ok_or(NULL)
 }
 
 pub(crate) fn put_number(out: &mut Vec<u8>, number: i64) {

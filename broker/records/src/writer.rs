@@ -11,7 +11,7 @@ use crate::record::Record;
 use crate::wire::put_nullable;
 
 /// The attribute which says that `max_timestamp` is the time at which all records were stored.
-const APPEND_TIME: i16 = 1 << 3;
+pub(crate) const APPEND_TIME: i16 = 1 << 3;
 
 /// A batch that is being written. It has no producer, and its leader epoch is -1.
 #[derive(Debug)]

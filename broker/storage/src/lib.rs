@@ -62,5 +62,5 @@ pub use scrubber::{
 };
 pub use signal::Signal;
 pub use snapshot::{Export, Import, ImportError, Staged, complete_install};
-pub use store::{Limits, Store, StoreStats, StoredRecord};
+pub use store::{Limits, PackedBatch, Store, StoreStats, StoredRecord, Stretch};
 pub use times::{Times, TimesSeen};

@@ -29,6 +29,7 @@ mod listing;
 mod log;
 pub(crate) mod offsets;
 mod open;
+mod packed;
 mod pinned;
 mod pins;
 mod read;
@@ -45,6 +46,7 @@ mod verify;
 
 use files::Files;
 use log::{BodyBatch, Log, LogState};
+pub use packed::PackedBatch;
 use pinned::Pinned;
 pub(crate) use pins::Pin;
 use stats::Counters;
@@ -102,6 +104,15 @@ pub struct StoredRecord {
     pub message: Bytes,
 }
 
+/// Neighbouring messages of a log. Each list ascends, and the two can interleave.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Stretch {
+    /// The messages that were stored one by one.
+    pub records: Vec<StoredRecord>,
+    /// The batches that were stored packed.
+    pub packed: Vec<PackedBatch>,
+}
+
 impl Store {
     /// Stores a batch of `count` records, each with its length before it. Offsets that were
     /// discarded before stay discarded: a replay of the journal may append them again. The caller
@@ -110,6 +121,27 @@ impl Store {
     pub fn append(&self, log: LogId, first: Offset, stored_at: Wall, count: u32, records: Bytes) {
         let epoch = self.epoch.load(Ordering::Acquire);
         let batch = BodyBatch::new(first, count, stored_at, records, epoch, &self.pinned);
+        self.add(log, batch);
+    }
+
+    /// As `append`, for a batch that is one piece for all its `count` offsets.
+    pub fn append_packed(
+        &self,
+        log: LogId,
+        first: Offset,
+        stored_at: Wall,
+        count: u32,
+        bytes: Bytes,
+    ) {
+        let epoch = self.epoch.load(Ordering::Acquire);
+        // The batch needs no memory for the places of records.
+        let mut batch = BodyBatch::new(first, 0, stored_at, bytes, epoch, &self.pinned);
+        (batch.count, batch.is_packed) = (count, true);
+        self.add(log, batch);
+    }
+
+    #[inline]
+    fn add(&self, log: LogId, batch: BodyBatch) {
         self.stats.appended_bytes.add(batch.records.len() as u64);
         loop {
             {
@@ -177,6 +209,12 @@ impl Store {
     #[must_use]
     pub fn pinned_bytes(&self) -> u64 {
         self.pinned.bytes()
+    }
+
+    /// Counts bytes towards `pinned_bytes` until the last slice of them is dropped.
+    #[must_use]
+    pub fn hold(&self, bytes: Box<[u8]>) -> Bytes {
+        self.pinned.hold(bytes, 0)
     }
 
     /// Size of the segments. Discarded messages count until their segment is removed.
@@ -319,9 +357,22 @@ impl Store {
         self.files.lock().next
     }
 
-    /// Reads records in the order of their offsets, from the first one at or after `from` on,
-    /// without discarded ones. Returns at least one record if there is any, and nothing if the log
-    /// is unknown.
+    /// Reads messages in the order of their offsets, from the first one at or after `from` on,
+    /// without discarded ones. Returns at least one if there is any, and nothing if the log is
+    /// unknown. The last packed batch may exceed the limits.
+    ///
+    /// # Errors
+    /// If the stored data is damaged or cannot be read.
+    pub fn read_stretch(
+        &self,
+        log: LogId,
+        from: Offset,
+        limits: Limits,
+    ) -> Result<Stretch, ReadError> {
+        read::read(self, log, from, limits)
+    }
+
+    /// As `read_stretch`, for a log without packed batches.
     ///
     /// # Errors
     /// If the stored data is damaged or cannot be read.
@@ -331,7 +382,21 @@ impl Store {
         from: Offset,
         limits: Limits,
     ) -> Result<Vec<StoredRecord>, ReadError> {
-        read::read(self, log, from, limits)
+        Ok(self.read_stretch(log, from, limits)?.records)
+    }
+
+    /// Reads the packed batches that follow each other from the offset `from` on, up to any other
+    /// message or a missing one. `messages_max` counts batches, and the last may exceed `bytes_max`.
+    ///
+    /// # Errors
+    /// If the stored data is damaged or cannot be read.
+    pub fn read_packed(
+        &self,
+        log: LogId,
+        from: Offset,
+        limits: Limits,
+    ) -> Result<Vec<PackedBatch>, ReadError> {
+        read::read_packed(self, log, from, limits)
     }
 
     /// Reads messages by offset. Returns one result for each, in the order of `offsets`. The

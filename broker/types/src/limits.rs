@@ -84,6 +84,9 @@ pub const MESSAGE_FRAMING_BYTES_MAX: u32 = 2048;
 pub const MESSAGE_BYTES_DEFAULT: u32 = 1 << 20;
 /// Messages in one batch. Bounds the work of one command.
 pub const BATCH_MESSAGES_MAX: u32 = 10_000;
+/// Messages in one packed batch, which is stored as a Kafka producer sent it. Their number costs a
+/// shard no work.
+pub const PACKED_MESSAGES_MAX: u32 = 1 << 22;
 /// Bytes in one batch: one message of the largest size, and what its encoding adds.
 pub const BATCH_BYTES_MAX: u32 = MESSAGE_BYTES_MAX + 4096;
 /// Longest key in bytes that is a text. A binary key has the limit of the whole message.

@@ -23,6 +23,7 @@ const ALLOWED: [(&str, &[&str]); 26] = [
         &[
             "millrace-engine",
             "millrace-proto",
+            "millrace-records",
             "millrace-replica",
             "millrace-storage",
             "millrace-types",
@@ -36,6 +37,7 @@ const ALLOWED: [(&str, &[&str]); 26] = [
             "millrace-node",
             "millrace-peers",
             "millrace-proto",
+            "millrace-records",
             "millrace-types",
         ],
     ),

@@ -1,6 +1,8 @@
 //! Number and size of the messages in a stream of publishes, as credit counts them.
 
 use millrace_proto::v1;
+use millrace_proto::v1::record_batch::Codec;
+use millrace_types::BATCH_MESSAGES_MAX;
 use prost::Message as _;
 
 use super::OutgoingBatch;
@@ -34,7 +36,12 @@ impl Amount {
     }
 
     pub(crate) fn of_batches(batches: &[v1::RecordBatch]) -> Self {
-        let messages: u64 = batches.iter().map(|batch| u64::from(batch.count)).sum();
+        // A packed batch can have more messages than a stream ever has credit for.
+        let counted = |batch: &v1::RecordBatch| match batch.codec == Codec::Kafka as i32 {
+            true => u64::from(batch.count.min(BATCH_MESSAGES_MAX)),
+            false => u64::from(batch.count),
+        };
+        let messages: u64 = batches.iter().map(counted).sum();
         let bytes: usize = batches.iter().map(|batch| batch.records.len()).sum();
         Self {
             messages: u32::try_from(messages).unwrap_or(u32::MAX),

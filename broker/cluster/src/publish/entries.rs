@@ -2,6 +2,7 @@
 //! content of each entry is checked when it is published.
 
 use millrace_proto::v1;
+use millrace_records::PackableBatch;
 use millrace_types::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ErrorCode, Refusal};
 
 use super::Amount;
@@ -20,6 +21,8 @@ pub struct Entries {
     batches: Vec<v1::RecordBatch>,
     amount: Amount,
     requires_route: bool,
+    /// The only batch, if it is one of Kafka and has passed its check.
+    pub(super) packed: Option<Box<PackableBatch>>,
 }
 
 impl Entries {
@@ -52,7 +55,31 @@ impl Entries {
             batches,
             amount,
             requires_route: false,
+            packed: None,
         })
+    }
+
+    /// One batch that a topic stores as it is. The publish needs `Partitioning::All`.
+    ///
+    /// # Errors
+    /// As `new`.
+    pub fn packed(batch: PackableBatch, producer: Option<v1::Producer>) -> Result<Self, Refusal> {
+        let wire = v1::RecordBatch {
+            count: batch.count,
+            records: batch.bytes.clone(),
+            codec: v1::record_batch::Codec::Kafka.into(),
+            producer,
+            ..v1::RecordBatch::default()
+        };
+        let mut entries = Self::new(Vec::new(), vec![wire])?;
+        entries.packed = Some(Box::new(batch));
+        Ok(entries)
+    }
+
+    /// True if the only entry says that it is a batch of Kafka, and is not checked yet.
+    pub(super) fn needs_unpacking(&self) -> bool {
+        let kafka = v1::record_batch::Codec::Kafka as i32;
+        matches!(&self.batches[..], [batch] if batch.codec == kafka) && self.packed.is_none()
     }
 
     /// Makes an exchange refuse entries with a message that no binding takes.

@@ -5,6 +5,8 @@
 //! invalid entry does not affect the others. The messages of a batch are stored together, at
 //! consecutive offsets, or all are refused.
 
+mod packed;
+
 use std::ops::Range;
 
 use millrace_engine::catalogue::not_stored;
@@ -71,7 +73,7 @@ impl Plan {
             Ok(target) if entries.batches().is_empty() => {
                 Self::of_messages(address, target, entries.messages())
             }
-            Ok(target) => Self::of_batches(target, entries.batches()),
+            Ok(target) => Self::of_batches(target, entries),
             Err(refusal) => Self {
                 batches: Vec::new(),
                 slots: vec![Slot::Refused(refusal); entries.len()],
@@ -116,10 +118,14 @@ impl Plan {
         plan
     }
 
-    fn of_batches(target: AddressRules, batches: &[v1::RecordBatch]) -> Self {
+    fn of_batches(target: AddressRules, entries: &Entries) -> Self {
         let mut plan = Self::default();
-        for (n, batch) in batches.iter().enumerate() {
-            let slot = match target.check(&format!("batches[{n}]"), batch) {
+        for (n, batch) in entries.batches().iter().enumerate() {
+            let checked = match &entries.packed {
+                None => target.check(&format!("batches[{n}]"), batch),
+                Some(packed) => target.check_packed(batch, packed),
+            };
+            let slot = match checked {
                 Ok(checked) => {
                     let wire = Some(batch.clone());
                     let batch = Batch {
@@ -129,6 +135,7 @@ impl Plan {
                         dedup: checked.dedup,
                         pipeline: None,
                         produced: checked.produced,
+                        is_packed: entries.packed.is_some(),
                     };
                     plan.batches.push(OutgoingBatch { batch, wire });
                     Slot::Batch(plan.batches.len() - 1)
@@ -286,6 +293,7 @@ impl Open {
             dedup: self.dedup,
             pipeline: None,
             produced: target.produced(self.produced, self.count),
+            is_packed: false,
         }
     }
 }

@@ -29,6 +29,7 @@ mod naive;
 mod ordered_producers;
 mod orphans;
 mod overdue;
+mod packed;
 mod parked;
 mod partitioners;
 mod policies;

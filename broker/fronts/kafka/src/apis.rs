@@ -12,10 +12,11 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
 
 use crate::call::Call;
 use crate::reader::Reader;
+use crate::slices::Slices;
 use crate::{admin, fetch, frame, groups, list_offsets, metadata, produce};
 
 /// Reads a request, and encodes its response for a correlation id.
-type Answering = for<'a> fn(&'a Call, &'a mut Reader, i32) -> BoxFuture<'a, io::Result<Bytes>>;
+type Answering = for<'a> fn(&'a Call, &'a mut Reader, i32) -> BoxFuture<'a, io::Result<Slices>>;
 
 /// A row of the table.
 #[derive(Debug)]
@@ -37,13 +38,21 @@ pub(crate) enum Handler {
 }
 
 /// A row for an `async fn(&Call, &mut Reader) -> Result<Response, Malformed>`, or for the variant
-/// of [`Handler`] that has the name of the API.
+/// of [`Handler`] that has the name of the API. A handler behind `encoding` gets the
+/// correlation id, and encodes its response itself.
 macro_rules! api {
     ($key:ident, $versions:expr) => {
         Api {
             key: ApiKey::$key,
             versions: $versions,
             handler: Handler::$key,
+        }
+    };
+    ($key:ident, $versions:expr, encoding $handler:path) => {
+        Api {
+            key: ApiKey::$key,
+            versions: $versions,
+            handler: Handler::Plain(|call, body, id| Box::pin($handler(call, body, id))),
         }
     };
     ($key:ident, $versions:expr, $handler:path) => {
@@ -53,7 +62,7 @@ macro_rules! api {
             handler: Handler::Plain(|call, body, correlation_id| {
                 Box::pin(async move {
                     let response = $handler(call, body).await?;
-                    frame::encode(correlation_id, call.version, &response)
+                    frame::encode(correlation_id, call.version, &response).map(Slices::from)
                 })
             }),
         }
@@ -67,7 +76,7 @@ static APIS: &[Api] = &[
     // Versions 0 to 2 are refused. Older librdkafka compresses only if they are advertised.
     api!(Produce, 0..=12),
     api!(InitProducerId, 0..=5, produce::init_producer_id),
-    api!(Fetch, 4..=12, fetch::fetch),
+    api!(Fetch, 4..=12, encoding fetch::fetch),
     api!(ListOffsets, 1..=7, list_offsets::list_offsets),
     api!(Metadata, 0..=12, metadata::metadata),
     api!(FindCoordinator, 0..=6, groups::find_coordinator),
@@ -96,7 +105,7 @@ static APIS: &[Api] = &[
     api!(DeleteTopics, 1..=6, admin::delete_topics),
     api!(CreatePartitions, 0..=3, admin::create_partitions),
     api!(DeleteRecords, 0..=2, admin::delete_records),
-    api!(DescribeConfigs, 1..=4, admin::describe_configs),
+    api!(DescribeConfigs, 0..=4, encoding admin::describe_configs),
     api!(AlterConfigs, 0..=2, admin::alter_configs),
     api!(
         IncrementalAlterConfigs,

@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{BufMut as _, Bytes};
+use bytes::{Buf as _, BufMut as _, Bytes};
 use futures::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::StrBytes;
@@ -26,6 +26,7 @@ use crate::frame::{self, Request};
 use crate::produce::{self, Appender};
 use crate::reader::{Encoding, Malformed, Reader};
 use crate::sasl::Session;
+use crate::slices::Slices;
 
 /// Upper bound for the Produce requests of a connection that are not answered yet.
 const IN_FLIGHT_MAX: u32 = 64;
@@ -50,7 +51,7 @@ const BUFFER_BYTES: usize = 4 << 10;
 const KEY_BYTES: usize = 4;
 
 /// Resolves to an encoded response; to no bytes if the request has none.
-pub(crate) type Response = BoxFuture<'static, io::Result<Bytes>>;
+pub(crate) type Response = BoxFuture<'static, io::Result<Slices>>;
 
 /// A response with its place among the requests in flight.
 type Queued = (Response, OwnedSemaphorePermit);
@@ -118,8 +119,8 @@ async fn write_all(
 ) -> io::Result<()> {
     while let Some((response, _place)) = queued.recv().await {
         let mut rest = response.await?;
-        let _memory = link.unread().map(|it| it.enter(rest.len() as u64));
-        while !rest.is_empty() {
+        let _memory = link.unread().map(|it| it.enter(rest.remaining() as u64));
+        while rest.has_remaining() {
             if timeout(STALL_MAX, socket.write_buf(&mut rest)).await?? == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
@@ -176,7 +177,7 @@ impl Requests {
         let mut framed = Vec::new();
         framed.put_u32(u32::try_from(challenge.len()).map_err(io::Error::other)?);
         framed.put_slice(&challenge);
-        Ok((ready(framed.into()), place))
+        Ok((ready(Bytes::from(framed)), place))
     }
 
     async fn request(&mut self, api: &Api, version: i16, length: usize) -> io::Result<Queued> {
@@ -294,8 +295,8 @@ impl Head {
     }
 }
 
-fn ready(response: Bytes) -> Response {
-    Box::pin(std::future::ready(Ok(response)))
+fn ready(response: impl Into<Slices>) -> Response {
+    Box::pin(std::future::ready(Ok(response.into())))
 }
 
 /// Resolves if the client closes the connection before it sends another request.

@@ -1,26 +1,28 @@
 //! Fetch: reads partitions, and waits for all of them at once until there is enough to return.
 //!
 //! There are no fetch sessions, so each request names all its partitions. A response has at least
-//! one record if any partition has one, however large that is.
+//! one batch if any partition has one, however large that is.
 
 mod cursor;
 mod request;
+mod response;
 
+use std::io;
 use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::fetch_response::FetchableTopicResponse;
-use kafka_protocol::messages::{FetchResponse, TopicName};
 use millrace_front::Portion;
 use millrace_types::{ErrorCode, Refusal};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::call::Call;
-use crate::reader::{Malformed, Reader};
+use crate::reader::Reader;
+use crate::slices::Slices;
 use cursor::{Allowance, PartitionCursor};
 pub(crate) use request::FetchQuery;
+use response::FetchWriter;
 
 /// Upper bound for the records of a response, whatever the client allows.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
@@ -41,11 +43,11 @@ struct Fetching<'a> {
     memory: Vec<Portion>,
 }
 
-pub(crate) async fn fetch(call: &Call, body: &mut Reader) -> Result<FetchResponse, Malformed> {
+pub(crate) async fn fetch(call: &Call, body: &mut Reader, id: i32) -> io::Result<Slices> {
     let query = FetchQuery::read(call.version, body)?;
-    let mut response = FetchResponse::default();
     if query.session_id != 0 {
-        return Ok(response.with_error_code(ResponseError::FetchSessionIdNotFound.code()));
+        let error = ResponseError::FetchSessionIdNotFound.code();
+        return Ok(FetchWriter::new(id, call.version, error, 0).finish());
     }
     let until = Instant::now() + query.wait.min(WAIT_MAX);
     let room = match call.link.unread() {
@@ -72,14 +74,12 @@ pub(crate) async fn fetch(call: &Call, body: &mut Reader) -> Result<FetchRespons
     fetching.read_all().await;
     fetching.wait(query.bytes_min, until).await;
     let mut cursors = fetching.cursors.into_iter();
+    let mut response = FetchWriter::new(id, call.version, 0, query.topics.len());
     for (name, partitions) in query.topics {
         let answers = cursors.by_ref().take(partitions.len());
-        let topic = FetchableTopicResponse::default()
-            .with_topic(TopicName(name))
-            .with_partitions(answers.map(|cursor| cursor.finish(call)).collect());
-        response.responses.push(topic);
+        response.topic(&name, answers.map(|cursor| cursor.finish(call)));
     }
-    Ok(response)
+    Ok(response.finish())
 }
 
 /// The refusal if a stored message cannot be decoded.

@@ -22,6 +22,8 @@ mod produce;
 mod reader;
 mod sasl;
 mod server;
+mod slices;
 mod topic_id;
+mod writer;
 
 pub use server::MOUNT;

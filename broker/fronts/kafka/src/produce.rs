@@ -165,10 +165,11 @@ pub(crate) async fn produce(
             let name = TopicName(StrBytes::from_string(name));
             response.responses.push(topic.with_name(name));
         }
-        match acks {
+        let encoded = match acks {
             0 => unanswered(&response),
             _ => frame::encode(correlation_id, call.version, &response),
-        }
+        };
+        encoded.map(Into::into)
     }))
 }
 

@@ -29,6 +29,8 @@ pub struct Batch {
     pub pipeline: Option<Pipeline>,
     /// For a topic, from `STREAMS_LEVEL` on: the times that producers gave the messages.
     pub produced: Option<ProducedTimes>,
+    /// For a topic, from `STREAMS_LEVEL` on: `records` is the bytes of a `PackableBatch`.
+    pub is_packed: bool,
 }
 
 /// How batches are published.

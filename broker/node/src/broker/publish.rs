@@ -228,6 +228,7 @@ impl Broker {
             count: batch.count,
             bytes: batch.records.len() as u64,
             produced: batch.produced,
+            is_packed: batch.is_packed,
             // The shard adds the marks, because only it knows the queue's present rules and the
             // time.
             ..BatchHeader::default()
@@ -338,6 +339,12 @@ fn check(address: &Address, object: &Object<'_>, batch: &Batch) -> Result<(), Re
     let invalid = |message: String| {
         Refusal::new(ErrorCode::InvalidArgument, message).with("address", address.to_string())
     };
+    if batch.is_packed {
+        return match object.kind {
+            ObjectKind::Topic { .. } => Ok(()),
+            ObjectKind::Queue { .. } => Err(invalid("a queue stores no packed batch".to_owned())),
+        };
+    }
     if batch.count == 0 || batch.count > BATCH_MESSAGES_MAX {
         let count = batch.count;
         return Err(invalid(format!(

@@ -1,13 +1,15 @@
 //! Reads message bodies without blocking the caller: from memory at once, and from the disk on the
 //! host's blocking threads. If a read finds damage, the shard is quarantined.
 
+mod packed;
+
 use std::io;
 use std::sync::Arc;
 
 use millrace_storage::{Action, Limits, ReadError, Store, StoredRecord};
 use millrace_types::{ErrorCode, LogId, Offset, Refusal, ShardId};
-use tokio::sync::Semaphore;
 
+use super::readers::Readers;
 use crate::host::{self, Host};
 use crate::node::options::{ANSWER_BYTES_MAX, DISK_READ_WAIT_MAX, WRAPPING_BYTES_MAX};
 use crate::node::quarantined;
@@ -18,14 +20,14 @@ use crate::shards::slot::{Damage, Hosted};
 pub(crate) struct Bodies {
     store: Arc<Store>,
     host: Arc<dyn Host>,
-    readers: Arc<Semaphore>,
+    readers: Arc<Readers>,
     damage: Damage,
 }
 
 impl Bodies {
     /// Reads from this replica, with the node's limit of concurrent reads. Damage is reported to
     /// the slot of the shard.
-    pub(crate) fn new(hosted: Hosted, host: Arc<dyn Host>, readers: Arc<Semaphore>) -> Self {
+    pub(crate) fn new(hosted: Hosted, host: Arc<dyn Host>, readers: Arc<Readers>) -> Self {
         let Hosted { store, damage } = hosted;
         Self {
             store,
@@ -70,7 +72,8 @@ impl Bodies {
         found
     }
 
-    /// Reads messages from `from` up to `end`, as many as fit one answer.
+    /// Reads messages from `from` up to `end`, as many as fit one answer. Packed batches are
+    /// unpacked.
     ///
     /// # Errors
     /// When the messages cannot be read.
@@ -85,13 +88,17 @@ impl Bodies {
             return Ok(Vec::new());
         }
         let found = if self.store.begins_resident(log, from) {
-            self.store.read(log, from, limits)
+            self.store.read_stretch(log, from, limits)
         } else {
-            self.on_disk(move |store| store.read(log, from, limits))
+            self.on_disk(move |store| store.read_stretch(log, from, limits))
                 .await
                 .flatten()
         };
-        let mut records = found.inspect_err(|error| self.note(error))?;
+        let found = found.inspect_err(|error| self.note(error))?;
+        let mut records = match found.packed.is_empty() {
+            true => found.records,
+            false => Box::pin(self.unpack(log, found, limits)).await?,
+        };
         // The store may have messages that are not applied yet. Readers must not see them.
         records.retain(|record| record.offset < end);
         records.truncate(fitting(records.iter().map(bytes)));
@@ -106,7 +113,7 @@ impl Bodies {
     ) -> Result<T, ReadError> {
         let late = self.host.sleep(DISK_READ_WAIT_MAX);
         let reading = async {
-            let permit = Arc::clone(&self.readers).acquire_owned().await;
+            let permit = Arc::clone(&self.readers.places).acquire_owned().await;
             let store = Arc::clone(&self.store);
             let reading = host::blocking(&self.host, move || {
                 let _permit = permit;

@@ -39,14 +39,18 @@ impl Node {
     pub(crate) fn check_room_of(&self, shard: ShardId) -> Result<(), Refusal> {
         let now = self.host.now();
         gate::check_disk(self.disk.free_bytes(now), self.disk_reserve_bytes())?;
-        gate::check_memory(self.slots.resident_bytes(), self.options.memory_bytes_max)?;
+        gate::check_memory(self.slots.resident_bytes(), self.options.memory_bytes_max)
+            .inspect_err(|_| self.disk.readers.free_memory())?;
         self.peers.shortages.check(shard, now)
     }
 
     /// Whether bodies take so much memory that publishes are to be slowed down.
     pub(crate) fn is_crowded(&self) -> bool {
         let high = self.options.memory_bytes_max / 4 * CROWDED_QUARTERS;
-        self.slots.resident_bytes() >= high
+        self.slots.resident_bytes() >= high && {
+            self.disk.readers.free_memory();
+            self.slots.resident_bytes() >= high
+        }
     }
 
     /// Free disk space, as of a moment ago; 0 if the journal cannot get its next file.

@@ -22,6 +22,7 @@ use crate::catalogue::LocalCatalogue;
 use crate::catalogue::placement::{learning, registering};
 use crate::catalogue::view::CatalogueView;
 use crate::disk::LocalDisk;
+use crate::disk::readers::Readers;
 use crate::disk::recovery::{self, Apply, Opened, Recovered, Unusable};
 use crate::host::clock::WallClock;
 use crate::host::{Host, Join};
@@ -94,7 +95,7 @@ pub(crate) fn start(
     let view = first_view(&found);
     let snapshots = Snapshots::new(&*host, &options);
     let slots = Slots::new(slots(&found, &inboxes), slots_used(&dir));
-    let now = host.now();
+    let (now, readers) = (host.now(), Readers::new(options.memory_bytes_max));
     let node = Arc::new(Node {
         catalogue: LocalCatalogue::new(view, options.feature_level_max),
         options,
@@ -104,7 +105,7 @@ pub(crate) fn start(
         clients: Clients::default(),
         workers: Workers::new(inboxes),
         slots,
-        disk: LocalDisk::new(dir, journal, checkpointer, now),
+        disk: LocalDisk::new(dir, journal, checkpointer, readers, now),
         pumps: Pumps::new(),
         peers: Peers::new(network, snapshots),
         figures: Figures::default(),

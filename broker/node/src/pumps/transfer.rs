@@ -477,6 +477,7 @@ impl Lane<'_> {
                 false => Marks::default(),
             },
             produced: None,
+            is_packed: false,
         });
         let command = Command::Transfer {
             queue: self.queue,

@@ -35,20 +35,24 @@ impl DataState {
             match change {
                 BodyChange::Store { log, offsets } => {
                     let count = Count::try_from(offsets.start.until(offsets.end))
-                        .expect("a batch has at most BATCH_MESSAGES_MAX messages");
+                        .expect("the number of messages in a batch is bounded");
                     // Only the stored times of a topic never go back.
                     let stored_at = match entry.guard.ahead_ms {
                         1.. if self.shard.queue(log).is_some() => self.shard.time_of_day(),
                         _ => entry.stamp.wall,
                     };
+                    let (store, first) = (&self.store, offsets.start);
                     let records = match (&entry.command, &applied.outcome) {
+                        (Command::Publish { batch, .. }, _) if batch.is_packed => {
+                            store.append_packed(log, first, stored_at, count, body.clone());
+                            continue;
+                        }
                         (Command::PublishMany { parts }, Outcome::Several(outcomes)) => {
                             next_stored(parts, outcomes, &mut part, &body)
                         }
                         _ => body.clone(),
                     };
-                    self.store
-                        .append(log, offsets.start, stored_at, count, records);
+                    store.append(log, first, stored_at, count, records);
                 }
                 BodyChange::Discard { log, offsets } => self.store.discard(log, offsets),
                 BodyChange::Thin { log, offsets } => self.store.thin(log, &offsets),

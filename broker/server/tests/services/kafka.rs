@@ -12,6 +12,7 @@ mod login;
 mod metadata;
 mod nodes;
 mod order;
+mod packed;
 mod produce;
 mod scram;
 mod settings;

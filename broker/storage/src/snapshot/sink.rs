@@ -14,7 +14,7 @@ use crate::disk::DiskFile;
 use crate::error::{Action, Corruption, DiskFailure, failed};
 use crate::store::index::{self, Block};
 use crate::store::run::Run;
-use crate::store::segment::{FRAME_HEADER_BYTES, FrameHeader};
+use crate::store::segment::{FRAME_HEADER_BYTES, FrameHeader, Layout};
 
 /// The file is synced after this many bytes. The disk works while the rest arrives, and syncs of
 /// other files do not have to wait for gigabytes at the end.
@@ -42,6 +42,8 @@ pub(super) struct Arrival {
     /// Number of its bytes that have arrived.
     bytes: u32,
     messages: u64,
+    /// How many of `messages` may be missing in packed frames, whose headers do not say.
+    unsure: u64,
     /// One past the last offset that has arrived.
     end: Option<u64>,
     blocks: Vec<Block>,
@@ -98,6 +100,7 @@ impl Sink {
             at,
             bytes: 0,
             messages: 0,
+            unsure: 0,
             end: None,
             blocks: Vec::new(),
             frame: ArrivingFrame::Header(Vec::new()),
@@ -136,7 +139,8 @@ impl Sink {
     pub(super) fn end_run(&mut self, run: Arrival) -> Result<Run, Corruption> {
         let expected = run.expected;
         let is_whole = matches!(&run.frame, ArrivingFrame::Header(begun) if begun.is_empty());
-        let fits = run.end == Some(expected.end) && run.messages == u64::from(expected.messages);
+        let messages = run.messages - run.unsure..=run.messages;
+        let fits = run.end == Some(expected.end) && messages.contains(&expected.messages.into());
         if !is_whole || !fits {
             return Err(Corruption::Content);
         }
@@ -225,6 +229,9 @@ impl Arrival {
         let header_bytes = u32::try_from(FRAME_HEADER_BYTES).map_err(|_| Corruption::Length)?;
         index::note(&mut self.blocks, header, self.bytes - header_bytes);
         self.messages += u64::from(header.count);
+        if header.layout == Layout::Packed {
+            self.unsure += u64::from(header.count) - 1;
+        }
         self.end = Some(range.end);
         Ok(())
     }

@@ -62,6 +62,8 @@ pub(crate) struct BodyBatch {
     pub(crate) count: u32,
     pub(crate) stored_at: Wall,
     pub(crate) records: Bytes,
+    /// `records` is one piece, which cannot be cut.
+    pub(crate) is_packed: bool,
     /// Number of checkpoints that had begun when the batch was appended.
     pub(crate) epoch: u64,
     pinned: Pinned,
@@ -91,6 +93,7 @@ impl BodyBatch {
             count,
             stored_at,
             records,
+            is_packed: false,
             epoch,
             pinned,
             starts,
@@ -99,7 +102,8 @@ impl BodyBatch {
 
     /// Estimate of the memory that the batch takes.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        self.records.len() as u64 + overhead_bytes(self.count)
+        let places = if self.is_packed { 0 } else { self.count };
+        self.records.len() as u64 + overhead_bytes(places)
     }
 
     pub(crate) fn range(&self) -> Range<u64> {
@@ -127,6 +131,9 @@ impl BodyBatch {
 
     /// Copies the parts that are not discarded, if the copies take at most half of the memory.
     fn remains(&self, discarded: &RangeSet) -> Option<Vec<Self>> {
+        if self.is_packed {
+            return None;
+        }
         let gaps = discarded.gaps(self.range());
         let slices: Result<Vec<Bytes>, _> =
             gaps.iter().map(|gap| self.slice(gap.clone())).collect();

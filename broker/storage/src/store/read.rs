@@ -1,6 +1,7 @@
 //! Reads bodies: locates them under the lock of their log, and fetches them without it.
 
 use std::io;
+use std::ops::Range;
 
 use bytes::Bytes;
 use millrace_types::{LogId, Offset, Wall};
@@ -9,10 +10,13 @@ use super::blocks::LoadedBlock;
 use super::index;
 use super::log::{BodyLocation, Log};
 use super::offsets::Offsets;
+use super::packed::Packing;
 use super::run::Run;
-use super::{Limits, Store, StoredRecord};
+use super::segment::Frame;
+use super::{Limits, PackedBatch, Store, StoredRecord, Stretch};
 use crate::error::{Corruption, ReadError};
 use crate::records;
+use crate::size::in_memory;
 
 /// Number of blocks that the records of one fetch may keep in memory. Small records of further
 /// blocks are copied: a few hundred scattered messages would keep 64 KiB each.
@@ -49,6 +53,8 @@ enum Located {
         stored_at: Wall,
         records: Bytes,
     },
+    /// A packed batch that has a message at the offset asked for or behind it.
+    Packed(Box<PackedBatch>),
     /// There is no record before this offset.
     NothingBefore(u64),
 }
@@ -58,13 +64,14 @@ pub(crate) fn read(
     log: LogId,
     from: Offset,
     limits: Limits,
-) -> Result<Vec<StoredRecord>, ReadError> {
+) -> Result<Stretch, ReadError> {
     let Some(log) = store.log(log) else {
-        return Ok(Vec::new());
+        return Ok(Stretch::default());
     };
     let mut fetch = Fetch::new(store, &log);
-    let (mut out, mut bytes, mut at) = (Vec::new(), 0, from.get());
-    while out.len() < limits.messages_max {
+    let (mut out, mut bytes, mut at) = (Stretch::default(), 0, from.get());
+    let mut records_max = limits.messages_max;
+    while out.records.len() < records_max {
         let (located, forgettings) = {
             let state = log.lock();
             (state.locate(at), state.forgettings)
@@ -76,6 +83,17 @@ pub(crate) fn read(
             None => continue,
             Some(Located::NothingBefore(next)) => {
                 at = next;
+                continue;
+            }
+            Some(Located::Packed(_)) if log.lock().forgettings != forgettings => continue,
+            Some(Located::Packed(batch)) => {
+                at = batch.offsets.end.get();
+                bytes += batch.bytes.len() as u64;
+                records_max = records_max.saturating_sub(in_memory(batch.messages()));
+                out.packed.push(*batch);
+                if bytes >= limits.bytes_max {
+                    break;
+                }
                 continue;
             }
             Some(Located::Records {
@@ -99,17 +117,47 @@ pub(crate) fn read(
             }
             let message = record.map_err(|_| fetch.malformed(&place))?;
             bytes += message.len() as u64;
-            let full = out.len() == limits.messages_max || bytes > limits.bytes_max;
-            if full && !out.is_empty() {
+            let full = out.records.len() == records_max || bytes > limits.bytes_max;
+            if full && !(out.records.is_empty() && out.packed.is_empty()) {
                 return Ok(out);
             }
-            out.push(StoredRecord {
+            out.records.push(StoredRecord {
                 offset: Offset::new(offset),
                 stored_at,
                 message,
             });
         }
         at = end;
+    }
+    Ok(out)
+}
+
+pub(crate) fn read_packed(
+    store: &Store,
+    log: LogId,
+    mut from: Offset,
+    limits: Limits,
+) -> Result<Vec<PackedBatch>, ReadError> {
+    let Some(log) = store.log(log) else {
+        return Ok(Vec::new());
+    };
+    let mut fetch = Fetch::new(store, &log);
+    let (mut out, mut bytes) = (Vec::new(), 0);
+    while out.len() < limits.messages_max && bytes <= limits.bytes_max {
+        let forgettings = log.lock().forgettings;
+        let Some((live, place)) = log.lock().locate(from.get()) else {
+            break;
+        };
+        match fetch.find(live, &place)? {
+            None => {}
+            Some(Located::Packed(_)) if log.lock().forgettings != forgettings => {}
+            Some(Located::Packed(batch)) if batch.is_whole_from(from) => {
+                from = batch.offsets.end;
+                bytes += batch.bytes.len() as u64;
+                out.push(*batch);
+            }
+            Some(_) => break,
+        }
     }
     Ok(out)
 }
@@ -228,6 +276,16 @@ impl<'a> Fetch<'a> {
     /// Finds the records at `at`. `None` if the place is outdated and has to be located again.
     fn find(&mut self, at: u64, place: &BodyLocation) -> Result<Option<Located>, ReadError> {
         match place {
+            BodyLocation::Memory(batch) if batch.is_packed => {
+                let (all, bytes) = (batch.range(), batch.records.clone());
+                let offsets = Offsets::Dense(all.clone());
+                Ok(Some(self.packed(
+                    at,
+                    (all, &offsets),
+                    batch.stored_at,
+                    bytes,
+                )))
+            }
             BodyLocation::Memory(batch) => {
                 let end = batch.range().end;
                 let records = batch.slice(at..end).map_err(|_| self.malformed(place))?;
@@ -260,6 +318,14 @@ impl<'a> Fetch<'a> {
             .frames
             .partition_point(|frame| frame.header.range().end <= at);
         Ok(match block.frames.get(place) {
+            Some(
+                frame @ Frame {
+                    packed: Some(all), ..
+                },
+            ) => {
+                let (offsets, bytes) = ((all.clone(), &frame.offsets), frame.records.clone());
+                self.packed(at, offsets, frame.header.stored_at, bytes)
+            }
             Some(frame) => Located::Records {
                 offsets: frame.offsets.clone(),
                 stored_at: frame.header.stored_at,
@@ -267,6 +333,22 @@ impl<'a> Fetch<'a> {
             },
             None => Located::NothingBefore(block.next),
         })
+    }
+
+    /// A packed batch with its live messages from `at` on. `stored` are those that it was stored
+    /// with.
+    #[inline(never)]
+    fn packed(
+        &self,
+        at: u64,
+        (all, stored): (Range<u64>, &Offsets),
+        stored_at: Wall,
+        bytes: Bytes,
+    ) -> Located {
+        let end = all.end;
+        let live = stored.within(&self.log.lock().discarded.gaps(at..end));
+        let batch = Packing { all, live }.read(stored_at, bytes);
+        batch.map_or(Located::NothingBefore(end), |it| Located::Packed(it.into()))
     }
 
     /// The block that holds `at`, or would hold it.

@@ -17,6 +17,7 @@ use super::Store;
 use super::files::FilesState;
 use super::log::Log;
 use super::offsets::Offsets;
+use super::packed::Packing;
 use super::run::Run;
 use super::segment::{Frame, SEGMENT_BYTES_MAX};
 use super::segment_writer::{BatchPart, Framing};
@@ -203,6 +204,11 @@ impl Rewriting {
 fn live_parts(frame: &Frame, live: &[Range<u64>]) -> Option<Vec<BatchPart>> {
     if live.is_empty() {
         return Some(Vec::new());
+    }
+    if let Some(all) = frame.packed.clone() {
+        let live = frame.offsets.within(live);
+        let part = Packing { all, live }.part(frame.header.stored_at, frame.records.clone());
+        return Some(Vec::from_iter(part));
     }
     let starts = records::starts(&frame.records).ok()?;
     if starts.len() != frame.header.count as usize + 1 {

@@ -14,9 +14,10 @@
 //! returns.
 //!
 //! The layout says what the content is. Its lower half is the kind: 0 for one record for each
-//! offset, 1 for a list of offsets (see `offsets`) and the records behind it. The upper half is the
-//! codec of the content: 0 for none, which is the only one yet. A frame of kind 0 does not state
-//! its number of messages. Files of version 1 have only layout 0.
+//! offset, 1 for a list of offsets (see `offsets`) and the records behind it, 2 for a packed batch
+//! (see `packed`). The upper half is the codec of the content: 0 for none, which is the only one
+//! yet. Only a frame of kind 1 states its number of messages. Kind 1 is only in files of version 2,
+//! and kind 2 is written from feature level 4 on.
 
 use std::ops::Range;
 use std::path::Path;
@@ -61,6 +62,8 @@ pub(crate) enum Layout {
     Dense,
     /// A list of the offsets that have messages, and their records.
     Spaced,
+    /// A list of the offsets that have messages, and one packed batch.
+    Packed,
 }
 
 impl Layout {
@@ -68,6 +71,7 @@ impl Layout {
         match self {
             Self::Dense => 0,
             Self::Spaced => 1,
+            Self::Packed => 2,
         }
     }
 
@@ -75,6 +79,7 @@ impl Layout {
         match byte {
             0 => Ok(Self::Dense),
             1 => Ok(Self::Spaced),
+            2 => Ok(Self::Packed),
             _ => Err(Corruption::Layout { found: byte }),
         }
     }
@@ -86,7 +91,7 @@ pub(crate) struct FrameHeader {
     pub(crate) content_crc: u32,
     pub(crate) length: u32,
     pub(crate) layout: Layout,
-    /// Number of messages.
+    /// Number of messages. A packed frame that was read may have fewer.
     pub(crate) count: u32,
     pub(crate) first: u64,
     /// Number of offsets from `first` on that the frame covers.
@@ -102,6 +107,8 @@ pub(crate) struct Frame {
     pub(crate) offsets: Offsets,
     /// The records of these offsets.
     pub(crate) records: Bytes,
+    /// All offsets of the packed batch that `records` is, if it is one.
+    pub(crate) packed: Option<Range<u64>>,
 }
 
 pub(crate) fn name(number: u64) -> String {
@@ -237,7 +244,7 @@ impl FrameHeader {
         target.put_u32_le(self.span | u32::from(self.layout.encode()) << LAYOUT_SHIFT);
         target.put_u64_le(self.first);
         let messages = match self.layout {
-            Layout::Dense => 0,
+            Layout::Dense | Layout::Packed => 0,
             Layout::Spaced => u64::from(self.count),
         };
         target.put_u64_le(self.stored_at.as_millis() | messages << MESSAGES_SHIFT);
@@ -258,7 +265,7 @@ impl FrameHeader {
         let (layout, span) = (Layout::decode(layout)?, covered & ((1 << LAYOUT_SHIFT) - 1));
         let (first, stored) = (rest.get_u64_le(), rest.get_u64_le());
         let (count, stored_at) = match layout {
-            Layout::Dense => (span, stored),
+            Layout::Dense | Layout::Packed => (span, stored),
             Layout::Spaced => {
                 let messages = u32::try_from(stored >> MESSAGES_SHIFT).unwrap_or(u32::MAX);
                 (messages, stored & ((1 << MESSAGES_SHIFT) - 1))
@@ -316,11 +323,17 @@ pub(crate) fn frames(
         if crc != header.content_crc && !millrace_types::mutant!(ChecksumSkipped) {
             return Err(corrupt(Corruption::Checksum));
         }
-        let mut records = content.clone();
+        let (mut records, mut packed) = (content.clone(), None);
         let offsets = match header.layout {
             Layout::Dense => Offsets::Dense(header.range()),
             Layout::Spaced => offsets::decode(&mut records, header.range(), header.count)
                 .ok_or_else(|| corrupt(Corruption::Content))?,
+            Layout::Packed => {
+                let (all, offsets) = super::packed::decode(&mut records, &header.range())
+                    .ok_or_else(|| corrupt(Corruption::Content))?;
+                packed = Some(all);
+                offsets
+            }
         };
         at += FRAME_HEADER_BYTES as u64 + u64::from(header.length);
         frames.push(Frame {
@@ -328,6 +341,7 @@ pub(crate) fn frames(
             content,
             offsets,
             records,
+            packed,
         });
     }
     Ok(frames)

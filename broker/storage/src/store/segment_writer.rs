@@ -12,6 +12,7 @@ use millrace_types::{ShardId, Wall};
 
 use super::index::{self, BLOCK_BYTES, Block};
 use super::offsets;
+use super::packed::Packing;
 use super::run::Run;
 use super::segment::{
     self, FRAME_HEADER_BYTES, FRAME_OFFSETS_MAX, FrameHeader, Layout, SegmentHeader,
@@ -26,7 +27,7 @@ const WRITE_BYTES: u64 = 1 << 20;
 /// whole, and each of its messages keeps all of it in memory.
 const FRAME_RECORDS_BYTES_MAX: usize = BLOCK_BYTES as usize - FRAME_HEADER_BYTES;
 
-/// Records of one batch that are alive and have no gap between them.
+/// Records of one batch that are alive and have no gap between them, or a packed batch.
 pub(super) struct BatchPart {
     pub(super) range: Range<u64>,
     pub(super) stored_at: Wall,
@@ -35,18 +36,28 @@ pub(super) struct BatchPart {
 }
 
 /// Whether the records of a part are known to be split correctly into messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Framing {
     /// The division into messages is valid, so the part may share a frame with others.
     Checked,
     /// The records have not been checked since they arrived.
     Unchecked,
+    /// The part is a packed batch, which gets one frame to itself.
+    Packed(Box<Packing>),
 }
 
 impl BatchPart {
     /// Size of the part in a segment.
     pub(super) fn frame_bytes(&self) -> u64 {
         FRAME_HEADER_BYTES as u64 + self.records.len() as u64
+    }
+
+    /// The offsets that have messages.
+    pub(super) fn live(&self) -> &[Range<u64>] {
+        match &self.framing {
+            Framing::Packed(packing) => &packing.live,
+            Framing::Checked | Framing::Unchecked => std::slice::from_ref(&self.range),
+        }
     }
 
     /// Splits the part into pieces that make one frame each.
@@ -63,7 +74,8 @@ impl Iterator for Frames {
 
     fn next(&mut self) -> Option<BatchPart> {
         let mut rest = self.0.take()?;
-        if rest.records.len() <= FRAME_RECORDS_BYTES_MAX {
+        let is_packed = matches!(rest.framing, Framing::Packed(_));
+        if is_packed || rest.records.len() <= FRAME_RECORDS_BYTES_MAX {
             return Some(rest);
         }
         // Records that cannot be split are kept whole, so that nothing is lost.
@@ -78,7 +90,7 @@ impl Iterator for Frames {
             range: rest.range.start..cut,
             stored_at: rest.stored_at,
             records: rest.records.split_to(bytes),
-            framing: rest.framing,
+            framing: rest.framing.clone(),
         };
         rest.range.start = cut;
         self.0 = Some(rest);
@@ -171,7 +183,7 @@ impl SegmentWriter {
             "in order"
         );
         begun.run.end = part.range.end;
-        let is_alone = !self.allows_gaps || part.framing == Framing::Unchecked;
+        let is_alone = !self.allows_gaps || part.framing != Framing::Checked;
         self.group.push(part);
         if is_alone {
             self.end_frame();
@@ -206,21 +218,24 @@ impl SegmentWriter {
         };
         let (range, stored_at) = (first.range.start..last.range.end, first.stored_at);
         let ranges: Vec<Range<u64>> = parts.iter().map(|part| part.range.clone()).collect();
-        let list = match parts.len() {
-            1 => None,
-            _ => Some(offsets::encode(&ranges).expect("a frame covers few offsets")),
+        let mut count = ranges.iter().map(|range| range.end - range.start).sum();
+        let (layout, list) = match (&first.framing, parts.len()) {
+            (Framing::Packed(packing), _) => {
+                count = packing.messages();
+                (Layout::Packed, Some(packing.encode()))
+            }
+            (_, 1) => (Layout::Dense, None),
+            _ => {
+                let list = offsets::encode(&ranges).expect("a frame covers few offsets");
+                (Layout::Spaced, Some(list))
+            }
         };
         let begun = self.run.as_mut().expect("a run has begun with the part");
-        let count = ranges.iter().map(|range| range.end - range.start).sum();
         let content: Vec<&[u8]> = list
             .iter()
             .map(Vec::as_slice)
             .chain(parts.iter().map(|part| &*part.records))
             .collect();
-        let layout = match list {
-            None => Layout::Dense,
-            Some(_) => Layout::Spaced,
-        };
         let header = FrameHeader::new(layout, (range, count), stored_at, &content, begun.seed);
         index::note(&mut begun.blocks, &header, begun.run.bytes);
         let mut bytes = Vec::with_capacity(FRAME_HEADER_BYTES);

@@ -15,6 +15,7 @@ use millrace_types::{LogId, LogIndex};
 use super::Store;
 use super::files::Known;
 use super::log::{BodyBatch, Log};
+use super::packed::Packing;
 use super::rewrite::{self, Rewriting, Victims};
 use super::run::Run;
 use super::segment::{self, SEGMENT_BYTES_MAX, SegmentHeader};
@@ -203,7 +204,9 @@ impl Store {
             for part in parts {
                 let bytes = part.frame_bytes();
                 *budget = budget.saturating_sub(bytes);
-                current.omitted.written(&part.range);
+                part.live()
+                    .iter()
+                    .for_each(|it| current.omitted.written(it));
                 let writer = self.writer(spill, current.owner)?;
                 writer.push(seed, part)?;
                 let full = writer.bytes() >= SEGMENT_BYTES_MAX;
@@ -482,6 +485,11 @@ fn live_parts(log: &Log, cut: Cut) -> Vec<BatchPart> {
     };
     let mut parts = Vec::new();
     for (batch, ranges) in batches {
+        if batch.is_packed {
+            let (all, live) = (batch.range(), ranges);
+            parts.extend(Packing { all, live }.part(batch.stored_at, batch.records.clone()));
+            continue;
+        }
         for range in ranges {
             // A batch that cannot be split is kept whole, so that nothing is lost. This should not
             // happen, as the caller of `append` has checked the framing.

@@ -102,6 +102,7 @@ fn present(store: &Store, log: LogId) -> Vec<u64> {
 mod crashes;
 mod index;
 mod memory;
+mod packed;
 mod rewriting;
 mod space;
 mod thinning;

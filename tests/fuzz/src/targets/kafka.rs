@@ -41,7 +41,17 @@ fn convert(mut batch: Vec<u8>) -> Option<Vec<Bytes>> {
     let length = u32::try_from(batch.len() - LENGTH_AT - 4).ok()?;
     (&mut batch[LENGTH_AT..]).put_u32(length);
     (&mut batch[CHECKSUM_AT..]).put_u32(checksum);
-    let parts = KafkaBatch::parse(batch.into()).ok()?.convert(LIMITS).ok()?;
+    let batch = KafkaBatch::parse(batch.into()).ok()?;
+    if let Ok(Some(checked)) = batch.check(LIMITS.unpacked_bytes_max) {
+        let unpacked = batch.unpack(LIMITS.unpacked_bytes_max);
+        let mut messages = batch.messages(unpacked.expect("the check has unpacked it"));
+        for index in 0..checked.count {
+            messages
+                .at(index.into())
+                .expect("a checked record converts");
+        }
+    }
+    let parts = batch.convert(LIMITS).ok()?;
     let messages = parts.into_iter().flat_map(|part| split(part.records));
     Some(messages.map(|it| it.expect("it is framed")).collect())
 }

@@ -102,6 +102,7 @@ impl Client {
                     dedup: None,
                     pipeline: None,
                     produced: None,
+                    is_packed: false,
                 };
                 let sent = broker.publish_as(&address, vec![batch], Acknowledge::Synced);
                 let mut results = sent.await;

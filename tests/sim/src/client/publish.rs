@@ -194,6 +194,7 @@ impl Client {
                 }),
                 pipeline: None,
                 produced: None,
+                is_packed: false,
             }
         })
     }

@@ -217,6 +217,7 @@ async fn publish(broker: &Broker, work: Work, messages: u64, count: Count) -> Re
         dedup: None,
         pipeline: None,
         produced: None,
+        is_packed: false,
     };
     let address = address(work);
     let calls = stream::iter(0..messages / u64::from(count));

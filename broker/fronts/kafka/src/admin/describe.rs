@@ -1,7 +1,9 @@
 //! DescribeConfigs, for topics and brokers.
 
 use std::collections::BTreeSet;
+use std::io;
 
+use bytes::BufMut as _;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DescribeConfigsResponse;
 use kafka_protocol::messages::describe_configs_response::{
@@ -16,7 +18,10 @@ use super::known::{MESSAGE_BYTES_DEFAULT, RETENTION_MS_DEFAULT, SETTINGS, ValueT
 use super::{BROKER, TOPIC, settings};
 use crate::brokers::Brokers;
 use crate::call::Call;
-use crate::reader::{Malformed, Reader};
+use crate::frame;
+use crate::reader::{Encoding, Malformed, Reader};
+use crate::slices::Slices;
+use crate::writer::Writer;
 
 /// Upper bound for the resources of one request. The settings of each take about 10 KiB of memory.
 const RESOURCES_MAX: usize = 5000;
@@ -85,6 +90,40 @@ pub(super) fn topic_settings(spec: &v1::TopicSpec) -> impl Iterator<Item = Shown
 pub(crate) async fn describe_configs(
     call: &Call,
     body: &mut Reader,
+    correlation_id: i32,
+) -> io::Result<Slices> {
+    let response = describe_all(call, body).await?;
+    match call.version {
+        0 => Ok(in_version_0(correlation_id, &response)),
+        version => frame::encode(correlation_id, version, &response).map(Slices::from),
+    }
+}
+
+/// Kafka 4 has dropped this version. Clients that are set to Kafka 1.0 send it without asking.
+fn in_version_0(correlation_id: i32, response: &DescribeConfigsResponse) -> Slices {
+    let mut out = Writer::new(correlation_id, Encoding::Fixed);
+    out.numbers().put_i32(response.throttle_time_ms);
+    out.length(response.results.len());
+    for result in &response.results {
+        out.numbers().put_i16(result.error_code);
+        out.string(result.error_message.as_deref());
+        out.numbers().put_i8(result.resource_type);
+        out.string(Some(&result.resource_name));
+        out.length(result.configs.len());
+        for setting in &result.configs {
+            out.string(Some(&setting.name));
+            out.string(setting.value.as_deref());
+            let is_default = setting.config_source == ValueSource::Default as i8;
+            let flags = [setting.read_only, is_default, setting.is_sensitive];
+            out.numbers().put_slice(&flags.map(u8::from));
+        }
+    }
+    out.finish()
+}
+
+async fn describe_all(
+    call: &Call,
+    body: &mut Reader,
 ) -> Result<DescribeConfigsResponse, Malformed> {
     let resources = body.array(|resource| {
         let (kind, name) = (resource.i8()?, resource.string()?);
@@ -92,7 +131,7 @@ pub(crate) async fn describe_configs(
         resource.tags()?;
         Ok(WantedResource { kind, name, keys })
     })?;
-    let with_synonyms = body.bool()?;
+    let with_synonyms = call.version >= 1 && body.bool()?;
     let with_documentation = call.version >= 3 && body.bool()?;
     let (mut response, mut seen) = (DescribeConfigsResponse::default(), BTreeSet::new());
     for wanted in resources {

@@ -1,7 +1,10 @@
 //! One partition of a Fetch request: how far it is read, and the batches for the response.
 
+mod packed;
+
 use std::ops::Range;
 
+use bytes::Buf as _;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use millrace_cluster::{Layout, Position, Read, ReadAnswer};
 use millrace_records::BatchWriter;
@@ -12,6 +15,7 @@ use super::unreadable;
 use crate::admin::has_append_time;
 use crate::call::Call;
 use crate::errors::read_error;
+use crate::slices::Slices;
 
 /// The room for one read.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +31,7 @@ pub(super) struct PartitionCursor {
     source: Result<(Address, u32), Refusal>,
     next: Offset,
     available: Range<Offset>,
-    batches: Vec<u8>,
+    batches: Slices,
     /// True if the next record did not fit.
     is_full: bool,
     has_append_time: bool,
@@ -51,15 +55,17 @@ impl PartitionCursor {
             source,
             next: Offset::new(wanted.offset.cast_unsigned()),
             available: Offset::default()..Offset::default(),
-            batches: Vec::new(),
+            batches: Slices::default(),
             is_full: false,
             has_append_time: layout.is_ok_and(has_append_time),
         }
     }
 
     /// Bytes that the client takes from this partition beyond what was read.
-    pub(super) const fn room(&self) -> usize {
-        self.wanted.bytes_max.saturating_sub(self.batches.len())
+    pub(super) fn room(&self) -> usize {
+        self.wanted
+            .bytes_max
+            .saturating_sub(self.batches.remaining())
     }
 
     pub(super) const fn is_full(&self) -> bool {
@@ -91,6 +97,23 @@ impl PartitionCursor {
 
     /// Reads on, and returns the number of bytes that this has added.
     pub(super) async fn read(&mut self, call: &Call, allowance: Allowance) -> usize {
+        let before = self.batches.remaining();
+        let has_more = self.read_packed(call, allowance).await;
+        let added = self.batches.remaining() - before;
+        let rest = Allowance {
+            bytes: allowance.bytes.saturating_sub(added),
+            is_first: allowance.is_first && added == 0,
+        };
+        match has_more {
+            Ok(true) => return added + self.read_messages(call, rest).await,
+            Ok(false) => {}
+            Err(refusal) => self.fail(refusal),
+        }
+        added
+    }
+
+    /// As `read`, for messages in any form, which are converted.
+    async fn read_messages(&mut self, call: &Call, allowance: Allowance) -> usize {
         let (Ok((address, partition)), false) = (&self.source, self.is_full) else {
             return 0;
         };
@@ -140,29 +163,30 @@ impl PartitionCursor {
             }
             self.next = record.offset.plus(1);
         }
-        let mut batch = writer.finish();
+        let batch = writer.finish();
         let added = batch.len();
-        match self.batches.is_empty() {
-            true => self.batches = batch,
-            false => self.batches.append(&mut batch),
-        }
+        self.batches.push(batch.into());
         Ok(added)
     }
 
     /// Records go before an error that came after them. The next request meets that error again.
-    pub(super) fn finish(self, call: &Call) -> PartitionData {
+    pub(super) fn finish(self, call: &Call) -> (PartitionData, Slices) {
         let data = PartitionData::default().with_partition_index(self.wanted.index);
-        if let (Err(refusal), true) = (&self.source, self.batches.is_empty()) {
+        if let (Err(refusal), true) = (&self.source, !self.batches.has_remaining()) {
             call.count(refusal);
             let error = read_error(refusal).code();
-            return data.with_error_code(error).with_high_watermark(-1);
+            return (
+                data.with_error_code(error).with_high_watermark(-1),
+                self.batches,
+            );
         }
         // A consumer inside the offsets that a restore has skipped is at the end, too.
         let end = self.available.end.max(self.next).get().cast_signed();
-        data.with_high_watermark(end)
+        let data = data
+            .with_high_watermark(end)
             .with_last_stable_offset(end)
-            .with_log_start_offset(self.available.start.get().cast_signed())
-            .with_records(Some(self.batches.into()))
+            .with_log_start_offset(self.available.start.get().cast_signed());
+        (data, self.batches)
     }
 }
 

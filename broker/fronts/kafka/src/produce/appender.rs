@@ -11,17 +11,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use millrace_cluster::{
-    Acknowledge, Decided, Decision, Entries, Kind, Layout, Partitioning, Publish, Publisher,
+    Acknowledge, Decided, Decision, Kind, Layout, Partitioning, Publish, Publisher,
 };
 use millrace_front::{Budget, Reservation, Share};
-use millrace_proto::v1;
 use millrace_records::{KafkaBatch, ProducerSequence};
 use millrace_types::{ErrorCode, NAME_BYTES_MAX, NAMESPACE_BYTES_MAX, Offset, Refusal};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::BatchFault;
-use super::convert::convert;
+use super::convert::parts;
 use super::order::{Admission, Pair, ProducerOrders};
 use crate::call::{Call, partition};
 
@@ -145,17 +144,15 @@ impl Appender {
             true => call.served_partition(layout, to.index)?,
             false => partition(layout, to.index)?.0,
         };
-        let parts = convert(request, &self.share, batch, layout.message_bytes_max).await?;
+        let parts = parts(request, &self.share, batch, layout).await?;
         if self.flight.is_broken.load(Ordering::Relaxed) {
             self.renew().await;
         }
-        let (mut results, mut before) = (Vec::new(), 0);
-        for mut part in parts {
-            part.batch.producer = batch.producer.map(|first| producer(first, before));
-            before += part.batch.count;
+        let mut results = Vec::new();
+        for part in parts {
             let publish = Publish {
                 address: layout.address.clone(),
-                entries: Entries::new(Vec::new(), vec![part.batch])?,
+                entries: part.entries,
                 partitioning: Partitioning::All(number),
                 acknowledge: Acknowledge::OnSync,
             };
@@ -263,19 +260,6 @@ impl Flight {
     fn orders(&self) -> MutexGuard<'_, ProducerOrders> {
         // No code panics while it holds this lock.
         self.orders.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// The producer of the part that begins `before` records into its batch.
-fn producer(first: ProducerSequence, before: u32) -> v1::Producer {
-    v1::Producer {
-        id: Bytes::copy_from_slice(&first.id.to_be_bytes()),
-        sequence: first.after(before).sequence.into(),
-        floor: 0,
-        order: Some(v1::ProducerOrder {
-            epoch: first.epoch.into(),
-            continues: before > 0,
-        }),
     }
 }
 

@@ -1,88 +1,129 @@
-//! Converts batches within the memory budget. The unpacked size is unknown in advance, so the
-//! memory for it is taken in steps.
+//! Makes a batch ready for the cluster: packed as it came where possible, and else converted. The
+//! unpacked size is unknown in advance, so the memory for it is taken from the budget in steps.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use millrace_cluster::{Entries, Layout};
 use millrace_front::{Link, Reservation, Share};
 use millrace_proto::v1;
-use millrace_records::{BatchError, KafkaBatch, Limits};
-use millrace_types::{ErrorCode, MESSAGE_BYTES_MAX, Refusal};
+use millrace_records::{BatchError, KafkaBatch, Limits, ProducerSequence, unpacked_bytes_max};
+use millrace_types::{BATCH_MESSAGES_MAX, ErrorCode, Refusal, STREAMS_LEVEL};
 
 use super::BatchFault;
 use super::appender::Producing;
 
-/// Bounds of what one batch may unpack to. The lower one has room for the largest message.
-const UNPACKED_BYTES_MIN: usize = MESSAGE_BYTES_MAX as usize + (1 << 20);
-const UNPACKED_BYTES_MAX: usize = 64 << 20;
 /// The first attempt has room for this many bytes at least.
 const ATTEMPT_BYTES_MIN: usize = 16 << 10;
 /// Each attempt has this many times the room of the one before.
 const GROWTH: usize = 8;
 /// Attempts with more room run on a blocking thread.
 const INLINE_BYTES_MAX: usize = 256 << 10;
+/// A batch without compression is checked in place up to this size. Only its lengths are read.
+const PLAIN_BYTES_MAX: usize = 1 << 20;
 
-/// A batch of messages with its memory.
+/// What is published at once, with its memory.
 #[derive(Debug)]
 pub(super) struct Part {
-    pub(super) batch: v1::RecordBatch,
+    pub(super) entries: Entries,
     pub(super) memory: Reservation,
 }
 
-pub(super) async fn convert(
+/// One part, unless a converted batch exceeds the limits of a batch of messages.
+pub(super) async fn parts(
     request: &Producing<'_>,
     share: &Arc<Share>,
     batch: &KafkaBatch,
-    message_bytes_max: u32,
+    layout: &Layout,
 ) -> Result<Vec<Part>, BatchFault> {
+    let part = |entries: Entries| Part {
+        memory: share.enter(entries.amount().bytes),
+        entries,
+    };
+    let most = unpacked_bytes_max(share.limit() / 2);
+    // Compaction frees the room of a packed batch only with its last record.
+    let is_converted = layout.is_compacted && batch.count <= BATCH_MESSAGES_MAX;
+    let is_packed = !is_converted && !layout.address.is_queue();
+    if is_packed && request.call.cluster.has_level(STREAMS_LEVEL).await {
+        let checked = match batch.is_compressed() || batch.sent_bytes() > PLAIN_BYTES_MAX {
+            true => in_steps(request, batch, (1, most), KafkaBatch::check).await?,
+            false => batch.check(most)?,
+        };
+        if let Some(checked) = checked {
+            let producer = batch.producer.map(|first| producer(first, 0));
+            return Ok(vec![part(Entries::packed(checked, producer)?)]);
+        }
+    }
+    let message_bytes_max = layout.message_bytes_max as usize;
+    let convert = move |batch: &KafkaBatch, unpacked_bytes_max| {
+        batch.convert(Limits {
+            unpacked_bytes_max,
+            message_bytes_max,
+        })
+    };
     // A compressed batch is in memory twice for a moment: unpacked, and converted.
-    let (copies, guess) = match batch.is_compressed() {
-        true => (2, batch.sent_bytes() * GROWTH),
-        false => (1, batch.sent_bytes() * 2),
-    };
-    let most = usize::try_from(share.limit() / 2).unwrap_or(usize::MAX);
-    let most = most.clamp(UNPACKED_BYTES_MIN, UNPACKED_BYTES_MAX);
-    let mut limits = Limits {
-        unpacked_bytes_max: guess.clamp(ATTEMPT_BYTES_MIN, most),
-        message_bytes_max: message_bytes_max as usize,
-    };
+    let copies = 1 + usize::from(batch.is_compressed());
+    let (mut parts, mut before) = (Vec::new(), 0);
+    for mut converted in in_steps(request, batch, (copies, most), convert).await? {
+        converted.producer = batch.producer.map(|first| producer(first, before));
+        before += converted.count;
+        parts.push(part(Entries::new(Vec::new(), vec![converted])?));
+    }
+    Ok(parts)
+}
+
+/// Runs `work` with a growing limit of at most `most`, and with memory for `copies` times of it.
+async fn in_steps<T: Send + 'static>(
+    request: &Producing<'_>,
+    batch: &KafkaBatch,
+    (copies, most): (usize, usize),
+    work: impl Fn(&KafkaBatch, usize) -> Result<T, BatchError> + Copy + Send + 'static,
+) -> Result<T, BatchFault> {
+    let guess = batch.sent_bytes() * if batch.is_compressed() { GROWTH } else { 2 };
+    let mut room = guess.clamp(ATTEMPT_BYTES_MIN, most);
     let held = request.memory.map_or(0, Reservation::bytes);
     loop {
-        let room = limits.unpacked_bytes_max;
         if let Some(memory) = request.memory {
             let bytes = held + (copies * room) as u64;
             Link::grow(Some(&request.call.link), memory, bytes).await?;
         }
-        let converted = attempt(batch, limits).await;
+        let done = attempt(batch, room, work).await;
         if let Some(memory) = request.memory {
             memory.shrink(held);
         }
-        match converted? {
-            Err(BatchError::UnpackedSize { .. }) if room < most => {
-                limits.unpacked_bytes_max = most.min(room * GROWTH);
-            }
-            converted => {
-                let part = |batch: v1::RecordBatch| Part {
-                    memory: share.enter(batch.records.len() as u64),
-                    batch,
-                };
-                return Ok(converted?.into_iter().map(part).collect());
-            }
+        match done? {
+            Err(BatchError::UnpackedSize { .. }) if room < most => room = most.min(room * GROWTH),
+            done => return Ok(done?),
         }
     }
 }
 
-async fn attempt(
+async fn attempt<T: Send + 'static>(
     batch: &KafkaBatch,
-    limits: Limits,
-) -> Result<Result<Vec<v1::RecordBatch>, BatchError>, Refusal> {
-    if limits.unpacked_bytes_max <= INLINE_BYTES_MAX {
+    room: usize,
+    work: impl Fn(&KafkaBatch, usize) -> T + Send + 'static,
+) -> Result<T, Refusal> {
+    if room <= INLINE_BYTES_MAX {
         tokio::task::consume_budget().await;
-        return Ok(batch.convert(limits));
+        return Ok(work(batch, room));
     }
     let batch = batch.clone();
-    let converted = tokio::task::spawn_blocking(move || batch.convert(limits)).await;
-    converted.map_err(|error| {
-        let text = format!("a batch could not be converted: {error}");
+    let done = tokio::task::spawn_blocking(move || work(&batch, room)).await;
+    done.map_err(|error| {
+        let text = format!("a batch could not be unpacked: {error}");
         Refusal::new(ErrorCode::Internal, text)
     })
+}
+
+/// The producer of the part that begins `before` records into its batch.
+fn producer(first: ProducerSequence, before: u32) -> v1::Producer {
+    v1::Producer {
+        id: Bytes::copy_from_slice(&first.id.to_be_bytes()),
+        sequence: first.after(before).sequence.into(),
+        floor: 0,
+        order: Some(v1::ProducerOrder {
+            epoch: first.epoch.into(),
+            continues: before > 0,
+        }),
+    }
 }

@@ -229,6 +229,7 @@ fn check_body(command: &Command, body: &[u8]) -> Result<(), Refusal> {
         None => body.is_empty(),
         Some(batch) => {
             (1..=BATCH_MESSAGES_MAX).contains(&batch.count)
+                && !batch.is_packed
                 && batch.bytes == body.len() as u64
                 && records::check(body, batch.count).is_ok()
         }

@@ -255,7 +255,9 @@ fn arguments(kinds: &mut Kinds, command: &Command) {
 }
 
 fn marks(kinds: &mut Kinds, way: &'static str, batch: &BatchHeader) {
-    settings!(kinds, BatchHeader = batch, 1: [count, bytes], 3: [marks], 4: [details, produced]);
+    settings!(kinds, BatchHeader = batch,
+        1: [count, bytes], 3: [marks], 4: [details, produced, is_packed],
+    );
     kinds.note(way, 3, 2, Some(marks));
     for at in 0..*count {
         settings!(kinds, Mark = marks.get(at), 3: [priority, due, expires, key]);

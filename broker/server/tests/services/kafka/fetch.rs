@@ -91,13 +91,12 @@ async fn any_partition_ends_the_wait_once_there_are_enough_bytes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_first_record_exceeds_the_limits_and_no_partition_starves() {
+async fn only_the_first_batch_exceeds_the_limits_and_no_partition_starves() {
     let node = node(vec![topic("events", 2)]).await;
     let mut wire = connect(&node).await;
     let value = "x".repeat(1000);
-    for index in 0..2 {
-        wire.produce("events", index, batch(&[value.as_str(); 5]))
-            .await;
+    for index in [0, 1].repeat(5) {
+        wire.produce("events", index, batch(&[&value])).await;
     }
     let mut request = fetch("events", &[(0, 0), (1, 0)]);
     request.topics[0].partitions[0].partition_max_bytes = 2500;

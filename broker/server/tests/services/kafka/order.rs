@@ -7,7 +7,7 @@ use millrace_cluster::{NamespaceQuotas, QuotaLimits};
 
 use super::wire::{batch, batch_of, produce, produced, record, values};
 use super::{connect, node};
-use crate::support::{eventually, topic};
+use crate::support::{eventually, queue, topic};
 
 /// A batch of the producer 7.
 fn numbered(epoch: i16, sequence: i32, values: &[&str]) -> Bytes {
@@ -68,15 +68,17 @@ async fn no_batch_of_a_new_producer_overtakes_its_refused_first_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_in_parts_is_stored_once() {
-    let node = node(vec![topic("events", 1)]).await;
+async fn a_batch_with_more_records_than_a_native_one_is_stored_once() {
+    let node = node(vec![topic("packed", 1), queue("parts")]).await;
     let mut wire = connect(&node).await;
     let many = numbered(0, 0, &vec![""; 10_001]);
-    for _ in 0..2 {
-        assert_eq!(wire.produce("events", 0, many.clone()).await, (0, 0));
+    for name in ["packed", "parts"] {
+        for _ in 0..2 {
+            assert_eq!(wire.produce(name, 0, many.clone()).await, (0, 0));
+        }
+        let next = numbered(0, 10_001, &["a"]);
+        assert_eq!(wire.produce(name, 0, next).await, (0, 10_001));
     }
-    let next = numbered(0, 10_001, &["a"]);
-    assert_eq!(wire.produce("events", 0, next).await, (0, 10_001));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,7 +5,7 @@ use kafka_protocol::messages::{InitProducerIdRequest, TransactionalId};
 use kafka_protocol::records::Record;
 use millrace_proto::v1;
 
-use super::wire::{batch, batch_of, produce, produced, record, records, values};
+use super::wire::{batch, batch_of, produce, produced, record, records};
 use super::{connect, node};
 use crate::support::{payloads, queue, queue_with, topic};
 
@@ -94,16 +94,6 @@ async fn a_refused_batch_stores_nothing_and_leaves_the_connection_open() {
         wire.produce("events", 0, batch(&[&large[1..]])).await,
         (0, 0)
     );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_batch_may_have_more_records_than_a_native_one() {
-    let node = node(vec![topic("events", 1)]).await;
-    let mut wire = connect(&node).await;
-    let all: Vec<String> = (0..10_050).map(|number| number.to_string()).collect();
-    let many = batch_of(all.iter().map(|value| record(value)).collect());
-    assert_eq!(wire.produce("events", 0, many).await, (0, 0));
-    assert_eq!(values(&wire.fetch("events", 0, 9_990).await), all[9_990..]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -142,3 +142,15 @@ async fn topics_of_resources_and_brokers_are_described() {
         assert_eq!(describe(&mut wire, 4, kind, name).await.error_code, code);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settings_are_described_in_version_0() {
+    let (_node, mut wire) = open().await;
+    let header = b"\0\x20\0\0\0\0\0\x07\0\0";
+    let resource = b"\0\0\0\x01\x02\0\x05owned\0\0\0\x01\0\x0ecleanup.policy";
+    wire.send_frame(&[&header[..], resource].concat()).await;
+    let response = wire.frame().await.unwrap();
+    let result = b"\x02\0\x05owned\0\0\0\x01\0\x0ecleanup.policy\0\x06delete\0\x01\0";
+    assert!(response.starts_with(b"\0\0\0\x07\0\0\0\0\0\0\0\x01\0\0"));
+    assert!(response.ends_with(result), "{response:?}");
+}
