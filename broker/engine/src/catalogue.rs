@@ -15,6 +15,7 @@ mod exchanges;
 mod history;
 mod index;
 mod objects;
+mod partition_quota;
 mod placed;
 mod problem;
 mod references;
@@ -160,6 +161,9 @@ pub enum CatalogueCommand {
         /// The encoded `TopologyObject` that the change was made to. The change is refused if the
         /// object has another one by now.
         before: Bytes,
+        /// The namespace's quota of queues and topics, which bounds the partitions of a topic.
+        #[serde(skip)]
+        quota: Option<u32>,
     },
     /// Records that the topology is now that of a file, which has replaced all earlier files.
     FileApplied {
@@ -180,7 +184,7 @@ numbered! { enum CatalogueCommand {
     BeginAnew { 1: at since RESTORE_LEVEL },
     Declare { 1: objects },
     Bind { 1: made },
-    Redeclare { 1: object },
+    Redeclare { 1: object, 140: quota since RULES_LEVEL },
     FileApplied { 40: digest since RULES_LEVEL },
     Exchange { 110: exchange since EXCHANGES_LEVEL },
 } }
@@ -292,7 +296,11 @@ impl Catalogue {
             CatalogueCommand::Declare { objects, quotas } => self.create(objects, quotas, now),
             CatalogueCommand::Delete { addresses, step } => self.delete(addresses, *step, now),
             CatalogueCommand::Bind { made, removed } => self.bind(made, removed, now),
-            CatalogueCommand::Redeclare { object, before } => self.redeclare(object, before, now),
+            CatalogueCommand::Redeclare {
+                object,
+                before,
+                quota,
+            } => self.redeclare(object, before, *quota, now),
             CatalogueCommand::Exchange { exchange } => match exchange {
                 Some(command) => self.change_exchanges(command, now),
                 None => Ok(false),

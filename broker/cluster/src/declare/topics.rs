@@ -31,7 +31,8 @@ impl Cluster {
         let caller = &caller.doing("change");
         self.admit_change(caller, address).await?;
         let changed = |existing: &Bytes| changed(existing, &change);
-        let redeclare = || self.broker().redeclare(address, &changed);
+        let quota = Some(self.quota(address.namespace())?);
+        let redeclare = || self.broker().redeclare_within(address, &changed, quota);
         self.awaiting_catalogue(caller, redeclare).await?;
         self.warn([address]);
         Ok(())

@@ -136,6 +136,9 @@ impl Catalogue {
             }
         }
         check::objects(self, objects, &BTreeSet::new())?;
+        for (namespace, quota) in quotas {
+            self.check_partitions(namespace, objects, *quota)?;
+        }
         for (namespace, new) in new {
             let quota = quotas.get(namespace).copied().unwrap_or(0);
             let count = self.index.by_clients(namespace) + new;
@@ -154,6 +157,7 @@ impl Catalogue {
         &mut self,
         object: &Declared,
         before: &Bytes,
+        quota: Option<u32>,
         now: Wall,
     ) -> Result<bool, Refusal> {
         self.check_founded()?;
@@ -168,6 +172,9 @@ impl Catalogue {
             _ => return Err(changed_meanwhile(address, "is declared in another way")),
         }
         check::objects(self, objects, &BTreeSet::new())?;
+        if let Some(quota) = quota {
+            self.check_partitions(address.namespace(), objects, quota)?;
+        }
         Ok(self.change_for_client(now, |change| change.declare_from(object, Origin::Client)))
     }
 

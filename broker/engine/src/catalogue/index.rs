@@ -25,6 +25,8 @@ pub(super) struct TopologyIndex {
     loads: BTreeMap<ShardId, usize>,
     /// Number of queues and topics that clients have declared, by namespace.
     by_clients: BTreeMap<String, usize>,
+    /// Number of the partitions of these topics, by namespace.
+    client_partitions: BTreeMap<String, usize>,
     /// Orphans that are removed after some time, in the order of their removal.
     expiring: BTreeSet<(Wall, Arc<Address>)>,
     /// For each shard, the logs with changes that the shard has not applied yet.
@@ -60,6 +62,9 @@ impl TopologyIndex {
         }
         if placed.origin == Origin::Client {
             let namespace = placed.address.namespace().to_string();
+            if let count @ 1.. = placed.partitions().len() {
+                *self.client_partitions.entry(namespace.clone()).or_default() += count;
+            }
             *self.by_clients.entry(namespace).or_default() += 1;
         }
         for to in placed
@@ -87,6 +92,14 @@ impl TopologyIndex {
             *count = count.saturating_sub(1);
             if *count == 0 {
                 self.by_clients.remove(namespace);
+            }
+        }
+        if placed.origin == Origin::Client
+            && let Some(count) = self.client_partitions.get_mut(namespace)
+        {
+            *count = count.saturating_sub(placed.partitions().len());
+            if *count == 0 {
+                self.client_partitions.remove(namespace);
             }
         }
         for to in placed.references() {
@@ -144,6 +157,11 @@ impl TopologyIndex {
     /// Number of queues and topics that clients have declared in a namespace.
     pub(super) fn by_clients(&self, namespace: &str) -> usize {
         self.by_clients.get(namespace).copied().unwrap_or(0)
+    }
+
+    /// Number of partitions of the topics that clients have declared in a namespace.
+    pub(super) fn client_partitions(&self, namespace: &str) -> usize {
+        self.client_partitions.get(namespace).copied().unwrap_or(0)
     }
 
     /// When the first orphan is to be removed.

@@ -46,6 +46,7 @@ impl Desk {
         let command = CatalogueCommand::Redeclare {
             object: Arc::new(object.clone()),
             before: before.wire.clone(),
+            quota: None,
         };
         self.apply(command).outcome
     }
@@ -430,6 +431,7 @@ fn a_changed_declaration_stays_what_it_is() {
     let command = CatalogueCommand::Redeclare {
         object: Arc::new(object),
         before: b"before".to_vec().into(),
+        quota: None,
     };
     assert_eq!(command.needs().unwrap().level, 3);
     let stamp = Stamp::default();

@@ -143,6 +143,19 @@ impl Broker {
         address: &Address,
         change: &(dyn Fn(&Bytes) -> Result<Declared, Refusal> + Send + Sync),
     ) -> Result<(), Refusal> {
+        self.redeclare_within(address, change, None).await
+    }
+
+    /// As `redeclare`, for a topic that may grow within the `quota` of its namespace.
+    ///
+    /// # Errors
+    /// As `redeclare`.
+    pub async fn redeclare_within(
+        &self,
+        address: &Address,
+        change: &(dyn Fn(&Bytes) -> Result<Declared, Refusal> + Send + Sync),
+        quota: Option<u32>,
+    ) -> Result<(), Refusal> {
         let mut attempts = Attempts::begin(&self.node)?;
         let revision = loop {
             let view = attempts.current_view().await?;
@@ -156,7 +169,11 @@ impl Broker {
             }
             self.node.await_level(object.needs()).await?;
             let object = Arc::new(object);
-            let command = CatalogueCommand::Redeclare { object, before };
+            let command = CatalogueCommand::Redeclare {
+                object,
+                before,
+                quota,
+            };
             if let Some(revision) = attempts.order(command).await? {
                 break revision;
             }

@@ -211,3 +211,22 @@ async fn the_calls_for_acls_say_that_there_are_none() {
         assert_eq!(deleted.filter_results[1].error_code, 54);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_partitions_of_a_namespace_are_bounded_by_its_quota() {
+    let (_node, mut wire) = open().await;
+    for (topic, partitions, code) in [("a", 1024, 0), ("b", 51, 44), ("b", 49, 0)] {
+        let created = create(
+            &mut wire,
+            new_topic(topic, &[]).with_num_partitions(partitions),
+        );
+        assert_eq!(created.await.error_code, code, "{partitions}");
+    }
+    for (partitions, code) in [(51, 44), (50, 0)] {
+        let grown = wire.call(3, &growth("b", partitions)).await;
+        assert_eq!(grown.results[0].error_code, code, "{partitions}");
+    }
+    let deletion = DeleteTopicsRequest::default().with_topic_names(vec![name("b")]);
+    assert_eq!(wire.call(5, &deletion).await.responses[0].error_code, 0);
+    assert_eq!(create(&mut wire, new_topic("c", &[])).await.error_code, 0);
+}
