@@ -7,6 +7,7 @@ pub mod fault;
 pub mod gaps;
 pub mod history;
 pub mod java;
+pub mod kafka;
 pub mod load;
 pub mod node_rounds;
 pub mod npm;

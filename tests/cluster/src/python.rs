@@ -18,6 +18,8 @@ pub enum Environment {
     Boto3Of2022,
     /// librdkafka.
     Kafka,
+    /// The other clients of Kafka: aiokafka and kafka-python.
+    KafkaOthers,
     /// Celery with its transport for SQS.
     Celery,
     /// The clients for Kafka and RabbitMQ that the tests on Kubernetes run.
@@ -36,6 +38,7 @@ impl Environment {
             Self::Default => "default",
             Self::Boto3Of2022 => "boto3-2022",
             Self::Kafka => "kafka",
+            Self::KafkaOthers => "kafka-others",
             Self::Celery => "celery",
             Self::Kubernetes => "kubernetes",
             Self::Pika => "pika",

@@ -38,6 +38,8 @@ pub(crate) enum Area {
     Versions,
     /// Every conformance scenario with each of the five clients
     Clients,
+    /// Kafka's own tools, and its clients in other languages
+    Kafka,
     /// The SDKs for SQS in other languages, Celery, and Moto's tests
     Sqs,
     /// Clients of RabbitMQ with their own tests, and random sequences beside RabbitMQ itself
@@ -83,6 +85,9 @@ impl Area {
                     let name = format!("{language} client");
                     report.run(&name, needs, || clients::run(house, &options));
                 }
+            }
+            Self::Kafka => {
+                report.run("kafka", &[], || nextest::run(house, Group::KafkaClients));
             }
             Self::Sqs => {
                 report.run("sdks", &[], || nextest::run(house, Group::SqsClients));

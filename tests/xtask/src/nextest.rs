@@ -19,6 +19,8 @@ pub(crate) enum Group {
     Released,
     /// Clients of SQS other than today's boto3.
     SqsClients,
+    /// Clients and tools of Kafka, beyond the scenarios of all fronts.
+    KafkaClients,
     /// The benchmarks at a small size. They keep all cores busy.
     Benchmarks,
     /// Installing, compiling and linting what is not Rust.
@@ -38,6 +40,10 @@ const GROUPS: &[(Group, &str)] = &[
     (Group::Simulator, "package(millrace-sim)"),
     (Group::Released, "binary(suite) & test(/^released::/)"),
     (Group::SqsClients, "binary(suite) & test(/^sqs_clients::/)"),
+    (
+        Group::KafkaClients,
+        "binary(suite) & test(/^kafka_clients::/)",
+    ),
     (Group::Benchmarks, "kind(test) & package(millrace-bench)"),
     (Group::Languages, "binary(suite) & test(/^prepare::/)"),
     (
@@ -93,7 +99,7 @@ impl Group {
     fn threads(self) -> &'static str {
         match self {
             // These install what they need, or start several unoptimised brokers under load.
-            Self::Released | Self::SqsClients | Self::Benchmarks => "1",
+            Self::Released | Self::SqsClients | Self::KafkaClients | Self::Benchmarks => "1",
             _ => "num-cpus",
         }
     }

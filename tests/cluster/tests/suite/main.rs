@@ -17,6 +17,7 @@ mod go_client;
 mod group_readers;
 mod java_client;
 mod journey;
+mod kafka_clients;
 mod lifecycle;
 mod node_client;
 mod power;

@@ -1,8 +1,8 @@
 //! Kafka's protocol on three nodes, with librdkafka.
 //!
 //! The scenarios of the test kit are about queues, which Kafka's consumers cannot read. So a
-//! producer of Kafka fills them and gRPC empties them, and the two scenarios that are only about
-//! consumers are left out. A consumer group reads a topic in a scenario of its own.
+//! producer of Kafka fills them and gRPC empties them. A consumer group reads a topic in a
+//! scenario of its own.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -25,13 +25,7 @@ use tokio::time::timeout;
 
 use super::grpc::Grpc;
 
-millrace_test_kit::scenarios!(
-    Kafka:
-    a_killed_leader_loses_nothing,
-    a_rolling_restart_loses_nothing,
-    default_rights_admit_only_the_own_namespace,
-    a_quota_refuses_until_messages_are_consumed
-);
+millrace_test_kit::scenarios!(Kafka);
 
 const TOPIC: &str = "topic/shop/events";
 const TOPOLOGY: &str = "

@@ -1,0 +1,116 @@
+//! Clients and tools of Kafka other than librdkafka's scenarios. They run in `cargo xtask test
+//! --long kafka`. The name of a test says which language it needs.
+
+mod across;
+mod verifiable;
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use millrace_cluster_tests::kafka::{KafkaBroker, java_with, source, tool, unique};
+use millrace_cluster_tests::python::Environment;
+use millrace_cluster_tests::{cache, npm};
+use millrace_test_kit::program;
+
+use crate::sqs_clients::script;
+
+/// Runs a client to its end. Its last line has to be `all good`.
+async fn succeed(client: Command) -> Result<()> {
+    let said = program::run(client, "").await?;
+    let is_good = said.code == Some(0) && said.lines.last().is_some_and(|line| line == "all good");
+    ensure!(is_good, "{}\n{}", said.lines.join("\n"), said.stderr);
+    Ok(())
+}
+
+/// Runs a client whose last arguments are the broker and the name of a new topic.
+async fn serve(mut client: Command) -> Result<()> {
+    let broker = KafkaBroker::start().await?;
+    client.args([&broker.address, &unique("orders")]);
+    succeed(client).await?;
+    broker.stop().await
+}
+
+async fn python(environment: Environment, program: &str) -> Result<Command> {
+    let mut python = Command::new(environment.interpreter().await?);
+    python.arg(script(program));
+    Ok(python)
+}
+
+/// Compiles the module `tests/cluster/kafka/NAME` with a command of `go`, and returns the program.
+async fn go(name: &str, verb: &[&str], package: &str) -> Result<Command> {
+    let build = async |folder: &Path| {
+        let mut go = Command::new("go");
+        go.current_dir(source(name)).args(verb);
+        go.arg("-o").arg(folder.join("program")).arg(package);
+        program::succeed(go).await
+    };
+    let module = format!("tests/cluster/kafka/{name}");
+    let folder = cache::prepared(&format!("kafka-{name}"), &[&module], build).await?;
+    Ok(Command::new(folder.join("program")))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn services_with_aiokafka_and_kafka_python_work() -> Result<()> {
+    serve(python(Environment::KafkaOthers, "kafka_others.py").await?).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_records_of_a_dead_python_consumer_go_to_its_successor() -> Result<()> {
+    serve(python(Environment::Kafka, "kafka_successor.py").await?).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_with_kafkajs_for_javascript_works() -> Result<()> {
+    let install = async |folder: &Path| {
+        // Node searches packages beside the program.
+        for name in ["client.js", "package.json", "package-lock.json"] {
+            fs::copy(source("node").join(name), folder.join(name))?;
+        }
+        program::succeed(npm::command(folder, "ci --ignore-scripts")).await
+    };
+    let folder = cache::prepared("kafka-node", &["tests/cluster/kafka/node"], install).await?;
+    let mut client = Command::new("node");
+    client.arg(folder.join("client.js"));
+    serve(client).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_with_sarama_for_go_works() -> Result<()> {
+    serve(go("go", &["build"], ".").await?).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_java_listener_of_spring_retries_a_failure_and_then_buries_it() -> Result<()> {
+    let mut listener = java_with("spring").await?;
+    listener.arg(source("spring/Listener.java"));
+    serve(listener).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_java_compatibility_test_of_kafka_passes() -> Result<()> {
+    let broker = KafkaBroker::start().await?;
+    let (address, topic) = (&broker.address, unique("compatibility"));
+    let line = format!(
+        "ClientCompatibilityTest --bootstrap-server {address} --topic {topic} \
+         --num-cluster-nodes 1 --offsets-for-times-supported true --cluster-id-supported true \
+         --expect-record-too-large-exception false --create-topics-supported true \
+         --describe-acls-supported true --describe-configs-supported true \
+         --idempotent-producer-supported true"
+    );
+    program::succeed(tool(&line).await?).await?;
+    broker.stop().await
+}
+
+/// Chains of groups whose members come and go, with each balancer of franz-go.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_group_test_of_franz_for_go_passes() -> Result<()> {
+    let mut test = go("franz", &["test", "-c"], "github.com/twmb/franz-go/pkg/kgo").await?;
+    let broker = KafkaBroker::start().await?;
+    test.args(["-test.run", "^TestGroupETL$", "-test.timeout", "10m"]);
+    test.env("KGO_SEEDS", &broker.address);
+    test.envs([("KGO_TEST_RF", "1"), ("KGO_TEST_RECORDS", "20000")]);
+    program::succeed(test).await?;
+    broker.stop().await
+}
