@@ -166,6 +166,7 @@ async fn start(
         }),
         pipeline: Some(pipeline.clone()),
         produced: (!address.is_queue()).then(|| produced(batch)).flatten(),
+        is_packed: false,
     });
     let batches: Vec<Batch> = batches.collect();
     let options = PublishOptions {
