@@ -1080,8 +1080,13 @@ pub mod record_batch {
     )]
     #[repr(i32)]
     pub enum Codec {
-        /// `records` is not compressed. The only codec yet; others are refused.
+        /// `records` is not compressed.
         None = 0,
+        /// `records` is one record batch of Apache Kafka in format 2, with any of its compressions and up
+        /// to 4194304 records, which a topic stores as it is. It has its own checksum, so `crc32c` is not
+        /// looked at. It is the only batch of its request, which sets `partition` and `ignore_keys`, and
+        /// takes at most 10000 messages of a stream's credit. Needs feature level 4.
+        Kafka = 1,
     }
     impl Codec {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1091,12 +1096,14 @@ pub mod record_batch {
         pub fn as_str_name(&self) -> &'static str {
             match self {
                 Self::None => "NONE",
+                Self::Kafka => "KAFKA",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
         pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
             match value {
                 "NONE" => Some(Self::None),
+                "KAFKA" => Some(Self::Kafka),
                 _ => None,
             }
         }
