@@ -2,8 +2,10 @@
 
 use millrace_engine::FailurePolicy::{self, Count, Requeue, Suspect};
 use millrace_engine::Gone;
-use millrace_engine::command::{Blame, Command, LeaseId, SentLeases, Settle, Settlement};
-use millrace_engine::outcome::{Applied, Outcome};
+use millrace_engine::command::{
+    Blame, Command, LeaseId, SentLeases, Settle, Settlement, Sharing, Usage,
+};
+use millrace_engine::outcome::Outcome;
 use millrace_types::{ErrorCode, LogId, SessionId};
 
 use super::dimensions::Dimension;
@@ -147,7 +149,18 @@ impl World {
         self.settle(MAIN, offset, &settle)
     }
 
-    fn open(&mut self, policy: FailurePolicy, messages: u32) -> Applied {
+    fn sharing(&self, random: &mut Random) -> Sharing {
+        let (half, quarter) = (random.one_in(2), random.one_in(4));
+        let priority = random.of(&[-1, 0, 1]);
+        let all = [(false, 0), (half, 0), (false, priority), (quarter, 0)];
+        let (is_exclusive, priority) = self.row.pick(Dimension::Sharing, &all);
+        Sharing {
+            is_exclusive,
+            priority,
+        }
+    }
+
+    fn open(&mut self, policy: FailurePolicy, messages: u32, sharing: Sharing) -> Checked {
         let consumer = self.new_consumer(policy);
         let session = Session {
             consumer,
@@ -156,10 +169,10 @@ impl World {
             ends: None,
             is_stalled: false,
             has_lost_turn: false,
+            sharing,
+            is_cancelled: false,
         };
-        self.model(MAIN).sessions.push(session);
-        self.with_session.push(consumer.id);
-        self.propose(Command::OpenSession {
+        let applied = self.propose(Command::OpenSession {
             session: SessionId::new(consumer.id),
             queue: MAIN,
             consumer: String::new(),
@@ -168,11 +181,29 @@ impl World {
             ttl_ms: SESSION_TTL_MS,
             lease_ms: None,
             policy,
-            sharing: Default::default(),
-        })
+            sharing,
+        });
+        let outcome = &applied.outcome;
+        let is_in_use = matches!(outcome, Outcome::Refused(it) if it.code == ErrorCode::InUse);
+        let is_right = is_in_use != self.model(MAIN).admits_consumer(sharing);
+        require!(is_right, "an exclusive consumer is alone", "{outcome:?}");
+        if is_in_use {
+            self.model(MAIN).effects.insert(Dimension::Sharing);
+        } else {
+            self.model(MAIN).sessions.push(session);
+            self.with_session.push(consumer.id);
+        }
+        self.follow(applied)
     }
 
-    /// Opens, closes or attaches a session, or changes its window.
+    fn cancel_consumer(&mut self, id: u64) -> Checked {
+        let usage = Some(Usage::Cancelled(SessionId::new(id)));
+        let applied = self.propose(Command::NoteUse { queue: MAIN, usage });
+        self.model(MAIN).cancel_consumer(id);
+        self.follow(applied)
+    }
+
+    /// Opens, cancels, closes or attaches a session, or changes its window.
     pub(super) fn use_session(&mut self, random: &mut Random) -> Checked {
         let messages = random.of(&[1, 2, 3, 3]);
         let Some(old) = self.models[&MAIN]
@@ -180,9 +211,14 @@ impl World {
             .get(random.below(SESSIONS))
             .copied()
         else {
-            let applied = self.open(self.policy(random), messages);
-            return self.follow(applied);
+            return self.open(self.policy(random), messages, self.sharing(random));
         };
+        let cancels = self
+            .row
+            .pick(Dimension::Sharing, &[false, false, false, true]);
+        if cancels && old.ends.is_none() && !old.is_cancelled && random.one_in(2) {
+            return self.cancel_consumer(old.consumer.id);
+        }
         let (id, model) = (old.consumer.id, self.model(MAIN));
         let (session, window) = (SessionId::new(id), window(messages));
         let mut new = Session {

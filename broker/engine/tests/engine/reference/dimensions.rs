@@ -43,6 +43,7 @@ dimensions! {
     Full: ["reject", "drop oldest", "dead letter"],
     Oldest: ["0", "50"],
     Single: ["no", "yes"],
+    Sharing: ["equal", "exclusive", "preferred", "cancelled"],
     Order: ["none", "key", "key and park"],
     DeadQueue: ["unlimited", "small", "displacing", "missing", "drop"],
     Priorities: ["9", "0", "31"],

@@ -5,12 +5,13 @@ mod admission;
 mod comparison;
 mod delivery;
 mod failure;
+mod sharing;
 mod time;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_engine::command::Blame;
+use millrace_engine::command::{Blame, Sharing};
 use millrace_engine::spec::{DeadLetters, Ordering, Paused, QueueSpec};
 use millrace_engine::{Exit, ExitCounts, FailurePolicy};
 use millrace_types::LogId;
@@ -140,6 +141,9 @@ pub(super) struct Session {
     pub(super) is_stalled: bool,
     /// True if that lease was the last one that it had as the single consumer.
     pub(super) has_lost_turn: bool,
+    pub(super) sharing: Sharing,
+    /// True if it can only settle what it holds.
+    pub(super) is_cancelled: bool,
 }
 
 #[derive(Clone)]

@@ -52,8 +52,9 @@ impl Model {
         );
         if turn != active {
             let session = self.session(active.unwrap()).copied();
-            let is_able = session.is_some_and(|it| !it.has_lost_turn);
+            let is_able = session.is_some_and(|it| !it.has_lost_turn && !it.is_cancelled);
             require!(is_able, "a single consumer loses its turn", "{session:?}");
+            self.check_election(&session.unwrap())?;
             self.turn = active;
         }
         Ok(())

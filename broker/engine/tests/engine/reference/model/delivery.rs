@@ -159,7 +159,7 @@ impl Model {
 
     pub(super) fn has_room(&self, session: &Session) -> bool {
         let id = session.consumer.id;
-        let is_listening = session.ends.is_none() && !session.is_stalled;
+        let is_listening = session.ends.is_none() && !session.is_stalled && !session.is_cancelled;
         let has_turn = self.turn.is_none_or(|turn| turn == id);
         is_listening && has_turn && self.holds(id) < session.window as usize
     }
@@ -246,6 +246,7 @@ impl Model {
             "only a session with room and turn gets messages",
             "{session:?}"
         );
+        self.check_preference(&session.unwrap())?;
         if self.spec.rules.single_consumer {
             self.turn = Some(id);
         }

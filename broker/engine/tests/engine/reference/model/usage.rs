@@ -12,8 +12,8 @@ pub(crate) struct UseState {
 
 impl Model {
     pub(super) fn follow_usage(&mut self) {
+        let has_sessions = self.consumers().next().is_some();
         let (usage, rules, now) = (&mut self.usage, &self.spec.rules, self.now.elapsed);
-        let has_sessions = !self.sessions.is_empty();
         let had_sessions = std::mem::replace(&mut usage.had_sessions, has_sessions);
         if had_sessions || has_sessions {
             usage.used_at = now;
