@@ -150,6 +150,5 @@ pub const OBJECTS_MAX: usize = 200_000;
 pub const LOGS_MAX: usize = 500_000;
 /// Logs of one queue: its own, and the one of its dead-letter queue.
 pub const QUEUE_LOGS: usize = 2;
-/// Queues that are bound to one topic. Each message of the topic is compared with all their
-/// bindings.
+/// Queues that are bound to one topic. Each has a cursor in every partition of the topic.
 pub const BOUND_QUEUES_MAX: usize = 10_000;

@@ -161,7 +161,7 @@ impl Mutant {
         Self::ReceivedAlone,
     ];
     /// Bugs that only a simulation of several whole nodes finds.
-    pub const CLUSTER: [Self; 9] = [
+    pub const CLUSTER: [Self; 10] = [
         Self::CommittedAlone,
         Self::ReceivedAlone,
         Self::LostLeadNotApplied,
@@ -171,6 +171,7 @@ impl Mutant {
         Self::DedupForgotten,
         Self::QuarantinedVotes,
         Self::RestoredVotes,
+        Self::RoutedByOutdatedView,
     ];
 }
 

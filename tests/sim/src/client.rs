@@ -8,6 +8,7 @@ mod consumers;
 mod declaring;
 mod intervening;
 mod publish;
+mod routing;
 mod take;
 mod topology;
 
@@ -28,6 +29,7 @@ use crate::plan::{Asking, From, Plan, QUEUES_BY_CLIENTS, Shape};
 use crate::watch::Watch;
 use again::Calls;
 use declaring::OwnQueue;
+use routing::Routes;
 
 pub(crate) use consumers::{ConsumerLimits, Consumers};
 pub(crate) use take::TakeOptions;
@@ -69,6 +71,8 @@ struct Numbers {
     in_force: u64,
     /// The queues that clients declare.
     own: [OwnQueue; QUEUES_BY_CLIENTS],
+    /// What clients know of the exchange.
+    routes: Routes,
 }
 
 impl ClientState {

@@ -163,6 +163,12 @@ pub(crate) enum Event {
         #[expect(dead_code, reason = "for the trace and for people")]
         what: String,
     },
+    /// A client has an answer about the exchange.
+    Routed {
+        /// The request and its answer.
+        #[expect(dead_code, reason = "for the trace and for people")]
+        what: String,
+    },
     /// A revision of the topology is on disk.
     Confirmed { revision: u64 },
     /// The only node of a world has started.

@@ -255,6 +255,7 @@ impl Facts {
             | Event::Checksum { .. }
             | Event::Confirmed { .. }
             | Event::ByClient { .. }
+            | Event::Routed { .. }
             | Event::SilentFault { .. }
             | Event::Unreadable { .. }
             | Event::Drained => {}

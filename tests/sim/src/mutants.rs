@@ -49,6 +49,7 @@ const fn seeds(mutant: Mutant) -> fn(u64) -> bool {
         Mutant::RestoredVotes => generate::rolls_a_disk_back,
         Mutant::ChunkNotVerified => generate::flips_snapshots,
         Mutant::InstallBeforeSync => generate::needs_snapshots,
+        Mutant::RoutedByOutdatedView => generate::routes_at_several_nodes,
         _ => generate::has_several_nodes,
     }
 }

@@ -4,6 +4,7 @@
 mod by_clients;
 mod cluster;
 mod compaction;
+mod exchanges;
 mod features;
 pub mod generate;
 mod script;
@@ -13,6 +14,7 @@ use std::fmt;
 
 pub use by_clients::{Change, QUEUES as QUEUES_BY_CLIENTS};
 pub use cluster::{Between, Cluster, Cut, Direction, FounderStart, NodeChoice, Steer, Weather};
+pub use exchanges::{QUEUES as ROUTED_QUEUES, Routing};
 pub use features::{Asking, Intervention};
 use millrace_engine::catalogue::BindingStart;
 use millrace_engine::spec::{Compaction, QueueRules};
@@ -296,6 +298,8 @@ pub enum Step {
         /// What a client does with it.
         change: Change,
     },
+    /// A client uses the exchange.
+    Route(Routing),
     /// A person changes what a queue holds or does.
     Intervene {
         /// Index of the queue.

@@ -19,7 +19,7 @@ use crate::message::{self, Asked};
 use crate::plan::Change;
 
 /// How many queues clients may have.
-const QUOTA: u32 = 10;
+pub(super) const QUOTA: u32 = 10;
 /// Number that every message in these queues has. No other message has it.
 const MESSAGE: u64 = 1 << 40;
 

@@ -6,7 +6,7 @@ use millrace_engine::spec::QueueRules;
 use millrace_storage::Operation;
 
 use super::features::Feature;
-use super::{Asking, by_clients, cluster, compaction, features, script, spice};
+use super::{Asking, by_clients, cluster, compaction, exchanges, features, script, spice};
 use super::{
     Bound, Cluster, End, From, LEASE_MS_MIN, Loss, NodeShape, Plan, QueueShape, Shape, Step,
     TopicShape,
@@ -64,6 +64,7 @@ pub fn plan(seed: u64) -> Plan {
     features::add(&mut plan);
     compaction::add(&mut plan);
     cluster::spread(&mut plan);
+    exchanges::add(&mut plan);
     plan
 }
 
@@ -71,6 +72,12 @@ pub fn plan(seed: u64) -> Plan {
 #[must_use]
 pub fn has_several_nodes(seed: u64) -> bool {
     cluster::has_several_nodes(seed)
+}
+
+/// Whether several nodes route by an exchange in this plan.
+#[must_use]
+pub fn routes_at_several_nodes(seed: u64) -> bool {
+    has_several_nodes(seed) && exchanges::are_in(seed)
 }
 
 /// Whether a node needs snapshots in this plan, and is read from afterwards.

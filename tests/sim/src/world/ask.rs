@@ -115,6 +115,7 @@ impl World<'_> {
             }
             Step::ByClient { queue, change } => client.change_own(*queue, *change),
             Step::Intervene { queue, what } => client.intervene(*queue, *what),
+            Step::Route(call) => client.route(*call),
             Step::Look => client.look(),
             _ => self.ask_consumer(client, step),
         }

@@ -11,7 +11,9 @@ use super::{EndOfRun, World};
 use crate::client::{Client, TakeOptions};
 use crate::declared;
 use crate::event::Event;
-use crate::plan::{End, From, Intervention, Loss, QUEUES_BY_CLIENTS, QueueShape, Shape};
+use crate::plan::{
+    End, From, Intervention, Loss, QUEUES_BY_CLIENTS, QueueShape, ROUTED_QUEUES, Shape,
+};
 
 /// Time between two checks.
 const LOOK_EVERY_MS: u64 = 2_000;
@@ -303,7 +305,9 @@ async fn rest(client: &Client) -> Option<String> {
     let watch = &client.state.watch;
     let some_said = watch.with(|state| state.facts.damage.has_any_said());
     // The queues that clients declare have no consumers.
-    let unused: Vec<Address> = (0..QUEUES_BY_CLIENTS).map(declared::by_client).collect();
+    let unused: Vec<Address> = (0..QUEUES_BY_CLIENTS + ROUTED_QUEUES)
+        .map(declared::by_client)
+        .collect();
     for (address, queue) in &stats.queues {
         if unused.contains(address) || client.may_be_missed(address, 0) {
             continue;
