@@ -344,6 +344,8 @@ pub(crate) fn endpoint(
         return Err(malformed());
     }
     let endpoint = endpoint
+        .user_agent(concat!("millrace-rust/", env!("CARGO_PKG_VERSION")))
+        .map_err(|error| invalid(&error))?
         .connect_timeout(connect_timeout)
         .tcp_nodelay(true)
         .tcp_keepalive(Some(TCP_KEEPALIVE))

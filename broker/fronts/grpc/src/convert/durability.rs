@@ -4,7 +4,9 @@
 use millrace_cluster::argument::invalid;
 use millrace_cluster::{Acknowledge, Guarantee, Taken};
 use millrace_proto::v1;
+use millrace_proto::v1::publish_result::Outcome;
 use millrace_types::Refusal;
+use tonic::metadata::MetadataMap;
 
 /// Decodes the acknowledgement that a request asks for.
 ///
@@ -34,9 +36,59 @@ pub(crate) const fn of_taken(taken: &Taken) -> v1::Durability {
     }
 }
 
+/// Whether a call may come from the Rust client of 0.2.0 or before, which only names its library.
+pub(crate) fn needs_offsets(metadata: &MetadataMap) -> bool {
+    let agent = metadata.get("user-agent");
+    agent.is_some_and(|agent| agent.as_bytes().starts_with(b"tonic/"))
+}
+
+/// Reports an exchange's acknowledgement as `REPLICATED` at most. A client that needs offsets takes
+/// `MAJORITY_SYNCED` without them for an error, although its messages are stored.
+pub(crate) fn understate(result: &mut v1::PublishResult) {
+    if let Some(Outcome::Acknowledged(ack)) = &mut result.outcome
+        && ack.routed.is_some()
+        && ack.durability() == v1::Durability::MajoritySynced
+    {
+        ack.set_durability(v1::Durability::Replicated);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_client_without_a_name_needs_offsets() {
+        for (agent, needs) in [
+            ("tonic/0.14", true),
+            ("millrace-rust/0.3.0 tonic/0.14", false),
+        ] {
+            let mut metadata = MetadataMap::new();
+            metadata.insert("user-agent", agent.parse().unwrap());
+            assert_eq!(needs_offsets(&metadata), needs, "{agent}");
+        }
+    }
+
+    #[test]
+    fn only_the_sync_of_an_exchange_is_understated() {
+        use v1::Durability::{MajoritySynced, Received, Replicated};
+        let result = |routed, durability: v1::Durability| v1::PublishResult {
+            outcome: Some(Outcome::Acknowledged(v1::Acknowledgement {
+                routed,
+                durability: durability.into(),
+                ..Default::default()
+            })),
+        };
+        for (routed, actual, told) in [
+            (Some(2), MajoritySynced, Replicated),
+            (Some(2), Received, Received),
+            (None, MajoritySynced, MajoritySynced),
+        ] {
+            let mut answer = result(routed, actual);
+            understate(&mut answer);
+            assert_eq!(answer, result(routed, told));
+        }
+    }
 
     #[test]
     fn a_wish_that_is_not_known_is_refused() {

@@ -96,6 +96,7 @@ impl Publisher for PublisherService {
         let publisher = publisher.map_err(status)?;
         let stream = PublishStream {
             is_passed_on: caller.is_passed_on(),
+            needs_offsets: !caller.is_passed_on() && durability::needs_offsets(request.metadata()),
             publisher: publisher.clone(),
             lapse: publisher.lapse(),
             front: self.0.clone(),
@@ -173,6 +174,8 @@ type Deciding = Pin<Box<dyn Future<Output = (Frame, Decided)> + Send>>;
 struct PublishStream {
     /// Whether another node forwards the stream. That node counts the refusals.
     is_passed_on: bool,
+    /// Whether the client takes `MAJORITY_SYNCED` only with offsets.
+    needs_offsets: bool,
     publisher: millrace_cluster::Publisher,
     /// Ends the stream when the client's credential expires.
     lapse: Lapse,
@@ -341,7 +344,10 @@ impl PublishStream {
         results: Vec<millrace_cluster::Published>,
     ) -> Result<(), Gone> {
         let results = results.into_iter().map(convert::published).collect();
-        let results = convert::bounded::results(results);
+        let mut results = convert::bounded::results(results);
+        if self.needs_offsets {
+            results.iter_mut().for_each(durability::understate);
+        }
         if !self.is_passed_on {
             self.front.refusals.published(&frame.weights, &results);
         }
