@@ -213,6 +213,7 @@ impl Cluster {
             }
             self.admit_filling(caller, &one.queue).await?;
         }
+        self.charge_replays(&made).await?;
         let replays = self.broker().replays(&made).await;
         let bind = || self.broker().bind(made.clone(), removed.clone());
         self.awaiting_catalogue(caller, bind).await?;

@@ -6,12 +6,13 @@
 //! second the nodes tell each other what they have counted, and the leaders of the shards tell the
 //! size of what they keep. A namespace that is near a limit is measured anew before it is refused
 //! anything. What the broker itself moves is never refused: dead letters, messages that are sent
-//! on, and copies for bound queues.
+//! on, and copies for bound queues. Those copies count in advance, with the publish or the binding.
 //!
 //! Without quotas, all this costs one atomic read for each publish.
 
 mod book;
 mod connections;
+mod copies;
 mod gauge;
 mod limits;
 mod measuring;
@@ -206,7 +207,7 @@ impl Cluster {
         if !self.quotas().are_enforced() || caller.is_of_node() {
             return Ok(());
         }
-        let amount = Amount::of_checked(batches);
+        let amount = self.amount_with_copies(address, batches);
         let (namespace, messages) = (address.namespace(), u64::from(amount.messages));
         let limit = self.quotas().book().rate_limit(namespace);
         if let Some(limit) = limit.filter(|limit| messages > CALL_MESSAGES_MIN.max(*limit)) {
@@ -235,10 +236,10 @@ impl Cluster {
         address: &Address,
         batches: &[OutgoingBatch],
     ) -> Result<(), Refusal> {
-        if !self.quotas().are_enforced() {
+        if !self.quotas().are_enforced() || caller.is_of_node() {
             return Ok(());
         }
-        let amount = Amount::of_checked(batches);
+        let amount = self.amount_with_copies(address, batches);
         self.charge_amount(caller, address, amount).await
     }
 

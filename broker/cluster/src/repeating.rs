@@ -160,9 +160,15 @@ impl RepeatingPublisher {
         let aimed = self.patiently(aim).await?;
         let bytes = aimed.copies.first().map_or(0, |copy| copy.record.len());
         if !aimed.copies.is_empty() {
+            let stores = match targets {
+                Targets::Named => std::slice::from_ref(address),
+                Targets::Routed(all) => all.as_slice(),
+            };
+            let copied = stores.iter().map(|it| cluster.copied_bytes(it, [message]));
+            let copied: u64 = copied.sum();
             let amount = Amount {
                 messages: 1,
-                bytes: (bytes * aimed.copies.len()) as u64,
+                bytes: (bytes * aimed.copies.len()) as u64 + copied,
             };
             let charge = || cluster.charge_patiently(address, amount);
             self.patiently(charge).await?;

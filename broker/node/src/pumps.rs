@@ -24,6 +24,7 @@ use crate::broker::facts::Problem;
 use crate::catalogue::logs::BoundShard;
 use crate::node::Node;
 
+pub(super) use message::has_header;
 pub(super) use transfer::SKIPPED_MIN;
 
 /// Upper bound of the pumps that run at a time: each keeps a batch in memory.
@@ -127,6 +128,7 @@ pub(super) struct Pumps {
     passes: Semaphore,
     state: Mutex<PumpTable>,
     scans: transfer::Scans,
+    full_at_start: transfer::FullAtStart,
 }
 
 #[derive(Default)]
@@ -196,6 +198,7 @@ impl Pumps {
             passes: Semaphore::new(compact::PASSES_MAX),
             state: Mutex::default(),
             scans: transfer::Scans::default(),
+            full_at_start: transfer::FullAtStart::default(),
         }
     }
 

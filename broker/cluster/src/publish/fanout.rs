@@ -136,6 +136,18 @@ impl Fanout {
         &self.exchange
     }
 
+    /// Each target with its messages.
+    pub(crate) fn routes(
+        &self,
+    ) -> impl Iterator<Item = (&Address, impl Iterator<Item = &v1::Message>)> {
+        self.targets.iter().map(move |(target, all)| {
+            (
+                target,
+                all.iter().map(move |at| &self.messages[*at as usize].1),
+            )
+        })
+    }
+
     pub(crate) fn targets(&self) -> Vec<&Address> {
         self.targets.keys().collect()
     }

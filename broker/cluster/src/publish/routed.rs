@@ -50,8 +50,12 @@ impl Cluster {
         let leased = || self.broker().routing_view();
         let view = self.awaiting_catalogue(caller, leased).await?;
         let (fanout, tally) = Fanout::new(&view, publish)?;
-        let charged = self.charge_amount(caller, fanout.exchange(), fanout.amount());
-        charged.await?;
+        let mut amount = fanout.amount();
+        for (target, messages) in fanout.routes() {
+            amount.bytes += self.copied_bytes(target, messages);
+        }
+        self.charge_amount(caller, fanout.exchange(), amount)
+            .await?;
         Ok((fanout, tally))
     }
 

@@ -13,6 +13,9 @@ use super::limits::{NamespaceQuotas, QuotaLimits};
 use super::rate::PublishRate;
 use crate::publish::Amount;
 
+/// How long the copies of a new binding count before a measurement has to show them.
+const EXPECTED_FOR: Duration = Duration::from_secs(10);
+
 /// A decision, or `None` if it needs a new measurement.
 pub(super) type Verdict<T = ()> = Option<Result<T, Refusal>>;
 
@@ -45,6 +48,8 @@ struct ClientSockets {
 #[derive(Debug)]
 struct Account {
     bytes: Gauge,
+    /// Upper bound of the bytes that the latest bindings at this node copy, and when it lapses.
+    expected: (u64, Instant),
     rate: PublishRate,
     connections: Gauge,
     /// Connections at this node.
@@ -95,6 +100,7 @@ impl Account {
     fn new(now: Instant) -> Self {
         Self {
             bytes: Gauge::default(),
+            expected: (0, now),
             rate: PublishRate::new(now),
             connections: Gauge::default(),
             connections_here: 0,
@@ -102,7 +108,13 @@ impl Account {
     }
 
     fn is_unused(&mut self, now: Instant) -> bool {
-        self.bytes.used() == 0 && self.connections.used() == 0 && self.rate.is_idle(now)
+        let is_empty = self.bytes.used() == 0 && self.expected(now) == 0;
+        is_empty && self.connections.used() == 0 && self.rate.is_idle(now)
+    }
+
+    fn expected(&self, now: Instant) -> u64 {
+        let (bytes, until) = self.expected;
+        if now < until { bytes } else { 0 }
     }
 }
 
@@ -160,6 +172,48 @@ impl QuotaBook {
     /// Messages a second that a namespace may publish.
     pub(super) fn rate_limit(&self, namespace: &str) -> Option<u64> {
         self.quotas.of(namespace).messages_per_second
+    }
+
+    /// Whether a namespace has a limit for what it keeps.
+    pub(super) fn limits_bytes(&self, namespace: &str) -> bool {
+        self.quotas.of(namespace).bytes.is_some()
+    }
+
+    /// Decides about bindings that copy at most these sizes. A filter may select much less, so the
+    /// largest need not fit, and a namespace below its limit can always make one binding.
+    pub(super) fn expect(
+        &mut self,
+        namespace: &str,
+        sizes: &[u64],
+        now: Instant,
+    ) -> Result<(), Refusal> {
+        let limit = self.quotas.of(namespace).bytes;
+        let largest = sizes.iter().copied().max().filter(|bytes| *bytes > 0);
+        let (Some(limit), Some(largest)) = (limit, largest) else {
+            return Ok(());
+        };
+        let account = self.account(namespace, now);
+        let earlier = account.expected(now);
+        let expected = earlier + sizes.iter().sum::<u64>();
+        let used = account.bytes.used() + expected - largest;
+        if used <= limit {
+            account.expected = (expected, now + EXPECTED_FOR);
+            return Ok(());
+        }
+        let text = format!(
+            "with what new bindings may copy, namespace {namespace} would keep {used} bytes, and \
+             its quota is {limit}: bind fewer queues at a time, start them now, or raise the quota"
+        );
+        let refusal = exceeded(text, namespace, ("bytes", used, limit));
+        let wait = account
+            .expected
+            .1
+            .saturating_duration_since(now)
+            .as_millis();
+        Err(match used - earlier <= limit {
+            true => refusal.retry_after_millis(u64::try_from(wait).unwrap_or(u64::MAX)),
+            false => refusal,
+        })
     }
 
     /// Decides whether a namespace may keep more bytes.
@@ -388,6 +442,21 @@ mod tests {
             assert_eq!(refused.metadata[key], value);
         }
         assert_eq!(book.keep("other", 1, Knowledge::Fresh), Some(Ok(())));
+    }
+
+    #[test]
+    fn the_copies_of_new_bindings_count_before_they_are_measured() {
+        let (mut book, now) = (book(), Instant::now());
+        book.measured(report(1, 40), Vec::new(), now);
+        let too_many = book.expect("shop", &[40; 3], now).unwrap_err();
+        assert_eq!(too_many.retry_after_ms, None);
+        assert_eq!(book.expect("shop", &[40; 2], now), Ok(()));
+
+        book.measured(report(1, 40), Vec::new(), now);
+        let too_soon = book.expect("shop", &[40], now).unwrap_err();
+        assert_eq!(too_soon.retry_after_ms, Some(10_000));
+        assert_eq!(book.expect("shop", &[0], now), Ok(()));
+        assert_eq!(book.expect("shop", &[40], now + EXPECTED_FOR), Ok(()));
     }
 
     #[test]

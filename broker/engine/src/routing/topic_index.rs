@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use millrace_types::{Address, LogId, Wall};
 
+use crate::catalogue::Topology;
 use crate::exchange::{BindingIndex, Keyed};
 use crate::spec::{Filter, FilterTimes, QueueSpec};
 
@@ -32,6 +33,35 @@ impl Keyed for QueueFilter {
 }
 
 impl TopicIndex {
+    /// The present bindings of all queues to stored topics of their own namespace. Searches all
+    /// objects.
+    #[must_use]
+    pub fn within_namespaces(topology: &Topology) -> Self {
+        let mut index = BindingIndex::default();
+        for (address, object) in topology.iter() {
+            let Some((_, queue)) = object.queue().filter(|_| !object.orphaned) else {
+                continue;
+            };
+            let declared = topology.declared_bindings(address).into_iter();
+            let all = declared.chain(object.bindings.iter().cloned());
+            for binding in all.filter(|it| it.topic.namespace() == address.namespace()) {
+                index.insert(Arc::new(QueueFilter {
+                    queue,
+                    topic: binding.topic,
+                    filter: binding.filter,
+                    times: FilterTimes::default(),
+                }));
+            }
+        }
+        Self(index)
+    }
+
+    /// Whether any queue is bound to a topic.
+    #[must_use]
+    pub fn has(&self, topic: &Address) -> bool {
+        self.queues(topic).next().is_some()
+    }
+
     /// The queues with a filter that selects a message of a topic, in any of their periods; in
     /// order, and each once. `header_is` is that of `Matcher::matches`.
     pub fn selecting(

@@ -155,6 +155,19 @@ impl Broker {
         Ok(facts)
     }
 
+    /// Size of the messages that a stored topic keeps, without the shards that do not answer.
+    pub async fn topic_bytes(&self, topic: &Address) -> u64 {
+        let view = self.node.catalogue.view.borrow().clone();
+        let logs = view.lookup(topic).map(|object| places(&object));
+        let answers = self
+            .facts_by_shard(logs.unwrap_or_default(), AsOf::Now)
+            .await;
+        let facts = answers.into_iter().flatten().flatten();
+        facts
+            .filter_map(|(_, log)| Some(log.partition()?.bytes))
+            .sum()
+    }
+
     /// Number of messages that a queue, dead-letter queue or topic holds, with everything that was
     /// acknowledged before; 0 if it does not exist.
     ///

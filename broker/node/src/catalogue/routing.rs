@@ -1,14 +1,32 @@
 //! Routes messages of the protocol by a view of the catalogue.
 
 use millrace_engine::exchange::{Envelope, HeaderValue};
-use millrace_proto::v1::Header;
 use millrace_proto::v1::header::Value;
-use millrace_types::{Address, Refusal};
+use millrace_proto::v1::{Header, Message};
+use millrace_types::{Address, Refusal, Wall};
 use prost::Message as _;
 
 use super::view::CatalogueView;
+use crate::pumps::has_header;
 
 impl CatalogueView {
+    /// Whether queues of a stored topic's own namespace are bound to it.
+    #[must_use]
+    pub fn has_subscribers(&self, topic: &Address) -> bool {
+        self.subscribers().has(topic)
+    }
+
+    /// Number of those queues that will get a copy of a new message.
+    #[must_use]
+    pub fn subscribers_of(&self, topic: &Address, message: &Message) -> usize {
+        let header_is = |name: &str, value: Option<&str>| has_header(&message.headers, name, value);
+        // These filters apply at all times.
+        let (index, any_time) = (self.subscribers(), Wall::from_millis(0));
+        index
+            .selecting(topic, &message.subject, any_time, header_is)
+            .len()
+    }
+
     /// The queues and stored topics that get a message which is sent to an exchange, in order of
     /// their addresses. `keys` has its subject first.
     ///

@@ -4,6 +4,7 @@
 use std::sync::{Arc, OnceLock};
 
 use millrace_engine::catalogue::{Roster, Topology, not_stored};
+use millrace_engine::routing::TopicIndex;
 use millrace_types::{Address, EXCHANGES_LEVEL, ErrorCode, LogId, Refusal, ShardId};
 
 pub use millrace_engine::catalogue::{Capacity, Object, ObjectKind};
@@ -15,6 +16,8 @@ pub struct CatalogueView {
     roster: Arc<Roster>,
     /// Digest of what resources and topology files declare, computed when it is first needed.
     digest: Arc<OnceLock<[u8; 32]>>,
+    /// The bindings within namespaces, computed when they are first needed.
+    subscribers: Arc<OnceLock<TopicIndex>>,
     /// The reason why this node has no catalogue, for example damage of the metadata shard.
     unavailable: Option<Refusal>,
 }
@@ -74,6 +77,11 @@ impl CatalogueView {
             } else {
                 Arc::default()
             },
+            subscribers: if self.revision() == topology.revision() {
+                Arc::clone(&self.subscribers)
+            } else {
+                Arc::default()
+            },
             topology: topology.clone(),
             roster: Arc::clone(roster),
             unavailable: None,
@@ -101,6 +109,13 @@ impl CatalogueView {
     /// computed once for each of their revisions, in time proportional to the number of objects.
     pub(crate) fn digest(&self) -> [u8; 32] {
         *self.digest.get_or_init(|| self.topology.digest())
+    }
+
+    /// The bindings of queues to topics of their own namespace. They are indexed once for each
+    /// revision, in time proportional to the number of objects.
+    pub(super) fn subscribers(&self) -> &TopicIndex {
+        let index = || TopicIndex::within_namespaces(&self.topology);
+        self.subscribers.get_or_init(index)
     }
 
     /// Number of data shards; 0 until it is known.

@@ -84,6 +84,14 @@ pub(super) fn is_cycle(counts: &[DeathCount], queue: &str) -> bool {
     counts.iter().any(|it| it.queue == queue && !it.handled)
 }
 
+/// As `is_cycle`, for a stored message. A message that a client has sent is in no cycle.
+pub(super) fn returns_to(message: &[u8], queue: &Address) -> bool {
+    let counts = Counts::decode(message).unwrap_or_default().counts;
+    !counts.is_empty()
+        && Counted::decode(message).is_ok_and(|it| it.death.is_some())
+        && is_cycle(&counts, &queue.to_string())
+}
+
 /// The headers by which an exchange routes a dead letter: its own, and `x-first-death-*` and
 /// `x-last-death-*` as RabbitMQ's clients see them. These are not stored.
 pub(super) fn routing_headers(letter: &Message) -> Vec<Header> {

@@ -94,9 +94,14 @@ pub(super) fn selecting(
 
 impl RoutingFields {
     fn has_header(&self, name: &str, value: Option<&str>) -> bool {
-        let mut named = self.headers.iter().filter(|header| header.name == name);
-        named.any(|header| value.is_none_or(|value| text_is(header, value)))
+        has_header(&self.headers, name, value)
     }
+}
+
+/// Whether a header has a name and, unless that is `None`, a value.
+pub(crate) fn has_header(headers: &[Header], name: &str, value: Option<&str>) -> bool {
+    let mut named = headers.iter().filter(|header| header.name == name);
+    named.any(|header| value.is_none_or(|value| text_is(header, value)))
 }
 
 fn text_is(header: &Header, wanted: &str) -> bool {

@@ -2,6 +2,7 @@
 //! that the filters match, and proposes them together with the new cursor as one command.
 
 mod finish;
+mod missed;
 mod scans;
 mod seek;
 mod shared;
@@ -22,14 +23,14 @@ use millrace_types::{
     Refusal, ShardId, Wall,
 };
 
-use super::message;
-use super::{PumpEnd, Pumps, STEP_BYTES_MAX, STEP_MESSAGES_MAX};
+use super::{PumpEnd, Pumps, STEP_BYTES_MAX, STEP_MESSAGES_MAX, death_counts, message};
 use crate::catalogue::view::CatalogueView;
 use crate::disk::bodies::Bodies;
 use crate::marks;
 use crate::node::Node;
 use crate::peers::leaders::Led;
 
+pub(super) use missed::FullAtStart;
 pub(super) use scans::Scans;
 pub(super) use shared::run as run_shared;
 
@@ -147,7 +148,7 @@ pub(super) async fn run(node: &Arc<Node>, shard: ShardId, queue: LogId) -> PumpE
 
 /// Runs the bindings of a queue in turn; `None` if the queue's configuration has changed meanwhile.
 async fn run_revision(node: &Node, shard: ShardId, queue: LogId, bound: Bound) -> Option<PumpEnd> {
-    let (revision, mut room) = (bound.revision, bound.room);
+    let (revision, room) = (bound.revision, bound.room);
     let mut lanes = Vec::new();
     let mut stuck = None;
     let view = node.catalogue.view.borrow().clone();
@@ -191,7 +192,22 @@ async fn run_revision(node: &Node, shard: ShardId, queue: LogId, bound: Bound) -
             });
         }
     }
-    while !lanes.is_empty() {
+    let at_start = lanes.iter().filter_map(Lane::at_start).collect();
+    let ended = run_lanes(lanes, room, stuck).await;
+    if let Some(PumpEnd::Full(_) | PumpEnd::StillFull) = ended {
+        node.pumps.full_at_start.add(at_start);
+    }
+    ended
+}
+
+/// Runs the lanes of one queue in turn; `None` if its configuration has changed meanwhile.
+async fn run_lanes(
+    mut lanes: Vec<Lane<'_>>,
+    mut room: Room,
+    mut stuck: Option<PumpEnd>,
+) -> Option<PumpEnd> {
+    while let Some(lane) = lanes.first() {
+        let (node, shard, queue, revision) = (lane.node, lane.shard, lane.queue, lane.revision);
         let mut at = 0;
         while at < lanes.len() {
             match lanes[at].step(room).await {
@@ -303,7 +319,7 @@ impl Lane<'_> {
             return self.finish().await;
         } else {
             let now = self.node.time_of_day().wall();
-            match select(&self.filters, &messages, room, self.ordering, now) {
+            match self.select(&messages, room, now) {
                 Ok(step) if step.to == self.cursor => {
                     return Stepped::Ended(PumpEnd::StillFull);
                 }
@@ -390,39 +406,6 @@ impl Reading<'_> {
 }
 
 impl Lane<'_> {
-    /// Skips messages that were trimmed before they were read: moves the cursor to `first`.
-    async fn miss(&self, first: Offset) -> TransferStep {
-        // A new binding starts at 0. Messages that were trimmed before the binding was declared are
-        // not counted as missed.
-        if self.cursor > Offset::default() {
-            let (figures, missed) = (&self.node.figures, self.count(first).await);
-            figures.missed_messages.add(missed);
-            let now = self.node.host.now();
-            figures
-                .missed
-                .add(self.address, &self.bound.topic, missed, now);
-        }
-        TransferStep::skip(first)
-    }
-
-    /// Number of messages from the cursor up to `end`. 0 if it is not known, because the partition
-    /// is on another node and was restored.
-    async fn count(&self, end: Offset) -> u64 {
-        let offsets = self.cursor..end;
-        let distance = offsets.start.until(offsets.end);
-        match &self.source {
-            Source::Here(bodies) => {
-                let partition = self.partition;
-                let counted = self.node.ask(bodies.shard(), move |shard| {
-                    shard.partition(partition).map(|it| it.count(offsets))
-                });
-                counted.await.ok().flatten().unwrap_or(distance)
-            }
-            Source::There(_) if distance < SKIPPED_MIN => distance,
-            Source::There(_) => 0,
-        }
-    }
-
     fn look_again(&mut self, first: Offset) -> Stepped {
         if let Source::Here(bodies) = &self.source
             && bodies.is_replaced()
@@ -493,6 +476,9 @@ impl Lane<'_> {
         match pending.answer().await {
             Ok(Outcome::Cursor(cursor)) => self.cursor = cursor,
             Ok(_) => {
+                if self.cursor == Offset::default() {
+                    self.leave_start();
+                }
                 self.cursor = step.to;
                 self.node.figures.transferred_messages.add(u64::from(count));
             }
@@ -508,50 +494,52 @@ impl Lane<'_> {
         }
         Stepped::On
     }
-}
 
-/// Selects the messages that the filters match, up to the first for which the queue has no room. If
-/// the queue has no room, a single message is tried anyway, unless the queue will report when it
-/// has room.
-fn select(
-    filters: &[(Matcher, FilterTimes)],
-    records: &[StoredRecord],
-    room: Room,
-    ordering: Ordering,
-    now: Wall,
-) -> Result<TransferStep, String> {
-    let first = records.first().map(|first| first.offset);
-    let first = first.unwrap_or_default();
-    let mut step = TransferStep::skip(first);
-    for StoredRecord {
-        offset,
-        stored_at,
-        message,
-    } in records
-    {
-        let applying = filters.iter().filter(|(_, it)| it.contains(*stored_at));
-        let wanted = message::is_wanted(applying.map(|(matcher, _)| matcher), message)
-            .map_err(|error| format!("offset {offset}: {error}"))?;
-        if wanted {
-            let bytes = step.records.len() + framed_bytes(message.len());
-            let fits = u64::from(step.count) < room.messages.min(u64::from(BATCH_MESSAGES_MAX))
-                && bytes as u64 <= room.bytes;
-            if !fits && (step.count > 0 || room.awaited) {
-                break;
+    /// Selects the messages that the filters match, up to the first for which the queue has no
+    /// room. If the queue has no room, a single message is tried anyway, unless the queue will
+    /// report when it has room. Dead letters that would go round in a cycle are left out.
+    fn select(
+        &self,
+        records: &[StoredRecord],
+        room: Room,
+        now: Wall,
+    ) -> Result<TransferStep, String> {
+        let first = records.first().map(|first| first.offset);
+        let first = first.unwrap_or_default();
+        let mut step = TransferStep::skip(first);
+        for StoredRecord {
+            offset,
+            stored_at,
+            message,
+        } in records
+        {
+            let applying = self
+                .filters
+                .iter()
+                .filter(|(_, it)| it.contains(*stored_at));
+            let wanted = message::is_wanted(applying.map(|(matcher, _)| matcher), message)
+                .map_err(|error| format!("offset {offset}: {error}"))?;
+            if wanted && !death_counts::returns_to(message, self.address) {
+                let bytes = step.records.len() + framed_bytes(message.len());
+                let fits = u64::from(step.count) < room.messages.min(u64::from(BATCH_MESSAGES_MAX))
+                    && bytes as u64 <= room.bytes;
+                if !fits && (step.count > 0 || room.awaited) {
+                    break;
+                }
+                push_record(&mut step.records, message);
+                // A topic's stored times stay ahead for a while after a wrong clock is corrected.
+                let stored_at = now.min(*stored_at);
+                let mark = marks::of_message(message, stored_at, self.ordering);
+                step.asked.push(mark);
+                step.stored.push(mark.expires.and(Some(stored_at)));
+                step.count += 1;
+                if !fits {
+                    step.to = offset.plus(1);
+                    break;
+                }
             }
-            push_record(&mut step.records, message);
-            // The stored times of a topic stay ahead for a while after a wrong clock is corrected.
-            let stored_at = now.min(*stored_at);
-            let mark = marks::of_message(message, stored_at, ordering);
-            step.asked.push(mark);
-            step.stored.push(mark.expires.and(Some(stored_at)));
-            step.count += 1;
-            if !fits {
-                step.to = offset.plus(1);
-                break;
-            }
+            step.to = offset.plus(1);
         }
-        step.to = offset.plus(1);
+        Ok(step)
     }
-    Ok(step)
 }

@@ -1,6 +1,8 @@
 //! Many queues that are bound to one topic, with a clock that stands still unless a test waits.
 
 use millrace_engine::Shard;
+use millrace_engine::catalogue::DeadRoute;
+use millrace_engine::spec::Overflow;
 use millrace_types::{Offset, ShardId};
 
 use super::host::TestHost;
@@ -148,5 +150,55 @@ fn a_binding_that_is_removed_holds_no_retention_back() {
         let view = broker.catalogue().borrow().clone();
         let (_, partition) = view.require_partition(&address(TOPIC), 0).unwrap();
         assert_eq!(broker.node.catalogue.logs.lowest_cursor(partition), None);
+    });
+}
+
+#[test]
+fn a_dead_letter_does_not_return_through_a_stored_topic() {
+    World::new(57).live(|host: TestHost, broker| async move {
+        declare_topic(&host, &broker).await;
+        let circle = queue_with(&name(0), |queue| {
+            let (to, subject) = (address(TOPIC), None);
+            queue.dead_letter.route = Some(DeadRoute { to, subject });
+            queue.limits.messages_max = Some(2);
+            queue.rules.overflow = Overflow::DeadLetter;
+            queue.bindings.push(binding(TOPIC, "#"));
+        });
+        change(&broker, vec![circle, bound(&name(1), TOPIC, "#")]).await;
+
+        for text in ["a", "b", "c"] {
+            let sent = vec![batch(&[message(text, "")])];
+            let results = broker.publish(&address(&name(0)), sent).await;
+            assert!(results.iter().all(Result::is_ok), "{results:?}");
+        }
+
+        assert_eq!(taken(&host, &broker, &name(1)).await, (vec!["a".into()], 1));
+        assert_eq!(taken(&host, &broker, &name(0)).await.0, ["b", "c"]);
+    });
+}
+
+#[test]
+fn a_queue_that_is_full_from_the_start_counts_what_it_misses() {
+    World::new(58).live(|host: TestHost, broker| async move {
+        declare_topic(&host, &broker).await;
+        let brief = topic_with(TOPIC, 1, |spec| spec.age_ms_max = Some(3_000));
+        let small = queue_with(&name(0), |queue| {
+            queue.limits.messages_max = Some(1);
+            queue.bindings.push(binding(TOPIC, "#"));
+        });
+        change(&broker, vec![brief, small]).await;
+        let sent = vec![batch(&[message("fill", "")])];
+        assert!(broker.publish(&address(&name(0)), sent).await[0].is_ok());
+        for text in ["a", "b", "c"] {
+            publish(&broker, text, "").await;
+        }
+        host.sleep(SECOND * 60).await;
+
+        // The second queue is bound too late to miss anything.
+        change(&broker, vec![bound(&name(1), TOPIC, "#")]).await;
+        assert_eq!(taken(&host, &broker, &name(0)).await.0, ["fill"]);
+        host.sleep(SECOND * 3).await;
+
+        assert_eq!(broker.node.figures.missed_messages.get(), 3);
     });
 }

@@ -18,6 +18,7 @@ use tonic::transport::Channel;
 
 use crate::access::{accepting, bind, declare, using};
 use crate::elsewhere::{QUEUE, TOPIC, leader, three};
+use crate::exchanges::binding;
 use crate::sqs::{ORDERS, ask, json_head, listening};
 use crate::support::*;
 
@@ -230,6 +231,39 @@ async fn a_namespace_above_its_quota_gets_no_new_binding() {
     let refused = admin.bind(bind("", new)).await;
     assert_refused(refused, Code::ResourceExhausted, "QUOTA_EXCEEDED");
     admin.bind(bind("", old)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bindings_that_are_made_below_a_quota_do_not_multiply_it() {
+    let all = millrace_server::config::ClientQuotas::everywhere(10);
+    let nodes = [Node::with(|config| config.client_quotas = all).await];
+    let [node] = &nodes;
+    let bound = |name: String, topic: &str, pattern: &str| {
+        queue_with(&name, |spec| spec.bindings.push(binding(topic, pattern)))
+    };
+    let mut objects = vec![topic("events", 1), topic("wide", 1), topic("narrow", 1)];
+    for number in 0..10 {
+        objects.push(bound(format!("w{number}"), "topic/test/wide", "#"));
+        objects.push(bound(format!("n{number}"), "topic/test/narrow", "other"));
+    }
+    node.declare(objects).await;
+    let bytes = Some(10_000);
+    limit(&nodes, QuotaLimits { bytes, ..NONE }).await;
+
+    let letter = "x".repeat(2_000);
+    let refused = publish(node, "topic/test/wide", &letter).await.unwrap_err();
+    assert_eq!(refused.reason, "QUOTA_EXCEEDED");
+    for address in ["topic/test/narrow", TOPIC] {
+        publish(node, address, &letter).await.unwrap();
+    }
+
+    let (mut admin, mut made) = (node.admin().await, 0);
+    for number in 0..8 {
+        let address = format!("queue/test/c{number}");
+        admin.declare(declare("", &address)).await.unwrap();
+        made += u32::from(admin.bind(bind("", &address)).await.is_ok());
+    }
+    assert!((1..=4).contains(&made), "{made} bindings");
 }
 
 #[tokio::test(flavor = "multi_thread")]

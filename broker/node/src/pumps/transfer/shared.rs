@@ -21,7 +21,7 @@ use millrace_types::{Address, LogId, Offset, ShardId};
 
 use super::super::{Job, PumpEnd, Pumps, message};
 use super::scans::{ScanState, SharedScan, SharedSource};
-use super::{Lane, PartitionRead, Reading, Source, matchers, select, source};
+use super::{Lane, PartitionRead, Reading, Source, matchers, source};
 use crate::node::Node;
 
 /// A new scan begins at most so many offsets before the furthest cursor. Queues that are further
@@ -282,7 +282,7 @@ impl<'a> SharedStep<'a> {
             start: None,
         };
         let now = self.node.time_of_day().wall();
-        let mut step = select(&lane.filters, &own, place.room, lane.ordering, now).ok()?;
+        let mut step = lane.select(&own, place.room, now).ok()?;
         if step.to == after {
             step.to = all.last()?.offset.plus(1);
         }
