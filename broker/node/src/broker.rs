@@ -2,7 +2,7 @@
 //! clients and operators are in the folder `broker`.
 
 pub(crate) mod api;
-mod bundle;
+pub(crate) mod bundle;
 pub(crate) mod clients;
 mod consume;
 mod declare;

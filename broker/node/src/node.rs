@@ -17,6 +17,7 @@ use std::sync::Arc;
 use millrace_types::{ErrorCode, Refusal, ShardId};
 use tokio::sync::watch;
 
+use crate::broker::bundle::HeldPublishes;
 use crate::broker::clients::Clients;
 use crate::catalogue::LocalCatalogue;
 use crate::disk::LocalDisk;
@@ -43,6 +44,7 @@ pub(super) struct Node {
     pub(super) slots: Slots,
     pub(super) disk: LocalDisk,
     pub(super) pumps: Pumps,
+    pub(super) held: HeldPublishes,
     pub(super) catalogue: LocalCatalogue,
     pub(super) peers: Peers,
     pub(super) figures: Figures,

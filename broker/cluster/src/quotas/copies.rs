@@ -54,10 +54,14 @@ impl Cluster {
         };
         for one in batches {
             let mut records = one.batch.records.clone();
-            let decoded = (0..one.batch.count)
-                .map_while(|_| v1::Message::decode_length_delimited(&mut records).ok());
-            let copied = decoded.map(|it| it.encoded_len() * view.subscribers_of(address, &it));
-            amount.bytes += copied.sum::<usize>() as u64;
+            let copies = |message: &v1::Message| view.subscribers_of(address, message);
+            let copied = (0..one.batch.count).map(|_| {
+                let message = v1::Message::decode_length_delimited(&mut records).ok()?;
+                Some(message.encoded_len() * copies(&message))
+            });
+            // Compressed records count as messages without subject and headers.
+            let compressed = || one.batch.records.len() * copies(&v1::Message::default());
+            amount.bytes += copied.sum::<Option<usize>>().unwrap_or_else(compressed) as u64;
         }
         amount
     }

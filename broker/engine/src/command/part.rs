@@ -20,7 +20,7 @@ pub struct PublishPart {
     pub batch: BatchHeader,
     /// Recognises a retry of this batch.
     pub dedup: Option<Dedup>,
-    /// The byte of the entry's data at which the records begin. Parts with equal records share them.
+    /// Where the records begin in the entry's data. Parts with equal records share them.
     pub first_byte: usize,
 }
 

@@ -4,10 +4,12 @@
 //! Publishes are held back only during one poll of a future. So none waits for another, and those
 //! to one shard keep their order.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread::{self, ThreadId};
 
 use bytes::Bytes;
 use millrace_engine::command::{Command, PUBLISH_PARTS_MAX, PublishPart};
@@ -20,9 +22,12 @@ use crate::worker::input::{Caller, Proposal};
 /// Upper bound of the records of all parts of a command, each of which its queue stores.
 const BYTES_MAX: usize = 8 << 20;
 
-thread_local! {
-    /// The publishes of the future that is being polled; `None` outside of `Broker::bundled`.
-    static HELD: RefCell<Option<Vec<Proposal>>> = const { RefCell::new(None) };
+/// The publishes that a node holds back, for each thread that is inside of `Broker::bundled`.
+#[derive(Default)]
+pub(crate) struct HeldPublishes {
+    /// Number of those threads. While there is none, a publish takes no lock.
+    holders: AtomicUsize,
+    by_thread: Mutex<Vec<(ThreadId, Vec<Proposal>)>>,
 }
 
 /// Proposes the publishes that were held back when it is dropped, also after a panic.
@@ -45,27 +50,63 @@ impl Broker {
             return future.await;
         }
         poll_fn(|context| {
-            let is_outermost = HELD.with_borrow(Option::is_none);
-            let _holding = is_outermost.then(|| Holding::begin(self));
+            let _holding = self.node.held.begin().then(|| Holding(self));
             future.as_mut().poll(context)
         })
         .await
     }
 
     pub(super) fn propose_publish(&self, proposal: Proposal) {
-        if HELD.with_borrow(Option::is_none) {
-            return self.node.propose(proposal);
+        if let Some(proposal) = self.node.held.hold(proposal) {
+            self.node.propose(proposal);
         }
-        HELD.with_borrow_mut(|held| held.get_or_insert_default().push(proposal));
     }
 }
 
-impl<'a> Holding<'a> {
-    fn begin(broker: &'a Broker) -> Self {
-        HELD.set(Some(Vec::new()));
-        Self(broker)
+impl HeldPublishes {
+    /// Holds this thread's publishes from now on. False if they are held already.
+    fn begin(&self) -> bool {
+        let (thread, mut all) = (thread::current().id(), self.lock());
+        let is_outermost = all.iter().all(|(holder, _)| *holder != thread);
+        if is_outermost {
+            all.push((thread, Vec::new()));
+            self.holders.store(all.len(), Ordering::Relaxed);
+        }
+        is_outermost
     }
 
+    /// Keeps a proposal, or returns it if this thread holds none back.
+    fn hold(&self, proposal: Proposal) -> Option<Proposal> {
+        // A thread sees at least its own beginning, and only that matters.
+        if self.holders.load(Ordering::Relaxed) == 0 {
+            return Some(proposal);
+        }
+        let (thread, mut all) = (thread::current().id(), self.lock());
+        let Some((_, held)) = all.iter_mut().find(|(holder, _)| *holder == thread) else {
+            return Some(proposal);
+        };
+        held.push(proposal);
+        None
+    }
+
+    /// Returns the proposals of this thread, and holds no more.
+    fn end(&self) -> Vec<Proposal> {
+        let (thread, mut all) = (thread::current().id(), self.lock());
+        let place = all.iter().position(|(holder, _)| *holder == thread);
+        let held = place.map(|place| all.swap_remove(place).1);
+        self.holders.store(all.len(), Ordering::Relaxed);
+        held.unwrap_or_default()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<(ThreadId, Vec<Proposal>)>> {
+        // No code panics while it holds the lock.
+        self.by_thread
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Holding<'_> {
     fn propose(&self, shard: ShardId, bundle: Bundle) {
         if let Some(proposal) = bundle.into_proposal(shard) {
             self.0.node.propose(proposal);
@@ -76,7 +117,7 @@ impl<'a> Holding<'a> {
 impl Drop for Holding<'_> {
     fn drop(&mut self) {
         let mut bundles: BTreeMap<ShardId, Bundle> = BTreeMap::new();
-        for proposal in HELD.take().unwrap_or_default() {
+        for proposal in self.0.node.held.end() {
             let shard = proposal.shard;
             let bundle = bundles.entry(shard).or_default();
             let messages = messages(&proposal);

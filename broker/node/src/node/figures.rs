@@ -23,7 +23,7 @@ pub(crate) struct Figures {
     settled_messages: [Counter; LeaseEnd::ALL.len()],
     /// Messages moved by bindings.
     pub(crate) transferred_messages: Counter,
-    /// Reads of partitions by pumps.
+    /// Reads of stored messages from this node's partitions by pumps.
     #[cfg(test)]
     pub(crate) partition_reads: Counter,
     /// Messages that compaction has removed from the partitions that this node leads.

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use super::figures::Figures;
 use super::options::{NodeOptions, SHARDS_MIN, StartError};
 use super::{Node, Phase, not_leader, quarantined};
+use crate::broker::bundle::HeldPublishes;
 use crate::broker::clients::Clients;
 use crate::catalogue::LocalCatalogue;
 use crate::catalogue::placement::{learning, registering};
@@ -107,6 +108,7 @@ pub(crate) fn start(
         slots,
         disk: LocalDisk::new(dir, journal, checkpointer, readers, now),
         pumps: Pumps::new(),
+        held: HeldPublishes::default(),
         peers: Peers::new(network, snapshots),
         figures: Figures::default(),
         #[cfg(test)]

@@ -345,8 +345,6 @@ impl Lane<'_> {
 impl Reading<'_> {
     /// Reads messages of the partition, beginning with an offset.
     async fn read(&self, from: Offset) -> Result<PartitionRead, PumpEnd> {
-        #[cfg(test)]
-        self.node.figures.partition_reads.add(1);
         match self.source {
             Source::Here(bodies) => self.read_here(bodies, from).await,
             Source::There(shard) => self.read_there(*shard, from).await,
@@ -365,6 +363,8 @@ impl Reading<'_> {
         }
         let mut messages = Vec::new();
         if from >= extent.start {
+            #[cfg(test)]
+            self.node.figures.partition_reads.add(1);
             let limits = Limits {
                 messages_max: STEP_MESSAGES_MAX,
                 bytes_max: STEP_BYTES_MAX,

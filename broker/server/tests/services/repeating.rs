@@ -175,8 +175,8 @@ async fn the_messages_of_many_publishers_for_many_queues_share_commands() {
         let (_, page) = node.get("/metrics").await;
         let lines = page.lines();
         let shards = lines.filter(|line| line.starts_with("millrace_shard_applied_index{"));
-        let index = |line: &str| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap();
-        shards.map(index).sum::<u64>()
+        let index = |line: &str| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap();
+        shards.map(index).sum::<f64>()
     };
     let before = commands().await;
 
@@ -192,6 +192,6 @@ async fn the_messages_of_many_publishers_for_many_queues_share_commands() {
 
     assert_eq!(outcomes(sent).await, [Ok(1); COUNT]);
     let commands = commands().await - before;
-    assert!((1..25).contains(&commands), "{commands} commands");
+    assert!((1.0..25.0).contains(&commands), "{commands} commands");
     assert_eq!(stored(&node, "queue/test/q42").await, ["q42"]);
 }

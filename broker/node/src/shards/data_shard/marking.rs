@@ -7,7 +7,9 @@ use millrace_engine::Semantics;
 use millrace_engine::command::Command;
 use millrace_engine::marks::{Details, StreamId};
 use millrace_engine::spec::Ordering;
-use millrace_types::{ErrorCode, PATTERNS_LEVEL, PRIORITY_MAX, RULES_LEVEL, Refusal, Stamp};
+use millrace_types::{
+    Address, ErrorCode, PATTERNS_LEVEL, PRIORITY_MAX, RULES_LEVEL, Refusal, Stamp,
+};
 
 use super::DataShard;
 use crate::marks::{self, Survey};
@@ -16,6 +18,14 @@ use crate::worker::input::{Caller, Proposal, Publishing};
 /// The bits of a stream's id that count streams. The others hold the shard's time, so that the next
 /// leader chooses other ids.
 const STREAM_COUNT_BITS: u32 = 20;
+
+fn out_of_order(address: &Address) -> Refusal {
+    let text = format!(
+        "{address} orders messages by key, and takes none with a priority, nor one with a due \
+         time below feature level {RULES_LEVEL}"
+    );
+    Refusal::new(ErrorCode::InvalidArgument, text).with("address", address.to_string())
+}
 
 impl DataShard {
     /// Adds marks and details to a batch for a queue. For copies from a topic, the pump has added
@@ -64,13 +74,7 @@ impl DataShard {
         if self.semantics() == Semantics::Legacy {
             batch.details = Details::default();
             if is_ordered_publish && (batch.marks.has_priorities() || batch.marks.has_due_times()) {
-                let address = queue.address();
-                let text = format!(
-                    "{address} orders messages by key, and takes none with a priority, nor one \
-                     with a due time below feature level {RULES_LEVEL}"
-                );
-                let refusal = Refusal::new(ErrorCode::InvalidArgument, text);
-                return Err(refusal.with("address", address.to_string()));
+                return Err(out_of_order(queue.address()));
             }
             return Ok(());
         }
