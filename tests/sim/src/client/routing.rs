@@ -56,6 +56,7 @@ fn batch(number: u64) -> Batch {
         dedup: None,
         pipeline: None,
         produced: None,
+        is_packed: false,
     }
 }
 
