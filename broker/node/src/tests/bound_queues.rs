@@ -1,7 +1,7 @@
 //! Many queues that are bound to one topic, with a clock that stands still unless a test waits.
 
 use millrace_engine::Shard;
-use millrace_engine::catalogue::DeadRoute;
+use millrace_engine::catalogue::{DeadRoute, ProblemKind};
 use millrace_engine::spec::Overflow;
 use millrace_types::{Offset, ShardId};
 
@@ -200,5 +200,42 @@ fn a_queue_that_is_full_from_the_start_counts_what_it_misses() {
         host.sleep(SECOND * 3).await;
 
         assert_eq!(broker.node.figures.missed_messages.get(), 3);
+    });
+}
+
+#[test]
+fn a_queue_of_another_namespace_gets_copies_only_while_the_topic_allows_it() {
+    const SUBSCRIBER: &str = "queue/billing/events";
+    let allowing = |namespace: &str| {
+        let mut declared = topic(TOPIC, 1);
+        if let DeclaredSpec::Topic(spec) = &mut declared.spec {
+            spec.subscriber_namespaces = vec![namespace.to_owned()];
+        }
+        vec![declared]
+    };
+    World::new(59).live(move |host: TestHost, broker| async move {
+        declare_topic(&host, &broker).await;
+        let is_refused = || {
+            let view = broker.catalogue().borrow().clone();
+            let problems = view.topology().unwrap().problems(&address(SUBSCRIBER));
+            let mut kinds = problems.iter().map(|it| it.kind);
+            kinds.any(|kind| kind == ProblemKind::SubscriptionNotAllowed)
+        };
+        change(&broker, vec![bound(SUBSCRIBER, TOPIC, "#")]).await;
+        publish(&broker, "early", "").await;
+        assert_eq!(taken(&host, &broker, SUBSCRIBER).await.1, 0);
+        assert!(is_refused());
+
+        change(&broker, allowing("billing")).await;
+        publish(&broker, "allowed", "").await;
+        let (got, _) = taken(&host, &broker, SUBSCRIBER).await;
+        assert_eq!(got, ["early", "allowed"]);
+        assert!(!is_refused());
+
+        change(&broker, allowing("other")).await;
+        host.sleep(SECOND).await;
+        publish(&broker, "late", "").await;
+        assert_eq!(taken(&host, &broker, SUBSCRIBER).await.1, 0);
+        assert!(is_refused());
     });
 }
