@@ -37,6 +37,10 @@ const LEARN_WITHIN: Duration = Duration::from_secs(1);
 /// call.
 const DIRECT_CONNECT_WITHIN: Duration = Duration::from_secs(1);
 
+/// Upper bound for the routes that share a connection. A broker allows 1000 calls on one, and lets
+/// further ones wait.
+const ROUTES_MAX: usize = 900;
+
 /// Routing state that all clones of a client share.
 #[derive(Debug)]
 pub(crate) struct Routing {
@@ -65,25 +69,33 @@ struct ConfiguredServer {
 /// A connection that was made with a certain certificate of the client.
 #[derive(Clone, Debug)]
 struct ServerConnection {
-    channel: Channel,
+    /// Each call and each stream has a route, and so a reference.
+    channel: Arc<Channel>,
     /// Number of the certificate.
     identity: u64,
 }
 
+impl ServerConnection {
+    /// True if further calls need a new connection. Those that run keep this one.
+    fn is_outdated(&self, identity: u64) -> bool {
+        self.identity != identity || Arc::strong_count(&self.channel) > ROUTES_MAX
+    }
+}
+
 impl ConfiguredServer {
-    /// The connection. It is replaced once the client has another certificate, unless that cannot
-    /// be used.
-    fn channel(&self, options: &ClientOptions, identity: &IdentityFiles) -> Channel {
+    /// The connection. It is replaced when it is full, and once the client has another certificate,
+    /// unless that cannot be used.
+    fn channel(&self, options: &ClientOptions, identity: &IdentityFiles) -> Arc<Channel> {
         // The value is only replaced as a whole, so a panic cannot damage it.
         let connection = self.connection.lock();
         let mut connection = connection.unwrap_or_else(PoisonError::into_inner);
         let revision = identity.current().map(|(revision, _)| revision);
-        if revision.is_ok_and(|revision| revision != connection.identity)
+        if revision.is_ok_and(|revision| connection.is_outdated(revision))
             && let Ok(renewed) = connect(&self.url, options.connect_timeout, (options, identity))
         {
             *connection = renewed;
         }
-        connection.channel.clone()
+        Arc::clone(&connection.channel)
     }
 }
 
@@ -99,7 +111,7 @@ fn connect(
     let (revision, identity) = identity.current()?;
     let endpoint = client::endpoint(url, within, (options, identity))?;
     Ok(ServerConnection {
-        channel: endpoint.connect_lazy(),
+        channel: Arc::new(endpoint.connect_lazy()),
         identity: revision,
     })
 }

@@ -61,7 +61,7 @@ type Client struct {
 
 	mu         sync.Mutex
 	server     int
-	conns      map[string]*grpc.ClientConn
+	conns      map[string]*pool
 	publishers map[string]*Publisher
 	busy       map[*Publisher]struct{} // with messages that have no answer, or errors that nobody has seen
 	sessions   map[*session]struct{}
@@ -116,7 +116,7 @@ func Dial(server string, options ...Option) (*Client, error) {
 		timeout:    time.Minute,
 		tls:        &certificates{shown: map[*shownConn]struct{}{}},
 		log:        slog.Default(),
-		conns:      map[string]*grpc.ClientConn{},
+		conns:      map[string]*pool{},
 		publishers: map[string]*Publisher{},
 		busy:       map[*Publisher]struct{}{},
 		sessions:   map[*session]struct{}{},
@@ -216,13 +216,12 @@ func (client *Client) given() (*route, error) {
 }
 
 // connect creates a connection, which is opened when it is used.
-func (client *Client) connect(address string, isSecure bool, timeout, again time.Duration) (*grpc.ClientConn, error) {
+func (client *Client) connect(address string, isSecure bool, timeout, again time.Duration) (*pool, error) {
 	transport := insecure.NewCredentials()
 	if isSecure {
 		transport = client.tls.transport()
 	}
-	return grpc.NewClient(
-		"dns:///"+address,
+	options := []grpc.DialOption{
 		grpc.WithTransportCredentials(transport),
 		grpc.WithPerRPCCredentials(tokenFile{}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(replyBytesMax)),
@@ -233,7 +232,11 @@ func (client *Client) connect(address string, isSecure bool, timeout, again time
 			Backoff:           backoff.Config{BaseDelay: delayMin, Multiplier: 2, Jitter: 0.2, MaxDelay: again},
 			MinConnectTimeout: timeout,
 		}),
-	)
+	}
+	if os.Getenv("MILLRACE_IGNORE_PROXY") != "" {
+		options = append(options, grpc.WithNoProxy())
+	}
+	return newPool(func() (*grpc.ClientConn, error) { return grpc.NewClient("dns:///"+address, options...) })
 }
 
 // nextServer replaces a given server that has failed. Several calls may notice the same failure.

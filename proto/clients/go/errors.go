@@ -38,6 +38,8 @@ const (
 	NoAnswer = "NO_ANSWER"
 	// Cancelled says that the context ended before the broker had answered.
 	Cancelled = "CANCELLED"
+	// HandlerFailed says that ReadGroup has given up. The metadata `partition` and `offset` name the message.
+	HandlerFailed = "HANDLER_FAILED"
 
 	credentialExpired = "CREDENTIAL_EXPIRED"
 )
@@ -45,10 +47,11 @@ const (
 // Errors to compare with: errors.Is(err, millrace.ErrQueueFull). Any other reason can be compared in the same way, with
 // &millrace.Error{Reason: "NO_SUCH_TOPIC"}.
 var (
-	ErrClosed      error = &Error{Reason: Closed, Message: "the client is closed"}
-	ErrNoAnswer    error = &Error{Reason: NoAnswer, Message: "no answer came"}
-	ErrNoSuchQueue error = &Error{Reason: "NO_SUCH_QUEUE", Message: "there is no such queue"}
-	ErrQueueFull   error = &Error{Reason: "QUEUE_FULL", Message: "the queue is full"}
+	ErrClosed        error = &Error{Reason: Closed, Message: "the client is closed"}
+	ErrNoAnswer      error = &Error{Reason: NoAnswer, Message: "no answer came"}
+	ErrHandlerFailed error = &Error{Reason: HandlerFailed, Message: "the handler has failed too often"}
+	ErrNoSuchQueue   error = &Error{Reason: "NO_SUCH_QUEUE", Message: "there is no such queue"}
+	ErrQueueFull     error = &Error{Reason: "QUEUE_FULL", Message: "the queue is full"}
 )
 
 // Error is an error from the broker or from the client itself. errors.As finds it, and errors.Is compares reasons. If a
@@ -70,7 +73,7 @@ func (err *Error) Is(target error) bool {
 	return ok && other.Reason == err.Reason
 }
 
-// Unwrap returns the error of the context that has ended, if there is one.
+// Unwrap returns the error of the context that has ended or of the handler that has failed, if there is one.
 func (err *Error) Unwrap() error { return err.cause }
 
 // Retryable reports whether the same call may succeed later.

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 )
 
@@ -57,7 +56,7 @@ func (client *Client) isConnected() bool {
 		}
 	}
 	client.routing.mu.Unlock()
-	if slices.ContainsFunc(conns, func(conn *grpc.ClientConn) bool { return conn.GetState() == connectivity.Ready }) {
+	if slices.ContainsFunc(conns, func(conn *pool) bool { return conn.GetState() == connectivity.Ready }) {
 		return true
 	}
 	if given.conn.GetState() == connectivity.TransientFailure {

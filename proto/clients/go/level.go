@@ -11,6 +11,9 @@ import (
 // levels, they ignore some fields.
 const levelOfMessages = 3
 
+// levelOfGroups is the lowest feature level with consumer groups.
+const levelOfGroups = 4
+
 // newerField returns the name of a field that is set and needs levelOfMessages, or an empty string.
 func newerField(wire *pb.Message) string {
 	for _, field := range []struct {
@@ -42,6 +45,11 @@ func (client *Client) requireLevel(ctx context.Context, field string) error {
 	if client.knowsNewFields.Load() {
 		return nil
 	}
+	return client.askLevel(ctx, levelOfMessages, field)
+}
+
+// askLevel asks the cluster whether it has a level, which is levelOfMessages or higher.
+func (client *Client) askLevel(ctx context.Context, level uint32, field string) error {
 	ctx, cancel := context.WithTimeout(ctx, client.timeout)
 	defer cancel()
 	var delays delays
@@ -52,14 +60,14 @@ func (client *Client) requireLevel(ctx context.Context, field string) error {
 			return err
 		}
 		switch {
-		case state.GetFeatureLevel() >= levelOfMessages:
+		case state.GetFeatureLevel() >= level:
 			client.knowsNewFields.Store(true)
 			return nil
 		case state.FeatureLevel == nil || state.GetFeatureLevel() > 0:
 			return &Error{
 				Reason:   "INVALID_ARGUMENT",
-				Message:  fmt.Sprintf("%s needs feature level %d, and the cluster is older", field, levelOfMessages),
-				Metadata: map[string]string{"field": field, "feature_level": fmt.Sprint(levelOfMessages)},
+				Message:  fmt.Sprintf("%s needs feature level %d, and the cluster is older", field, level),
+				Metadata: map[string]string{"field": field, "feature_level": fmt.Sprint(level)},
 			}
 		}
 		// The level of a new cluster is 0 until all its nodes have reported theirs.

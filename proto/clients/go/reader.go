@@ -235,10 +235,8 @@ func (reading *reading) attempt(
 				credit = &pb.ConsumeCredit{}
 			}
 		case *pb.SubscribeReply_Gap:
-			missing := kind.Gap.GetMissing()
-			reading.next[kind.Gap.GetPartition()] = missing.GetEnd()
-			reading.client.log.Warn("retention removed messages before they were read", "topic", reading.address,
-				"partition", kind.Gap.GetPartition(), "offsets", fmt.Sprintf("%d..%d", missing.GetFirst(), missing.GetEnd()))
+			reading.next[kind.Gap.GetPartition()] = kind.Gap.GetMissing().GetEnd()
+			reading.client.logGap(reading.address, kind.Gap)
 		}
 		if frame.Frame != nil {
 			if err := stream.send(frame); err != nil {
@@ -260,10 +258,20 @@ func (reading *reading) hand(stored *pb.StreamMessage, yield func(*Event, error)
 	if reading.ends != nil && offset >= reading.ends[partition] {
 		return true
 	}
-	return yield(&Event{
-		Message: fromWireMessage(stored.GetMessage()), Partition: partition, Offset: offset,
+	return yield(newEvent(stored), nil)
+}
+
+func newEvent(stored *pb.StreamMessage) *Event {
+	return &Event{
+		Message: fromWireMessage(stored.GetMessage()), Partition: stored.GetPartition(), Offset: stored.GetOffset(),
 		StoredAt: stored.GetStoredAt().AsTime(),
-	}, nil)
+	}
+}
+
+func (client *Client) logGap(address string, gap *pb.Gap) {
+	missing := gap.GetMissing()
+	client.log.Warn("retention removed messages before they were read", "topic", address,
+		"partition", gap.GetPartition(), "offsets", fmt.Sprintf("%d..%d", missing.GetFirst(), missing.GetEnd()))
 }
 
 func (reading *reading) opening() *pb.SubscribeFrame {

@@ -48,7 +48,7 @@ type routing struct {
 
 // route is a connection, and why it was chosen.
 type route struct {
-	conn   *grpc.ClientConn
+	conn   *pool
 	server int    // number of the given server
 	node   string // id of the node, if this is its own address; otherwise empty
 	to     string // names this node in calls, because another one may have taken over its address
@@ -62,13 +62,17 @@ type streamTarget struct {
 	moved  func() // called when another node leads the shard
 }
 
-// open begins a call in which both sides send messages.
+// open begins a call in which both sides send messages. The caller ends the context after the call.
 func (route *route) open(ctx context.Context, method string) (grpc.ClientStream, error) {
 	if route.to != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, "millrace-to", route.to)
 	}
 	both := &grpc.StreamDesc{StreamName: method, ClientStreams: true, ServerStreams: true}
-	return route.conn.NewStream(ctx, both, "/millrace.v1."+method)
+	conn, err := route.conn.take(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return conn.NewStream(ctx, both, "/millrace.v1."+method)
 }
 
 // routeTo returns the route to the leader of a queue or of a partition of a topic.

@@ -13,12 +13,14 @@ import (
 )
 
 const (
-	openTimeout  = 10 * time.Second
 	closeTimeout = 5 * time.Second
 	// silenceMax is how long a server may stay silent after another node has become the leader. A server that notices
 	// this says something earlier.
 	silenceMax = 250 * time.Millisecond
 )
+
+// openTimeout is the time limit for the first reply of a stream. Tests shorten it.
+var openTimeout = 10 * time.Second
 
 // signal wakes a loop. Several signals before the loop runs count as one.
 type signal chan struct{}
@@ -51,8 +53,10 @@ type stream[R any] struct {
 func openStream[R any](client *Client, route *route, method string) (*stream[R], error) {
 	ctx, cancel := context.WithCancel(client.ctx)
 	renewal := renewAfter(time.Now())
+	// If a server has no room for the call, or accepts it but does not answer, the client tries another one.
+	opened := time.AfterFunc(openTimeout, cancel)
 	call, err := route.open(ctx, method)
-	if err != nil && route.node != "" && isTransient(endOfCall(err)) {
+	if err != nil && ctx.Err() == nil && route.node != "" && isTransient(endOfCall(err)) {
 		client.failed(route, endOfCall(err))
 		if given, closed := client.given(); closed == nil {
 			given.target = route.target
@@ -61,16 +65,15 @@ func openStream[R any](client *Client, route *route, method string) (*stream[R],
 		}
 	}
 	if err != nil {
+		opened.Stop()
 		cancel()
 		if client.ctx.Err() != nil {
 			return nil, errClosed()
 		}
-		return nil, fromStatus(err)
+		return nil, endOfCall(err)
 	}
 	made := &stream[R]{
-		client: client, route: route, call: call, ended: make(chan error, 1), outdated: newSignal(),
-		// If a server accepts the call but does not answer, try another one.
-		opened: time.AfterFunc(openTimeout, cancel),
+		client: client, route: route, call: call, ended: make(chan error, 1), outdated: newSignal(), opened: opened,
 	}
 	token := time.AfterFunc(renewal, made.outdated.set)
 	forget := client.routing.watchLeader(route, func() {

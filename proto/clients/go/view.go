@@ -3,8 +3,6 @@ package millrace
 import (
 	"time"
 
-	"google.golang.org/grpc"
-
 	"millrace.dev/client/internal/pb"
 )
 
@@ -33,7 +31,7 @@ type clusterView struct {
 // node is a broker of the cluster, at the address that it has for clients.
 type node struct {
 	address    string
-	conn       *grpc.ClientConn // nil until it is needed
+	conn       *pool // nil until it is needed
 	avoidUntil time.Time
 	avoidNext  time.Duration
 	refusals   int // since its last answer
@@ -48,7 +46,7 @@ const (
 
 // update replaces the view by the report of a node. It returns the connections to nodes that have another address
 // now, or none.
-func (view *clusterView) update(source, server int, state *pb.RoutingState) []*grpc.ClientConn {
+func (view *clusterView) update(source, server int, state *pb.RoutingState) []*pool {
 	if source == toldByGiven {
 		view.cluster, view.node, view.server = state.GetClusterId(), state.GetNodeId(), server
 	} else if state.GetClusterId() != view.cluster {
@@ -71,7 +69,7 @@ func (view *clusterView) update(source, server int, state *pb.RoutingState) []*g
 		leaders[leader.GetShard()] = leader.GetNodeId()
 	}
 	view.mergeLeaders(source, leaders)
-	var unused []*grpc.ClientConn
+	var unused []*pool
 	for _, gone := range old {
 		if gone.conn != nil {
 			unused = append(unused, gone.conn)

@@ -15,7 +15,7 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from millrace_client import Client, Delivery, MillraceError, Reject
+from millrace_client import Client, Delivery, Event, MillraceError, Reject
 
 SLOW_SECONDS = 8.0
 LINGER_SECONDS = 1.0
@@ -41,6 +41,12 @@ def number_of(found: bytes) -> int | None:
     return int(digits)
 
 
+def say_read(address: str, event: Event) -> None:
+    """Reports a message of a topic."""
+    number = number_of(event.payload)
+    say("read", address=address, number=number, partition=event.partition, offset=event.offset)
+
+
 class Driver:
     """Executes commands with one client."""
 
@@ -48,6 +54,7 @@ class Driver:
         self.client = client
         self.stop = asyncio.Event()
         self.released: set[int] = set()
+        self.failed: set[int] = set()
 
     async def publish(self, address: str, numbers: list[int], bytes: int) -> None:
         """Publishes each message with a call of its own."""
@@ -126,8 +133,33 @@ class Driver:
     async def read(self, address: str) -> None:
         """Reads a topic until the driver ends."""
         async for event in self.client.read(address, start=0):
-            number, partition = number_of(event.payload), event.partition
-            say("read", address=address, number=number, partition=partition, offset=event.offset)
+            say_read(address, event)
+
+    async def readGroup(self, address: str, group: str, concurrency: int, attemptsMax: int) -> None:  # noqa: N802, N803
+        """Reads a topic in a group until the driver ends."""
+
+        async def handler(event: Event) -> None:
+            number = number_of(event.payload) or 8
+            if number % 16 == 2 and number not in self.failed:
+                self.failed.add(number)
+                raise RuntimeError("as its number says")
+            if number % 16 == 7:
+                await asyncio.sleep(LINGER_SECONDS)
+            say_read(address, event)
+
+        try:
+            await self.client.read_group(
+                address,
+                group,
+                handler,
+                concurrency=concurrency,
+                attempts_max=attemptsMax,
+                until=self.stop,
+            )
+        except MillraceError as error:
+            if error.reason != "HANDLER_FAILED":
+                raise
+            say("gaveUp")
 
     async def handle(self, address: str, delivery: Delivery) -> None:
         """Performs the action that the number of the message selects."""

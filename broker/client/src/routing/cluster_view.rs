@@ -3,6 +3,7 @@
 //! stores.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_proto::v1::RoutingState;
@@ -186,26 +187,26 @@ impl ClusterView {
         (!node.is_avoided(now)).then(|| (leader.clone(), node.client.clone()))
     }
 
-    /// The connection to a node. It is created if there is none, or if the last one was made with
-    /// another certificate of the client than the one with this number.
+    /// The connection to a node. It is created if there is none, or if the last one is full or was
+    /// made with another certificate of the client than the one with this number.
     pub(super) fn channel<E>(
         &mut self,
         node: &str,
         client: &str,
         (identity, connect): (u64, impl FnOnce() -> Result<ServerConnection, E>),
-    ) -> Option<Channel> {
+    ) -> Option<Arc<Channel>> {
         let node = self
             .nodes
             .get_mut(node)
             .filter(|node| node.client == client)?;
         let known = node.connection.as_ref();
-        if known.is_none_or(|known| known.identity != identity)
+        if known.is_none_or(|known| known.is_outdated(identity))
             && let Ok(connection) = connect()
         {
             node.connection = Some(connection);
         }
         let connection = node.connection.as_ref();
-        connection.map(|connection| connection.channel.clone())
+        connection.map(|connection| Arc::clone(&connection.channel))
     }
 
     /// Avoids a node that could not be reached for a while.

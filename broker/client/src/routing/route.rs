@@ -1,6 +1,8 @@
 //! A route to a server: its connection, and whether the server was configured or reported by the
 //! cluster.
 
+use std::sync::Arc;
+
 use millrace_proto::v1::admin_client::AdminClient;
 use millrace_proto::v1::answers_client::AnswersClient;
 use millrace_proto::v1::consumer_client::ConsumerClient;
@@ -46,7 +48,7 @@ impl Interceptor for Recipient {
 /// A connection to a server, and why it was chosen.
 #[derive(Clone, Debug)]
 pub(crate) struct Route {
-    channel: Channel,
+    channel: Arc<Channel>,
     recipient: Recipient,
     tokens: TokenFile,
     to: Target,
@@ -72,7 +74,11 @@ enum Target {
 }
 
 impl Route {
-    pub(super) const fn configured(server: usize, channel: Channel, tokens: TokenFile) -> Self {
+    pub(super) const fn configured(
+        server: usize,
+        channel: Arc<Channel>,
+        tokens: TokenFile,
+    ) -> Self {
         Self {
             channel,
             recipient: Recipient(None),
@@ -85,7 +91,7 @@ impl Route {
     pub(super) const fn direct(
         node: String,
         recipient: Recipient,
-        channel: Channel,
+        channel: Arc<Channel>,
         tokens: TokenFile,
     ) -> Self {
         Self {
@@ -123,7 +129,7 @@ impl Route {
     }
 
     pub(crate) fn channel(&self) -> Channel {
-        self.channel.clone()
+        Channel::clone(&self.channel)
     }
 
     fn line(&self) -> Line {

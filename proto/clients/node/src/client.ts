@@ -5,8 +5,10 @@ import { span, wrong } from "./arguments";
 import { Connection, servers } from "./connection";
 import type { Delivery } from "./delivery";
 import { called, closed } from "./errors";
+import { type GroupHandler, type GroupOptions, groupSettings } from "./group";
 import { type Logger, STDERR } from "./log";
 import { type Taking, each } from "./mailbox";
+import { Member } from "./member";
 import type { Event, Fields, Message, Payload, Receipt } from "./message";
 import { Publisher } from "./publisher";
 import { type Position, Reader } from "./reader";
@@ -183,6 +185,30 @@ export class Client {
     positive({ limit: options.limit });
     const whole = this.#address(address, "topic");
     return each(() => this.#reader(whole, options), options);
+  }
+
+  /**
+   * Calls `handler` for each message in the partitions that the broker assigns to this member of a
+   * consumer group, until the signal is aborted. The group is `NAME`, in the namespace of the topic,
+   * or `group/NAMESPACE/NAME`.
+   *
+   * The messages of a partition are handled one after the other, and none is skipped: one that
+   * fails is repeated with pauses from 100 ms to 10 s, up to `attemptsMax` times. At the end, the
+   * member commits and leaves, so that the next owner begins with the first unhandled message.
+   */
+  async readGroup(
+    address: string,
+    group: string,
+    handler: GroupHandler,
+    options: GroupOptions = {},
+  ): Promise<void> {
+    this.#checkOpen();
+    positive({ concurrency: options.concurrency, prefetch: options.prefetch });
+    if (typeof handler !== "function") {
+      throw wrong("handler", handler, "a function");
+    }
+    const settings = groupSettings(this.#address(address, "topic"), group, options);
+    await called(new Member(this.#connection, handler, settings).run(options.signal));
   }
 
   /**

@@ -64,6 +64,7 @@ export class Connection {
       throw closed();
     }
     let isSilent = true;
+    let vacate: (() => void) | undefined;
     const stream = new Stream<Frame, Reply>(
       method,
       {
@@ -87,6 +88,7 @@ export class Connection {
       () => {
         this.#streams.delete(stream);
         this.#routing.release(stream);
+        vacate?.();
       },
     );
     this.#streams.add(stream);
@@ -94,7 +96,12 @@ export class Connection {
       .to(subject)
       .then((route) => {
         if (this.#streams.has(stream)) {
-          stream.start(route);
+          const pool = this.#routing.pool(route);
+          const client = pool.take();
+          vacate = () => {
+            pool.release(client);
+          };
+          stream.start(route, client);
           this.#routing.follow(stream, route);
         }
       })

@@ -13,6 +13,8 @@ export type Applied = "no" | "yes" | "unknown";
 export const CONNECTION_LOST = "CONNECTION_LOST";
 /** No answer to a request came in time, or none can come any more. */
 export const NO_ANSWER = "NO_ANSWER";
+/** A reader in a group has given up. The metadata `partition` and `offset` name the message. */
+export const HANDLER_FAILED = "HANDLER_FAILED";
 /** The client was closed. */
 export const CLOSED = "CLOSED";
 /** The broker has sent something that this client cannot decode. */

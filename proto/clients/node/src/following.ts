@@ -5,6 +5,7 @@
 
 import type { Route } from "./route";
 import type { Stream } from "./stream";
+import { TIMER_MS_MAX } from "./time";
 import { type TokenFile, msToRenewal } from "./token";
 import type { Node, View } from "./view";
 
@@ -15,8 +16,6 @@ import type { Node, View } from "./view";
 const SILENT_MS = 250;
 /** A stream is not replaced sooner than this, so that contradicting reports do no harm. */
 const DETOUR_MS_MIN = 1_000;
-/** Longest time that a timer of Node can wait. */
-const TIMER_MS_MAX = 2 ** 31 - 1;
 
 export type FollowedStream = Pick<
   Stream<never, unknown>,

@@ -12,6 +12,7 @@ export type {
 export { Delivery } from "./delivery";
 export { MillraceError, PublishError, Reject, Retry } from "./errors";
 export type { Applied } from "./errors";
+export type { GroupHandler, GroupOptions } from "./group";
 export type { Logger } from "./log";
 export type { Taking } from "./mailbox";
 export { Event, Message } from "./message";

@@ -9,6 +9,8 @@ import type { Draft } from "./wire";
 
 /** The lowest feature level at which brokers support all fields of a message. */
 const LEVEL = 3;
+/** The lowest feature level with consumer groups. */
+export const GROUPS_LEVEL = 4;
 
 const METADATA: Method<protocol.RoutingRequest, protocol.RoutingState> = {
   path: "/millrace.v1.Routing/Metadata",
@@ -38,8 +40,16 @@ export function newerField(message: Draft<protocol.Message>): string | undefined
   });
 }
 
-/** Returns whether the cluster has the level. */
-export async function knowsNewFields(connection: Connection, timeout: number): Promise<boolean> {
+/** Returns whether the cluster supports all fields of a message. */
+export function knowsNewFields(connection: Connection, timeout: number): Promise<boolean> {
+  return hasLevel(connection, LEVEL, timeout);
+}
+
+export async function hasLevel(
+  connection: Connection,
+  least: number,
+  timeout: number,
+): Promise<boolean> {
   const end = performance.now() + timeout;
   const backoff = new Backoff();
   for (;;) {
@@ -52,7 +62,7 @@ export async function knowsNewFields(connection: Connection, timeout: number): P
       }
     }
     if (level !== 0) {
-      return level !== undefined && level >= LEVEL;
+      return level !== undefined && level >= least;
     }
     const delay = backoff.delay();
     if (performance.now() + delay >= end) {
@@ -63,9 +73,9 @@ export async function knowsNewFields(connection: Connection, timeout: number): P
   }
 }
 
-export function tooOld(field: string): MillraceError {
-  const text = `${field} needs feature level ${LEVEL}, and the cluster is older`;
+export function tooOld(field: string, level = LEVEL): MillraceError {
+  const text = `${field} needs feature level ${level}, and the cluster is older`;
   return new MillraceError("INVALID_ARGUMENT", text, {
-    metadata: { field, feature_level: String(LEVEL) },
+    metadata: { field, feature_level: String(level) },
   });
 }

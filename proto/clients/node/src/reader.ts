@@ -4,6 +4,7 @@ import { Backoff } from "./backoff";
 import type { Connection } from "./connection";
 import { MillraceError, closed, fromWire, isTransient } from "./errors";
 import * as protocol from "./generated/protocol";
+import type { Logger } from "./log";
 import { Mailbox } from "./mailbox";
 import { Event } from "./message";
 import type { Method } from "./route";
@@ -17,10 +18,10 @@ import type { Draft } from "./wire";
  */
 export type Position = "earliest" | "latest" | bigint | number | Date;
 
-const AHEAD_MESSAGES = 1_024;
-const AHEAD_BYTES = 8 << 20;
+export const AHEAD_MESSAGES = 1_024;
+export const AHEAD_BYTES = 8 << 20;
 
-const SUBSCRIBE: Method<protocol.SubscribeFrame, protocol.SubscribeReply> = {
+export const SUBSCRIBE: Method<protocol.SubscribeFrame, protocol.SubscribeReply> = {
   path: "/millrace.v1.StreamReader/Subscribe",
   write: protocol.writeSubscribeFrame,
   read: protocol.readSubscribeReply,
@@ -246,18 +247,22 @@ export class Reader {
     this.mailbox.put(events);
   }
 
-  #skip({ partition, missing }: protocol.Gap): void {
-    const { first = 0n, end = 0n } = missing ?? {};
-    const facts = { topic: this.#address, partition, first, end };
-    const text = "millrace: retention removed messages before they were read";
-    this.#connection.log.warn(text, facts);
+  #skip(gap: protocol.Gap): void {
+    const [partition, end] = [gap.partition, gap.missing?.end ?? 0n];
+    logGap(this.#connection.log, this.#address, gap);
     if (end > (this.#next.get(partition) ?? 0n)) {
       this.#next.set(partition, end);
     }
   }
 }
 
-function position(from: Position): Draft<protocol.Position> {
+export function logGap(log: Logger, topic: string, { partition, missing }: protocol.Gap): void {
+  const { first = 0n, end = 0n } = missing ?? {};
+  const text = "millrace: retention removed messages before they were read";
+  log.warn(text, { topic, partition, first, end });
+}
+
+export function position(from: Position): Draft<protocol.Position> {
   if (from === "earliest" || from === "latest") {
     return { [from]: {} };
   }

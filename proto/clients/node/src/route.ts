@@ -68,7 +68,8 @@ export function recipient(node: string, cluster: string): string {
 /** Creates the connection to a server. The first call opens it. */
 export function connect(host: string, tls: Tls | undefined): grpc.Client {
   const credentials = tls?.credentials ?? grpc.credentials.createInsecure();
-  return new grpc.Client(`dns:${host}`, credentials, OPTIONS);
+  const proxy = process.env.MILLRACE_IGNORE_PROXY ? { "grpc.enable_http_proxy": 0 } : {};
+  return new grpc.Client(`dns:${host}`, credentials, { ...OPTIONS, ...proxy });
 }
 
 /** An operation that is under way. */

@@ -11,6 +11,7 @@ import { CONNECTION_LOST, MillraceError, closed, isTransient, unsent } from "./e
 import { Following, type FollowedStream } from "./following";
 import * as protocol from "./generated/protocol";
 import type { Logger } from "./log";
+import { Pool } from "./pool";
 import { type Cancellable, type Method, type Route, ask, connect, probe, recipient } from "./route";
 import { Stream } from "./stream";
 import type { Tls } from "./tls";
@@ -73,6 +74,7 @@ export class Routing {
   readonly #options: RoutingOptions;
   readonly #tokens = new TokenFile();
   readonly #clients = new Map<string, grpc.Client>();
+  readonly #pools = new WeakMap<grpc.Client, Pool>();
   readonly #greetings = new Map<Node, Promise<void>>();
   readonly #view = new View();
   readonly #following = new Following(this.#view, this.#tokens, {
@@ -142,6 +144,15 @@ export class Routing {
     const route =
       leader === undefined || node === undefined ? this.configured() : this.#direct(leader, node);
     return { ...route, shard, leader };
+  }
+
+  /** The connections for the streams of a route. */
+  pool({ host, client }: Route): Pool {
+    const another = (): grpc.Client =>
+      connect(host, this.#isSecure ? this.#options.tls : undefined);
+    const pool = this.#pools.get(client) ?? new Pool(client, another);
+    this.#pools.set(client, pool);
+    return pool;
   }
 
   /** Watches over a stream: it is told when it should be replaced. */

@@ -62,13 +62,13 @@ export class Stream<Frame, Reply> {
   }
 
   /** Opens the call. Does nothing if the stream has ended already. */
-  start(route: Route): void {
+  start(route: Route, client = route.client): void {
     if (this.#listener === undefined) {
       return;
     }
     this.route = route;
     this.openedAt = this.heardAt = performance.now();
-    const call = route.client.makeBidiStreamRequest(
+    const call = client.makeBidiStreamRequest(
       this.#method.path,
       (frame: Draft<Frame>) => encode(this.#method.write, frame),
       (bytes: Buffer) => ({ reply: decode(this.#method.read, bytes), bytes: bytes.length }),

@@ -2,6 +2,9 @@
 
 import type * as protocol from "./generated/protocol";
 
+/** Longest time that a timer of Node can wait. */
+export const TIMER_MS_MAX = 2 ** 31 - 1;
+
 export function date(time: protocol.Timestamp | undefined): Date {
   return new Date(time === undefined ? 0 : milliseconds(time));
 }

@@ -6,7 +6,7 @@
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { Client, type Delivery, MillraceError, Reject } from "../src";
+import { Client, type Delivery, type Event, MillraceError, Reject } from "../src";
 
 const SLOW_MS = 8_000;
 const LINGER_MS = 1_000;
@@ -18,11 +18,14 @@ interface Command {
   bytes: number;
   concurrency: number;
   orderBy?: "key";
+  group: string;
+  attemptsMax: number;
 }
 
 const client = new Client();
 const stop = new AbortController();
 const released = new Set<number>();
+const failed = new Set<number>();
 
 function say(event: string, fields: object = {}): void {
   process.stdout.write(`${JSON.stringify({ event, ...fields })}\n`);
@@ -142,6 +145,40 @@ async function consume(address: string): Promise<void> {
   }
 }
 
+function sayRead(address: string, event: Event): void {
+  const [number, offset] = [numberOf(event.payload), Number(event.offset)];
+  say("read", { address, number, partition: event.partition, offset });
+}
+
+async function readGroup(
+  address: string,
+  { group, concurrency, attemptsMax }: Pick<Command, "group" | "concurrency" | "attemptsMax">,
+): Promise<void> {
+  const handler = async (event: Event): Promise<void> => {
+    const number = numberOf(event.payload) ?? 8;
+    if (number % 16 === 2 && !failed.has(number)) {
+      failed.add(number);
+      throw new Error("as its number says");
+    }
+    if (number % 16 === 7) {
+      await sleep(LINGER_MS);
+    }
+    sayRead(address, event);
+  };
+  try {
+    await client.readGroup(address, group, handler, {
+      concurrency,
+      attemptsMax,
+      signal: stop.signal,
+    });
+  } catch (error) {
+    if (!(error instanceof MillraceError && error.reason === "HANDLER_FAILED")) {
+      throw error;
+    }
+    say("gaveUp");
+  }
+}
+
 async function run({ address, numbers, bytes, ...command }: Command): Promise<void> {
   switch (command.do) {
     case "publish":
@@ -174,9 +211,11 @@ async function run({ address, numbers, bytes, ...command }: Command): Promise<vo
       return;
     case "read":
       for await (const event of client.read(address, { from: 0, signal: stop.signal })) {
-        const [number, offset] = [numberOf(event.payload), Number(event.offset)];
-        say("read", { address, number, partition: event.partition, offset });
+        sayRead(address, event);
       }
+      return;
+    case "readGroup":
+      await readGroup(address, command);
       return;
     default:
       throw new Error(`nobody knows how to ${command.do}`);
@@ -192,10 +231,10 @@ async function main(): Promise<void> {
   lines.on("line", (line) => {
     const command = JSON.parse(line) as Command;
     const { address } = command;
-    const failed = (error: unknown): void => {
+    const report = (error: unknown): void => {
       say("failed", { address, reason: String(error) });
     };
-    tasks.push(run(command).catch(failed));
+    tasks.push(run(command).catch(report));
   });
   lines.on("close", () => {
     stop.abort();

@@ -36,6 +36,8 @@ type command struct {
 	Bytes       int
 	Concurrency int
 	OrderBy     string
+	Group       string
+	AttemptsMax int
 }
 
 // event is an event, written as a line to stdout.
@@ -57,6 +59,7 @@ func say(said event) {
 type driver struct {
 	client   *millrace.Client
 	released sync.Map
+	failed   sync.Map
 }
 
 func main() {
@@ -158,19 +161,48 @@ func (driver *driver) run(ctx context.Context, next command) error {
 			}
 		}
 		return nil
+	case "readGroup":
+		return driver.readGroup(ctx, next)
 	case "read":
 		for read, err := range driver.client.Read(ctx, next.Address, millrace.Offset(0)) {
 			if err != nil {
 				return err
 			}
-			say(event{
-				"event": "read", "address": next.Address, "number": numberOf(read.Payload),
-				"partition": read.Partition, "offset": read.Offset,
-			})
+			sayRead(next.Address, read)
 		}
 		return nil
 	}
 	return fmt.Errorf("nobody knows how to %q", next.Do)
+}
+
+func sayRead(address string, read *millrace.Event) {
+	say(event{
+		"event": "read", "address": address, "number": numberOf(read.Payload),
+		"partition": read.Partition, "offset": read.Offset,
+	})
+}
+
+func (driver *driver) readGroup(ctx context.Context, next command) error {
+	handler := func(_ context.Context, read *millrace.Event) error {
+		switch number := numberOf(read.Payload); {
+		case number == nil:
+		case *number%16 == 2:
+			if _, hasFailed := driver.failed.LoadOrStore(*number, true); !hasFailed {
+				return errFail
+			}
+		case *number%16 == 7:
+			time.Sleep(linger)
+		}
+		sayRead(next.Address, read)
+		return nil
+	}
+	err := driver.client.ReadGroup(ctx, next.Address, next.Group, handler,
+		millrace.Concurrency(next.Concurrency), millrace.AttemptsMax(next.AttemptsMax))
+	if errors.Is(err, millrace.ErrHandlerFailed) {
+		say(event{"event": "gaveUp"})
+		return nil
+	}
+	return err
 }
 
 func (driver *driver) publish(ctx context.Context, address string, number uint64, size int) {

@@ -5,6 +5,7 @@
 
 from ._consumer import Delivery
 from ._core import Outcome
+from ._group import GroupOptions
 from ._health import Health
 from .client import Client, Publisher
 from .errors import MillraceError, PublishError, Reject, Retry
@@ -16,6 +17,7 @@ __all__ = [
     "Death",
     "Delivery",
     "Event",
+    "GroupOptions",
     "Health",
     "MillraceError",
     "Origin",

@@ -11,6 +11,9 @@ from ._core import Core
 from ._routing import FIELDS_LEVEL
 from .errors import MillraceError
 
+GROUPS_LEVEL = 4
+"""The lowest feature level with consumer groups."""
+
 _FIRST_FIELDS = frozenset([*range(1, 11), 20])
 """Numbers of the fields that version 0.1.0 supports."""
 
@@ -21,7 +24,7 @@ def newer_field(message: Any) -> str | None:
     return next(names, None)
 
 
-async def require(core: Core, field: str) -> None:
+async def require(core: Core, field: str, level: int = FIELDS_LEVEL) -> None:
     """Fails if the cluster lacks the level that `field` needs. Runs on the client's thread."""
     loop = asyncio.get_running_loop()
     end = loop.time() + core.options.call_seconds
@@ -34,12 +37,12 @@ async def require(core: Core, field: str) -> None:
             if error.reason != "UNIMPLEMENTED":
                 raise
             has = None
-        if has is None or 0 < has < FIELDS_LEVEL:
+        if has is None or 0 < has < level:
             found = "a version from before it" if has is None else has
             raise MillraceError(
                 "INVALID_ARGUMENT",
-                f"{field} needs feature level {FIELDS_LEVEL}, and the cluster has {found}",
-                metadata={"field": field, "feature_level": str(FIELDS_LEVEL)},
+                f"{field} needs feature level {level}, and the cluster has {found}",
+                metadata={"field": field, "feature_level": str(level)},
             )
         if has:
             core.routing.knows_new_fields = True

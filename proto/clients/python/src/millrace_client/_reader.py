@@ -21,8 +21,8 @@ log = logging.getLogger("millrace_client")
 Position: TypeAlias = Literal["earliest", "latest"] | int | datetime
 """Where reading starts: at an end of the topic, at an offset, or at a time of storage."""
 
-_AHEAD_MESSAGES = 1_024
-_AHEAD_BYTES = 8 << 20
+AHEAD_MESSAGES = 1_024
+AHEAD_BYTES = 8 << 20
 
 
 class Reading:
@@ -32,7 +32,7 @@ class Reading:
         self, core: Core, address: str, start: Position, partition: int | None, follow: bool
     ) -> None:
         # Fails now if the position is none.
-        _position(getattr(_wire.ReadRequest(), "from"), start)
+        set_position(getattr(_wire.ReadRequest(), "from"), start)
         self.mailbox: Mailbox[Event] = Mailbox(self._wake)
         self._core = core
         self._address = address
@@ -131,7 +131,7 @@ class Reading:
             request = _wire.ReadRequest(
                 address=self._address, partition=partition, messages_max=1, bytes_max=1
             )
-            _position(getattr(request, "from"), self._start)
+            set_position(getattr(request, "from"), self._start)
             answer = await self._core.call(
                 "StreamReader/Read", request, _wire.ReadResponse, about=(self._address, partition)
             )
@@ -147,17 +147,17 @@ class Reading:
     def _opening(self) -> Any:
         frame = _wire.SubscribeFrame()
         frame.open.address = self._address
-        _position(getattr(frame.open, "from"), self._start)
+        set_position(getattr(frame.open, "from"), self._start)
         for partition, offset in self._next.items():
             start = frame.open.partitions.add(partition=partition)
-            _position(getattr(start, "from"), offset)
+            set_position(getattr(start, "from"), offset)
         if self._partition is not None and not self._next:
             start = frame.open.partitions.add(partition=self._partition)
-            _position(getattr(start, "from"), self._start)
-        self._expected = _AHEAD_MESSAGES
+            set_position(getattr(start, "from"), self._start)
+        self._expected = AHEAD_MESSAGES
         self._owed_bytes = 0
-        frame.open.credit.messages = _AHEAD_MESSAGES
-        frame.open.credit.bytes = _AHEAD_BYTES
+        frame.open.credit.messages = AHEAD_MESSAGES
+        frame.open.credit.bytes = AHEAD_BYTES
         return frame
 
     async def _serve(self, stream: Stream) -> None:
@@ -182,10 +182,10 @@ class Reading:
             frame.pong.SetInParent()
             return frame
         ahead = len(self.mailbox) + self._expected
-        self.mailbox.low = _AHEAD_MESSAGES // 2
-        if ahead * 2 > _AHEAD_MESSAGES and self._owed_bytes * 2 < _AHEAD_BYTES:
+        self.mailbox.low = AHEAD_MESSAGES // 2
+        if ahead * 2 > AHEAD_MESSAGES and self._owed_bytes * 2 < AHEAD_BYTES:
             return None
-        frame.credit.messages = max(_AHEAD_MESSAGES - ahead, 0)
+        frame.credit.messages = max(AHEAD_MESSAGES - ahead, 0)
         frame.credit.bytes, self._owed_bytes = self._owed_bytes, 0
         self._expected += frame.credit.messages
         return frame if frame.credit.messages or frame.credit.bytes else None
@@ -208,19 +208,25 @@ class Reading:
             self.mailbox.put(events)
         elif kind == "gap":
             gap = reply.gap
-            log.warning(
-                "%s: retention removed offsets %d to %d of partition %d before they were read",
-                self._address,
-                gap.missing.first,
-                gap.missing.end - 1,
-                gap.partition,
-            )
+            log_gap(self._address, gap)
             self._next[gap.partition] = max(self._next.get(gap.partition, 0), gap.missing.end)
         elif kind == "ping":
             self._pong_due = True
 
 
-def _position(wire: Any, position: Position) -> None:
+def log_gap(address: str, gap: Any) -> None:
+    """Reports offsets without messages."""
+    log.warning(
+        "%s: retention removed offsets %d to %d of partition %d before they were read",
+        address,
+        gap.missing.first,
+        gap.missing.end - 1,
+        gap.partition,
+    )
+
+
+def set_position(wire: Any, position: Position) -> None:
+    """Sets a position of the protocol."""
     if position == "earliest":
         wire.earliest.SetInParent()
     elif position == "latest":

@@ -32,6 +32,8 @@ log = logging.getLogger("millrace_client")
 FIELDS_LEVEL = 3
 """The lowest feature level at which brokers support all fields of a message."""
 
+_STREAMS_MAX = 900
+"""Upper bound for the streams of one connection. A broker allows 1000 calls of all kinds."""
 _LEARN_SECONDS = 1.0
 """Time for which the first call waits to learn the leaders. After that, it is forwarded."""
 _CONNECT_SECONDS = 1.0
@@ -147,6 +149,8 @@ class Routing:
         stream = Stream(route, method, frame, reply, self.succeeded)
         stream.renew_at = stream.opened_at + seconds_to_renewal(route.token)
         self._streams.add(stream)
+        if sum(one.route.channel is route.channel for one in self._streams) >= _STREAMS_MAX:
+            self._disconnect(route)
         self._look()
         return stream
 

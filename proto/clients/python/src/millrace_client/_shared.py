@@ -11,10 +11,11 @@ import socket
 import weakref
 from typing import TYPE_CHECKING, Any
 
-from . import _address, _arguments, _routing
+from . import _address, _arguments, _group, _routing
 from ._consumer import Delivery, Session
 from ._core import Core
 from ._health import Health, observe
+from ._member import Launch, Member
 from ._publisher import Publisher as Publishing
 from ._reader import Position, Reading
 from ._requests import Requests
@@ -143,6 +144,12 @@ class Base:
         reading = Reading(self._core, whole, start, partition, follow)
         reading.start()
         return reading
+
+    def _member(
+        self, address: str, group: str, launch: Launch, options: _group.GroupOptions
+    ) -> Member:
+        whole = _address.complete(address, self._namespace, kinds=("topic",))
+        return Member(self._core, _group.settings(whole, group, options), launch)
 
     def _asking(
         self, address: str, payload: Payload | None, timeout: float, fields: Fields

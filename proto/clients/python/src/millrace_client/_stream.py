@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import os
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -68,6 +69,8 @@ def connect(url: str, tls: Tls) -> grpc.aio.Channel:
         # Otherwise, the clients of a process share connections, and one may close another's.
         ("grpc.use_local_subchannel_pool", 1),
     ]
+    if os.environ.get("MILLRACE_IGNORE_PROXY"):
+        options.append(("grpc.enable_http_proxy", 0))
     if parts.scheme == "https":
         return grpc.aio.secure_channel(f"{host}:{port}", tls.credentials(), options=options)
     return grpc.aio.insecure_channel(f"{host}:{port}", options=options)

@@ -15,7 +15,9 @@ from . import _arguments
 from . import message as _message
 from ._consumer import Delivery, Session
 from ._core import Outcome
+from ._group import GroupOptions
 from ._mailbox import Mailbox
+from ._member import Done
 from ._publisher import Publisher as Publishing
 from ._reader import Position
 from ._shared import BEHIND_MAX, Base, check_work, handler_span
@@ -165,6 +167,54 @@ class Client(Base):
                 yield event
         finally:
             reading.stop()
+
+    async def read_group(
+        self,
+        address: str,
+        group: str,
+        handler: Callable[[Event], Awaitable[object] | object],
+        *,
+        until: signal.Signals | Iterable[signal.Signals] | asyncio.Event | None = None,
+        **options: Unpack[GroupOptions],
+    ) -> None:
+        """Calls `handler` for each message in the partitions that the broker assigns to this call.
+
+        `group` is `NAME`, in the namespace of the topic, or `group/NAMESPACE/NAME`. `options` are
+        those of `GroupOptions`, such as start and concurrency.
+
+        The messages of a partition are handled one after the other, and none is skipped. If the
+        handler returns, the group's cursor moves past the message. After any exception, it gets
+        the same message again, with pauses from 0.1 to 10 s, up to `attempts_max` times.
+
+        After `until`, which is as in `work`, running handlers have `grace` seconds to finish. Then
+        the member commits and leaves, so that the next owner begins with the first message that
+        was not handled.
+        """
+        check_work(handler, 1, None)
+        loop = asyncio.get_running_loop()
+
+        async def handle(event: Event, done: Done) -> None:
+            try:
+                if inspect.isawaitable(handling := handler(event)):
+                    await handling
+            except (Exception, asyncio.CancelledError) as error:
+                done(error)
+            else:
+                done(None)
+
+        def launch(event: Event, done: Done) -> Callable[[], object]:
+            return asyncio.run_coroutine_threadsafe(handle(event, done), loop).cancel
+
+        member = self._member(address, group, launch, options)
+        with _stopping(until) as stop:
+            reading = asyncio.wrap_future(member.start())
+            stopped = asyncio.ensure_future(stop.wait())
+            try:
+                await asyncio.wait([reading, stopped], return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                stopped.cancel()
+                member.stop()
+                await reading
 
 
 class Publisher:

@@ -19,6 +19,8 @@ CLOSED = "CLOSED"
 """The client, publisher or consumer was closed."""
 NO_ANSWER = "NO_ANSWER"
 """No answer to a request came in time, or none can come any more."""
+HANDLER_FAILED = "HANDLER_FAILED"
+"""`read_group` has given up. The metadata `partition` and `offset` name the message."""
 
 _UNAVAILABLE = frozenset(
     {

@@ -15,7 +15,9 @@ from . import _arguments
 from . import message as _message
 from ._consumer import Delivery, Session
 from ._core import Outcome
+from ._group import GroupOptions
 from ._mailbox import Mailbox
+from ._member import Done
 from ._publisher import Publisher as Publishing
 from ._reader import Position
 from ._shared import BEHIND_MAX, Base, check_work, handler_span
@@ -144,6 +146,43 @@ class Client(Base):
             return
         finally:
             reading.stop()
+
+    def read_group(
+        self,
+        address: str,
+        group: str,
+        handler: Callable[[Event], object],
+        *,
+        until: signal.Signals | Iterable[signal.Signals] | threading.Event | None = None,
+        **options: Unpack[GroupOptions],
+    ) -> None:
+        """Calls `handler` in threads, like `read_group` of the asyncio client.
+
+        `until` can only have signals in the main thread. A handler that still runs after `grace`
+        seconds cannot be cancelled, and the next owner gets its message again.
+        """
+        check_work(handler, 1, None)
+
+        def handle(event: Event, done: Done) -> None:
+            try:
+                handler(event)
+            except BaseException as error:  # SystemExit would end only this thread
+                done(error)
+            else:
+                done(None)
+
+        def launch(event: Event, done: Done) -> Callable[[], object]:
+            threading.Thread(target=handle, args=(event, done), daemon=True).start()
+            return lambda: None
+
+        member = self._member(address, group, launch, options)
+        with _stopping(until) as stop:
+            reading = member.start()
+            try:
+                concurrent.futures.wait([reading, stop], return_when=_FIRST)
+            finally:
+                member.stop()
+                reading.result()
 
 
 class Publisher:

@@ -9,6 +9,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.TimeUnit;
 
 /**
  * Publishes, consumes and reads. One client serves a whole program and all of its threads, and
@@ -165,6 +166,25 @@ public final class Client implements AutoCloseable {
     return new Events(new TopicReader(connection, topic, from, found.starts, found.ends));
   }
 
+  /** Reads a topic as a member of a consumer group, one message at a time. */
+  public GroupReader readGroup(String address, String group, GroupHandler handler) {
+    return readGroup(address, group, handler, GroupOptions.defaults());
+  }
+
+  /**
+   * Calls a handler for each message in the partitions that the broker assigns to this member of a
+   * consumer group, in threads of the reader, until the reader is closed. Close it before the
+   * client, so that it can commit and leave.
+   *
+   * @param group {@code NAME}, in the namespace of the topic, or {@code group/NAMESPACE/NAME}
+   */
+  public GroupReader readGroup(
+      String address, String group, GroupHandler handler, GroupOptions how) {
+    checkOpen();
+    Protocol.SubscribeOpen open = how.opening(complete(address, "topic"), group);
+    return new GroupReader(new Member(connection, open, handler, how), level);
+  }
+
   /**
    * Publishes a request, and returns its answer. Fails with {@link MillraceException#NO_ANSWER} if
    * none comes in time, or none can come any more.
@@ -208,10 +228,18 @@ public final class Client implements AutoCloseable {
     } catch (InterruptedException interrupt) {
       throw Waits.interrupted(Applied.UNKNOWN);
     } finally {
-      loop.execute(connection::close);
+      disconnect();
     }
     if (!failures.isEmpty()) {
       throw new PublishException(failures);
+    }
+  }
+
+  /** Closes the connections, and waits for that: a closed client logs nothing any more. */
+  private void disconnect() {
+    CompletableFuture<Void> closed = CompletableFuture.runAsync(connection::close, loop);
+    if (!Loop.isCurrent()) {
+      closed.completeOnTimeout(null, FAILING_NANOS, TimeUnit.NANOSECONDS).join();
     }
   }
 

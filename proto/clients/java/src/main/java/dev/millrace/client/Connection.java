@@ -32,6 +32,11 @@ final class Connection {
    */
   private static final int REPLY_BYTES_MAX = 20 << 20;
 
+  /**
+   * Upper bound for the calls of one connection. A broker allows 1000, and lets further ones wait.
+   */
+  private static final int STREAMS_MAX = 900;
+
   private static final int WINDOW_BYTES = 4 << 20;
   private static final int SEND_AHEAD_BYTES = 1 << 20;
 
@@ -132,7 +137,20 @@ final class Connection {
     Stream<F, R> stream = new Stream<>(this, route, used, used.newCall(method, options), listener);
     streams.add(stream);
     stream.start(shown, token.renewalNanos());
+    if (isFull(used)) {
+      // The next call gets a new connection.
+      if (route.isDirect()) {
+        disconnect(route.node());
+      } else {
+        disconnect();
+      }
+    }
     return stream;
+  }
+
+  private boolean isFull(ManagedChannel used) {
+    return streams.size() >= STREAMS_MAX
+        && streams.stream().filter(stream -> stream.channel() == used).count() >= STREAMS_MAX;
   }
 
   /** Writes the id of a cluster as brokers write it in headers, which have only printable ASCII. */
@@ -293,6 +311,9 @@ final class Connection {
   }
 
   private ManagedChannel connect(OkHttpChannelBuilder builder) {
+    if (!Client.environment("MILLRACE_IGNORE_PROXY", "").isEmpty()) {
+      builder.proxyDetector(address -> null);
+    }
     return builder
         .executor(loop)
         .socketFactory(new Sockets())

@@ -20,6 +20,9 @@ final class FeatureLevel {
   /** The lowest feature level at which brokers support all fields of a message. */
   private static final int LEVEL = 3;
 
+  /** The lowest feature level with consumer groups. */
+  static final int GROUPS = 4;
+
   private final Connection connection;
   private final Duration timeout;
   private volatile boolean isReached;
@@ -37,9 +40,13 @@ final class FeatureLevel {
    * @throws MillraceException if the cluster would ignore the field
    */
   void check(String field) {
-    if (field == null || isReached) {
-      return;
+    if (field != null && !isReached) {
+      require(LEVEL, field);
     }
+  }
+
+  /** Asks the cluster, and fails if it is below a level that is at least that of messages. */
+  void require(int least, String field) {
     long deadline = System.nanoTime() + Mailbox.nanos(timeout);
     Backoff backoff = new Backoff();
     Integer level = ask(deadline);
@@ -48,10 +55,10 @@ final class FeatureLevel {
       Waits.sleep(backoff.next(Optional.empty()));
       level = ask(deadline);
     }
-    if (level == null || level < LEVEL) {
+    if (level == null || level < least) {
       String text =
-          field + " needs feature level " + LEVEL + ", and the cluster has not reached it";
-      Map<String, String> facts = Map.of("field", field, "feature_level", String.valueOf(LEVEL));
+          field + " needs feature level " + least + ", and the cluster has not reached it";
+      Map<String, String> facts = Map.of("field", field, "feature_level", String.valueOf(least));
       throw new MillraceException("INVALID_ARGUMENT", text, Applied.NO, null, facts, null);
     }
     isReached = true;

@@ -25,6 +25,12 @@ public class MillraceException extends RuntimeException {
   /** No answer to a request came in time, or none can come any more. */
   public static final String NO_ANSWER = "NO_ANSWER";
 
+  /**
+   * A {@link GroupReader} has given up. The metadata {@code partition} and {@code offset} name the
+   * message.
+   */
+  public static final String HANDLER_FAILED = "HANDLER_FAILED";
+
   /** The broker has sent something that this client cannot decode. */
   public static final String PROTOCOL = "PROTOCOL";
 

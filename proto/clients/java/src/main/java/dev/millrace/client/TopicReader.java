@@ -25,8 +25,8 @@ final class TopicReader implements Stream.Listener<Protocol.SubscribeReply> {
               Protocol.SubscribeFrame::read,
               Protocol.SubscribeReply::read);
 
-  private static final int AHEAD_MESSAGES = 1_024;
-  private static final long AHEAD_BYTES = 8 << 20;
+  static final int AHEAD_MESSAGES = 1_024;
+  static final long AHEAD_BYTES = 8 << 20;
 
   final Mailbox<Event> mailbox;
 
@@ -187,7 +187,8 @@ final class TopicReader implements Stream.Listener<Protocol.SubscribeReply> {
         next.putIfAbsent(partition.partition, partition.start);
       }
     } else if (reply.gap != null && reply.gap.missing != null) {
-      skip(reply.gap.partition, reply.gap.missing);
+      logGap(address, reply.gap.partition, reply.gap.missing);
+      next.merge(reply.gap.partition, reply.gap.missing.end, Math::max);
     }
     if (isAtEnd()) {
       end(null);
@@ -209,11 +210,10 @@ final class TopicReader implements Stream.Listener<Protocol.SubscribeReply> {
     mailbox.put(events);
   }
 
-  private void skip(int partition, Protocol.OffsetRange missing) {
+  static void logGap(String address, int partition, Protocol.OffsetRange missing) {
     String text =
         "retention removed messages of {0} before they were read: partition {1}, {2}..{3}";
     Connection.LOG.log(Logger.Level.WARNING, text, address, partition, missing.first, missing.end);
-    next.merge(partition, missing.end, Math::max);
   }
 
   @Override

@@ -57,6 +57,36 @@ class BrokerTest {
   }
 
   @Test
+  void groupSkipsNeitherFailedNorInterruptedMessages() throws Exception {
+    try (Publisher orders = client.publisher("topic/orders", 0)) {
+      List.of("first", "second").forEach(text -> orders.send(Message.of(text)));
+    }
+    GroupOptions how = GroupOptions.defaults().withAttemptsMax(2).withGrace(Duration.ZERO);
+    GroupHandler failing =
+        event -> {
+          if (event.offset() == 1) {
+            throw new IllegalStateException("no");
+          }
+        };
+    GroupReader reader = client.readGroup("topic/orders", "billing", failing, how);
+    MillraceException failure = assertThrows(MillraceException.class, reader::join);
+    assertEquals(MillraceException.HANDLER_FAILED, failure.reason());
+    assertEquals("1", failure.metadata().get("offset"));
+
+    for (int round = 0; round < 2; round++) {
+      CompletableFuture<String> begun = new CompletableFuture<>();
+      GroupHandler hanging =
+          event -> {
+            begun.complete(event.text());
+            Thread.sleep(Long.MAX_VALUE);
+          };
+      try (GroupReader next = client.readGroup("topic/orders", "billing", hanging, how)) {
+        assertEquals("second", begun.get());
+      }
+    }
+  }
+
+  @Test
   void messagesAreTakenByHandAndBecomeDeadLetters() {
     Message order = Message.of("5 EUR").withKey("customer-7").withHeader("bank", "north");
     Receipt receipt = client.publish("queue/billing", order.withTraceparent("00-a-b-01"));

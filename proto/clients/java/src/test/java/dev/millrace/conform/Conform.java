@@ -8,6 +8,8 @@ import dev.millrace.client.Deliveries;
 import dev.millrace.client.Delivery;
 import dev.millrace.client.Event;
 import dev.millrace.client.Events;
+import dev.millrace.client.GroupOptions;
+import dev.millrace.client.GroupReader;
 import dev.millrace.client.Message;
 import dev.millrace.client.MillraceException;
 import dev.millrace.client.Position;
@@ -48,6 +50,7 @@ public final class Conform {
 
   private final ConcurrentLinkedQueue<Thread> publishing = new ConcurrentLinkedQueue<>();
   private final Set<Long> released = ConcurrentHashMap.newKeySet();
+  private final Set<Long> failed = ConcurrentHashMap.newKeySet();
 
   /** A command, read from a line of stdin. */
   private static final class Command {
@@ -56,6 +59,8 @@ public final class Conform {
     int bytes;
     int concurrency;
     String orderBy;
+    String group;
+    int attemptsMax;
 
     // `do` is a keyword in Java.
     @com.google.gson.annotations.SerializedName("do")
@@ -109,6 +114,7 @@ public final class Conform {
         case "work" -> work(command);
         case "consume" -> consume(command);
         case "read" -> read(command);
+        case "readGroup" -> readGroup(command);
         default -> throw new IllegalArgumentException("nobody knows how to " + command.what);
       }
     } catch (Exception failure) {
@@ -210,14 +216,49 @@ public final class Conform {
     Events events = client.read(command.address, Position.offset(0));
     takers.add(events);
     for (Event event : events) {
-      say(
-          "read",
-          fields(
-              "address", command.address,
-              "number", numberOf(event.payload()),
-              "partition", event.partition(),
-              "offset", event.offset()));
+      sayRead(command.address, event);
     }
+  }
+
+  private void readGroup(Command command) {
+    GroupOptions how =
+        GroupOptions.defaults()
+            .withConcurrency(command.concurrency)
+            .withAttemptsMax(command.attemptsMax);
+    GroupReader reader =
+        client.readGroup(
+            command.address, command.group, event -> handle(command.address, event), how);
+    takers.add(reader);
+    try {
+      reader.join();
+    } catch (MillraceException failure) {
+      if (!failure.reason().equals(MillraceException.HANDLER_FAILED)) {
+        throw failure;
+      }
+      say("gaveUp", Map.of());
+    }
+  }
+
+  private void sayRead(String address, Event event) {
+    say(
+        "read",
+        fields(
+            "address", address,
+            "number", numberOf(event.payload()),
+            "partition", event.partition(),
+            "offset", event.offset()));
+  }
+
+  private void handle(String address, Event event) throws InterruptedException {
+    Long number = numberOf(event.payload());
+    long action = number == null ? 8 : number % 16;
+    if (action == 2 && failed.add(number)) {
+      throw new IllegalStateException(AS_TOLD);
+    }
+    if (action == 7) {
+      Thread.sleep(LINGER.toMillis());
+    }
+    sayRead(address, event);
   }
 
   /** Performs the action that the number of the message selects. */
