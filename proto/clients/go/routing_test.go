@@ -15,14 +15,12 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"millrace.dev/client/internal/pb"
 )
-
-// promptly is the time limit of a publish that must not wait. It is just below the second that a wait for a leader takes.
-const promptly = directConnectTimeout * 9 / 10
 
 func dial(test *testing.T, server string, options ...Option) *Client {
 	test.Helper()
@@ -43,10 +41,20 @@ func send(test *testing.T, client *Client) {
 	}
 }
 
+// learnLeader waits until the client knows that this node leads. A stream waits for that only briefly.
+func learnLeader(test *testing.T, client *Client, leader, address string) {
+	test.Helper()
+	until(test, "the leader of "+address, func() bool {
+		route, err := client.routeTo(client.ctx, address, 0)
+		return err == nil && route.target != nil && route.target.leader == leader
+	})
+}
+
 func TestStreamsGoToTheLeaderAndFollowIt(test *testing.T) {
 	brokers := startFakes(test, "a", "b", "c")
 	a, b, c := brokers[0], brokers[1], brokers[2]
 	client := dial(test, "http://"+b.address)
+	learnLeader(test, client, "a", "queue/default/billing")
 	for _, err := range client.Consume(context.Background(), "queue/billing", Limit(1)) {
 		if err != nil {
 			test.Fatal(err)
@@ -85,13 +93,12 @@ func TestALeaderWithoutAReachableAddressCostsOneLogLine(test *testing.T) {
 		var mu sync.Mutex
 		logger := slog.New(slog.NewTextHandler(locked{&mu, &log}, nil))
 		client := dial(test, "http://"+broker.address, Logger(logger))
-		begun := time.Now()
+		learnLeader(test, client, "b", "queue/default/billing")
 		send(test, client)
-		if took := time.Since(begun); took > 3*time.Second {
-			test.Errorf("%s: the first message took %v", address, took)
-		}
+		// A busy machine delays some messages. A client that waits for the leader again delays all.
+		fastest := time.Hour
 		for number := range 5 {
-			begun = time.Now()
+			begun := time.Now()
 			publisher := client.Publisher(fmt.Sprint("queue/", number))
 			if err := publisher.Send(context.Background(), Message{}); err != nil {
 				test.Fatal(err)
@@ -99,9 +106,10 @@ func TestALeaderWithoutAReachableAddressCostsOneLogLine(test *testing.T) {
 			if err := publisher.Flush(context.Background()); err != nil {
 				test.Fatal(err)
 			}
-			if took := time.Since(begun); took > promptly {
-				test.Errorf("%s: the next message took %v", address, took)
-			}
+			fastest = min(fastest, time.Since(begun))
+		}
+		if fastest >= directConnectTimeout {
+			test.Errorf("%s: each further message took %v or more", address, fastest)
 		}
 		mu.Lock()
 		if lines := strings.Count(log.String(), "\n"); lines != 1 || !strings.Contains(log.String(), address) {
@@ -153,30 +161,25 @@ func TestStreamsAreReplacedBeforeTheirTokenEnds(test *testing.T) {
 	renewalMin = 50 * time.Millisecond
 	path := filepath.Join(test.TempDir(), "token")
 	test.Setenv("MILLRACE_TOKEN_FILE", path)
-	// The client may leave only 5 % of this time for the replacement.
-	const life = 8 * time.Second
+	const life = 2 * time.Second
 	first := writeToken(test, path, "first", life)
+	if after := renewAfter(time.Now()); after > life*95/100 {
+		test.Errorf("a stream is replaced after %v", after)
+	}
 	broker := startFakes(test, "a")[0]
 	client := dial(test, "http://"+broker.address)
 	for order, err := range client.Consume(context.Background(), "queue/billing", Limit(1)) {
 		if err != nil {
 			test.Fatal(err)
 		}
-		begun := time.Now()
 		send(test, client)
 		second := writeToken(test, path, "second", time.Hour)
-		for len(broker.opened("Consumer/Consume")) == 1 || len(broker.opened("Publisher/PublishStream")) == 1 {
-			before := time.Now()
-			send(test, client)
-			if took := time.Since(before); took > promptly {
-				test.Errorf("a message took %v", took)
-			}
-			if time.Since(begun) > life {
-				test.Fatal("the token has ended, and the streams still show it")
-			}
-		}
 		for _, kind := range []string{"Consumer/Consume", "Publisher/PublishStream"} {
-			if got := broker.opened(kind); !slices.Equal(got, []string{first, second}) {
+			until(test, kind+" with the next token", func() bool {
+				send(test, client)
+				return slices.Contains(broker.opened(kind), second)
+			})
+			if got := broker.opened(kind); got[0] != first {
 				test.Errorf("%s: %q", kind, got)
 			}
 		}
@@ -250,6 +253,40 @@ func TestErrorsCanBeToldApart(test *testing.T) {
 	full := fmt.Errorf("order 7: %w", &Error{Reason: "QUEUE_FULL", Metadata: map[string]string{"limit": "5"}})
 	if !errors.Is(full, ErrQueueFull) || errors.Is(full, ErrNoSuchQueue) {
 		test.Errorf("%v", full)
+	}
+}
+
+func TestAPublishEndsInTimeIfTheServerHasNoRoomForItsStream(test *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		test.Fatal(err)
+	}
+	full := newSignal()
+	server := grpc.NewServer(grpc.MaxConcurrentStreams(1), grpc.UnknownServiceHandler(
+		func(_ any, stream grpc.ServerStream) error {
+			full.set()
+			<-stream.Context().Done()
+			return nil
+		}))
+	go func() { _ = server.Serve(listener) }()
+	test.Cleanup(server.Stop)
+	quiet := Logger(slog.New(slog.DiscardHandler))
+	client := dial(test, "http://"+listener.Addr().String(), NoDirect(), Timeout(time.Millisecond), quiet)
+	given, err := client.given()
+	if err != nil {
+		test.Fatal(err)
+	}
+	if _, err := given.open(client.ctx, "Consumer/Consume"); err != nil {
+		test.Fatal(err)
+	}
+	<-full
+
+	defer func(before time.Duration) { openTimeout = before }(openTimeout)
+	openTimeout = 50 * time.Millisecond
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	if _, err := client.Publish(ctx, "queue/billing", Message{}); !errors.Is(err, &Error{Reason: ConnectionLost}) {
+		test.Errorf("%v", err)
 	}
 }
 

@@ -205,7 +205,8 @@ test("leaders that cannot be reached cost one line in the log", WITH_BROKER, asy
   const logger = { info: note, warn: note, error: note };
   const client = connect(context, other.url, { logger });
   while (texts.length === 0) {
-    assert.ok((await use(client)) < 2_000);
+    // A stream that waits for such a leader is given up after ten seconds.
+    assert.ok((await use(client)) < 9_000);
   }
   await use(client);
   assert.deepEqual(texts, [

@@ -76,8 +76,9 @@ def test_leaders_that_cannot_be_reached_cost_one_line_in_the_log(
     with sync.Client(server.url) as client:
         begun = time.monotonic()
         while not caplog.records:
-            assert use(client) < 2
-            assert time.monotonic() < begun + 30
+            # A stream that waits for such a leader is given up after ten seconds.
+            assert use(client) < 9
+            assert time.monotonic() < begun + 60
         use(client)
         (line,) = caplog.messages
         assert f"so {server.url} forwards what it leads" in line

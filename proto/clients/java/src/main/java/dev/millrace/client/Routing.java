@@ -33,9 +33,9 @@ final class Routing {
 
   /**
    * Time limit for the first report, for the place of a queue, and for the first answer of a node.
-   * Streams wait for it once, and then go to the given server.
+   * Streams wait for it once, and then go to the given server. Tests lengthen it.
    */
-  private static final long ANSWER_NANOS = TimeUnit.SECONDS.toNanos(1);
+  static volatile long answerNanos = TimeUnit.SECONDS.toNanos(1);
 
   /** Time until a server without the calls for routing is asked again. It may be upgraded. */
   private static final long UNIMPLEMENTED_NANOS = TimeUnit.MINUTES.toNanos(5);
@@ -83,7 +83,7 @@ final class Routing {
       learning.add(() -> route(address, partition, chosen));
       if (!isWatching) {
         isWatching = true;
-        learned.after(ANSWER_NANOS);
+        learned.after(answerNanos);
         given.open();
       }
     } else if (!view.hasOthers()) {
@@ -142,7 +142,7 @@ final class Routing {
       BiConsumer<R, Throwable> heard) {
     connection
         .ask(route, method, question)
-        .orTimeout(ANSWER_NANOS, TimeUnit.NANOSECONDS)
+        .orTimeout(answerNanos, TimeUnit.NANOSECONDS)
         .whenCompleteAsync(heard, connection.loop());
   }
 
