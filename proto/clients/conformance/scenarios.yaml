@@ -254,6 +254,105 @@
   - resumeDriver: two
   within: 20s
 
+- name: group-stop
+  about: A member that stops finishes what it has begun and leaves. The next one begins there, at once.
+  steps:
+  - send: {address: topic/default/events, messages: 3000}
+  - total: {word: flushed, count: 1, within: 20s}
+  - readGroup: {address: topic/default/events, concurrency: 2}
+  - total: {word: read, count: 3000, within: 30s}
+  - send: {address: topic/default/events, messages: 12, actions: [Linger]}
+  - more: {word: read, count: 2, within: 15s}
+  - stopDriver: {within: 10s}
+  # Without the leave, this member would wait for the session of 30 s.
+  - readGroup: {driver: two, address: topic/default/events, concurrency: 2}
+  - total: {word: read, driver: two, count: 1, within: 20s}
+  within: 20s
+
+- name: group-second-member
+  about: A second member takes a partition over while handlers run. Nothing is handled twice.
+  steps:
+  - readGroup: {address: topic/default/events, concurrency: 2}
+  - publish: {address: topic/default/events, messages: 8, actions: [Linger]}
+  - publish: {address: topic/default/events, messages: 600, perSecond: 100}
+  - total: {word: read, count: 1, within: 20s}
+  - readGroup: {driver: two, address: topic/default/events}
+  - total: {word: read, driver: two, count: 1, within: 30s}
+  - publish: {address: topic/default/events, messages: 200}
+  - more: {word: read, driver: one, count: 10, within: 20s}
+  within: 30s
+
+- name: group-handler-fails
+  about: A message that fails is repeated. A member that gives up skips nothing, and the next one begins there.
+  steps:
+  - send: {address: topic/default/events, messages: 40, actions: [Accept, Accept, Accept, Accept, FailOnce]}
+  - total: {word: flushed, count: 1, within: 20s}
+  - readGroup: {address: topic/default/events, attemptsMax: 1}
+  - total: {word: gaveUp, count: 1, within: 20s}
+  - readGroup: {address: topic/default/events, attemptsMax: 2}
+  - total: {word: read, count: 40, within: 20s}
+  - atMost: {word: gaveUp, count: 1}
+  within: 10s
+
+- name: group-broker-killed
+  about: A lone broker is killed and comes back; the member goes on, and handles nothing twice.
+  steps:
+  - readGroup: {address: topic/default/events, concurrency: 2}
+  - publish: {address: topic/default/events, messages: 800, perSecond: 200}
+  - total: {word: read, count: 200, within: 20s}
+  - kill
+  - start
+  within: 30s
+
+- name: group-leader-killed
+  about: The broker of a member's stream is lost; the member goes on at another one, and handles nothing twice.
+  nodes: 3
+  steps:
+  - readGroup: {address: topic/default/events, concurrency: 2}
+  - publish: {address: topic/default/events, messages: 1500, perSecond: 200}
+  - total: {word: read, count: 200, within: 20s}
+  - kill
+  - more: {word: read, count: 300, within: 25s}
+  - start
+  within: 30s
+
+- name: many-streams
+  about: A client has more streams than a broker allows on one connection, and further ones work.
+  steps:
+  - work: {address: queue/default/work, workers: 1100}
+  - wait: 5s
+  - work: {address: queue/default/small}
+  - publish: {address: queue/default/small, messages: 5}
+  - total: {word: settled, count: 5, within: 30s}
+  within: 20s
+
+- name: proxy-reset
+  about: Behind an HTTP/2 proxy, the loss of the broker arrives as reset streams. Workers and readers go on.
+  servers: proxy
+  steps:
+  - work: {address: queue/default/work}
+  - read: {address: topic/default/events}
+  - publish: {address: queue/default/work, messages: 1, actions: [Linger]}
+  - total: {word: handed, count: 1, within: 20s}
+  - kill
+  - start
+  - publish: {address: queue/default/work, messages: 10}
+  - publish: {address: topic/default/events, messages: 10}
+  within: 30s
+
+- name: proxy-ignored
+  about: With MILLRACE_IGNORE_PROXY, no client uses the proxy that the environment names.
+  environment:
+    MILLRACE_IGNORE_PROXY: "1"
+    # No server listens there.
+    https_proxy: http://127.0.0.1:1
+    no_proxy: ""
+    NO_PROXY: ""
+  steps:
+  - work: {address: queue/default/work}
+  - publish: {address: queue/default/work, messages: 10}
+  within: 20s
+
 - name: fork
   about: A client that was made before a fork works in the child. One that was used refuses there at once.
   except:

@@ -8,6 +8,7 @@ mod books;
 mod brokers;
 mod driver;
 pub mod language;
+mod proxy;
 mod run;
 pub mod scenario;
 mod verdict;

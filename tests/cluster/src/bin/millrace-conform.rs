@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use millrace_client::{
-    Applied, Client, ConsumerOptions, Delivery, Error, Event, Message, Position, Publisher,
-    PublisherOptions, Settle, SubscribeOptions, WorkOptions,
+    Applied, Client, ConsumerOptions, Delivery, Error, Event, GroupOptions, Message, Position,
+    Publisher, PublisherOptions, Settle, StoredMessage, SubscribeOptions, WorkOptions,
 };
 use millrace_cluster_tests::conformance::action::{Action, key, number, payload};
 use serde::Deserialize;
@@ -45,6 +45,16 @@ enum Command {
     Read {
         address: String,
     },
+    ReadGroup(Membership),
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Membership {
+    address: String,
+    group: String,
+    concurrency: usize,
+    attempts_max: u32,
 }
 
 #[derive(Deserialize)]
@@ -68,7 +78,7 @@ impl Messages {
     }
 }
 
-/// The messages that handlers of this process have released.
+/// The messages that handlers of this process have released, or failed with in a group.
 #[derive(Clone, Default)]
 struct Released(Arc<Mutex<BTreeSet<u64>>>);
 
@@ -163,6 +173,11 @@ impl CommandRunner {
                     .spawn(consume(client, address, released, stopped));
             }
             Command::Read { address } => drop(self.tasks.spawn(read(client, address, stopped))),
+            Command::ReadGroup(member) => {
+                let released = self.released.clone();
+                self.tasks
+                    .spawn(read_group(client, member, released, stopped));
+            }
         }
     }
 
@@ -342,6 +357,50 @@ fn echo(delivery: &Delivery) -> Message {
     }
 }
 
+fn say_read(address: &str, event: &StoredMessage) {
+    say(&json!({
+        "event": "read", "address": address, "number": number(&event.message.payload),
+        "partition": event.partition, "offset": event.offset,
+    }));
+}
+
+async fn read_group(
+    client: Client,
+    member: Membership,
+    released: Released,
+    mut stopped: watch::Receiver<bool>,
+) {
+    let handler = |event: Arc<StoredMessage>| {
+        let (address, released) = (member.address.clone(), released.clone());
+        async move {
+            match number(&event.message.payload).map(|it| (it, Action::of(it))) {
+                Some((number, Action::FailOnce)) if released.is_new(number) => {
+                    return Err("as its number says".into());
+                }
+                Some((_, Action::Linger)) => tokio::time::sleep(LINGER).await, // polls: the work
+                _ => {}
+            }
+            say_read(&address, &event);
+            Ok(())
+        }
+    };
+    let options = GroupOptions {
+        concurrency: member.concurrency,
+        attempts_max: member.attempts_max,
+        ..GroupOptions::default()
+    };
+    let stop = async { stopped.wait_for(|stop| *stop).await.is_ok() };
+    let (address, group) = (member.address.clone(), member.group.clone());
+    match client
+        .read_group(address, group, handler, options, stop)
+        .await
+    {
+        Ok(()) => {}
+        Err(error) if error.reason == Error::HANDLER_FAILED => say(&json!({"event": "gaveUp"})),
+        Err(error) => failed(&member.address, &error),
+    }
+}
+
 async fn read(client: Client, address: String, mut stopped: watch::Receiver<bool>) {
     let options = SubscribeOptions {
         from: Position::Offset(0),
@@ -355,10 +414,7 @@ async fn read(client: Client, address: String, mut stopped: watch::Receiver<bool
             event = events.next() => event,
         };
         match event {
-            Some(Ok(Event::Message(event))) => say(&json!({
-                "event": "read", "address": address, "number": number(&event.message.payload),
-                "partition": event.partition, "offset": event.offset,
-            })),
+            Some(Ok(Event::Message(event))) => say_read(&address, &event),
             Some(Ok(_)) => {}
             Some(Err(error)) => return failed(&address, &error),
             None => return,

@@ -33,6 +33,8 @@ pub enum Word {
     Lost,
     /// A message was read.
     Read,
+    /// A member of a group has ended, because its handler has failed too often.
+    GaveUp,
 }
 
 /// Whether a refused publish was applied.
@@ -94,6 +96,7 @@ enum DriverEvent {
         address: String,
         reason: String,
     },
+    GaveUp {},
     Stopped {},
 }
 
@@ -158,9 +161,10 @@ pub(super) struct Record {
     pub(super) ordered: BTreeSet<(String, String)>,
     /// Newest message that was delivered, by driver, queue and key.
     newest: BTreeMap<(String, String, String), u64>,
-    /// Last offset that was read, by topic and partition.
-    reached: BTreeMap<(String, u32), u64>,
-    counts: BTreeMap<Word, usize>,
+    /// Last offset that was read, by driver, topic and partition. The lines of different drivers
+    /// arrive in any order.
+    reached: BTreeMap<(String, String, u32), u64>,
+    counts: BTreeMap<(Word, String), usize>,
     last: BTreeMap<String, VecDeque<String>>,
     /// Drivers whose last line says that they have stopped.
     stopped: BTreeSet<String>,
@@ -180,8 +184,12 @@ impl SharedRecord {
 }
 
 impl Record {
-    pub(super) fn count(&self, word: Word) -> usize {
-        self.counts.get(&word).copied().unwrap_or_default()
+    /// How often one driver has reported an event, or all of them.
+    pub(super) fn count(&self, word: Word, driver: Option<&str>) -> usize {
+        let is_asked =
+            |(said, by): &(Word, String)| *said == word && driver.is_none_or(|it| it == by);
+        let counts = self.counts.iter().filter(|(report, _)| is_asked(report));
+        counts.map(|(_, count)| count).sum()
     }
 
     /// Whether the last line of the process says that it has stopped.
@@ -254,20 +262,20 @@ impl Record {
         self.problems.push(text);
     }
 
-    fn add(&mut self, word: Word) {
-        *self.counts.entry(word).or_default() += 1;
+    fn add(&mut self, driver: &str, word: Word) {
+        *self.counts.entry((word, driver.to_owned())).or_default() += 1;
     }
 
     fn take_down(&mut self, driver: &str, said: DriverEvent) {
         match said {
             DriverEvent::Sent { number } => {
-                self.add(Word::Sent);
+                self.add(driver, Word::Sent);
                 if !self.published.contains_key(&number) {
                     self.problem(format!("message {number} was never to be published"));
                 }
             }
             DriverEvent::Stored { number, offset } => {
-                self.add(Word::Stored);
+                self.add(driver, Word::Stored);
                 self.decide(number, PublishOutcome::Stored(offset));
             }
             DriverEvent::Refused {
@@ -275,12 +283,12 @@ impl Record {
                 reason,
                 applied,
             } => {
-                self.add(Word::Refused);
+                self.add(driver, Word::Refused);
                 self.decide(number, PublishOutcome::Refused(reason, applied));
             }
             DriverEvent::Flushed { address } => self.flushed(driver, &address),
             DriverEvent::Answered { number } => {
-                self.add(Word::Answered);
+                self.add(driver, Word::Answered);
                 // What was answered was stored before.
                 self.decide(number, PublishOutcome::Stored(None));
             }
@@ -290,14 +298,14 @@ impl Record {
                 offset,
                 ending,
             } => {
-                self.add(Word::Settled);
+                self.add(driver, Word::Settled);
                 match self.hand(driver, address, offset) {
                     Some(hand) if hand.is_open() => hand.ending = Some(ending),
                     _ => self.problem(format!("driver {driver} settled {offset} out of turn")),
                 }
             }
             DriverEvent::Lost { address, offset } => {
-                self.add(Word::Lost);
+                self.add(driver, Word::Lost);
                 match self.hand(driver, address, offset) {
                     // Work that the handler did after the lease ended does not count.
                     Some(hand) => (hand.ending, hand.is_lost) = (None, true),
@@ -309,7 +317,8 @@ impl Record {
                 number,
                 partition,
                 offset,
-            } => self.read(address, partition, offset, number),
+            } => self.read(driver, (address, partition, offset), number),
+            DriverEvent::GaveUp {} => self.add(driver, Word::GaveUp),
             DriverEvent::Failed { address, reason } => {
                 self.problem(format!("driver {driver} failed at {address}: {reason}"));
             }
@@ -320,7 +329,7 @@ impl Record {
     }
 
     fn flushed(&mut self, driver: &str, address: &str) {
-        self.add(Word::Flushed);
+        self.add(driver, Word::Flushed);
         let published = self.published.values_mut();
         for one in published.filter(|one| one.driver == driver && one.address == address) {
             if matches!(one.outcome, PublishOutcome::Undecided) {
@@ -330,7 +339,7 @@ impl Record {
     }
 
     fn handed(&mut self, driver: &str, handed: Handed) {
-        self.add(Word::Handed);
+        self.add(driver, Word::Handed);
         self.check_order(driver, &handed.address, handed.number);
         let hands = self.hands.entry((handed.address, handed.offset));
         hands.or_default().push(Hand {
@@ -387,20 +396,17 @@ impl Record {
         }
     }
 
-    fn read(&mut self, address: String, partition: u32, offset: u64, number: Option<u64>) {
-        self.add(Word::Read);
-        let place = (address.clone(), partition);
-        if self
-            .reached
-            .get(&place)
-            .is_some_and(|reached| *reached >= offset)
-        {
+    fn read(&mut self, driver: &str, place: (String, u32, u64), number: Option<u64>) {
+        self.add(driver, Word::Read);
+        let (address, partition, offset) = place.clone();
+        let reader = (driver.to_owned(), address.clone(), partition);
+        let reached = self.reached.insert(reader, offset);
+        let is_repeated = self.read.insert(place, number).is_some();
+        if is_repeated || reached.is_some_and(|reached| reached >= offset) {
             self.problem(format!(
                 "{address} {partition}: offset {offset} was read out of turn"
             ));
         }
-        self.reached.insert(place, offset);
-        self.read.insert((address, partition, offset), number);
     }
 }
 

@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, bail};
 use millrace_test_kit::nodes::Nodes;
 use tokio::time::timeout;
 
+use super::proxy::ResettingProxy;
 use super::scenario::{Servers, Step};
 
 /// The queue whose leader gets the faults.
@@ -19,6 +20,7 @@ pub(super) struct Brokers {
     nodes: Nodes,
     /// Index of the broker that has a fault.
     victim: Option<usize>,
+    proxies: Vec<ResettingProxy>,
 }
 
 impl Brokers {
@@ -31,14 +33,21 @@ impl Brokers {
         Ok(Self {
             nodes,
             victim: None,
+            proxies: Vec::new(),
         })
     }
 
     /// Client addresses for drivers.
-    pub(super) async fn servers(&self, which: Servers) -> Result<String> {
+    pub(super) async fn servers(&mut self, which: Servers) -> Result<String> {
         let leader = self.nodes.leader_of(WORK).await?;
         if which == Servers::Follower {
             return Ok(self.nodes.broker(self.after(leader))?.url());
+        }
+        if which == Servers::Proxy {
+            let proxy = ResettingProxy::start(&self.nodes.broker(leader)?.url()).await?;
+            let url = proxy.url.clone();
+            self.proxies.push(proxy);
+            return Ok(url);
         }
         let order = (0..self.nodes.len()).map(|n| (leader + n) % self.nodes.len());
         let running = order.filter_map(|node| self.nodes.broker(node).ok());

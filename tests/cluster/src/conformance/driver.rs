@@ -2,6 +2,7 @@
 //! events on stdout, one JSON object per line. The format is described in
 //! `proto/clients/conformance/README.md`.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write as _;
 use std::path::Path;
@@ -25,7 +26,8 @@ impl Driver {
     /// Starts the program. Its output is recorded and copied to files in the folder.
     pub(super) fn start(
         program: &Program,
-        (name, servers): (&str, &str),
+        name: &str,
+        environment: &BTreeMap<String, String>,
         folder: &Path,
         books: &SharedRecord,
     ) -> Result<Self> {
@@ -37,7 +39,7 @@ impl Driver {
         };
         let (mut said, log) = (open("said")?, open("log")?);
         let mut command = program.command();
-        command.env("MILLRACE_SERVER", servers);
+        command.envs(environment);
         command.env_remove("MILLRACE_NAMESPACE");
         command.stderr(log);
         let (name, books) = (name.to_owned(), books.clone());

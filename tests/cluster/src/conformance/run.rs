@@ -98,23 +98,33 @@ impl ScenarioRun<'_> {
                 let command = json!({"do": "read", "address": place.address});
                 self.keep_doing(&place.driver, command).await
             }
+            Step::ReadGroup(member) => {
+                let command = json!({
+                    "do": "readGroup", "address": member.address, "group": "readers",
+                    "concurrency": member.concurrency, "attemptsMax": member.attempts_max,
+                });
+                self.keep_doing(&member.driver, command).await
+            }
             Step::Publish(publish) => self.publish("publish", publish).await,
             Step::Send(publish) => self.publish("send", publish).await,
             Step::Request(publish) => self.publish("request", publish).await,
             Step::Fork(publish) => self.publish("fork", publish).await,
             Step::Total(due) => {
                 let what = format!("{:?} {} times", due.word, due.count);
-                let is_done = |books: &Record| books.count(due.word) >= due.count;
+                let is_done =
+                    |books: &Record| books.count(due.word, due.driver.as_deref()) >= due.count;
                 self.until(&what, due.within, is_done).await
             }
             Step::More(due) => {
-                let before = self.books.open().count(due.word);
+                let before = self.books.open().count(due.word, due.driver.as_deref());
                 let what = format!("{:?} {} times more than {before}", due.word, due.count);
-                let is_done = |books: &Record| books.count(due.word) >= before + due.count;
+                let is_done = |books: &Record| {
+                    books.count(due.word, due.driver.as_deref()) >= before + due.count
+                };
                 self.until(&what, due.within, is_done).await
             }
             Step::AtMost(most) => {
-                let count = self.books.open().count(most.word);
+                let count = self.books.open().count(most.word, None);
                 ensure!(count <= most.count, "{:?} {count} times", most.word);
                 Ok(())
             }
@@ -137,7 +147,9 @@ impl ScenarioRun<'_> {
     async fn driver(&mut self, name: &str) -> Result<&mut Driver> {
         if !self.drivers.contains_key(name) {
             let servers = self.brokers.servers(self.scenario.servers).await?;
-            let driver = Driver::start(self.program, (name, &servers), self.folder, &self.books)?;
+            let mut environment = self.scenario.environment.clone();
+            environment.insert("MILLRACE_SERVER".to_owned(), servers);
+            let driver = Driver::start(self.program, name, &environment, self.folder, &self.books)?;
             self.drivers.insert(name.to_owned(), driver);
         }
         Ok(self.drivers.get_mut(name).expect("it was just started"))
@@ -162,7 +174,10 @@ impl ScenarioRun<'_> {
         if work.revive {
             self.revived = Some(work.driver.clone());
         }
-        self.keep_doing(&work.driver, command).await
+        for _ in 0..work.workers {
+            self.keep_doing(&work.driver, command.clone()).await?;
+        }
+        Ok(())
     }
 
     /// Tells a driver to publish messages, at once or spread over time.
@@ -351,7 +366,7 @@ impl ScenarioRun<'_> {
             .scenario
             .steps
             .iter()
-            .any(|step| matches!(step, Step::Read(_)))
+            .any(|step| matches!(step, Step::Read(_) | Step::ReadGroup(_)))
         {
             return Ok(String::new());
         }

@@ -26,6 +26,9 @@ pub struct Scenario {
     /// The brokers whose addresses the drivers get.
     #[serde(default)]
     pub servers: Servers,
+    /// Environment variables of the drivers.
+    #[serde(default)]
+    pub environment: BTreeMap<String, String>,
     /// Clients with which the scenario runs on each change of the repository.
     #[serde(default)]
     pub every_change: Vec<Language>,
@@ -58,6 +61,8 @@ pub enum Servers {
     All,
     /// A single broker that does not lead `work`.
     Follower,
+    /// A proxy in front of the leader of `work`, which resets all streams when it loses the broker.
+    Proxy,
 }
 
 /// A step of a scenario.
@@ -70,6 +75,8 @@ pub enum Step {
     Consume(ConsumeStep),
     /// Reads a topic from its first offset, and continues as messages arrive.
     Read(ConsumeStep),
+    /// Reads a topic as a member of a consumer group.
+    ReadGroup(GroupStep),
     /// Publishes messages, each with a call of its own.
     Publish(PublishStep),
     /// Publishes messages with the client's batching publisher.
@@ -142,6 +149,26 @@ pub struct WorkStep {
     /// Whether the driver is started again after a handler has killed it.
     #[serde(default)]
     pub revive: bool,
+    /// Number of such workers, each with a stream of its own.
+    #[serde(default = "one")]
+    pub workers: usize,
+}
+
+/// A member of the scenario's consumer group.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct GroupStep {
+    /// Name of the driver.
+    #[serde(default = "first")]
+    pub driver: String,
+    /// Address of the topic.
+    pub address: String,
+    /// Number of handlers that run at the same time.
+    #[serde(default = "one")]
+    pub concurrency: usize,
+    /// Number of failures with one message after which the member gives up; 0 means never.
+    #[serde(default)]
+    pub attempts_max: u32,
 }
 
 /// Messages to publish.
@@ -176,6 +203,9 @@ pub struct PublishStep {
 pub struct Count {
     /// The event that is counted.
     pub word: Word,
+    /// The only driver whose reports count. Without it, those of all do.
+    #[serde(default)]
+    pub driver: Option<String>,
     /// How many times it must be reported.
     pub count: usize,
     /// Time limit for the reports.
@@ -261,7 +291,7 @@ fn parse(text: &str) -> Result<Vec<Scenario>> {
     }
     for one in &scenarios {
         ensure!(one.nodes > 0, "{}: nodes is 0", one.name);
-        let has_followers = one.nodes > 1 || one.servers == Servers::All;
+        let has_followers = one.nodes > 1 || one.servers != Servers::Follower;
         ensure!(has_followers, "{}: a single node has no follower", one.name);
         for step in &one.steps {
             if let Step::Publish(publish) | Step::Send(publish) | Step::Fork(publish) = step {
