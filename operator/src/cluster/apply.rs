@@ -82,11 +82,8 @@ pub(crate) async fn apply(
                 written.map_err(api)?;
             }
             Step::CreateToken => {
-                let mut random = [0; Token::BYTES];
-                getrandom::fill(&mut random)?;
-                create_token(client, desired, &Token::from_random(random))
-                    .await
-                    .map_err(api)?;
+                let token = new_token()?;
+                create_token(client, desired, &token).await.map_err(api)?;
             }
             Step::Apply(object) => apply_object(client, desired, &object).await.map_err(api)?,
             Step::Remake { object, uid } => {
@@ -233,6 +230,12 @@ async fn apply_object(client: &Client, desired: &Desired, object: &Object) -> ku
         cluster = %desired.key, kind = object.kind.name(), name = object.name, "object is applied"
     );
     Ok(())
+}
+
+fn new_token() -> Result<Token, getrandom::Error> {
+    let mut random = [0; Token::BYTES];
+    getrandom::fill(&mut random)?;
+    Ok(Token::from_random(random))
 }
 
 /// Creates the control Secret. Never overwrites one: a token that was created in the meantime

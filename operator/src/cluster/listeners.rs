@@ -13,7 +13,7 @@ use millrace_crds::{
 
 use super::desired::Desired;
 use super::facts::Observed;
-use super::outside::{self, Declared, OutsideAddress};
+use super::outside::{self, ListenerRow, OutsideAddress};
 use crate::{names, reasons};
 
 /// First version whose brokers know `tls` and `maxConnections`. Earlier ones ignore them.
@@ -78,13 +78,13 @@ pub(super) fn extra_hosts(spec: &BrokerClusterSpec) -> Vec<String> {
 
 /// Where clients reach each listener.
 pub(super) fn statuses(desired: &Desired, observed: &Observed) -> Vec<ListenerStatus> {
-    let of_brokers = |declared: &Declared| {
+    let of_brokers = |declared: &ListenerRow| {
         let ordinals = 0..desired.replicas;
         let known = ordinals.filter_map(|it| outside::address(desired, observed, declared, it));
         let known: Vec<String> = known.map(|address| address.to_string()).collect();
         (!known.is_empty()).then(|| known.join(","))
     };
-    let status = |declared @ (kind, listener): &Declared| ListenerStatus {
+    let status = |declared @ (kind, listener): &ListenerRow| ListenerStatus {
         name: kind.name.to_owned(),
         endpoint: single_address(kind, listener)
             .or_else(|| of_brokers(declared))
@@ -94,7 +94,7 @@ pub(super) fn statuses(desired: &Desired, observed: &Observed) -> Vec<ListenerSt
     desired.listeners.0.iter().map(status).collect()
 }
 
-fn requires_tls(desired: &Desired, (kind, listener): &Declared) -> bool {
+fn requires_tls(desired: &Desired, (kind, listener): &ListenerRow) -> bool {
     match listener.tls.unwrap_or(kind.tls) {
         TlsMode::Optional => false,
         TlsMode::Required => true,

@@ -25,10 +25,10 @@ impl std::fmt::Display for OutsideAddress {
 }
 
 /// A listener with its row in the table.
-pub(super) type Declared = (&'static ListenerKind, Listener);
+pub(super) type ListenerRow = (&'static ListenerKind, Listener);
 
 /// The listeners that give each broker a Service.
-pub(super) fn listeners(desired: &Desired) -> impl Iterator<Item = &Declared> {
+pub(super) fn listeners(desired: &Desired) -> impl Iterator<Item = &ListenerRow> {
     let all = desired.listeners.0.iter();
     all.filter(|(kind, _)| kind.addressing == Addressing::EachService)
 }
@@ -43,7 +43,7 @@ pub(super) fn overridden(listener: &Listener, ordinal: u32) -> BrokerOverride {
 pub(super) fn address(
     desired: &Desired,
     observed: &Observed,
-    (kind, listener): &Declared,
+    (kind, listener): &ListenerRow,
     ordinal: u32,
 ) -> Option<OutsideAddress> {
     let name = desired.key.broker_service(ordinal, kind.protocol);

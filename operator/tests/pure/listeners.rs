@@ -12,7 +12,7 @@ use millrace_operator::cluster::status::{Inputs, Outcome, status};
 use millrace_operator::{condition, reasons};
 use serde_json::{Value, json};
 
-use crate::support::{claimless, converged, node, validated, with_spec};
+use crate::support::{claimless, converged, validated, with_spec};
 
 /// A cluster with these listeners. Its mode is declared, so that it has no warning about that.
 fn listening(listeners: Value) -> Desired {
@@ -65,7 +65,7 @@ fn the_service_has_the_port_that_is_declared() {
     }
 }
 
-/// The reason of the condition `Warning` while the broker has this version.
+/// The reason of the condition `Warning` while the brokers have this version.
 pub(crate) fn warning_of(desired: &Desired, version: &str) -> Option<String> {
     let status = status_of(desired, version);
     let found = condition::find(&status.conditions, reasons::condition::WARNING);
@@ -75,7 +75,9 @@ pub(crate) fn warning_of(desired: &Desired, version: &str) -> Option<String> {
 fn status_of(desired: &Desired, version: &str) -> BrokerClusterStatus {
     let mut observed = converged(desired);
     let nodes = &mut observed.view.as_mut().unwrap().nodes;
-    nodes.get_mut(&node(0)).unwrap().version = version.to_owned();
+    for node in nodes.values_mut() {
+        version.clone_into(&mut node.version);
+    }
     let inputs = Inputs {
         previous: &observed.status.clone().unwrap(),
         generation: 1,

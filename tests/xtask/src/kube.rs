@@ -211,7 +211,9 @@ fn suite_command(house: &House, options: &Options) -> Result<Command> {
     if let Some(kubeconfig) = &options.kubeconfig {
         suite.arg("--kubeconfig").arg(kubeconfig);
     }
-    if has_nodes {
+    // Only one case runs this test program, and it takes long to build.
+    let only = options.only.as_deref();
+    if has_nodes && only.is_none_or(|only| only.contains("verdict")) {
         suite.arg("--verdict").arg(test_program(house, "verdict")?);
     }
     match &options.image {

@@ -27,7 +27,7 @@ pub(super) fn client(desired: &Desired) -> Service {
 /// The Services that lead to one broker each. They also lead to one that is not ready, because
 /// clients are sent to a leader before Kubernetes knows that it serves.
 pub(super) fn of_brokers(desired: &Desired) -> Vec<Service> {
-    let of_broker = |(kind, listener): &outside::Declared, ordinal| {
+    let of_broker = |(kind, listener): &outside::ListenerRow, ordinal| {
         let own = outside::overridden(listener, ordinal);
         let mut settings = listener.service.clone().unwrap_or_default();
         settings.annotations.extend(own.annotations);

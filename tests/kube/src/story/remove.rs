@@ -338,7 +338,8 @@ fn all_gone(world: &mut World) -> Result<Verdict> {
 
 fn verdict(world: &mut World) -> Result<Verdict> {
     let program = world.options.verdict.as_ref();
-    let mut command = Command::new(program.context("no --verdict")?);
+    let mut command =
+        Command::new(program.context("no --verdict; select this case by the word `verdict`")?);
     command.env("MILLRACE_TEST_KUBECONFIG", world.shell.kubeconfig());
     let said = shell::run(&mut command)?;
     let result = said.lines().find(|line| line.starts_with("test result:"));
