@@ -12,6 +12,7 @@ use crate::caller::Recipient;
 use crate::connections::ConnectionTable;
 use crate::declare::ClientQuotas;
 use crate::door::PendingAudits;
+use crate::leader::CatalogueTurns;
 use crate::owner::Owners;
 use crate::pool::Pool;
 use crate::quotas::Quotas;
@@ -31,6 +32,7 @@ struct ClusterParts {
     recipient: Recipient,
     pool: Pool,
     gathering: Gathering,
+    catalogue_turns: CatalogueTurns,
     owners: Owners,
     connections: ConnectionTable,
     tasks: Tasks,
@@ -61,6 +63,7 @@ impl Cluster {
             recipient,
             pool,
             gathering: Gathering::default(),
+            catalogue_turns: CatalogueTurns::default(),
             owners: Owners::default(),
             connections: ConnectionTable::default(),
             tasks,
@@ -129,6 +132,10 @@ impl Cluster {
 
     pub(crate) fn owners(&self) -> &Owners {
         &self.0.owners
+    }
+
+    pub(crate) fn catalogue_turns(&self) -> &CatalogueTurns {
+        &self.0.catalogue_turns
     }
 
     pub(crate) fn pool(&self) -> &Pool {

@@ -18,7 +18,7 @@ use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::remote::Remote;
 pub use wait::LeaderWait;
-pub(crate) use wait::WaitTimer;
+pub(crate) use wait::{CatalogueTurns, WaitTimer};
 
 /// Pause between two attempts. It ends early if the leader changes.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -134,10 +134,14 @@ impl<'a> Attempts<'a> {
         match &self.route {
             Route::Here | Route::Nobody => Ok(Executor::Here),
             Route::There(_) if !self.caller.may_go_on() => Err(broker.not_leader(self.shard)),
-            Route::There(peer) => {
-                let remote = self.cluster.remote(peer.clone(), self.shard)?;
-                Ok(Executor::There(remote))
-            }
+            Route::There(peer) => match self.cluster.remote(peer.clone(), self.shard) {
+                Err(refusal) if self.waiting.queues_for(&refusal) => {
+                    let left = self.waiting.left();
+                    let turn = self.cluster.remote_within(peer.clone(), self.shard, left);
+                    Box::pin(turn).await.map(Executor::There)
+                }
+                remote => remote.map(Executor::There),
+            },
         }
     }
 

@@ -40,6 +40,7 @@ mod repeating;
 mod routing;
 mod rules;
 mod settle;
+mod shared_stream;
 mod subscription;
 mod survey;
 mod tasks;
@@ -75,6 +76,10 @@ pub use quotas::{NamespaceQuotas, NamespaceUse, QuotaLimits};
 pub use receive::{ANSWER_BYTES_MAX, Received, SETTLE_TAGS_MAX, check_settle};
 pub use repeating::{Confirmation, Confirmed, RepeatingPublisher, RoutedConfirm};
 pub use rules::paused;
+pub use shared_stream::{
+    CONSUME_METHOD, Inbound, PARCEL_BYTES_MAX, PUBLISH_METHOD, Parcel, Parcels, SHARED_STREAM_PATH,
+    SubstreamCall, SubstreamMessage, SubstreamReader, SubstreamSource,
+};
 pub use subscription::{PartitionRecords, Subscribe, Subscription};
 pub use tasks::{Kind, Stop, Tasks, draining};
 

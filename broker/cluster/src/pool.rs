@@ -12,18 +12,21 @@ use millrace_node::{NodeFacts, Peer};
 use millrace_peers::{Connector, Credential, NodeTls};
 use millrace_types::{ErrorCode, NodeId, PEER_CALLS_LEVEL, Refusal};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::caller::headers::{self, Door, Token};
 use crate::caller::{Caller, Recipient};
+use crate::shared_stream::SharedSlot;
 
 /// Number of connections to one node. Calls are spread over them, so that a lost packet or a full
 /// window on one connection does not delay the others.
 const CONNECTIONS: usize = millrace_peers::CALL_CONNECTIONS;
 /// Upper bound for concurrent calls to one node. It is a little below the number of streams that
-/// the connections allow, so that no call waits inside the transport.
+/// the connections allow, so that no call waits inside the transport. A substream of a shared
+/// stream counts only until the node has accepted it.
 const CALLS_MAX: usize = 3_600;
 /// Time limit for a connection attempt. A running node accepts at once, and the caller may also
 /// have to wait for an election.
@@ -59,7 +62,7 @@ struct NodeConnections {
     address: String,
     recipient: Recipient,
     /// Each connection, with the connector that knows whether it is encrypted.
-    channels: Vec<(Channel, Connector)>,
+    channels: Vec<(Channel, Connector, Arc<SharedSlot>)>,
     calls: Arc<Semaphore>,
     next: AtomicUsize,
 }
@@ -71,10 +74,17 @@ pub(crate) struct Line {
     pub(crate) recipient: Recipient,
     pub(crate) channel: Channel,
     pub(crate) door: Door,
-    _permit: OwnedSemaphorePermit,
+    pub(crate) shared: Arc<SharedSlot>,
+    permit: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
 impl Line {
+    /// Lets another call take the place of this one.
+    pub(crate) fn end_call(&self) {
+        // No code panics while it holds this lock.
+        *self.permit.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
     /// Builds a request on behalf of a caller.
     pub(crate) fn request<T>(&self, caller: &Caller, message: T) -> Request<T> {
         let mut request = headers::request(caller, &self.door, message);
@@ -108,6 +118,32 @@ impl Pool {
     /// `OVERLOADED` if too many calls to the node are running; `NOT_LEADER` if its address is
     /// unknown.
     pub(crate) fn line(&self, peer: &Peer, facts: Option<&NodeFacts>) -> Result<Line, Refusal> {
+        let (mut line, calls) = self.choose(peer, facts)?;
+        let permit = calls.try_acquire_owned().map_err(|_| overloaded(peer))?;
+        line.permit = Mutex::new(Some(permit));
+        Ok(line)
+    }
+
+    /// Like `line`, and waits up to `patience` for its turn.
+    pub(crate) async fn line_within(
+        &self,
+        peer: &Peer,
+        facts: Option<&NodeFacts>,
+        patience: Duration,
+    ) -> Result<Line, Refusal> {
+        let (mut line, calls) = self.choose(peer, facts)?;
+        let permit = timeout(patience, calls.acquire_owned()).await;
+        let permit = permit.ok().and_then(Result::ok);
+        line.permit = Mutex::new(Some(permit.ok_or_else(|| overloaded(peer))?));
+        Ok(line)
+    }
+
+    /// Returns a connection without a permit, and the semaphore that has these.
+    fn choose(
+        &self,
+        peer: &Peer,
+        facts: Option<&NodeFacts>,
+    ) -> Result<(Line, Arc<Semaphore>), Refusal> {
         let (address, door) = match facts.filter(|facts| takes_peer_calls(facts)) {
             Some(facts) => (&*facts.peer_address, Door::Peers(self.token())),
             None => (&*peer.client, Door::Clients),
@@ -129,23 +165,23 @@ impl Pool {
         let Some(entry) = entries.get(&peer.node) else {
             return Err(Refusal::new(ErrorCode::Internal, "a connection vanished"));
         };
-        let permit = Arc::clone(&entry.calls).try_acquire_owned();
-        let permit = permit.map_err(|_| {
-            let text = format!("{CALLS_MAX} calls are under way to node {}", peer.node);
-            Refusal::new(ErrorCode::Overloaded, text)
-                .with("limit", CALLS_MAX.to_string())
-                .retry_after_millis(RETRY_AFTER_MS)
-        })?;
         let turn = entry.next.fetch_add(1, Ordering::Relaxed) % entry.channels.len().max(1);
-        match entry.channels.get(turn) {
-            Some((channel, _)) => Ok(Line {
-                recipient: entry.recipient.clone(),
-                channel: channel.clone(),
-                door,
-                _permit: permit,
-            }),
-            None => Err(Refusal::new(ErrorCode::Internal, "no connection")),
-        }
+        let Some((channel, _, shared)) = entry.channels.get(turn) else {
+            return Err(Refusal::new(ErrorCode::Internal, "no connection"));
+        };
+        let line = Line {
+            recipient: entry.recipient.clone(),
+            channel: channel.clone(),
+            door,
+            shared: Arc::clone(shared),
+            permit: Mutex::default(),
+        };
+        Ok((line, Arc::clone(&entry.calls)))
+    }
+
+    /// Whether the peer port takes a call with this token.
+    pub(crate) fn accepts(&self, token: Option<&[u8]>) -> bool {
+        self.credential.accepts(token)
     }
 
     /// Whether this is the cluster's token. False if the cluster has none.
@@ -173,6 +209,13 @@ impl Pool {
     }
 }
 
+fn overloaded(peer: &Peer) -> Refusal {
+    let text = format!("{CALLS_MAX} calls are under way to node {}", peer.node);
+    Refusal::new(ErrorCode::Overloaded, text)
+        .with("limit", CALLS_MAX.to_string())
+        .retry_after_millis(RETRY_AFTER_MS)
+}
+
 impl NodeConnections {
     fn new(
         recipient: Recipient,
@@ -192,7 +235,7 @@ impl NodeConnections {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         let channel = |_| {
             let connector = connector();
-            (connector.connect_lazy(&endpoint), connector)
+            (connector.connect_lazy(&endpoint), connector, Arc::default())
         };
         Ok(Self {
             address: address.to_owned(),
@@ -206,7 +249,7 @@ impl NodeConnections {
     /// Whether new connections would be encrypted, and some of these are not.
     fn is_outdated(&self) -> bool {
         let mut channels = self.channels.iter();
-        channels.any(|(_, connector)| connector.is_outdated())
+        channels.any(|(_, connector, _)| connector.is_outdated())
     }
 }
 

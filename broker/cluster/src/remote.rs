@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use futures::Stream;
 use millrace_node::{Broker, Peer};
 use millrace_proto::encoded::consumer_client::ConsumerClient;
 use millrace_proto::encoded::stream_reader_client::StreamReaderClient;
 use millrace_proto::v1::admin_client::AdminClient;
 use millrace_proto::v1::publisher_client::PublisherClient;
-use millrace_types::{Applied, BATCH_BYTES_MAX, ErrorCode, NodeId, Refusal, ShardId};
+use millrace_types::{
+    Applied, BATCH_BYTES_MAX, ErrorCode, NodeId, OPERATIONS_LEVEL, Refusal, ShardId,
+};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
@@ -15,6 +18,8 @@ use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::failed;
 use crate::pool::Line;
+use crate::shared_stream::Inbound;
+use crate::tasks::Tasks;
 
 /// Approximate time until another node leads the shard.
 const RETRY_AFTER_MS: u64 = 50;
@@ -44,6 +49,25 @@ impl Cluster {
         let view = broker.catalogue().borrow().clone();
         let facts = view.roster().node(peer.node).map(|known| &known.facts);
         let line = self.pool().line(&peer, facts)?;
+        Ok(Remote {
+            broker,
+            peer,
+            shard,
+            line,
+        })
+    }
+
+    /// Like `remote`, and waits up to `patience` while too many calls to the node are running.
+    pub(crate) async fn remote_within(
+        &self,
+        peer: Peer,
+        shard: ShardId,
+        patience: Duration,
+    ) -> Result<Remote, Refusal> {
+        let broker = self.broker().clone();
+        let view = broker.catalogue().borrow().clone();
+        let facts = view.roster().node(peer.node).map(|known| &known.facts);
+        let line = self.pool().line_within(&peer, facts, patience).await?;
         Ok(Remote {
             broker,
             peer,
@@ -83,6 +107,27 @@ impl Remote {
     /// Builds a request on behalf of a caller.
     pub(crate) fn request<T>(&self, caller: &Caller, message: T) -> Request<T> {
         self.line.request(caller, message)
+    }
+
+    /// Opens a stream on behalf of a caller: from feature level 4 on within a shared stream, and
+    /// otherwise as a call of its own.
+    ///
+    /// # Errors
+    /// The leader's refusal. It has not acted on any request then.
+    pub(crate) async fn open_stream<T, R>(
+        &self,
+        method: &'static str,
+        (caller, tasks): (&Caller, &Tasks),
+        requests: impl Stream<Item = T> + Send + 'static,
+    ) -> Result<Inbound<R>, Refusal>
+    where
+        T: prost::Message + 'static,
+        R: prost::Message + Default + 'static,
+    {
+        let sharing = (self.broker.feature_level() >= OPERATIONS_LEVEL).then_some(tasks);
+        let request = self.request(caller, requests);
+        let opened = self.line.open_stream(method, request, sharing).await;
+        opened.map_err(|status| not_applied(self.turned_away(&status)))
     }
 
     /// Waits for an answer. Gives up [`GRACE`] after another node has become the leader.

@@ -15,7 +15,7 @@ use tonic::Request;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 use tonic::metadata::{Ascii, MetadataValue};
 
-use super::{Caller, HOPS_MAX, Secret, Trace, time_left};
+use super::{Caller, HOPS_MAX, SCHEME, Secret, Trace, time_left};
 
 /// How often nodes have forwarded the call.
 pub const HOPS: &str = "millrace-hops";
@@ -56,6 +56,11 @@ pub fn of_peer(headers: &HeaderMap) -> Caller {
         Some(b"Audit") => caller.decided(principal, Mode::Audit),
         _ => caller.proven(principal),
     }
+}
+
+/// The token in the `authorization` header.
+pub(crate) fn token(headers: &HeaderMap) -> Option<&[u8]> {
+    headers.get(AUTHORIZATION)?.as_bytes().strip_prefix(SCHEME)
 }
 
 fn vouched_for(headers: &HeaderMap) -> Option<Arc<Principal>> {

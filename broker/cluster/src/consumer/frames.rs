@@ -14,6 +14,10 @@ use tokio::sync::Notify;
 use crate::receive::SETTLE_TAGS_MAX;
 use crate::wire;
 
+/// Credit for messages is sent only while the leader has no more than this. A frame carries as
+/// much, so a client's credit could otherwise take billions of frames.
+const LEADER_CREDIT_MAX: u64 = u32::MAX as u64;
+
 /// Frames that have not been sent yet.
 #[derive(Debug)]
 pub(super) struct Frames {
@@ -25,6 +29,8 @@ pub(super) struct Frames {
 struct Said {
     open: Option<v1::ConsumeOpen>,
     credit: Credit,
+    /// Credit for messages that was sent, and is not used up.
+    at_leader: u64,
     settles: VecDeque<v1::SettleBatch>,
     /// Tags of messages that the client has begun to handle. They are sent with the next frame.
     begun: Vec<Bytes>,
@@ -60,6 +66,7 @@ impl Frames {
     pub(super) fn new(open: v1::ConsumeOpen) -> Arc<Self> {
         let said = Said {
             tells_life: open.session_ttl.is_some(),
+            at_leader: open.credit.map_or(0, |credit| credit.messages.into()),
             open: Some(open),
             ..Said::default()
         };
@@ -91,6 +98,15 @@ impl Frames {
             said.credit.messages = said.credit.messages.saturating_add(more.messages);
             said.credit.bytes = said.credit.bytes.saturating_add(more.bytes);
         });
+    }
+
+    /// Notes that the leader has used credit for this many messages.
+    pub(super) fn delivered(&self, messages: usize) {
+        let mut said = self.lock();
+        said.at_leader = said.at_leader.saturating_sub(messages as u64);
+        if said.due_credit().messages > 0 {
+            self.more.notify_one();
+        }
     }
 
     pub(super) fn settle(&self, sequence: u64, tags: Vec<SettleTag>) {
@@ -181,12 +197,22 @@ impl Said {
         })
     }
 
+    /// The credit that the next frame may carry.
+    const fn due_credit(&self) -> Credit {
+        let is_due = self.at_leader <= LEADER_CREDIT_MAX;
+        Credit {
+            messages: if is_due { self.credit.messages } else { 0 },
+            bytes: self.credit.bytes,
+        }
+    }
+
     fn next(&mut self) -> Option<Frame> {
         if let Some(open) = self.open.take() {
             return Some(Frame::Open(open));
         }
-        if self.credit.messages > 0 || self.credit.bytes > 0 {
-            let credit = wire::credit(self.credit);
+        let credit = wire::credit(self.due_credit());
+        if credit.messages > 0 || credit.bytes > 0 {
+            self.at_leader += u64::from(credit.messages);
             self.credit.messages -= u64::from(credit.messages);
             self.credit.bytes = 0;
             return Some(Frame::Credit(credit));
@@ -235,6 +261,23 @@ mod tests {
         frames.close();
         assert_eq!(next(), Some(Frame::Close(v1::ConsumeClose {})));
         assert!(stream.next().now_or_never().unwrap().is_none());
+    }
+
+    #[test]
+    fn endless_credit_is_sent_as_it_is_used_and_holds_up_no_settlement() {
+        let frames = Frames::new(v1::ConsumeOpen::default());
+        let mut stream = Box::pin(Arc::clone(&frames).stream());
+        let mut next = || stream.next().now_or_never()??.frame;
+        frames.credit(Credit {
+            messages: u64::MAX,
+            bytes: 0,
+        });
+        frames.settle(1, Vec::new());
+        let sent: Vec<Frame> = std::iter::from_fn(&mut next).take(10).collect();
+        assert!(matches!(sent[..], [_, _, _, Frame::Settle(_)]), "{sent:?}");
+        frames.delivered(u32::MAX as usize);
+        assert!(matches!(next(), Some(Frame::Credit(_))));
+        assert_eq!(next(), None);
     }
 
     #[test]

@@ -8,19 +8,20 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_node::{ConsumerEvent, OpenConsumer, SettleResults};
+use millrace_node::{ConsumerEvent, Credit, OpenConsumer, SettleResults};
 use millrace_proto::encoded::consume_reply::Reply;
 use millrace_proto::{encoded, v1};
 use millrace_types::{ErrorCode, Refusal, SessionId};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::Opened;
 use super::frames::Frames;
 use crate::caller::Caller;
 use crate::failed;
 use crate::remote::{Remote, not_applied};
+use crate::shared_stream::{CONSUME_METHOD, Inbound};
 use crate::tasks::{Kind, Tasks, draining};
 use crate::wire;
 
@@ -32,7 +33,7 @@ pub(super) struct RemoteSession {
     remote: Remote,
     frames: Arc<Frames>,
     /// The leader's frames; `None` while this value is being dropped.
-    replies: Option<Streaming<encoded::ConsumeReply>>,
+    replies: Option<Inbound<encoded::ConsumeReply>>,
     /// Resolves a moment after another node has become the leader of the queue.
     replaced: Pin<Box<dyn Future<Output = ()> + Send>>,
     tasks: Tasks,
@@ -54,12 +55,15 @@ impl RemoteSession {
         tasks: &Tasks,
     ) -> Result<(Self, Opened), Refusal> {
         let frames = Frames::new(opening(open));
-        let request = remote.request(caller, Arc::clone(&frames).stream());
-        let mut consumer = remote.consumer();
+        frames.credit(Credit {
+            messages: open.credit.messages.saturating_sub(u32::MAX.into()),
+            bytes: 0,
+        });
         let opening = async {
             let failed = |status| not_applied(remote.turned_away(&status));
-            let replies = consumer.consume(request).await.map_err(failed)?;
-            let mut replies = replies.into_inner();
+            let requests = Arc::clone(&frames).stream();
+            let opening = remote.open_stream(CONSUME_METHOD, (caller, tasks), requests);
+            let mut replies: Inbound<encoded::ConsumeReply> = opening.await?;
             let first = replies.message().await.map_err(failed)?;
             match first.and_then(|reply| reply.reply) {
                 Some(Reply::Opened(opened)) => Ok((replies, opened)),
@@ -136,6 +140,7 @@ impl RemoteSession {
     fn hear(&mut self, reply: encoded::ConsumeReply) {
         let event = match reply.reply {
             Some(Reply::Deliveries(encoded::Deliveries { deliveries })) => {
+                self.frames.delivered(deliveries.len());
                 let delivered = deliveries.into_iter().map(wire::delivered);
                 ConsumerEvent::Deliveries(delivered.collect())
             }
@@ -200,7 +205,7 @@ impl Drop for RemoteSession {
 
 /// The next reply of the leader. Cancel-safe.
 async fn message(
-    replies: &mut Option<Streaming<encoded::ConsumeReply>>,
+    replies: &mut Option<Inbound<encoded::ConsumeReply>>,
 ) -> Result<Option<encoded::ConsumeReply>, Status> {
     match replies {
         Some(replies) => replies.message().await,

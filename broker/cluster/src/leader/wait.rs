@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use millrace_node::{LEADER_WAIT, is_elsewhere};
 use millrace_types::{Address, Applied, ErrorCode, Refusal, ShardId};
-use tokio::time::sleep;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{sleep, timeout};
 
 use super::PAUSE;
 use crate::caller::Caller;
@@ -13,6 +14,20 @@ use crate::cluster::Cluster;
 /// A call with a deadline stops waiting when this part of its time is left, so that the refusal
 /// reaches the client.
 const ANSWER_PARTS: u32 = 10;
+
+/// Upper bound for the calls that try again at once after the catalogue was overloaded. It is half
+/// of those that a node lets ask for the current revision.
+const CATALOGUE_TURNS: usize = 128;
+
+/// The queue of calls that found the catalogue overloaded, as when all clients return at once.
+#[derive(Debug)]
+pub(crate) struct CatalogueTurns(Semaphore);
+
+impl Default for CatalogueTurns {
+    fn default() -> Self {
+        Self(Semaphore::new(CATALOGUE_TURNS))
+    }
+}
 
 /// How a front wants its calls to outlast a change of leader. For protocols whose clients do not
 /// find leaders by themselves, or give up before an election is over.
@@ -89,6 +104,12 @@ impl<'a> WaitTimer<'a> {
         }
     }
 
+    /// True if the call waits for its turn, where a client that repeats its calls is refused.
+    pub(super) fn queues_for(&self, refusal: &Refusal) -> bool {
+        self.caller.leader_wait().is_some()
+            && (refusal.code, refusal.applied) == (ErrorCode::Overloaded, Applied::No)
+    }
+
     /// The time that the call may still wait. On a node that drains, no call waits for longer than
     /// an election takes.
     pub(super) fn left(&mut self) -> Duration {
@@ -143,16 +164,37 @@ impl Cluster {
     where
         F: Future<Output = Result<T, Refusal>>,
     {
-        let mut waiting = WaitTimer::new(self, caller);
+        let (mut waiting, mut turn) = (WaitTimer::new(self, caller), None);
         loop {
             let refusal = match call().await {
                 Ok(answer) => return Ok(answer),
                 Err(refusal) => refusal,
             };
-            if !waiting.again(&refusal).await {
+            let is_repeated = match waiting.queues_for(&refusal) {
+                true => Box::pin(self.await_turn(&mut turn, waiting.left())).await,
+                false => waiting.again(&refusal).await,
+            };
+            if !is_repeated {
                 return Err(refusal);
             }
         }
+    }
+
+    /// Waits until a call that found the catalogue overloaded may try again. Only a few do so at a
+    /// time, in the order of their arrival. Returns false if `left` is over.
+    async fn await_turn<'a>(
+        &'a self,
+        turn: &mut Option<SemaphorePermit<'a>>,
+        left: Duration,
+    ) -> bool {
+        match turn {
+            Some(_) => sleep(PAUSE.min(left)).await,
+            None => {
+                let acquired = timeout(left, self.catalogue_turns().0.acquire()).await;
+                *turn = acquired.ok().and_then(Result::ok);
+            }
+        }
+        turn.is_some() && !left.is_zero()
     }
 
     /// The shard of a queue.

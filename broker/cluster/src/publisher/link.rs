@@ -13,13 +13,14 @@ use millrace_types::{ErrorCode, Refusal, ShardId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::publish::{Amount, Published};
 use crate::remote::{GRACE, Remote, not_applied};
-use crate::tasks::{Kind, Stop, draining};
+use crate::shared_stream::{Inbound, PUBLISH_METHOD};
+use crate::tasks::{Kind, Stop, Tasks, draining};
 use crate::wire;
 
 /// Upper bound for frames that wait for credit or the transport. Meanwhile the next one can be
@@ -53,9 +54,9 @@ impl Link {
     pub(super) fn open(cluster: &Cluster, caller: &Caller, remote: Remote) -> Self {
         let (sender, ships) = mpsc::channel(WAITING_MAX);
         let (caller, tasks) = (caller.clone(), cluster.tasks());
-        let stop = tasks.stop().clone();
+        let own_tasks = tasks.clone();
         tasks.spawn(Kind::Stream, "publish stream to a leader", async move {
-            run(remote, caller, ships, stop).await;
+            run(remote, caller, ships, own_tasks).await;
             Ok::<(), Refusal>(())
         });
         Self(sender)
@@ -98,14 +99,14 @@ struct Connection {
     sequence: u64,
 }
 
-async fn run(remote: Remote, caller: Caller, mut ships: mpsc::Receiver<Ship>, stop: Stop) {
+async fn run(remote: Remote, caller: Caller, mut ships: mpsc::Receiver<Ship>, tasks: Tasks) {
     let (frames, receiver) = mpsc::channel(FRAMES_MAX);
-    let mut publisher = remote.publisher();
-    let opening = publisher.publish_stream(remote.request(&caller, ReceiverStream::new(receiver)));
+    let (stop, requests) = (tasks.stop(), ReceiverStream::new(receiver));
+    let opening = remote.open_stream(PUBLISH_METHOD, (&caller, &tasks), requests);
     let opened = tokio::select! {
         biased;
         () = stop.ended() => Err(draining()),
-        opened = opening => opened.map_err(|status| not_applied(remote.turned_away(&status))),
+        opened = opening => opened,
     };
     let mut connection = Connection {
         sent: VecDeque::new(),
@@ -115,9 +116,8 @@ async fn run(remote: Remote, caller: Caller, mut ships: mpsc::Receiver<Ship>, st
     };
     let ended = match opened {
         Ok(replies) => {
-            let replies = replies.into_inner();
             connection
-                .serve(&remote, (frames, replies), &mut ships, &stop)
+                .serve(&remote, (frames, replies), &mut ships, stop)
                 .await
         }
         Err(refusal) => refusal,
@@ -161,7 +161,7 @@ impl Connection {
     async fn serve(
         &mut self,
         remote: &Remote,
-        (frames, mut replies): (mpsc::Sender<v1::PublishFrame>, Streaming<v1::PublishReply>),
+        (frames, mut replies): (mpsc::Sender<v1::PublishFrame>, Inbound<v1::PublishReply>),
         ships: &mut mpsc::Receiver<Ship>,
         stop: &Stop,
     ) -> Refusal {

@@ -10,6 +10,7 @@ mod outbox;
 mod publisher;
 mod queues;
 mod routing;
+mod shared_stream;
 mod stream;
 
 use std::time::Duration;
@@ -78,7 +79,7 @@ pub fn peer_routes(front: &Front, ports: Ports) -> Routes {
     };
     let router = routes.axum_router_mut();
     *router = std::mem::take(router).layer(from_fn(believed));
-    routes
+    shared_stream::add(routes, front)
 }
 
 /// Reads the caller of a request.

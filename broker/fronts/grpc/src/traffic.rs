@@ -72,6 +72,10 @@ impl Traffic {
         }))
     }
 
+    pub(crate) fn budget(&self) -> &Budget {
+        &self.0.budget
+    }
+
     /// Returns the unread answers of the client of a call.
     pub(crate) fn unread(&self, call: &Extensions) -> Arc<Unread> {
         let known = call.get::<Arc<Unread>>().cloned();

@@ -44,6 +44,7 @@ mod redrive;
 mod repeating;
 mod requests;
 mod routed_dead_letters;
+mod shared_streams;
 mod sqs;
 mod sqs_habits;
 mod sqs_keys;

@@ -19,13 +19,11 @@ use crate::wire::{Reply, Verdict};
 
 /// Time after which the messages of a consumer return if its broker has died.
 pub(super) const SESSION_TTL: Duration = Duration::from_secs(10);
-/// The window alone limits deliveries, so the credit is far above it, and is topped up. A new
-/// leader gets all of it again, in frames of at most `u32::MAX` messages each.
+/// The window alone limits deliveries.
 pub(super) const CREDIT: Credit = Credit {
-    messages: 1 << 20,
+    messages: u64::MAX,
     bytes: 0,
 };
-const _: () = assert!(CREDIT.messages <= u32::MAX as u64);
 const TOUCH_EVERY: Duration = Duration::from_secs(1);
 /// While this many settlements are under way, later acks gather for one command.
 const SETTLING_MAX: usize = 2;
@@ -47,8 +45,6 @@ pub(super) struct Subscription {
     consumer: Consumer,
     /// Number of messages that the client has not settled.
     held: usize,
-    /// Credit that was used since it was last topped up.
-    spent: u64,
     gathered: Vec<SettleTag>,
     last_sequence: u64,
     /// Number of settlements without a result.
@@ -73,7 +69,6 @@ impl Subscription {
             wishes,
             consumer,
             held: 0,
-            spent: 0,
             gathered: Vec::new(),
             last_sequence: 0,
             settling: 0,
@@ -198,11 +193,6 @@ impl Subscription {
     }
 
     fn deliver(&mut self, delivered: Vec<Delivered>) -> Result<(), Notice> {
-        self.spent += delivered.len() as u64;
-        if self.spent >= CREDIT.messages / 2 {
-            let messages = std::mem::take(&mut self.spent);
-            self.consumer.credit(Credit { messages, bytes: 0 });
-        }
         let (outlet, wishes) = (&self.post.outlet, &self.wishes);
         let delivery = |one: &Delivered| {
             Ok(Delivery {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_cluster::argument::{self, Bounded, invalid};
 use millrace_cluster::{
-    ANSWER_BYTES_MAX, Caller, FailurePolicy, Kind, MESSAGES_MAX, Peek, Receive, SettleTag,
+    ANSWER_BYTES_MAX, Caller, FailurePolicy, Inbound, Kind, MESSAGES_MAX, Peek, Receive, SettleTag,
     WAIT_MAX, check_settle,
 };
 use millrace_front::Unread;
@@ -55,15 +55,9 @@ impl Consumer for ConsumerService {
         request: Request<Streaming<v1::ConsumeFrame>>,
     ) -> Result<Response<Self::ConsumeStream>, Status> {
         self.0.admit()?;
-        let (outbox, replies) = outbox();
         let client = self.0.client(&request);
-        let (cluster, frames) = (self.0.cluster.clone(), request.into_inner());
-        let tasks = self.0.cluster.tasks();
-        tasks.spawn(Kind::Stream, "consume stream", async move {
-            session::serve(cluster, client, frames, outbox).await;
-            Ok::<(), Refusal>(())
-        });
-        Ok(Response::new(replies))
+        let frames = request.into_inner().into();
+        Ok(Response::new(start(&self.0, client, frames)))
     }
 
     async fn receive(
@@ -147,6 +141,21 @@ impl Consumer for ConsumerService {
         };
         Ok(holding(room.fit(answer.encoded_len() as u64), answer))
     }
+}
+
+/// Serves a `Consume` stream in a task of its own.
+pub(super) fn start(
+    front: &Front,
+    client: Client,
+    frames: Inbound<v1::ConsumeFrame>,
+) -> Replies<encoded::ConsumeReply> {
+    let (outbox, replies) = outbox();
+    let (cluster, tasks) = (front.cluster.clone(), front.cluster.tasks());
+    tasks.spawn(Kind::Stream, "consume stream", async move {
+        session::serve(cluster, client, frames, outbox).await;
+        Ok::<(), Refusal>(())
+    });
+    replies
 }
 
 impl Front {

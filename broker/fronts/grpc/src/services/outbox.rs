@@ -5,7 +5,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use futures::Stream;
+use futures::{Stream, StreamExt as _, stream};
+use millrace_cluster::{SubstreamMessage, SubstreamSource};
 use millrace_front::Portion;
 use millrace_types::Refusal;
 use tokio::sync::mpsc;
@@ -48,6 +49,19 @@ pub(super) fn outbox<T>() -> (Outbox<T>, Replies<T>) {
     let (sender, letters) = mpsc::channel(REPLIES_MAX);
     let portion = None;
     (Outbox(sender), Replies { letters, portion })
+}
+
+impl<T: prost::Message + 'static> Replies<T> {
+    /// The replies for a substream, which keeps their memory.
+    pub(super) fn into_source(self) -> SubstreamSource {
+        let mut letters = self.letters;
+        let letters = stream::poll_fn(move |context| letters.poll_recv(context));
+        let encode = |Letter { reply, portion }: Letter<T>| {
+            let memory = portion.map(|portion| Box::new(portion) as Box<dyn Send>);
+            reply.map(|reply| SubstreamMessage::new(&reply, memory))
+        };
+        letters.map(encode).boxed()
+    }
 }
 
 impl<T> Stream for Replies<T> {

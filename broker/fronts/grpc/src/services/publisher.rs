@@ -9,7 +9,8 @@ use futures::StreamExt as _;
 use futures::stream::FuturesOrdered;
 use millrace_cluster::argument::{self, Destination, invalid};
 use millrace_cluster::{
-    Amount, Decided, Decision, Entries, Kind, Lapse, Partitioning, Publish, draining,
+    Amount, Caller, Decided, Decision, Entries, Inbound, Kind, Lapse, Partitioning, Publish,
+    draining,
 };
 use millrace_proto::v1;
 use millrace_proto::v1::publish_reply::Reply;
@@ -89,31 +90,41 @@ impl Publisher for PublisherService {
         request: Request<Streaming<v1::PublishFrame>>,
     ) -> Result<Response<Self::PublishStreamStream>, Status> {
         self.0.admit()?;
-        let (outbox, replies) = outbox();
-        let (account, grant) = Account::open();
         let caller = caller(&request);
-        let publisher = self.0.cluster.publisher(&caller).await;
-        let publisher = publisher.map_err(status)?;
-        let stream = PublishStream {
-            is_passed_on: caller.is_passed_on(),
-            needs_offsets: !caller.is_passed_on() && durability::needs_offsets(request.metadata()),
-            publisher: publisher.clone(),
-            lapse: publisher.lapse(),
-            front: self.0.clone(),
-            outbox,
-            account,
-            sending: None,
-            pending: FuturesOrdered::new(),
-            sequence: 0,
-        };
-        let frames = request.into_inner();
-        let tasks = self.0.cluster.tasks();
-        tasks.spawn(Kind::Stream, "publish stream", async move {
-            stream.run(grant, frames).await;
-            Ok::<(), Refusal>(())
-        });
-        Ok(Response::new(replies))
+        let needs_offsets = !caller.is_passed_on() && durability::needs_offsets(request.metadata());
+        let started = start(&self.0, &caller, request.into_inner().into(), needs_offsets);
+        started.await.map(Response::new)
     }
+}
+
+/// Serves a `PublishStream` in a task of its own.
+pub(super) async fn start(
+    front: &Front,
+    caller: &Caller,
+    frames: Inbound<v1::PublishFrame>,
+    needs_offsets: bool,
+) -> Result<Replies<v1::PublishReply>, Status> {
+    let (outbox, replies) = outbox();
+    let (account, grant) = Account::open();
+    let publisher = front.cluster.publisher(caller).await.map_err(status)?;
+    let stream = PublishStream {
+        is_passed_on: caller.is_passed_on(),
+        needs_offsets,
+        lapse: publisher.lapse(),
+        publisher,
+        front: front.clone(),
+        outbox,
+        account,
+        sending: None,
+        pending: FuturesOrdered::new(),
+        sequence: 0,
+    };
+    let tasks = front.cluster.tasks();
+    tasks.spawn(Kind::Stream, "publish stream", async move {
+        stream.run(grant, frames).await;
+        Ok::<(), Refusal>(())
+    });
+    Ok(replies)
 }
 
 /// Reads which partitions a publisher wants.
@@ -204,7 +215,7 @@ struct Sent {
 }
 
 impl PublishStream {
-    async fn run(mut self, grant: v1::PublishCredit, frames: Streaming<v1::PublishFrame>) {
+    async fn run(mut self, grant: v1::PublishCredit, frames: Inbound<v1::PublishFrame>) {
         match self.serve(grant, frames).await {
             Ok(Ok(())) | Err(Gone) => {}
             Ok(Err(refusal)) => self.outbox.fail(refusal).await,
@@ -216,7 +227,7 @@ impl PublishStream {
     async fn serve(
         &mut self,
         grant: v1::PublishCredit,
-        mut frames: Streaming<v1::PublishFrame>,
+        mut frames: Inbound<v1::PublishFrame>,
     ) -> Result<Result<(), Refusal>, Gone> {
         self.send(Reply::Credit(grant)).await?;
         let stop = self.front.stop().clone();

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_cluster::argument::{self, invalid};
 use millrace_cluster::{
-    Cluster, Consumer, ConsumerEvent, ConsumerOptions, Delivered, LeaderChange, OpenConsumer,
-    Resume, SETTLE_TAGS_MAX, SettleResults, Window, draining,
+    Cluster, Consumer, ConsumerEvent, ConsumerOptions, Delivered, Inbound, LeaderChange,
+    OpenConsumer, Resume, SETTLE_TAGS_MAX, SettleResults, Window, draining,
 };
 use millrace_front::{Portion, Unread};
 use millrace_proto::encoded::consume_reply::Reply;
@@ -18,7 +18,7 @@ use millrace_proto::{encoded, v1};
 use millrace_types::{ErrorCode, RULES_LEVEL, Refusal, SessionId};
 use tokio::sync::Notify;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::{Client, Refused, refusals, split};
 use crate::convert;
@@ -44,14 +44,15 @@ type SessionEnd = Result<Result<(), Refusal>, Gone>;
 pub(super) async fn serve(
     cluster: Cluster,
     client: Client,
-    mut frames: Streaming<v1::ConsumeFrame>,
+    mut frames: Inbound<v1::ConsumeFrame>,
     outbox: Outbox<encoded::ConsumeReply>,
 ) {
     let opened = tokio::select! {
         biased;
         () = cluster.tasks().stop().ended() => Err(draining()),
         () = outbox.closed() => return,
-        opened = open(&cluster, &client, &mut frames) => opened,
+        // Boxed, so that an idle session does not keep the memory of this call.
+        opened = Box::pin(open(&cluster, &client, &mut frames)) => opened,
     };
     let ended = match opened {
         Ok(consumer) => {
@@ -70,7 +71,7 @@ pub(super) async fn serve(
 async fn open(
     cluster: &Cluster,
     client: &Client,
-    frames: &mut Streaming<v1::ConsumeFrame>,
+    frames: &mut Inbound<v1::ConsumeFrame>,
 ) -> Result<Consumer, Refusal> {
     let late = |_| invalid("open", format!("did not come within {OPEN_WITHIN:?}"));
     let first = timeout(OPEN_WITHIN, frames.message()).await.map_err(late)?;
@@ -253,7 +254,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    async fn run(mut self, mut frames: Streaming<v1::ConsumeFrame>) -> SessionEnd {
+    async fn run(mut self, mut frames: Inbound<v1::ConsumeFrame>) -> SessionEnd {
         self.send(Reply::Opened(self.opened())).await?;
         let stop = self.cluster.tasks().stop().clone();
         let mut ping = pings_every(PING_EVERY.min(self.consumer.session_ttl() / PINGS_MIN));

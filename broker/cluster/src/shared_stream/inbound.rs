@@ -1,0 +1,49 @@
+//! The messages that arrive on a gRPC stream, whether or not it is a substream.
+
+use std::fmt;
+
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _};
+use tonic::{Status, Streaming};
+
+/// The receiving half of a stream.
+pub struct Inbound<T>(Carrier<T>);
+
+enum Carrier<T> {
+    Own(Box<Streaming<T>>),
+    Shared(BoxStream<'static, Result<Bytes, Status>>),
+}
+
+impl<T: prost::Message + Default> Inbound<T> {
+    /// Decodes the messages of a substream.
+    pub fn shared(encoded: impl Stream<Item = Result<Bytes, Status>> + Send + 'static) -> Self {
+        Self(Carrier::Shared(encoded.boxed()))
+    }
+
+    /// The next message; `None` at the end. Cancel-safe.
+    ///
+    /// # Errors
+    /// The status with which the stream has failed.
+    pub async fn message(&mut self) -> Result<Option<T>, Status> {
+        match &mut self.0 {
+            Carrier::Own(stream) => stream.message().await,
+            Carrier::Shared(stream) => {
+                let decoded = stream.next().await.transpose()?.map(T::decode).transpose();
+                decoded.map_err(|error| Status::internal(error.to_string()))
+            }
+        }
+    }
+}
+
+impl<T> From<Streaming<T>> for Inbound<T> {
+    fn from(stream: Streaming<T>) -> Self {
+        Self(Carrier::Own(Box::new(stream)))
+    }
+}
+
+impl<T> fmt::Debug for Inbound<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Inbound").finish_non_exhaustive()
+    }
+}
