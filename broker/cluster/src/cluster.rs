@@ -1,6 +1,6 @@
 //! The handle through which fronts call the cluster. Cheap to clone.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use millrace_access::Access;
 use millrace_node::Broker;
@@ -13,6 +13,7 @@ use crate::connections::ConnectionTable;
 use crate::declare::ClientQuotas;
 use crate::door::PendingAudits;
 use crate::leader::CatalogueTurns;
+use crate::memory_queue::MemoryQueues;
 use crate::owner::Owners;
 use crate::pool::Pool;
 use crate::quotas::Quotas;
@@ -34,6 +35,7 @@ struct ClusterParts {
     gathering: Gathering,
     catalogue_turns: CatalogueTurns,
     owners: Owners,
+    memory_queues: MemoryQueues,
     connections: ConnectionTable,
     tasks: Tasks,
     client_quotas: watch::Sender<ClientQuotas>,
@@ -42,6 +44,16 @@ struct ClusterParts {
     quotas: Quotas,
     redrives: Redrives,
     pending_audits: PendingAudits,
+}
+
+/// A handle for the parts of the cluster itself, which must not keep it alive.
+#[derive(Debug)]
+pub(crate) struct WeakCluster(Weak<ClusterParts>);
+
+impl WeakCluster {
+    pub(crate) fn upgrade(&self) -> Option<Cluster> {
+        self.0.upgrade().map(Cluster)
+    }
 }
 
 impl Cluster {
@@ -65,6 +77,7 @@ impl Cluster {
             gathering: Gathering::default(),
             catalogue_turns: CatalogueTurns::default(),
             owners: Owners::default(),
+            memory_queues: MemoryQueues::default(),
             connections: ConnectionTable::default(),
             tasks,
             client_quotas: watch::Sender::default(),
@@ -128,6 +141,14 @@ impl Cluster {
 
     pub(crate) fn gathering(&self) -> &Gathering {
         &self.0.gathering
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakCluster {
+        WeakCluster(Arc::downgrade(&self.0))
+    }
+
+    pub(crate) fn memory_queues(&self) -> &MemoryQueues {
+        &self.0.memory_queues
     }
 
     pub(crate) fn owners(&self) -> &Owners {

@@ -27,6 +27,7 @@ use crate::receive::{SETTLE_TAGS_MAX, check_settle};
 use crate::usage::Leaving;
 use attached::{Attached, Opening};
 use following::Following;
+pub(crate) use following::in_flight;
 
 /// Lower bound of a session's time to live: a leader looks at its connections once a second.
 const SESSION_TTL_MIN: Duration = Duration::from_secs(1);
@@ -101,7 +102,7 @@ impl Cluster {
         }
         let queue = open.address.clone();
         if change == LeaderChange::GoesOn {
-            open.in_flight.messages = following::in_flight(open.in_flight.messages);
+            open.in_flight.messages = in_flight(open.in_flight.messages);
         }
         let lapse = self.lapse(caller, Some((&[Verb::Consume], open.address.clone())));
         let (attached, opened) = self.attach(caller, &open).await?;

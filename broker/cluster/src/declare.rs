@@ -156,6 +156,11 @@ impl Cluster {
             self.check_owner(caller, address)?;
             self.quota(address.namespace())?;
         }
+        if let [queue] = &addresses[..]
+            && self.delete_in_memory(caller, queue, deletion)?
+        {
+            return Ok(vec![queue.to_string()]);
+        }
         let (cluster, caller) = (self.clone(), caller.clone());
         let (answer, deleted) = oneshot::channel();
         self.tasks().spawn(Kind::Stream, "deletion", async move {
@@ -291,6 +296,7 @@ impl Cluster {
             }
         };
         self.admit_by(caller, verbs, reference.address()).await?;
+        self.list_memory_queue(reference.address()).await?;
         Ok(())
     }
 

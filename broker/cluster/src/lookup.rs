@@ -56,7 +56,8 @@ impl Cluster {
                 .filter_map(|address| read(&view, address).ok());
             found.find(&is_accepted)
         };
-        if let Some(found) = look() {
+        let in_memory = || self.declaration_in_memory(caller, addresses.first()?);
+        if let Some(found) = in_memory().filter(&is_accepted).or_else(look) {
             self.admit_lookup(caller, &found.address).await?;
             return Ok(found);
         }

@@ -20,7 +20,7 @@ pub(crate) const SENDING: [Verb; 2] = [Verb::Publish, Verb::Manage];
 pub(crate) const TAKING: [Verb; 2] = [Verb::Consume, Verb::Manage];
 
 /// The result of a purge.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Purged {
     /// Messages that were removed from the queue.
     pub removed: u64,
@@ -65,7 +65,13 @@ impl Cluster {
     ) -> Result<Purged, Refusal> {
         let caller = &caller.doing("purge");
         let caller = &self.admit_by(caller, &TAKING, address).await?;
-        self.purge(caller, address, PurgeOptions::default()).await
+        let in_memory = self.purge_in_memory(caller, address);
+        let mut purged = match in_memory {
+            Some(purged) if purged.is_all => Purged::default(),
+            _ => self.purge(caller, address, PurgeOptions::default()).await?,
+        };
+        purged.removed += in_memory.map_or(0, |purged| purged.result);
+        Ok(purged)
     }
 
     /// Whether the cluster has the feature level for `PurgeOptions`.

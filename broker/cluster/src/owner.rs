@@ -90,7 +90,12 @@ impl Cluster {
     /// Notes that a caller is about to declare a queue for its connection, which it returns; `None`
     /// if the caller has no open connection.
     pub(crate) fn claim(&self, caller: &Caller, queue: &Address) -> Option<ConnectionId> {
-        let connection = self.connection_of(caller)?;
+        self.claim_for(caller.owner()?, queue)
+    }
+
+    /// Like `claim`, for the connection with this number.
+    pub(crate) fn claim_for(&self, number: NonZeroU64, queue: &Address) -> Option<ConnectionId> {
+        let connection = self.connection(number);
         let view = self.broker().catalogue().borrow().clone();
         let mut open = self.owners().open();
         let queues = open.get_mut(&connection.number)?;
@@ -99,6 +104,19 @@ impl Cluster {
         }
         queues.insert(queue.clone());
         Some(connection)
+    }
+
+    /// True until the connection with this number has ended.
+    pub(crate) fn is_open(&self, number: NonZeroU64) -> bool {
+        self.owners().open().contains_key(&number.get())
+    }
+
+    /// Deletes a queue of the catalogue if it belongs to the connection with this number.
+    pub(crate) async fn delete_owned(&self, number: NonZeroU64, queue: &Address) {
+        let view = self.broker().catalogue().borrow().clone();
+        if owner_of(&view, queue) == Some(self.connection(number)) {
+            delete(self, with_log(&view, queue).as_slice()).await;
+        }
     }
 
     fn connection_of(&self, caller: &Caller) -> Option<ConnectionId> {
@@ -128,6 +146,7 @@ impl QueueOwner {
     /// Ends the connection, and returns its queues at the first call.
     fn end(&self) -> Vec<(Address, LogId)> {
         let queues = self.cluster.owners().open().remove(&self.number.get());
+        self.cluster.memory_queues().forget(self.number.get());
         let view = self.cluster.broker().catalogue().borrow().clone();
         let connection = Some(self.cluster.connection(self.number));
         let own = queues.into_iter().flatten();

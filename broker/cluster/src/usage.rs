@@ -35,7 +35,15 @@ impl Cluster {
         address: &Address,
     ) -> Result<QueueCounts, Refusal> {
         self.admit_lookup(caller, address).await?;
-        self.use_queue(caller, address).await
+        let in_memory = match self.count_in_memory(caller, address) {
+            Some(counted) if counted.is_all => return Ok(counted.result),
+            counted => counted.map(|it| it.result).unwrap_or_default(),
+        };
+        let listed = self.use_queue(caller, address).await?;
+        Ok(QueueCounts {
+            ready: listed.ready + in_memory.ready,
+            consumers: listed.consumers.max(in_memory.consumers),
+        })
     }
 
     /// Like `queue_counts`, for a caller that was admitted.

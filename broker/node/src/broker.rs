@@ -28,6 +28,7 @@ pub(crate) mod shown;
 pub(crate) mod tag_queues;
 mod topology;
 mod trim;
+mod unlisted;
 mod unused;
 mod usage;
 

@@ -9,9 +9,11 @@ mod queue_addresses;
 pub(crate) mod routing;
 pub(crate) mod view;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::{Arc, OnceLock};
 
+use futures::future::BoxFuture;
+use millrace_types::{Address, Refusal};
 use tokio::sync::{Notify, watch};
 
 use leases::ViewLeases;
@@ -20,6 +22,8 @@ use placement::learning::PeerRoster;
 use placement::registering::LateFacts;
 use queue_addresses::QueueAddresses;
 use view::CatalogueView;
+
+type Lister = dyn Fn(&Address) -> Option<BoxFuture<'static, Result<bool, Refusal>>> + Send + Sync;
 
 /// The catalogue as this node knows it, and what this node reports to it.
 pub(crate) struct LocalCatalogue {
@@ -39,6 +43,8 @@ pub(crate) struct LocalCatalogue {
     /// Whether a topology file is about to be applied: addresses that are unknown now may be
     /// declared soon.
     pub(crate) expects_topology: AtomicBool,
+    /// Enters a queue that a node has in memory.
+    pub(crate) lister: OnceLock<Box<Lister>>,
 }
 
 impl LocalCatalogue {
@@ -54,6 +60,7 @@ impl LocalCatalogue {
             feature_level_max: AtomicU32::new(feature_level_max),
             late_facts: watch::Sender::default(),
             expects_topology: AtomicBool::new(false),
+            lister: OnceLock::new(),
         }
     }
 }

@@ -377,6 +377,7 @@ fn services(cluster: &Cluster, metrics: &Metrics, config: &Config) -> Services {
         budget: Budget::new(Shares::of(memory_limit(config))),
         counters: Counters::default(),
     };
+    cluster.keep_memory_queues(services.budget.lender());
     metrics.watch_clients(&services);
     services
 }

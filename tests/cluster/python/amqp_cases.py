@@ -339,6 +339,76 @@ def an_exclusive_queue_is_locked_and_ends_with_its_connection() -> None:
     assert not exists(mine)
 
 
+def reply_queue(channel: Channel, **options: object) -> str:
+    return str(channel.queue_declare("", exclusive=True, **options).method.queue)
+
+
+@case
+def a_reply_queue_works_like_any_other_and_ends_with_its_connection() -> None:
+    owner, sender, other = connect(), connect(), connect()
+    sender.confirm_delivery()
+    to = reply_queue(owner)
+    sender.basic_publish("", to, "x", Properties(expiration="1"))
+    until(lambda: ready(owner, to) == 0, owner)
+    publish(sender, to, "ab")
+    assert owner.queue_purge(to).method.message_count == 2
+    publish(sender, to, "cd")
+    owner.basic_nack(owner.basic_get(to)[0].delivery_tag)
+    method, _, body = owner.basic_get(to)
+    assert (body, method.redelivered, method.message_count) == (b"c", True, 1)
+    owner.basic_ack(method.delivery_tag)
+    with refused(owner, 406, f"queue '{to}' in vhost '/' not empty") as channel:
+        channel.queue_delete(to, if_empty=True)
+    with refused(other, 405, "cannot obtain exclusive access") as channel:
+        channel.queue_bind(to, "amq.direct", name())
+    publish(sender, to, "e")
+    assert (ready(owner, to), drain(owner, to)) == (2, "de")
+    deleted, cancelled, left = (reply_queue(owner, auto_delete=True) for _ in range(3))
+    owner.queue_delete(deleted)
+    consume(owner, cancelled, consumer_tag="only")
+    owner.basic_cancel("only")
+    assert not exists(deleted) and not exists(cancelled)
+    owner.connection.close()
+    assert not exists(to) and not exists(left)
+
+
+@case
+def a_reply_queue_keeps_order_and_prefetch_when_it_is_bound_or_grows() -> None:
+    owner, sender = connect(), connect()
+    sender.confirm_delivery()
+    to, x = reply_queue(owner, auto_delete=True), exchange(owner, "fanout")
+    owner.basic_qos(prefetch_count=2)
+    got = consume(owner, to, consumer_tag="only")
+    publish(sender, to, "abc")
+    owner.queue_bind(to, x)
+    sender.basic_publish(x, "", "d")
+    publish(sender, to, "e")
+    for count in range(2, 6):
+        until(lambda: len(got) >= count, owner)  # noqa: B023
+        assert ready(owner, to) == 5 - count
+        owner.basic_ack(got[count - 2][0].delivery_tag)
+    assert b"".join(body for _, _, body in got) == b"abcde"
+    owner.basic_cancel("only")
+    until(lambda: not exists(to), owner)
+    to, unconfirmed = reply_queue(owner), connect()
+    bodies = [bytes([n]) * 500_000 for n in range(12)]
+    for body in bodies:
+        unconfirmed.basic_publish("", to, body)
+    got = consume(owner, to, auto_ack=True)
+    until(lambda: len(got) == len(bodies), owner, unconfirmed)
+    assert [body for _, _, body in got] == bodies
+
+
+@case
+def a_reply_queue_gets_dead_letters_by_its_name() -> None:
+    owner, sender = connect(), connect()
+    to = reply_queue(owner)
+    got = consume(owner, to, auto_ack=True)
+    dying = queue(sender, message_ttl=1, dead_letter_exchange="", dead_letter_routing_key=to)
+    publish(sender, dying, "a")
+    until(lambda: got, owner, sender)
+
+
 @case
 def unused_queues_are_deleted() -> None:
     channel = connect()

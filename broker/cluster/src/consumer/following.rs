@@ -57,7 +57,7 @@ type SettledAgain = (u64, Vec<(Bytes, Result<(), Refusal>)>);
 
 /// Upper bound for messages in flight: the session sends the tags of all of them when it is
 /// attached again.
-pub(super) fn in_flight(asked: Count) -> Count {
+pub(crate) fn in_flight(asked: Count) -> Count {
     let limit = Count::try_from(SETTLE_TAGS_MAX).unwrap_or(Count::MAX);
     if asked == 0 { limit } else { asked.min(limit) }
 }

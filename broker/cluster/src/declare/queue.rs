@@ -85,6 +85,10 @@ impl Cluster {
         queue: DeclareQueue,
     ) -> Result<QueueDeclaration, Refusal> {
         let layered = self.layers(caller, &queue).await?;
+        let in_memory = self.declare_in_memory(caller, &queue.address, &layered.whole);
+        if let Some(declared) = in_memory.await? {
+            return Ok(declared);
+        }
         let mut attempts = 1;
         loop {
             let refusal = match self.declare_once(caller, &queue.address, &layered).await {

@@ -29,6 +29,8 @@ impl Cluster {
                 existing.push(one.clone());
             } else {
                 self.admit_owner(caller, address).await?;
+                // The name may be that of another connection's queue in memory.
+                self.list_memory_queue(address).await?;
                 new.push(one.clone());
             }
             warnings.extend(self.admit_references(caller, &one.object).await?);
@@ -91,6 +93,7 @@ impl Cluster {
             self.awaiting_catalogue(caller, || self.broker().find(queue))
                 .await?;
         }
+        self.check_owner(caller, queue)?;
         if self.origin(queue) != Some(Origin::Client) {
             self.admit_by(&caller.doing("bind"), &SENDING, queue)
                 .await?;

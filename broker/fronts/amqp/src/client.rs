@@ -5,7 +5,9 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use millrace_cluster::{Caller, Cluster, Kind, LeaderWait, QueueOwner, RepeatingPublisher};
+use millrace_cluster::{
+    Caller, Cluster, Kind, LeaderWait, QueueOwner, QueuePublisher, RepeatingPublisher,
+};
 use millrace_front::Link;
 use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::sync::{Notify, watch};
@@ -28,6 +30,8 @@ pub(crate) struct Client {
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) terms: Terms,
     pub(crate) publisher: RepeatingPublisher,
+    /// For the default exchange; it sends through `publisher`.
+    pub(crate) queues: QueuePublisher,
     pub(crate) locks: Locks,
     /// Changes when the client sends a new secret.
     pub(crate) callers: watch::Sender<Caller>,

@@ -11,6 +11,8 @@ mod unread;
 
 use std::sync::Arc;
 
+use millrace_cluster::LentMemory;
+
 pub use buffered::{Backlog, Charge};
 pub(crate) use buffered::{Buffered, Throttle};
 pub use share::{Reservation, Share};
@@ -75,6 +77,16 @@ impl Budget {
             replies: Share::new(shares.replies),
             transport: Share::new(shares.transport),
             unauthenticated: Share::new(shares.unauthenticated),
+        }
+    }
+
+    /// Takes memory for queues in memory. Their messages wait for clients as replies do, and get at
+    /// most half of that share.
+    pub fn lender(&self) -> impl Fn(u64) -> Option<LentMemory> + Send + Sync + use<> {
+        let replies = Arc::clone(&self.replies);
+        move |bytes| {
+            let has_room = replies.taken() + bytes <= replies.limit() / 2;
+            has_room.then(|| Box::new(replies.enter(bytes)) as LentMemory)
         }
     }
 

@@ -23,7 +23,8 @@ impl Broker {
     /// retryable `NOT_LEADER`, `SHARD_UNAVAILABLE`, `OVERLOADED` if no leader of the catalogue
     /// answers in about the time of an election.
     pub async fn find(&self, address: &Address) -> Result<(), Refusal> {
-        self.seek(|view| view.require(address).map(drop)).await
+        self.seek(address, |view| view.require(address).map(drop))
+            .await
     }
 
     /// Like `find`, for a partition of a topic.
@@ -32,13 +33,14 @@ impl Broker {
     /// As `find`; `NO_SUCH_PARTITION`, `WRONG_KIND`.
     pub async fn find_partition(&self, address: &Address, partition: u32) -> Result<(), Refusal> {
         let place = |view: &CatalogueView| view.require_partition(address, partition).map(drop);
-        self.seek(place).await
+        self.seek(address, place).await
     }
 
     /// Looks the address up in this node's view. If it is missing there, fetches the current
     /// catalogue and tries once more.
     async fn seek(
         &self,
+        address: &Address,
         look: impl Fn(&CatalogueView) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         let found = look(&self.node.catalogue.view.borrow());
@@ -46,6 +48,7 @@ impl Broker {
             Err(refusal) if is_doubtful(&refusal) => {}
             found => return found,
         }
+        self.node.list_unknown(address).await?;
         let view = self.node.current_view().await?;
         look(&view).map_err(|refusal| self.node.unless_expected(refusal))
     }

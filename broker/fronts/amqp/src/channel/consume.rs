@@ -4,14 +4,14 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use millrace_cluster::{
-    ANSWER_BYTES_MAX, ConsumerOptions, FailurePolicy, LeaderChange, OpenConsumer, Receive,
+    ANSWER_BYTES_MAX, ConsumerOptions, Credit, FailurePolicy, OpenConsumer, Receive,
     SETTLE_TAGS_MAX, Window,
 };
 use millrace_types::TEXT_BYTES_MAX;
 use tokio::sync::oneshot;
 
 use super::holder::{Delivery, HolderId, Notice, Order, settlement};
-use super::subscription::{CREDIT, SESSION_TTL, Subscription, Wishes};
+use super::subscription::{SESSION_TTL, Subscription, Wishes};
 use super::{Channel, leases, replies};
 use crate::arguments::{self, ConsumerArguments};
 use crate::client::{general_fault, random_name};
@@ -97,7 +97,7 @@ impl Channel {
                 messages: window(prefetch),
                 bytes: 0,
             },
-            credit: CREDIT,
+            credit: Credit::default(),
             lease: Some(Duration::MAX),
             policy: FailurePolicy::Requeue,
             options: ConsumerOptions {
@@ -107,7 +107,7 @@ impl Channel {
             },
         };
         let (client, caller) = (&self.client, self.client.caller());
-        let opened = client.cluster.consume(&caller, open, LeaderChange::GoesOn);
+        let opened = client.cluster.consume_own(&caller, open);
         let consumer = opened
             .await
             .map_err(|it| client.refused(&queue.address, &it))?;
@@ -164,9 +164,7 @@ impl Channel {
             lease: Some(leases::LEASE),
             policy: FailurePolicy::Requeue,
         };
-        let received = client
-            .cluster
-            .receive_counting(&caller, receive, |bytes| bytes);
+        let received = client.cluster.receive_own(&caller, receive);
         let received = received
             .await
             .map_err(|it| client.refused(&queue.address, &it))?;

@@ -66,7 +66,7 @@ fn extension(tag: Bytes) -> SettleTag {
 async fn settle(client: &Client, tags: &[SettleTag]) -> Result<(), Refusal> {
     for part in tags.chunks(SETTLE_TAGS_MAX) {
         let caller = client.caller();
-        let results = client.cluster.settle(&caller, None, part.to_vec()).await?;
+        let results = client.cluster.settle_own(&caller, part.to_vec()).await?;
         let mut refusals = results.into_iter().filter_map(Result::err);
         refusals.find(|it| !is_late(it)).map_or(Ok(()), Err)?;
     }

@@ -142,7 +142,7 @@ impl Target {
 }
 
 async fn to_queue(client: &Client, queue: &Address, message: v1::Message) -> Copies {
-    let confirmation = client.publisher.send(queue, message).await;
+    let confirmation = client.queues.send(queue, message).await;
     let copies = confirmation.map(|confirmed| confirmed.map(|it| it.routed));
     copies.map(unless_missing).boxed()
 }

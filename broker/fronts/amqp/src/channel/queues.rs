@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::Channel;
 use crate::arguments::QueueSettings;
-use crate::client::{Client, is_missing, random_name};
+use crate::client::{Client, general_fault, is_missing, random_name};
 use crate::fault::{Code, Fault};
 use crate::names::{self, DEAD_SUFFIX, DIRECT_REPLY, RESERVED_PREFIX};
 use crate::wire::{DeclareQueue, DeleteQueue, Reply};
@@ -35,7 +35,10 @@ impl Channel {
             if name.starts_with(RESERVED_PREFIX) {
                 return Err(reserved("queue", &name));
             }
-            if name.is_empty() {
+            if name.is_empty() && declare.exclusive {
+                let made = self.client.cluster.memory_queue_name();
+                name = made.map_err(|refusal| general_fault(&refusal))?;
+            } else if name.is_empty() {
                 name = random_name("amq.gen-")?;
             }
             create(&self.client, &self.client.queue(&name)?, &declare).await?

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use millrace_cluster::{
-    Caller, Consumer, ConsumerEvent, Credit, Delivered, QueueDeclaration, SETTLE_TAGS_MAX,
+    Caller, ConsumerEvent, Delivered, QueueConsumer, QueueDeclaration, SETTLE_TAGS_MAX,
     SettleResults, SettleTag,
 };
 use millrace_types::{ErrorCode, Refusal};
@@ -19,11 +19,6 @@ use crate::wire::{Reply, Verdict};
 
 /// Time after which the messages of a consumer return if its broker has died.
 pub(super) const SESSION_TTL: Duration = Duration::from_secs(10);
-/// The window alone limits deliveries.
-pub(super) const CREDIT: Credit = Credit {
-    messages: u64::MAX,
-    bytes: 0,
-};
 const TOUCH_EVERY: Duration = Duration::from_secs(1);
 /// While this many settlements are under way, later acks gather for one command.
 const SETTLING_MAX: usize = 2;
@@ -42,7 +37,7 @@ pub(super) struct Wishes {
 pub(super) struct Subscription {
     post: Post,
     wishes: Wishes,
-    consumer: Consumer,
+    consumer: QueueConsumer,
     /// Number of messages that the client has not settled.
     held: usize,
     gathered: Vec<SettleTag>,
@@ -61,7 +56,7 @@ impl Subscription {
     pub(super) async fn run(
         post: Post,
         wishes: Wishes,
-        consumer: Consumer,
+        consumer: QueueConsumer,
         callers: watch::Receiver<Caller>,
     ) {
         let mut this = Self {

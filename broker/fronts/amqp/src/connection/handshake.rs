@@ -95,6 +95,8 @@ impl Greeting {
         let caller = patient(visitor.logged_in.caller, &owner);
         let publisher = cluster.repeating_publisher(&caller).await;
         let publisher = publisher.map_err(|refusal| general_fault(&refusal).of(OPEN))?;
+        let queues = cluster.queue_publisher(publisher.clone());
+        let queues = queues.map_err(|refusal| general_fault(&refusal).of(OPEN))?;
         self.link.greeted();
         if let Some(heartbeat) = terms.heartbeat {
             self.outbox.beat_after(heartbeat / 2);
@@ -106,6 +108,7 @@ impl Greeting {
             outbox: self.outbox,
             terms,
             publisher,
+            queues,
             locks,
             callers: watch::Sender::new(caller),
             lost: self.lost,

@@ -137,6 +137,9 @@ async fn letters(
                 return Err(PumpEnd::Stuck(text));
             }
         };
+        if route.to.is_queue() {
+            await_listing(node, view, &by_subject(&route, &decoded)).await?;
+        }
         letters.push(Letter {
             number: dead.number,
             record,
@@ -147,15 +150,27 @@ async fn letters(
     Ok(letters)
 }
 
+/// Ends the step if its view lacks a queue only because that was in a node's memory.
+async fn await_listing(node: &Node, view: &CatalogueView, queue: &Address) -> Result<(), PumpEnd> {
+    if view.lookup(queue).is_none() && node.list_unknown(queue).await.map_err(refused)? {
+        return Err(PumpEnd::Away(format!("{queue} is new in the catalogue")));
+    }
+    Ok(())
+}
+
+fn by_subject(route: &DeadRoute, letter: &Message) -> Address {
+    Address::Queue {
+        namespace: route.to.namespace().to_owned(),
+        name: letter.subject.clone(),
+    }
+}
+
 fn targets(
     view: &CatalogueView,
     route: &DeadRoute,
     letter: &Message,
 ) -> Result<Vec<Address>, Refusal> {
-    let named = Address::Queue {
-        namespace: route.to.namespace().to_owned(),
-        name: letter.subject.clone(),
-    };
+    let named = by_subject(route, letter);
     let mut keys = vec![letter.subject.as_str()];
     for header in letter.headers.iter().filter(|it| it.name == MORE_KEYS) {
         if let (Some(Value::List(list)), None) = (&header.value, &route.subject) {
