@@ -487,7 +487,8 @@ async fn watch_over<O: Protected>(
             () = look => {}
         }
         // In mode `Audit`, the check only counts what would be refused.
-        if let Err(refusal) = cluster.look_again(&caller, right.as_ref()).await
+        // It is boxed, because all open streams would keep its memory.
+        if let Err(refusal) = Box::pin(cluster.look_again(&caller, right.as_ref())).await
             && cluster.access().mode() == Mode::Enforce
         {
             return refusal;

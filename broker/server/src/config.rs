@@ -11,6 +11,7 @@ pub use millrace_front::{CONNECTIONS_DEFAULT, ListenerSettings};
 pub use millrace_types::{REPLICATION_DEFAULT, SHARDS_DEFAULT};
 
 pub use crate::access_file::AccessSource;
+pub use crate::memory::limit_default as memory_limit_default;
 
 /// Default address of the client port.
 pub const LISTEN_DEFAULT: &str = "127.0.0.1:7070";

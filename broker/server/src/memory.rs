@@ -17,7 +17,7 @@ const UNLIMITED_BYTES: u64 = 1 << 60;
 
 /// The default for `--memory-limit`, in bytes.
 #[must_use]
-pub(crate) fn limit_default() -> u64 {
+pub fn limit_default() -> u64 {
     let place = match std::env::var_os(POD_VARIABLE) {
         Some(_) => Environment::Pod,
         None => Environment::Machine,

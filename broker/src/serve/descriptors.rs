@@ -3,6 +3,11 @@
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
+/// The limit after [`raise`].
+pub(super) fn limit() -> u64 {
+    getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX)
+}
+
 /// Raises the soft limit to the hard limit.
 pub(super) fn raise() {
     let mut limit = getrlimit(Resource::Nofile);

@@ -6,10 +6,19 @@ use std::net::SocketAddr;
 use clap::builder::{PossibleValuesParser, RangedU64ValueParser, TypedValueParser as _};
 use clap::{Arg, ArgMatches, Command, value_parser};
 use millrace_crds::listeners::{GRPC, LISTENERS, ListenerKind, ListenerOption, TlsMode};
-use millrace_server::config::{CONNECTIONS_DEFAULT, ListenerConfig, ListenerSettings};
+use millrace_server::config::{
+    CONNECTIONS_DEFAULT, ListenerConfig, ListenerSettings, memory_limit_default,
+};
+
+use super::descriptors;
 
 /// Highest value of `--NAME-max-connections`: the file descriptors that Linux gives a process.
 const CONNECTIONS_MAX: u64 = 1 << 20;
+/// Open files that light connections leave to segments, other nodes and other listeners.
+const DESCRIPTORS_KEPT: u64 = 4_096;
+/// Upper estimate for the memory of a light connection with a consumer. `--memory-limit` does not
+/// cover it, but is half of the memory by default, and connections may take the other half.
+const CONNECTION_BYTES: u64 = 32 << 10;
 
 /// The listeners that the command line asks for.
 #[derive(Debug)]
@@ -77,6 +86,10 @@ fn addresses(kind: &ListenerKind) -> [Arg; 3] {
 
 fn limits(kind: &ListenerKind) -> [Arg; 2] {
     let clients = kind.clients;
+    let default = match has_light_connections(kind) {
+        true => format!("as open files and --memory-limit allow, at least {CONNECTIONS_DEFAULT}"),
+        false => CONNECTIONS_DEFAULT.to_string(),
+    };
     let modes = PossibleValuesParser::new(TlsMode::ALL.map(TlsMode::word)).map(|word| {
         let mode = TlsMode::ALL.into_iter().find(|mode| mode.word() == word);
         mode.expect("the parser knows only these words")
@@ -89,7 +102,7 @@ fn limits(kind: &ListenerKind) -> [Arg; 2] {
         option(kind, ListenerOption::MaxConnections, "N")
             .value_parser(RangedU64ValueParser::<usize>::new().range(1..=CONNECTIONS_MAX))
             .help(format!(
-                "Most connections of clients of {clients} [default: {CONNECTIONS_DEFAULT}]"
+                "Most connections of clients of {clients} [default: {default}]"
             )),
     ]
 }
@@ -114,7 +127,13 @@ fn option(kind: &ListenerKind, option: ListenerOption, value: &'static str) -> A
 
 fn settings(matches: &ArgMatches, kind: &'static ListenerKind) -> ListenerSettings {
     let usual = ListenerSettings::of(kind);
-    let connections_max = given(matches, kind, ListenerOption::MaxConnections);
+    let connections_max = given(matches, kind, ListenerOption::MaxConnections).or_else(|| {
+        let memory = matches.try_get_one("memory_limit").ok().flatten().copied();
+        has_light_connections(kind).then(|| {
+            let memory = memory.unwrap_or_else(memory_limit_default);
+            light_connections(descriptors::limit(), memory)
+        })
+    });
     let creates_topics = given(matches, kind, ListenerOption::CreateTopics);
     ListenerSettings {
         kind,
@@ -124,6 +143,19 @@ fn settings(matches: &ArgMatches, kind: &'static ListenerKind) -> ListenerSettin
         tls: given(matches, kind, ListenerOption::Tls).unwrap_or(usual.tls),
         connections_max: connections_max.unwrap_or(usual.connections_max),
     }
+}
+
+/// True for a protocol whose connections are known to take little memory.
+fn has_light_connections(kind: &ListenerKind) -> bool {
+    kind.protocol == "amqp"
+}
+
+/// The number of such connections for a process with these limits of open files and of memory.
+fn light_connections(descriptors: u64, memory_bytes: u64) -> usize {
+    let by_files = descriptors.saturating_sub(DESCRIPTORS_KEPT);
+    let most = by_files.min(memory_bytes / CONNECTION_BYTES);
+    let most = usize::try_from(most.min(CONNECTIONS_MAX)).unwrap_or(usize::MAX);
+    most.max(CONNECTIONS_DEFAULT)
 }
 
 /// The value of an option; `None` also if the listener has no such option.
@@ -144,6 +176,19 @@ mod tests {
     fn parse(line: &str) -> Result<ListenerOptions, clap::Error> {
         let command = ListenerOptions::augment_args(Command::new("serve").no_binary_name(true));
         ListenerOptions::from_arg_matches(&command.try_get_matches_from(line.split(' '))?)
+    }
+
+    #[test]
+    fn light_connections_follow_open_files_and_memory() {
+        for (descriptors, memory, connections) in [
+            (1_024, 4 << 30, 4_096),
+            (20_000, 4 << 30, 15_904),
+            (1 << 20, 512 << 20, 16_384),
+            (1 << 20, 4 << 30, 131_072),
+            (u64::MAX, u64::MAX, 1 << 20),
+        ] {
+            assert_eq!(light_connections(descriptors, memory), connections);
+        }
     }
 
     #[test]

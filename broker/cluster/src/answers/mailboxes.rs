@@ -12,7 +12,7 @@ use millrace_types::{ErrorCode, Refusal};
 use tokio::sync::Notify;
 
 /// Upper bound for the addresses of a node. A client needs only one for all its requests.
-const ADDRESSES_MAX: usize = 10_000;
+const ADDRESSES_MAX: usize = 200_000;
 /// Upper bound for the answers that wait at one address: one batch of the largest size.
 const ANSWERS_MAX: usize = 10_000;
 /// Upper bound for the bytes that wait at one address. A single publish may exceed it.

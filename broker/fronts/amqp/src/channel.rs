@@ -18,12 +18,12 @@ use std::time::Duration;
 
 use millrace_front::Reservation;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 use tracing::debug;
 
 use crate::client::Client;
 use crate::fault::{Code, Fault};
+use crate::inbox::{Inbox, InboxSender, inbox};
 use crate::wire::{Content, Method, MethodId, Publish, Reply};
 use consume::Consumers;
 use holder::{Holders, Notice};
@@ -56,13 +56,13 @@ pub(crate) struct Incoming {
 
 /// When this is dropped, the channel executes the commands that it has, and ends.
 #[derive(Debug)]
-pub(crate) struct ChannelHandle(UnboundedSender<Command>);
+pub(crate) struct ChannelHandle(InboxSender<Command>);
 
 pub(crate) struct Channel {
     client: Arc<Client>,
     number: u16,
-    inbox: UnboundedReceiver<Command>,
-    notices: UnboundedReceiver<Notice>,
+    inbox: Inbox<Command>,
+    notices: Inbox<Notice>,
     publishes: Publishes,
     holders: Holders,
     consumers: Consumers,
@@ -77,13 +77,13 @@ pub(crate) struct Channel {
 impl ChannelHandle {
     pub(crate) fn send(&self, command: Command) {
         // The channel is gone only if the connection is ending.
-        self.0.send(command).ok();
+        self.0.send(command);
     }
 }
 
 impl Channel {
     pub(crate) fn open(client: Arc<Client>, number: u16) -> (ChannelHandle, Self) {
-        let (commands, inbox) = unbounded_channel();
+        let (commands, inbox) = inbox();
         let (holders, notices) = Holders::new(Arc::clone(&client), number);
         client.outbox.reply(number, Reply::OpenChannelOk);
         let channel = Self {
@@ -103,13 +103,18 @@ impl Channel {
 
     /// Serves the channel. Its unacknowledged messages are back in their queues before the client
     /// learns that it is closed.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(mut self: Box<Self>) {
         let lost = self.client.lost.clone();
         let served = tokio::select! {
             biased;
             () = lost.cancelled() => None,
             served = self.serve() => Some(served),
         };
+        Box::pin(self.end(served)).await;
+    }
+
+    /// `served` is `None` if the client is lost.
+    async fn end(&mut self, served: Option<Result<(), Fault>>) {
         if served.is_none() {
             timeout(SALVAGE_MAX, self.salvage()).await.ok();
         }
@@ -160,12 +165,12 @@ impl Channel {
                 None => break,
             }
         }
-        self.catch_up().await
+        Box::pin(self.catch_up()).await
     }
 
     /// Executes the publishes and acks that a client had sent before it vanished.
     async fn salvage(&mut self) {
-        while let Ok(command) = self.inbox.try_recv() {
+        while let Some(command) = self.inbox.try_recv() {
             let needs_no_reply = matches!(
                 command,
                 Command::Publish(_) | Command::Method(_, Method::Settle { .. }, _)
@@ -263,7 +268,7 @@ impl Channel {
     async fn catch_up(&mut self) -> Result<(), Fault> {
         self.publishes.finished().await?;
         self.holders.flush().await;
-        while let Ok(notice) = self.notices.try_recv() {
+        while let Some(notice) = self.notices.try_recv() {
             self.hear(notice)?;
         }
         Ok(())

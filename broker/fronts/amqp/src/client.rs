@@ -81,7 +81,8 @@ impl Client {
         self.callers.borrow().clone()
     }
 
-    /// Runs a task until it ends, or the node does.
+    /// Runs a task until it ends, or the node does. Each wrapper of a future doubles its size, so a
+    /// large one should come in a box.
     pub(crate) fn spawn(
         &self,
         name: &'static str,

@@ -73,7 +73,8 @@ pub(crate) async fn serve(
             outbox: Arc::clone(&outbox),
             lost: lost.clone(),
         };
-        let ending = match greeting.shake_hands(&mut source).await {
+        // What happens once is boxed, so that an idle connection does not keep its memory.
+        let ending = match Box::pin(greeting.shake_hands(&mut source)).await {
             Ok(welcome) => converse(welcome, &mut source).await,
             Err(ending) => ending,
         };
@@ -85,7 +86,9 @@ pub(crate) async fn serve(
         if let Ending::Failed(fault) = ending {
             debug!(reason = ?fault.to_string(), "closing an AMQP connection");
             // A socket with unread bytes is reset at its close, which may hide the reason.
-            timeout(FAREWELL_MAX, source.skip_to_close()).await.ok();
+            Box::pin(timeout(FAREWELL_MAX, source.skip_to_close()))
+                .await
+                .ok();
         }
         is_over.cancel();
     };
@@ -127,7 +130,8 @@ async fn converse(welcome: Welcome, source: &mut FrameSource) -> Ending {
         };
         match request {
             Ok(Request::UpdateSecret(id, secret)) => {
-                match update_secret(&client, &owner, &welcome.login_name, &secret).await {
+                let updating = update_secret(&client, &owner, &welcome.login_name, &secret);
+                match Box::pin(updating).await {
                     Ok(renewed) => lapse = renewed,
                     Err(fault) => break fault.of(id).into(),
                 }
@@ -135,10 +139,10 @@ async fn converse(welcome: Welcome, source: &mut FrameSource) -> Ending {
             Err(ending) => break ending,
         }
     };
-    let ending = finish(&client, dispatcher, source, ending).await;
+    let ending = Box::pin(finish(&client, dispatcher, source, ending)).await;
     client.locks.forget(&client.outbox);
     // If the catalogue does not answer in time, the deletion goes on in the background.
-    timeout(FINISH_MAX, owner.close()).await.ok();
+    Box::pin(timeout(FINISH_MAX, owner.close())).await.ok();
     ending
 }
 

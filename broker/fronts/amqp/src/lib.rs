@@ -12,6 +12,7 @@ mod fault;
 #[cfg(feature = "test-util")]
 #[doc(hidden)]
 pub mod fuzz;
+mod inbox;
 mod lock;
 mod message;
 mod names;

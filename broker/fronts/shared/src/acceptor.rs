@@ -47,7 +47,8 @@ pub use places::Recognition;
 pub const CONNECTIONS_DEFAULT: usize = 4_096;
 /// Upper bound for the connections that wait to be accepted. The default of 128 is too low when all
 /// clients return at once: the system drops the rest, which try again only after seconds.
-const BACKLOG: u32 = 4_096;
+/// Linux lowers it to `net.core.somaxconn`.
+const BACKLOG: u32 = 65_535;
 /// Time limit for a TLS handshake and the greeting. It covers many round trips of a slow
 /// network.
 const GREETING_MAX: Duration = Duration::from_secs(10);

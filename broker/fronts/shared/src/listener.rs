@@ -127,7 +127,8 @@ impl Listener {
                     () = tasks.stop().draining() => return Ok(()),
                     Some(connection) = self.acceptor.next() => connection,
                 };
-                let (serving, stop) = (serve(connection), tasks.stop().clone());
+                // Boxed, because each wrapper of a future doubles its size.
+                let (serving, stop) = (Box::pin(serve(connection)), tasks.stop().clone());
                 tasks.spawn(Kind::Stream, protocol, async move {
                     tokio::select! {
                         biased;

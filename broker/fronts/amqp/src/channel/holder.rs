@@ -12,13 +12,13 @@ use millrace_cluster::{Delivered, Settle, SettleTag};
 use millrace_proto::v1;
 use millrace_types::{ErrorCode, Refusal};
 use prost::Message as _;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use crate::client::Client;
 use crate::fault::{Code, Fault};
+use crate::inbox::{Inbox, InboxSender, inbox};
 use crate::lock::lock;
 use crate::message::Outbound;
 use crate::outbox::Traffic;
@@ -69,7 +69,7 @@ pub(super) struct Outlet {
     pub(super) client: Arc<Client>,
     pub(super) channel: u16,
     tags: Arc<Mutex<DeliveryTags>>,
-    notices: UnboundedSender<Notice>,
+    notices: InboxSender<Notice>,
 }
 
 /// A holder's end of its channel.
@@ -77,7 +77,7 @@ pub(super) struct Outlet {
 pub(super) struct Post {
     pub(super) id: HolderId,
     pub(super) outlet: Outlet,
-    pub(super) orders: UnboundedReceiver<Order>,
+    pub(super) orders: Inbox<Order>,
 }
 
 /// A message that is ready to be written.
@@ -94,7 +94,7 @@ pub(super) struct Delivery {
 #[derive(Debug)]
 pub(super) struct Holders {
     pub(super) outlet: Outlet,
-    inboxes: HashMap<HolderId, UnboundedSender<Order>>,
+    inboxes: HashMap<HolderId, InboxSender<Order>>,
     /// Holders with settlements since the last flush.
     unflushed: Vec<HolderId>,
     last_id: u64,
@@ -102,8 +102,8 @@ pub(super) struct Holders {
 }
 
 impl Holders {
-    pub(super) fn new(client: Arc<Client>, channel: u16) -> (Self, UnboundedReceiver<Notice>) {
-        let (notices, heard) = unbounded_channel();
+    pub(super) fn new(client: Arc<Client>, channel: u16) -> (Self, Inbox<Notice>) {
+        let (notices, heard) = inbox();
         let holders = Self {
             outlet: Outlet {
                 client,
@@ -131,9 +131,11 @@ impl Holders {
         F: Future<Output = ()> + Send + 'static,
     {
         self.last_id += 1;
-        let (id, (inbox, orders)) = (HolderId(self.last_id), unbounded_channel());
+        let (id, (inbox, orders)) = (HolderId(self.last_id), inbox());
         let outlet = self.outlet.clone();
-        let running = self.tasks.track_future(run(Post { id, outlet, orders }));
+        let running = self
+            .tasks
+            .track_future(Box::pin(run(Post { id, outlet, orders })));
         self.outlet.client.spawn("AMQP consumer", running);
         self.inboxes.insert(id, inbox);
         id
@@ -142,10 +144,7 @@ impl Holders {
     /// A holder that has ended has no leases, and needs no orders.
     pub(super) fn order(&mut self, id: HolderId, order: Order) {
         let is_settlement = matches!(order, Order::Settle(_));
-        let is_sent = self
-            .inboxes
-            .get(&id)
-            .is_some_and(|it| it.send(order).is_ok());
+        let is_sent = self.inboxes.get(&id).is_some_and(|it| it.send(order));
         if is_sent && is_settlement && !self.unflushed.contains(&id) {
             self.unflushed.push(id);
         }
@@ -225,7 +224,7 @@ impl Holders {
 impl Outlet {
     pub(super) fn notify(&self, notice: Notice) {
         // A channel that is closing needs no notices.
-        self.notices.send(notice).ok();
+        self.notices.send(notice);
     }
 
     /// Converts a stored message. As in a quorum queue, consumers learn how often a message has

@@ -27,10 +27,13 @@ pub(super) async fn hold(mut post: Post) {
         let mut tags: Vec<SettleTag> = tokio::select! {
             biased;
             _ = ticks.tick() => held.iter().cloned().map(extension).collect(),
-            count = post.orders.recv_many(&mut orders, SETTLE_TAGS_MAX) => match count {
-                0 => break,
-                _ => Vec::new(),
-            },
+            received = post.orders.recv_many(SETTLE_TAGS_MAX) => {
+                if received.is_empty() {
+                    break;
+                }
+                orders = received;
+                Vec::new()
+            }
         };
         let mut flushes = Vec::new();
         for order in orders {

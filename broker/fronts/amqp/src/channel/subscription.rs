@@ -1,6 +1,6 @@
 //! The task of one consumer: it writes the deliveries of a session, and settles them in batches.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use millrace_cluster::{
@@ -9,7 +9,7 @@ use millrace_cluster::{
 };
 use millrace_types::{ErrorCode, Refusal};
 use tokio::sync::{Notify, oneshot, watch};
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
 use super::holder::{Delivery, Notice, Order, Post, is_late, release, settlement};
 use crate::client::is_missing;
@@ -20,6 +20,8 @@ use crate::wire::{Reply, Verdict};
 /// Time after which the messages of a consumer return if its broker has died.
 pub(super) const SESSION_TTL: Duration = Duration::from_secs(10);
 const TOUCH_EVERY: Duration = Duration::from_secs(1);
+/// Ticks of all consumers fall on multiples of this, so that many share a wake-up and a packet.
+const TICK_GRID_MS: u64 = 50;
 /// While this many settlements are under way, later acks gather for one command.
 const SETTLING_MAX: usize = 2;
 
@@ -53,13 +55,13 @@ pub(super) struct Subscription {
 
 impl Subscription {
     /// `callers` has to be from before the consumer was opened, so that no new secret is missed.
-    pub(super) async fn run(
+    pub(super) fn run(
         post: Post,
         wishes: Wishes,
         consumer: QueueConsumer,
         callers: watch::Receiver<Caller>,
-    ) {
-        let mut this = Self {
+    ) -> impl Future<Output = ()> {
+        let this = Box::new(Self {
             post,
             wishes,
             consumer,
@@ -70,17 +72,22 @@ impl Subscription {
             flushes: Vec::new(),
             is_cancelled: false,
             is_draining: false,
-        };
-        if let Err(notice) = this.serve(callers).await {
-            this.post.outlet.notify(notice);
+        });
+        this.serve_to_end(callers)
+    }
+
+    async fn serve_to_end(mut self: Box<Self>, callers: watch::Receiver<Caller>) {
+        if let Err(notice) = self.serve(callers).await {
+            self.post.outlet.notify(notice);
         }
         // If this is refused, the end of the session gives the messages back.
-        this.send_gathered().ok();
-        if this.post.outlet.client.lost.is_cancelled() {
-            this.consumer.vanished();
+        self.send_gathered().ok();
+        if self.post.outlet.client.lost.is_cancelled() {
+            self.consumer.vanished();
         } else {
+            let closing = Box::pin(self.consumer.close());
             // A session that cannot be closed ends after its time to live.
-            drop(timeout(SESSION_TTL, this.consumer.close()).await);
+            drop(timeout(SESSION_TTL, closing).await);
         }
     }
 
@@ -95,9 +102,8 @@ impl Subscription {
             }
             room
         };
-        let mut ticks = interval(TOUCH_EVERY);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut orders = Vec::new();
+        let mut ticks = interval_at(first_tick(), TOUCH_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         while !(self.is_cancelled && self.held == 0 && self.is_flushed()) {
             let fed = async {
                 starved.notified().await;
@@ -107,11 +113,11 @@ impl Subscription {
                 biased;
                 () = &mut draining, if !self.is_draining => self.is_draining = true,
                 _ = ticks.tick() => self.tick()?,
-                count = self.post.orders.recv_many(&mut orders, SETTLE_TAGS_MAX) => {
-                    if count == 0 {
+                orders = self.post.orders.recv_many(SETTLE_TAGS_MAX) => {
+                    if orders.is_empty() {
                         return Ok(());
                     }
-                    for order in orders.drain(..) {
+                    for order in orders {
                         self.obey(order).await?;
                     }
                 }
@@ -261,4 +267,10 @@ impl Subscription {
         let client = &self.post.outlet.client;
         Notice::Failed(client.refused(&self.wishes.queue.address, refusal))
     }
+}
+
+fn first_tick() -> Instant {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let passed = u64::try_from(ORIGIN.elapsed().as_millis()).unwrap_or(0);
+    *ORIGIN + Duration::from_millis(passed.next_multiple_of(TICK_GRID_MS))
 }

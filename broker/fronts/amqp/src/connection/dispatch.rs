@@ -158,7 +158,7 @@ impl Dispatcher {
             }
             Method::OpenChannel => {
                 let (handle, channel) = Channel::open(Arc::clone(&self.client), number);
-                let running = self.tasks.track_future(channel.run());
+                let running = self.tasks.track_future(Box::pin(Box::new(channel).run()));
                 self.client.spawn("AMQP channel", running);
                 self.channels.insert(number, handle);
             }

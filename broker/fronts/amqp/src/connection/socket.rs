@@ -1,6 +1,10 @@
 //! Reads frames from a socket. The buffer grows with the bytes that arrive, not with those that a
 //! frame announces.
 
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -15,7 +19,7 @@ use crate::wire::{Frame, FrameKind, Method, PROTOCOL_HEADER};
 /// Upper bound for a frame of the handshake. It has room for the longest token.
 const GREETING_FRAME_BYTES_MAX: usize = 24 << 10;
 /// Size of a new buffer after a small read, and after a large one.
-const BUFFER_BYTES: [usize; 2] = [4 << 10, 64 << 10];
+const BUFFER_BYTES: [usize; 2] = [2 << 10, 64 << 10];
 /// A new buffer is taken when the old one has less room than this.
 const ROOM_BYTES_MIN: usize = 1 << 10;
 
@@ -86,14 +90,7 @@ impl FrameSource {
     }
 
     async fn fill(&mut self, silence_max: Option<Duration>) -> Result<(), Ending> {
-        if self.buffer.is_empty() && !self.is_busy && self.buffer.capacity() > BUFFER_BYTES[0] {
-            // An idle connection keeps only a small buffer.
-            self.buffer = BytesMut::new();
-        }
-        if self.buffer.capacity() - self.buffer.len() < ROOM_BYTES_MIN {
-            self.buffer.reserve(BUFFER_BYTES[usize::from(self.is_busy)]);
-        }
-        let read = self.socket.read_buf(&mut self.buffer);
+        let read = poll_fn(|context| self.poll_fill(context));
         match timeout(silence_max.unwrap_or(Duration::MAX), read).await {
             Ok(Ok(1..)) => {
                 self.is_busy = self.buffer.len() == self.buffer.capacity();
@@ -104,5 +101,17 @@ impl FrameSource {
             Err(_) => debug!(client = %self.link.address(), "an AMQP client is silent"),
         }
         Err(Ending::Lost)
+    }
+
+    fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        if self.buffer.capacity() - self.buffer.len() < ROOM_BYTES_MIN {
+            self.buffer.reserve(BUFFER_BYTES[usize::from(self.is_busy)]);
+        }
+        let polled = pin!(self.socket.read_buf(&mut self.buffer)).poll(context);
+        if polled.is_pending() && self.buffer.is_empty() {
+            // An idle connection keeps no buffer.
+            self.buffer = BytesMut::new();
+        }
+        polled
     }
 }

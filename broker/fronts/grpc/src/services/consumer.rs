@@ -151,8 +151,10 @@ pub(super) fn start(
 ) -> Replies<encoded::ConsumeReply> {
     let (outbox, replies) = outbox();
     let (cluster, tasks) = (front.cluster.clone(), front.cluster.tasks());
+    // Boxed, because each wrapper of a future doubles its size.
+    let serving = Box::pin(session::serve(cluster, client, frames, outbox));
     tasks.spawn(Kind::Stream, "consume stream", async move {
-        session::serve(cluster, client, frames, outbox).await;
+        serving.await;
         Ok::<(), Refusal>(())
     });
     replies
