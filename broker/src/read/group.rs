@@ -17,7 +17,7 @@ use crate::{json, stdout};
 
 /// How far the output has come.
 #[derive(Clone, Copy, Debug)]
-struct Printed {
+struct OutputProgress {
     count: u64,
     /// When the last message was written; `None` while one is being written.
     at: Option<Instant>,
@@ -27,7 +27,7 @@ struct Printed {
 /// Writes messages, and tells how that went.
 struct Printer {
     format: MessageFormat,
-    printed: watch::Sender<Printed>,
+    printed: watch::Sender<OutputProgress>,
     failure: Mutex<Option<Failure>>,
 }
 
@@ -38,7 +38,7 @@ pub(super) async fn run(
     client: &Client,
     address: &Address,
 ) -> Result<(), Failure> {
-    let (printed, mut seen) = watch::channel(Printed {
+    let (printed, mut seen) = watch::channel(OutputProgress {
         count: 0,
         at: Some(Instant::now()),
         is_closed: false,
@@ -81,7 +81,7 @@ pub(super) async fn run(
 async fn ended(
     args: &Args,
     address: &Address,
-    seen: &mut watch::Receiver<Printed>,
+    seen: &mut watch::Receiver<OutputProgress>,
 ) -> Result<(), Failure> {
     loop {
         let printed = *seen.borrow_and_update();

@@ -17,7 +17,7 @@ const OVERHEAD_BYTES: usize = 64;
 /// Bytes that a member counts for each mention of a partition or a topic.
 const ENTRY_BYTES: usize = 24;
 
-/// Who reads what in a group.
+/// The members of a group with their topics and partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
     /// Grows whenever a target or an owner changes.

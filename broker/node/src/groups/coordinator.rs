@@ -12,7 +12,7 @@ use super::beats::{MemberBeat, Presence};
 use super::calls::{MemberCall, MemberReply};
 use super::meeting::{Meeting, Step};
 use super::member_ids::MemberIds;
-use super::reconciler::{Reconciler, Turn};
+use super::reconciler::{ReconcileStep, Reconciler};
 
 /// Upper bound of the bytes of the calls that wait in all groups of a shard.
 const WAITING_BYTES_MAX: usize = 64 << 20;
@@ -161,7 +161,7 @@ impl Coordinator {
             Occasion::Stored(stored) => outcome = Some(stored),
             Occasion::Time => {}
         }
-        let mut turn = Turn {
+        let mut turn = ReconcileStep {
             name,
             stored: group.assignment(),
             now: at.now,

@@ -22,7 +22,7 @@ use super::member_ids::MemberIds;
 use proposed::ProposedAssignment;
 
 /// The surroundings of one step of a reconciler.
-pub(super) struct Turn<'a> {
+pub(super) struct ReconcileStep<'a> {
     pub(super) name: &'a GroupName,
     pub(super) stored: &'a Assignment,
     pub(super) now: Elapsed,
@@ -81,7 +81,7 @@ impl Reconciler {
     }
 
     /// Takes the outcome of the change that was on its way.
-    pub(super) fn stored(&mut self, outcome: &Result<(), Refusal>, turn: &mut Turn<'_>) {
+    pub(super) fn stored(&mut self, outcome: &Result<(), Refusal>, turn: &mut ReconcileStep<'_>) {
         self.quiet_until = None;
         if outcome.is_err() {
             self.paused_until = turn.now.plus_millis(PAUSE_MS);
@@ -93,7 +93,7 @@ impl Reconciler {
     }
 
     /// Decides the queued calls, and removes the members that are late.
-    pub(super) fn advance(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn advance(&mut self, turn: &mut ReconcileStep<'_>) {
         if self.storing.is_some() {
             return;
         }
@@ -122,7 +122,7 @@ impl Reconciler {
     fn admit_queued(
         &mut self,
         next: &mut ProposedAssignment<'_>,
-        turn: &mut Turn<'_>,
+        turn: &mut ReconcileStep<'_>,
     ) -> Vec<(AcceptedBeat, MemberBeat)> {
         let mut beats = Vec::new();
         self.queued_bytes = 0;
@@ -154,7 +154,12 @@ impl Reconciler {
         }
     }
 
-    fn answer(&mut self, call: &AcceptedBeat, outcome: Result<(), Refusal>, turn: &mut Turn<'_>) {
+    fn answer(
+        &mut self,
+        call: &AcceptedBeat,
+        outcome: Result<(), Refusal>,
+        turn: &mut ReconcileStep<'_>,
+    ) {
         self.hear(&call.member, turn.now);
         let reply = outcome.and_then(|()| match call.stays {
             true => handover::reply(turn.stored, &call.member)
@@ -169,7 +174,7 @@ impl Reconciler {
     }
 
     /// Gives each stored member a clock, and returns those that are silent or slow for too long.
-    fn read_clocks(&mut self, turn: &Turn<'_>) -> Vec<String> {
+    fn read_clocks(&mut self, turn: &ReconcileStep<'_>) -> Vec<String> {
         let (members, now) = (&turn.stored.members, turn.now);
         self.clocks.retain(|id, _| members.contains_key(id));
         let (mut late, mut ends) = (Vec::new(), Vec::new());
