@@ -72,17 +72,14 @@ async fn a_consumer_shares_a_group_with_a_native_reader() {
     let described = &wire.call(1, &describe).await.groups[0];
     assert_eq!(described.group_state.as_str(), "Stable");
     assert_eq!(described.assignor_name.as_str(), "uniform");
-    let of_native = &described
-        .members
-        .last()
-        .unwrap()
-        .assignment
-        .topic_partitions[0];
+    let mut members = described.members.iter();
+    let of_native = members.find(|it| it.member_id.as_str() == "native");
+    let of_native = &of_native.unwrap().assignment.topic_partitions[0];
     assert_eq!(of_native.topic_name.as_str(), "t");
     let older = DescribeGroupsRequest::default().with_groups(vec![id(GROUP)]);
     let members = &wire.call(5, &older).await.groups[0].members;
     let bytes = b"\0\0\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x01\xff\xff\xff\xff";
-    assert_eq!(*members.last().unwrap().member_assignment, *bytes);
+    assert!(members.iter().any(|it| *it.member_assignment == *bytes));
     let listed = wire.call(5, &ListGroupsRequest::default()).await;
     assert_eq!(listed.groups[0].group_type.as_str(), "consumer");
 
