@@ -62,6 +62,11 @@ async fn the_records_of_a_dead_python_consumer_go_to_its_successor() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn python_consumers_share_the_partitions_that_the_broker_assigns() -> Result<()> {
+    serve(python(Environment::Kafka, "kafka_assigned.py").await?).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_service_with_kafkajs_for_javascript_works() -> Result<()> {
     let install = async |folder: &Path| {
         // Node searches packages beside the program.

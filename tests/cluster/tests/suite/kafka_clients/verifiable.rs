@@ -9,8 +9,8 @@ use millrace_cluster_tests::kafka::tool;
 use millrace_test_kit::ledger::{Ledger, Outcome, Plan, Seen};
 use millrace_test_kit::nodes::Nodes;
 use millrace_test_kit::piped::Piped;
-use millrace_test_kit::ports;
 use millrace_test_kit::wait::until;
+use millrace_test_kit::{ports, program};
 use rustix::process::Signal;
 use serde::Deserialize;
 
@@ -140,6 +140,15 @@ impl Hearing {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn java_loses_nothing_over_a_rolling_restart_and_a_killed_leader() -> Result<()> {
+    restart_under_load("classic").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn java_loses_nothing_in_a_group_that_the_broker_assigns() -> Result<()> {
+    restart_under_load("consumer").await
+}
+
+async fn restart_under_load(protocol: &str) -> Result<()> {
     let mut nodes = Nodes::new(3, TOPOLOGY, &[]).await?;
     let mut brokers = Vec::new();
     for node in 0..nodes.len() {
@@ -154,7 +163,9 @@ async fn java_loses_nothing_over_a_rolling_restart_and_a_killed_leader() -> Resu
     fs::write(&settings, PRODUCER_SETTINGS)?;
     let common = format!("--bootstrap-server {} --topic events", brokers.join(","));
     let hearing = Hearing::default();
-    let consumer = format!("VerifiableConsumer {common} --group-id readers --verbose");
+    let consumer = format!(
+        "VerifiableConsumer {common} --group-id readers --group-protocol {protocol} --verbose"
+    );
     let _consumer = hearing.start(&consumer).await?;
     let producer = format!(
         "VerifiableProducer {common} --throughput 200 --repeating-keys 64 --command-config {}",
@@ -162,6 +173,8 @@ async fn java_loses_nothing_over_a_rolling_restart_and_a_killed_leader() -> Resu
     );
     let producer = hearing.start(&producer).await?;
     hearing.goes_on().await?;
+    // A consumer may first be told of no partitions, while its metadata is on its way.
+    let assignments = hearing.heard().assignments;
 
     for node in 0..nodes.len() {
         nodes.stop(node).await?;
@@ -172,6 +185,15 @@ async fn java_loses_nothing_over_a_rolling_restart_and_a_killed_leader() -> Resu
     nodes.kill(nodes.leader_of(TOPIC).await?);
     hearing.goes_on().await?;
 
+    let describe = format!(
+        "consumer.group.ConsumerGroupCommand --bootstrap-server {} --describe --group readers \
+         --members --verbose",
+        brokers.join(",")
+    );
+    let shown = program::run(tool(&describe).await?, "").await?;
+    let has_all = shown.lines.iter().any(|it| it.contains("events:0,1,2,3"));
+    ensure!(has_all, "{}\n{}", shown.lines.join("\n"), shown.stderr);
+
     producer.signal(Signal::TERM)?;
     let has_all = |heard: &Heard| {
         let acknowledged = heard.ledger.acknowledged() as u64;
@@ -180,6 +202,10 @@ async fn java_loses_nothing_over_a_rolling_restart_and_a_killed_leader() -> Resu
     hearing.until("the last record", has_all).await?;
     let heard = hearing.heard();
     println!("{}", heard.ledger.verdict().good()?.line());
-    ensure!(heard.assignments == 1, "{} assignments", heard.assignments);
+    ensure!(
+        heard.assignments == assignments,
+        "{} assignments",
+        heard.assignments
+    );
     nodes.all_run()
 }
