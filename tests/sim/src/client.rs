@@ -6,6 +6,7 @@
 mod again;
 mod consumers;
 mod declaring;
+mod groups;
 mod intervening;
 mod publish;
 mod routing;
@@ -54,6 +55,7 @@ pub(crate) struct ClientState {
     pub asking: Asking,
     numbers: Mutex<Numbers>,
     calls: Mutex<Calls>,
+    groups: Mutex<groups::GroupClients>,
 }
 
 #[derive(Default)]
@@ -87,6 +89,7 @@ impl ClientState {
             asking: plan.asking,
             numbers: Mutex::default(),
             calls: Mutex::default(),
+            groups: Mutex::new(groups::GroupClients::new(plan)),
         })
     }
 

@@ -224,6 +224,12 @@ pub(crate) enum Event {
         #[expect(dead_code, reason = "for the trace and for people")]
         what: String,
     },
+    /// A member of a group or an ordered producer has got a reply, which it checks itself.
+    Group {
+        /// The reply.
+        #[expect(dead_code, reason = "for the trace and for people")]
+        what: String,
+    },
     /// A shard that serves refuses to show its messages.
     Unreadable {
         shard: u32,

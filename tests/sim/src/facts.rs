@@ -256,6 +256,7 @@ impl Facts {
             | Event::Confirmed { .. }
             | Event::ByClient { .. }
             | Event::Routed { .. }
+            | Event::Group { .. }
             | Event::SilentFault { .. }
             | Event::Unreadable { .. }
             | Event::Drained => {}

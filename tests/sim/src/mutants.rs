@@ -61,6 +61,9 @@ pub fn run(jobs: usize, only_several: bool, only: &[String]) -> bool {
     guard::install();
     let alone = Mutant::ALL.iter().filter(|_| !only_several);
     let alone = alone.map(|mutant| (*mutant, seeds_alone(*mutant)));
+    let of_groups = Mutant::GROUPS.iter();
+    let of_groups = of_groups.map(|mutant| (*mutant, generate::has_groups as fn(u64) -> bool));
+    let alone = alone.chain(of_groups.filter(|_| !only_several));
     let several = Mutant::CLUSTER.iter();
     let several = several.map(|mutant| (*mutant, seeds(*mutant)));
     let (mut found, mut missed, mut skipped) = (0, 0, 0);
@@ -94,7 +97,10 @@ pub fn run(jobs: usize, only_several: bool, only: &[String]) -> bool {
 /// Runs one seed with each of the named bugs in turn, and prints all events.
 #[must_use]
 pub fn replay(seed: u64, only: &[String]) -> bool {
-    let all = Mutant::ALL.iter().chain(&Mutant::CLUSTER);
+    let all = Mutant::ALL
+        .iter()
+        .chain(&Mutant::CLUSTER)
+        .chain(&Mutant::GROUPS);
     let wanted = all.filter(|mutant| only.contains(&format!("{mutant:?}")));
     wanted.fold(true, |ok, mutant| {
         switch_on(Some(*mutant));

@@ -7,6 +7,7 @@ mod compaction;
 mod exchanges;
 mod features;
 pub mod generate;
+mod groups;
 mod script;
 mod spice;
 
@@ -16,6 +17,7 @@ pub use by_clients::{Change, QUEUES as QUEUES_BY_CLIENTS};
 pub use cluster::{Between, Cluster, Cut, Direction, FounderStart, NodeChoice, Steer, Weather};
 pub use exchanges::{QUEUES as ROUTED_QUEUES, Routing};
 pub use features::{Asking, Intervention};
+pub use groups::{GroupCall, MEMBERS as GROUP_MEMBERS};
 use millrace_engine::catalogue::BindingStart;
 use millrace_engine::spec::{Compaction, QueueRules};
 use millrace_storage::{Fault, Operation};
@@ -397,6 +399,13 @@ pub enum Step {
         part: &'static str,
         /// Whether a part of the data is still written.
         short: bool,
+    },
+    /// Makes the call of a group's member or of an ordered producer.
+    Group {
+        /// Index of the member.
+        member: usize,
+        /// What the client does.
+        call: GroupCall,
     },
     /// Fills the disk for a while.
     Full {

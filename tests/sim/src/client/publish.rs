@@ -38,6 +38,7 @@ impl Client {
         let batches = counts.iter().map(|count| self.batch(log, *count));
         let batches: Vec<usize> = batches.collect();
         for batch in &batches {
+            self.number_batch(to, *batch);
             self.tell(&Event::Publishing { batch: *batch });
         }
         self.send(to, partition, batches, 0);
@@ -59,7 +60,7 @@ impl Client {
         self.note_logs();
         let sent = batches
             .iter()
-            .map(|batch| self.records(*batch, log, partition));
+            .map(|batch| self.numbered(*batch, self.records(*batch, log, partition)));
         let node = self.place.node;
         for batch in &batches {
             let has_id = |state: &mut WatchState| state.facts.batches[*batch].has_id;
@@ -130,6 +131,7 @@ impl Client {
 
     /// Reports the outcome of a batch. If it is unknown, sends the batch again.
     fn decided(&self, batch: usize, (to, partition): (usize, u32), answer: Answer<Range<u64>>) {
+        self.note_ordered(batch, &answer);
         let (has_id, attempts) = self.state.watch.with(|state| {
             let batch = &state.facts.batches[batch];
             (batch.has_id, batch.attempts)

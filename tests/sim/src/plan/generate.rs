@@ -6,7 +6,7 @@ use millrace_engine::spec::QueueRules;
 use millrace_storage::Operation;
 
 use super::features::Feature;
-use super::{Asking, by_clients, cluster, compaction, exchanges, features, script, spice};
+use super::{Asking, by_clients, cluster, compaction, exchanges, features, groups, script, spice};
 use super::{
     Bound, Cluster, End, From, LEASE_MS_MIN, Loss, NodeShape, Plan, QueueShape, Shape, Step,
     TopicShape,
@@ -50,6 +50,7 @@ pub fn plan(seed: u64) -> Plan {
             });
         }
     }
+    groups::add(seed, &mut steps);
     spice::spice(seed, &objects, &mut steps);
     by_clients::add(seed, &objects, &mut steps);
     let mut plan = Plan {
@@ -108,6 +109,12 @@ pub fn rolls_a_disk_back(seed: u64) -> bool {
 #[must_use]
 pub const fn compacts(seed: u64) -> bool {
     compaction::is_used(seed)
+}
+
+/// Whether this plan has consumer groups and ordered producers.
+#[must_use]
+pub const fn has_groups(seed: u64) -> bool {
+    groups::has_groups(seed)
 }
 
 /// Whether messages are parked in this plan.

@@ -47,6 +47,12 @@ impl World<'_> {
             | Step::Attach { queue, .. }
             | Step::Intervene { queue, .. } => (*queue, false, 0),
             Step::Declare { .. } | Step::Remove { .. } => return Some(0),
+            Step::Group { call, .. } => {
+                return self
+                    .clients()
+                    .next()?
+                    .shard_of_call(*call, self.plan.node.shards);
+            }
             _ => return None,
         };
         let client = self.clients().next()?;
@@ -116,6 +122,7 @@ impl World<'_> {
             Step::ByClient { queue, change } => client.change_own(*queue, *change),
             Step::Intervene { queue, what } => client.intervene(*queue, *what),
             Step::Route(call) => client.route(*call),
+            Step::Group { member, call } => client.call_group(*member, *call),
             Step::Look => client.look(),
             _ => self.ask_consumer(client, step),
         }
