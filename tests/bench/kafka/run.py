@@ -213,7 +213,7 @@ def latency(cluster: Cluster, topic: str) -> Figures:
 
 def one_pass(cluster: Cluster, system: str, number: int) -> Figures:
     """Measures everything once, on new topics."""
-    figures = {}
+    figures: Figures = {}
     for codec in cluster.setup.options.codecs:
         topic = f"{codec}-{number}"
         with cluster.topic(topic, PARTITIONS):

@@ -22,7 +22,9 @@ type member struct {
 func (*member) Setup(sarama.ConsumerGroupSession) error   { return nil }
 func (*member) Cleanup(sarama.ConsumerGroupSession) error { return nil }
 
-func (m *member) ConsumeClaim(group sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
+func (m *member) ConsumeClaim(
+	group sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim,
+) error {
 	for record := range claim.Messages() {
 		m.found = append(m.found, string(record.Value))
 		group.MarkMessage(record, "")
@@ -60,7 +62,9 @@ func consume(brokers []string, topic string, config *sarama.Config, wanted []str
 	}
 }
 
-func serve(brokers []string, topic string, version sarama.KafkaVersion, codec sarama.CompressionCodec) {
+func serve(
+	brokers []string, topic string, version sarama.KafkaVersion, codec sarama.CompressionCodec,
+) {
 	config := sarama.NewConfig()
 	config.Version = version
 	config.Producer.Compression = codec
@@ -68,12 +72,14 @@ func serve(brokers []string, topic string, version sarama.KafkaVersion, codec sa
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
 
 	admin := must(sarama.NewClusterAdmin(brokers, config))
-	check(admin.CreateTopic(topic, &sarama.TopicDetail{NumPartitions: 1, ReplicationFactor: 1}, false))
+	detail := sarama.TopicDetail{NumPartitions: 1, ReplicationFactor: 1}
+	check(admin.CreateTopic(topic, &detail, false))
 	var values []string
 	var records []*sarama.ProducerMessage
 	for number := range 20 {
 		values = append(values, fmt.Sprint("value ", number))
-		records = append(records, &sarama.ProducerMessage{Topic: topic, Value: sarama.StringEncoder(values[number])})
+		value := sarama.StringEncoder(values[number])
+		records = append(records, &sarama.ProducerMessage{Topic: topic, Value: value})
 	}
 	producer := must(sarama.NewSyncProducer(brokers, config))
 	check(producer.SendMessages(records))
