@@ -89,6 +89,11 @@ pub(crate) async fn serve(
             Box::pin(timeout(FAREWELL_MAX, source.skip_to_close()))
                 .await
                 .ok();
+        } else if matches!(ending, Ending::Closed) {
+            // The client closes the socket first: Go's reports an end right after `close-ok` as an
+            // error.
+            let closed = Box::pin(timeout(FAREWELL_MAX, source.skip_to_end()));
+            closed.await.ok();
         }
         is_over.cancel();
     };
