@@ -44,7 +44,7 @@ Exit codes:
 
 /// What the YAML has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Printed {
+enum ImportedPart {
     /// Queues and Topics, for Kubernetes or `serve --topology`
     Topology,
     /// The users as ServiceAccounts, with Roles and RoleBindings
@@ -67,7 +67,7 @@ pub(crate) struct Args {
     cluster: Option<Value>,
     /// What to print
     #[arg(long, value_enum, default_value = "topology")]
-    print: Printed,
+    print: ImportedPart,
 }
 
 /// Prints the YAML and the list.
@@ -77,12 +77,12 @@ pub(crate) fn run(verb: ImportVerb) -> Result<(), Failure> {
     let mut findings = Findings::default();
     let namespaces = Namespaces::new(&definitions, args.vhost, &mut findings)?;
     let documents = match args.print {
-        Printed::Topology => {
+        ImportedPart::Topology => {
             let resources = Resources::new(&namespaces, args.cluster);
             topology(&definitions, resources, &mut findings)
         }
-        Printed::Rbac => users::rbac(&definitions, &namespaces, &mut findings),
-        Printed::Access => vec![users::access_file(&definitions, &namespaces, &mut findings)],
+        ImportedPart::Rbac => users::rbac(&definitions, &namespaces, &mut findings),
+        ImportedPart::Access => vec![users::access_file(&definitions, &namespaces, &mut findings)],
     };
     let texts: Result<Vec<String>, _> = documents.iter().map(millrace_crds::to_yaml).collect();
     output::text(&texts.map_err(Failure::failed)?.join("---\n"))?;

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::definitions::ExportedBinding;
 use super::findings::Findings;
-use super::resources::{ResourceKey, Resources};
+use super::resources::{NO_RESOURCE, ResourceKey, Resources};
 
 pub(super) fn add(
     binding: &ExportedBinding,
@@ -25,7 +25,7 @@ pub(super) fn add(
         return;
     }
     let Some(kind) = resources.exchange_type(vhost, source) else {
-        return findings.lose(&subject, "its source is not carried");
+        return findings.lose(&subject, format!("its source {NO_RESOURCE}"));
     };
     match entry(binding, kind) {
         Ok(entry) => resources.bind(&destination, entry, subject, findings),

@@ -115,7 +115,10 @@ impl Definitions {
         let wrong = |why: &dyn std::fmt::Display| Failure::failed(format!("{name}: {why}"));
         let text = millrace_crds::decode(bytes(file).map_err(|error| wrong(&error))?);
         let text = text.map_err(|error| wrong(&error))?;
-        let mut all: Self = serde_json::from_str(&text).map_err(|error| wrong(&error))?;
+        let mut all: Self = serde_json::from_str(&text).map_err(|error| match error.is_data() {
+            true => wrong(&error),
+            false => wrong(&format_args!("is not JSON: {error}")),
+        })?;
         if all.hosts().is_empty() && !all.rest.contains_key("rabbit_version") {
             let why =
                 "has no definitions of RabbitMQ; `rabbitmqctl export_definitions` writes them";

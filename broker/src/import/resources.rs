@@ -12,6 +12,9 @@ use super::names::{Namespaces, label};
 
 /// RabbitMQ's default for the largest message.
 pub(super) const MESSAGE_SIZE: &str = "16Mi";
+/// Completes a sentence about an exchange that others name.
+pub(super) const NO_RESOURCE: &str =
+    "has no resource. RabbitMQ exports no internal exchange: add such a one to the file";
 /// Upper bound for `spec.bindings`.
 const BINDINGS_MAX: usize = 32;
 
@@ -124,6 +127,17 @@ impl<'a> Resources<'a> {
 
     /// The valid documents.
     pub(super) fn checked(self, findings: &mut Findings) -> Vec<Value> {
+        for (key, draft) in &self.drafts {
+            let alternate = draft.document["spec"]["alternateRef"]["name"].as_str();
+            let is_missing = |name: &&str| {
+                self.exchange_type(&key.vhost, name).is_none()
+                    && !self.is_left_to_clients(&ResourceKey::exchange(&key.vhost, name))
+            };
+            if let Some(name) = alternate.filter(is_missing) {
+                let why = format!("its alternate exchange {name:?} {NO_RESOURCE}");
+                findings.lose(&key.subject(), why);
+            }
+        }
         let mut checker = Checker::new();
         let check = |(key, draft): (ResourceKey, Draft)| {
             let checked = draft.checked(&mut checker, findings);

@@ -24,18 +24,23 @@ fn run(line: &str, input: &[u8]) -> (Option<i32>, String, String) {
     )
 }
 
-/// The spec of a resource, as `topology check` reads it.
-fn spec(yaml: &str, name: &str) -> Value {
+/// The resources, as `topology check` reads them.
+fn checked(yaml: &str) -> Vec<Value> {
     let report = millrace_crds::check(yaml, "none");
     assert_eq!(report.errors, []);
+    report.objects
+}
+
+fn spec(resources: &[Value], name: &str) -> Value {
     let is_named = |it: &&Value| it["metadata"]["name"] == name || it["spec"]["name"] == name;
-    let found = report.objects.iter().find(is_named);
+    let found = resources.iter().find(is_named);
     found.map_or(Value::Null, |it| it["spec"].clone())
 }
 
 #[test]
 fn policies_are_folded_in_and_the_rest_is_listed() {
     let (code, yaml, list) = run("import rabbitmq -", DEFINITIONS.as_bytes());
+    let resources = checked(&yaml);
 
     for (name, field, expected) in [
         ("audit", "/limits/maxMessages", json!(500)),
@@ -53,15 +58,18 @@ fn policies_are_folded_in_and_the_rest_is_listed() {
         ("log", "/retention/age", json!("168h")),
         ("scratch", "", Value::Null),
     ] {
-        let found = spec(&yaml, name).pointer(field).cloned();
+        let found = spec(&resources, name).pointer(field).cloned();
         assert_eq!(found.unwrap_or_default(), expected, "{name} {field}");
     }
     let lost: Vec<&str> = list
         .lines()
         .filter(|it| it.contains("not carried"))
         .collect();
-    assert_eq!((code, lost.len()), (Some(1), 3), "{list}");
-    for (line, word) in lost.iter().zip(["\"a*b\"", "key \"\"", "\"west\""]) {
+    assert_eq!((code, lost.len()), (Some(1), 5), "{list}");
+    for (line, word) in lost
+        .iter()
+        .zip(["no internal", "a*b", "key \"\"", "alternate", "west"])
+    {
         assert!(line.contains(word), "{line}");
     }
     assert!(list.contains("gets 406") && !list.contains("amqp://"));
@@ -119,7 +127,8 @@ fn names_that_yaml_could_misread_stay_texts() {
     let utf16: Vec<u8> = units.flat_map(u16::to_le_bytes).collect();
     let (code, yaml, list) = run("import rabbitmq -", &utf16);
     assert_eq!(code, Some(0), "{list}");
-    assert!(names.iter().all(|name| spec(&yaml, name).is_object()));
+    let resources = checked(&yaml);
+    assert!(names.iter().all(|name| spec(&resources, name).is_object()));
 }
 
 #[test]

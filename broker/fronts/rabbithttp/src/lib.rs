@@ -1,8 +1,8 @@
-//! The part of RabbitMQ's HTTP API that autoscalers and test suites ask: it shows queues, exchanges,
-//! bindings and connections, and closes a connection.
+//! The part of RabbitMQ's HTTP API that autoscalers and test suites ask: it shows queues,
+//! exchanges, bindings and connections, and closes a connection.
 //!
-//! A figure that the cluster does not have is left out. A list that would be incomplete is an error,
-//! because an autoscaler takes a missing queue for an empty one.
+//! A figure that the cluster does not have is left out. A list that would be incomplete is an
+//! error, because an autoscaler takes a missing queue for an empty one.
 
 mod call;
 mod connections;
