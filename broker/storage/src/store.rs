@@ -184,15 +184,6 @@ impl Store {
 
     /// True if reading these messages needs no disk access. Discarded messages never need one.
     #[must_use]
-    pub fn is_resident(&self, log: LogId, offsets: Range<Offset>) -> bool {
-        self.log(log).is_none_or(|log| {
-            log.lock()
-                .is_resident(offsets.start.get()..offsets.end.get())
-        })
-    }
-
-    /// As `is_resident`, for single messages, which may be far apart.
-    #[must_use]
     pub fn are_resident(&self, log: LogId, offsets: &[Offset]) -> bool {
         self.log(log)
             .is_none_or(|log| log.lock().are_resident(offsets))

@@ -33,6 +33,14 @@ impl KafkaBroker {
         if let Ok(address) = std::env::var(CONTROL_ENV) {
             return Ok(Self { address, own: None });
         }
+        Self::millrace().await
+    }
+
+    /// Starts Millrace, also if there is a control.
+    ///
+    /// # Errors
+    /// When the broker does not start.
+    pub async fn millrace() -> Result<Self> {
         let address = ports::free()?.to_string();
         let mut node = Node::new("")?.with(["--client-objects", "1000"]);
         node.set(["--kafka-listen", &address]);

@@ -318,20 +318,6 @@ impl LogState {
             .filter(|batch| batch.range().contains(&at))
     }
 
-    pub(crate) fn is_resident(&self, range: Range<u64>) -> bool {
-        let range = range.start..range.end.min(self.end);
-        self.discarded.gaps(range).into_iter().all(|gap| {
-            let mut at = gap.start;
-            while at < gap.end {
-                match self.batch_at(at) {
-                    Some(batch) => at = batch.range().end,
-                    None => return false,
-                }
-            }
-            true
-        })
-    }
-
     /// Whether each of these messages is in memory or discarded. The work does not depend on what
     /// lies between them.
     pub(crate) fn are_resident(&self, offsets: &[Offset]) -> bool {

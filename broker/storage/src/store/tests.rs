@@ -117,12 +117,12 @@ fn bodies_survive_a_checkpoint_and_a_restart() {
     append(&store, LOG, 0..10);
     append(&store, LOG, 10..20);
     discard(&store, LOG, 3..12);
-    assert!(store.is_resident(LOG, Offset::new(0)..Offset::new(20)));
+    assert!(store.begins_resident(LOG, Offset::new(0)));
 
     checkpoint(&checkpointer, &store, 5).unwrap();
 
     assert_eq!(store.memory_bytes(), 0);
-    assert!(!store.is_resident(LOG, Offset::new(0)..Offset::new(20)));
+    assert!(!store.begins_resident(LOG, Offset::new(0)));
     append(&store, LOG, 20..25);
     let expected: Vec<u64> = (0..3).chain(12..25).collect();
     assert_eq!(present(&store, LOG), expected);
