@@ -4,11 +4,22 @@ use millrace_proto::v1;
 use millrace_proto::v1::subscribe_frame::Frame;
 use millrace_proto::v1::subscribe_reply::Reply;
 use tokio::sync::mpsc;
-use tonic::{Status, Streaming};
+use tonic::{Request, Status, Streaming};
 
-use crate::support::{Node, detail, frames, message, publish_request, seconds, topic, within};
+use crate::access::using;
+use crate::support::{Node, by, detail, frames, message, publish_request, seconds, topic, within};
 
 const TOPIC: &str = "topic/test/t";
+const USERS: &str = "
+users:
+- {name: ann, token: of-ann}
+- {name: bob, token: of-bob}
+- {name: eve, token: of-eve}
+rights:
+- {users: [ann, bob], verbs: [consume], consumerGroups: ['test/readers']}
+- {users: [ann, eve], verbs: [consume], topics: ['test/t']}
+- {users: [bob], verbs: [publish], topics: ['test/t']}
+";
 
 pub(crate) struct Member {
     sender: mpsc::Sender<v1::SubscribeFrame>,
@@ -32,8 +43,16 @@ pub(crate) fn open(member: &str) -> v1::SubscribeOpen {
 
 impl Member {
     pub(crate) async fn open(node: &Node, open: v1::SubscribeOpen) -> Self {
+        Self::open_with(node, open, None).await
+    }
+
+    async fn open_with(node: &Node, open: v1::SubscribeOpen, token: Option<&str>) -> Self {
         let (sender, outbound) = frames();
-        let replies = node.reader().await.subscribe(outbound).await.unwrap();
+        let request = match token {
+            Some(token) => by(token, outbound),
+            None => Request::new(outbound),
+        };
+        let replies = node.reader().await.subscribe(request).await.unwrap();
         let replies = replies.into_inner();
         let member = Self { sender, replies };
         member.send(Frame::Open(open)).await;
@@ -222,4 +241,21 @@ async fn a_wrong_opening_is_refused_with_its_field() {
         let refusal = Member::open(&node, open).await.refusal().await;
         assert_eq!(refusal.metadata["field"], field);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_needs_the_rights_to_its_group_and_its_topic_while_it_stays() {
+    let node = filled(1, 1).await;
+    using(&node, USERS);
+    for token in ["of-bob", "of-eve"] {
+        let refused = Member::open_with(&node, open("a"), Some(token)).await;
+        assert_eq!(refused.refusal().await.reason, "FORBIDDEN");
+    }
+    let mut member = Member::open_with(&node, open("a"), Some("of-ann")).await;
+    member.assigned().await;
+    assert_eq!(member.places(1).await, [(0, 0)]);
+
+    using(&node, &USERS.replace("[ann, bob]", "[bob]"));
+
+    assert_eq!(member.refusal().await.reason, "FORBIDDEN");
 }
