@@ -146,7 +146,7 @@ func (broker *fakeBroker) store(stream grpc.ServerStream) error {
 	}
 }
 
-// deliver gives each new session one message, and confirms all settlements.
+// deliver gives one message to each stream that does not hold it, and confirms all settlements.
 func (broker *fakeBroker) deliver(stream grpc.ServerStream) error {
 	for {
 		frame := &pb.ConsumeFrame{}
@@ -157,7 +157,7 @@ func (broker *fakeBroker) deliver(stream grpc.ServerStream) error {
 		if open := frame.GetOpen(); open != nil {
 			opened := &pb.ConsumeOpened{Session: []byte("s")}
 			replies = append(replies, &pb.ConsumeReply{Reply: &pb.ConsumeReply_Opened{Opened: opened}})
-			if len(open.GetSession()) == 0 {
+			if len(open.GetHeld()) == 0 {
 				one := []*pb.Delivery{{Tag: []byte("t"), Message: &pb.Message{Payload: []byte("5 EUR")}}}
 				delivered := &pb.ConsumeReply_Deliveries{Deliveries: &pb.Deliveries{Deliveries: one}}
 				replies = append(replies, &pb.ConsumeReply{Reply: delivered})

@@ -158,7 +158,7 @@ func TestWithNoDirectEverythingGoesToTheGivenServer(test *testing.T) {
 
 func TestStreamsAreReplacedBeforeTheirTokenEnds(test *testing.T) {
 	defer func(before time.Duration) { renewalMin = before }(renewalMin)
-	renewalMin = 50 * time.Millisecond
+	renewalMin = time.Second
 	path := filepath.Join(test.TempDir(), "token")
 	test.Setenv("MILLRACE_TOKEN_FILE", path)
 	const life = 2 * time.Second

@@ -4,6 +4,7 @@ import { type TestContext, test } from "node:test";
 
 import { Client, type ClientOptions, type Delivery, MillraceError, Retry } from "../src/index";
 import * as protocol from "../src/generated/protocol";
+import { duration } from "../src/time";
 import { type Draft, decode } from "../src/wire";
 import { type Answers, type Call, FakeBroker } from "./fake";
 
@@ -45,8 +46,13 @@ function notebook(): {
   return { texts, blocks, logger: { info: note, warn: note, error: note } };
 }
 
+/** Delivers messages whose leases need no extension, however slowly the test runs. */
 function deliver(call: Consumption, ...tags: string[]): void {
-  const lease = { seconds: 0, nanos: LEASE_MS * 1e6 };
+  deliverFor(600_000, call, tags);
+}
+
+function deliverFor(leaseMs: number, call: Consumption, tags: string[]): void {
+  const lease = duration(leaseMs);
   const deliveries = tags.map((tag) => ({ tag, lease, message: { payload: Buffer.from(tag) } }));
   call.send({ deliveries: { deliveries } });
 }
@@ -223,11 +229,12 @@ test("settlements of one turn of the event loop travel together", async (context
 
 test("what is in hand is extended, and what nobody takes goes back", async (context) => {
   const { texts, logger } = notebook();
-  const { settled, answers } = queue("held", "waits", "waits, too");
-  const { client } = await connect(context, answers, { logger });
+  const { settled, answers } = queue("held");
+  const { broker, client } = await connect(context, answers, { logger });
   const orders = client.consume("queue/billing");
   const { value: held } = await orders.next();
-  await until(() => settled.filter(([, tag]) => tag === "held").length > 3);
+  deliverFor(LEASE_MS, broker.consuming[0], ["waits", "waits, too"]);
+  await until(() => settled.filter(([, tag]) => tag === "held").length > 4);
   const { inHand, oldestMs } = client.health();
   assert.equal(inHand, 1);
   assert.ok(oldestMs > LEASE_MS);
@@ -355,9 +362,11 @@ test("a handler that takes too long is told to stop, and its message is tried ag
 
 test("a blocked event loop is measured and reported", async (context) => {
   const { blocks, logger } = notebook();
-  const { answers } = queue("long");
-  const { client } = await connect(context, answers, { logger });
-  const [order] = await take(client, 1);
+  const { broker, client } = await connect(context, queue().answers, { logger });
+  const taking = take(client, 1);
+  await until(() => broker.consuming[0]?.frames.length > 0);
+  deliverFor(LEASE_MS, broker.consuming[0], ["long"]);
+  const [order] = await taking;
   await sleep(10);
   for (const end = performance.now() + 2 * LEASE_MS; performance.now() < end;);
   await until(() => blocks.length > 0);

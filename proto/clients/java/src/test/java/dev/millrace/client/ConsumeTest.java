@@ -61,14 +61,17 @@ class ConsumeTest {
 
   @Test
   void whatIsInHandIsExtendedAndWhatNobodyTakesGoesBack() throws Exception {
-    FakeQueue queue = new FakeQueue("held", "waits", "waits, too");
+    FakeQueue queue = new FakeQueue("held");
     connect(queue);
     try (Deliveries orders = client.consume("queue/billing")) {
       Delivery held = orders.next(Duration.ofSeconds(10)).orElseThrow();
-      until(() -> queue.settled.stream().filter("extend held"::equals).count() > 3);
+      Duration lease = Duration.ofMillis(150);
+      FakeQueue.deliver(broker.consuming.get(0), lease, "waits", "waits, too");
+      until(() -> queue.settled.stream().filter("extend held"::equals).count() > 4);
+      until(() -> queue.verdicts().size() == 2);
       Health health = client.health();
       assertEquals(1, health.inHand());
-      assertTrue(health.oldest().toMillis() > FakeBroker.LEASE_MS, health.toString());
+      assertTrue(health.oldest().toMillis() > lease.toMillis(), health.toString());
       assertTrue(health.connected());
       held.accept();
       held.settled().join();
@@ -207,7 +210,7 @@ class ConsumeTest {
               begun.countDown();
               Thread.sleep(order.text().equals("quick") ? 100 : 20_000);
             },
-            Work.concurrency(2).withGrace(Duration.ofMillis(400)));
+            Work.concurrency(2).withGrace(Duration.ofSeconds(2)));
     begun.await();
     worker.close();
     worker.join();

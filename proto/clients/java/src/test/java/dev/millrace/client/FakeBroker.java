@@ -20,8 +20,6 @@ import java.util.function.BooleanSupplier;
 
 /** A fake broker that answers as a test tells it, and records what it receives. */
 final class FakeBroker implements AutoCloseable {
-  static final long LEASE_MS = 150;
-
   final List<Call<Protocol.PublishFrame, Protocol.PublishReply>> publishing =
       new CopyOnWriteArrayList<>();
   final List<Call<Protocol.ConsumeFrame, Protocol.ConsumeReply>> consuming =

@@ -22,7 +22,7 @@ final class FakeCluster implements AutoCloseable {
       FakeBroker broker =
           new FakeBroker(
               FakeCluster::store,
-              new FakeQueue("held"),
+              FakeCluster::deliver,
               InsecureServerCredentials.create(),
               "http",
               List.of(routing(name)));
@@ -41,6 +41,14 @@ final class FakeCluster implements AutoCloseable {
     grant.credit.bytes = 1 << 10;
     call.send(grant);
     call.send(PublishTest.decision(frame.sequence, PublishTest.stored(0)));
+  }
+
+  /** Gives one message to each stream that does not hold it, and confirms all settlements. */
+  private static void deliver(
+      Protocol.ConsumeFrame frame,
+      FakeBroker.Call<Protocol.ConsumeFrame, Protocol.ConsumeReply> call) {
+    boolean isHeld = frame.open == null || !frame.open.held.isEmpty();
+    (isHeld ? new FakeQueue() : new FakeQueue("held")).heard(frame, call);
   }
 
   FakeBroker broker(String name) {

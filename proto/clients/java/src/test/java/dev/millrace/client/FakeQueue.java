@@ -48,15 +48,25 @@ final class FakeQueue implements FakeBroker.Answers<Protocol.ConsumeFrame, Proto
     }
   }
 
-  /** Delivers messages; a tag such as {@code 1:blue} has a key. */
+  /**
+   * Delivers messages; a tag such as {@code 1:blue} has a key. Their lease is long, because a
+   * client gives back what has waited for half of it.
+   */
   static void deliver(
       FakeBroker.Call<Protocol.ConsumeFrame, Protocol.ConsumeReply> call, String... tags) {
+    deliver(call, Duration.ofMinutes(10), tags);
+  }
+
+  static void deliver(
+      FakeBroker.Call<Protocol.ConsumeFrame, Protocol.ConsumeReply> call,
+      Duration lease,
+      String... tags) {
     Protocol.ConsumeReply reply = new Protocol.ConsumeReply();
     reply.deliveries = new Protocol.Deliveries();
     for (String tag : tags) {
       Protocol.Delivery delivery = new Protocol.Delivery();
       delivery.tag = tag;
-      delivery.lease = Duration.ofMillis(FakeBroker.LEASE_MS);
+      delivery.lease = lease;
       delivery.message = Message.of(tag).withKey(tag.replaceFirst("[^:]*:?", "")).wire;
       reply.deliveries.deliveries.add(delivery);
     }

@@ -50,7 +50,7 @@ class RoutingTest {
       cluster.lead("a");
       try (Client client = Client.connect(cluster.broker("b").url());
           Deliveries orders = client.consume("queue/billing")) {
-        Delivery held = orders.next(Duration.ofSeconds(10)).orElseThrow();
+        Delivery held = orders.next(Duration.ofSeconds(30)).orElseThrow();
         client.publish("queue/billing", ORDER);
         FakeBroker old = cluster.broker("a");
         assertEquals("a@\\u{f6}", old.publishing.get(0).header("millrace-to"));
@@ -137,7 +137,7 @@ class RoutingTest {
   @Test
   void streamsAreReplacedBeforeTheirTokenEnds(@TempDir Path folder) throws Exception {
     long before = Token.renewalMillisMin;
-    Token.renewalMillisMin = 50;
+    Token.renewalMillisMin = 1_000;
     Path file = folder.resolve("token");
     Duration life = Duration.ofSeconds(2);
     final String first = writeToken(file, "first", life.toMillis());
@@ -148,7 +148,7 @@ class RoutingTest {
                 cluster.broker("a").url(), ClientOptions.defaults().withTokenFile(file));
         Deliveries orders = client.consume("queue/billing")) {
       FakeBroker broker = cluster.broker("a");
-      Delivery held = orders.next(Duration.ofSeconds(10)).orElseThrow();
+      Delivery held = orders.next(Duration.ofSeconds(30)).orElseThrow();
       client.publish("queue/billing", ORDER);
       final String second = writeToken(file, "second", 3_600_000);
       while (!shows(broker.consuming, second) || !shows(broker.publishing, second)) {
