@@ -377,7 +377,7 @@ impl Store {
     }
 
     /// Reads the packed batches that follow each other from the offset `from` on, up to any other
-    /// message or a missing one. `messages_max` counts batches, and the last may exceed `bytes_max`.
+    /// message or a missing one. `messages_max` counts batches; the last may exceed `bytes_max`.
     ///
     /// # Errors
     /// If the stored data is damaged or cannot be read.

@@ -11,8 +11,8 @@ use millrace_test_kit::ports;
 
 use crate::{cache, java};
 
-/// Environment variable with the address of one broker of Apache Kafka. If it is set, the tests that
-/// use a [`KafkaBroker`] run against that broker, as a control.
+/// Environment variable with the address of one broker of Apache Kafka. If it is set, the tests
+/// that use a [`KafkaBroker`] run against that broker, as a control.
 pub const CONTROL_ENV: &str = "MILLRACE_KAFKA_CONTROL";
 
 /// One broker on which clients may create topics: Millrace, or the control.

@@ -1,5 +1,5 @@
-//! Bounds the partitions of the topics that clients declare, so that one namespace cannot use up the
-//! logs of the cluster. The bound follows from the namespace's quota of queues and topics.
+//! Bounds the partitions of the topics that clients declare, so that one namespace cannot use up
+//! the logs of the cluster. The bound follows from the namespace's quota of queues and topics.
 
 use alloc::format;
 

@@ -71,7 +71,7 @@ pub(crate) fn read(
     let mut fetch = Fetch::new(store, &log);
     let (mut out, mut bytes, mut at) = (Stretch::default(), 0, from.get());
     let mut records_max = limits.messages_max;
-    while out.records.len() < records_max {
+    while out.records.len() < records_max && (out.packed.is_empty() || bytes < limits.bytes_max) {
         let (located, forgettings) = {
             let state = log.lock();
             (state.locate(at), state.forgettings)
@@ -91,9 +91,6 @@ pub(crate) fn read(
                 bytes += batch.bytes.len() as u64;
                 records_max = records_max.saturating_sub(in_memory(batch.messages()));
                 out.packed.push(*batch);
-                if bytes >= limits.bytes_max {
-                    break;
-                }
                 continue;
             }
             Some(Located::Records {

@@ -186,7 +186,8 @@ async fn deleted_records_are_out_of_range() {
     wire.produce("owned", 0, batch(&["a", "b", "c"])).await;
     assert_eq!(trim(&mut wire, 0, 0, 2).await, (0, 2));
     assert_eq!(wire.fetch("owned", 0, 1).await.error_code, 1);
-    assert_eq!(values(&wire.fetch("owned", 0, 2).await), ["c"]);
+    // As in Kafka, the client skips the records of a batch that lie before its offset.
+    assert_eq!(values(&wire.fetch("owned", 0, 2).await), ["a", "b", "c"]);
     for (index, offset, result) in [
         (0, 1, (0, 2)),
         (0, 4, (1, -1)),

@@ -154,7 +154,10 @@ async fn consumers_reach_the_end_after_a_restore_and_follow_its_jump() {
     assert_eq!((lost.error_code, lost.high_watermark), (0, 5));
     let (_, jumped) = wire.produce("events", 0, batch(&["after"])).await;
     assert!(jumped > 1 << 40, "{jumped}");
-    assert_eq!(values(&wire.fetch("events", 0, 0).await), ["before"]);
+    assert_eq!(
+        values(&wire.fetch("events", 0, 0).await),
+        ["before", "after"]
+    );
     for offset in [1, 5, jumped] {
         let data = wire.fetch("events", 0, offset).await;
         assert_eq!(

@@ -1,6 +1,6 @@
 //! The times of records: the producer's, or with `LogAppendTime` the broker's.
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::records::{Record, TimestampType};
@@ -9,6 +9,8 @@ use super::admin::{create, new_topic, open};
 use super::wire::{Wire, batch_of, name, produce, record, records};
 
 const LARGEST: i64 = -3;
+/// Place of the latest time in a batch.
+const MAX_TIMESTAMP_AT: usize = 35;
 
 fn at(times: &[i64]) -> Bytes {
     let timed = |timestamp: &i64| Record {
@@ -59,8 +61,12 @@ async fn with_append_time_producer_consumer_and_search_see_the_same_times() {
         told.extend([time; 2]);
     }
 
-    let fetched = records(&wire.fetch("t", 0, 0).await);
-    let times: Vec<i64> = fetched.iter().map(|it| it.timestamp).collect();
+    let data = wire.fetch("t", 0, 0).await;
+    let (fetched, batches) = (records(&data), data.records.unwrap());
+    // Clients take this kind of time from the batch's header, which the library does not.
+    let batches = batches.chunks(at(&[900, 100]).len());
+    let time = |batch: &[u8]| (&batch[MAX_TIMESTAMP_AT..]).get_i64();
+    let times: Vec<i64> = batches.flat_map(|batch| [time(batch); 2]).collect();
     assert_eq!(times, told);
     assert!(
         fetched
