@@ -20,9 +20,23 @@ async fn running_briefly() -> Running {
     running
 }
 
+/// A consumer with the messages that it has got.
+type Holding = (Arc<Consumer>, ConsumerEvents, Vec<Delivered>);
+
+/// Shows signs of life for a consumer until it is dropped, as a client does. Without them, a slow
+/// sync would end its short session.
+async fn keep_alive(consumer: std::sync::Weak<Consumer>) {
+    let mut beat = tokio::time::interval(Duration::from_millis(20));
+    while consumer.upgrade().map(|it| it.touch()).is_some() {
+        beat.tick().await;
+    }
+}
+
 /// Opens a session and receives `count` messages.
-async fn take(running: &Running, count: usize) -> (Consumer, ConsumerEvents, Vec<Delivered>) {
+async fn take(running: &Running, count: usize) -> Holding {
     let (consumer, mut events) = running.open(QUEUE, plenty()).await;
+    let consumer = Arc::new(consumer);
+    tokio::spawn(keep_alive(Arc::downgrade(&consumer)));
     let mut got = Vec::new();
     while got.len() < count {
         got.extend(deliveries(&mut events).await);
@@ -110,7 +124,7 @@ async fn nobody_is_to_blame_for_a_broker_that_passed_a_client_on() {
 
     // The client disconnected from the broker that forwarded its requests, and that broker has
     // reported it. After the second time, each message may be the cause.
-    let vanish = |taken: (Consumer, ConsumerEvents, Vec<Delivered>)| {
+    let vanish = |taken: Holding| {
         taken.0.relay();
         taken.0.client_gone();
     };
