@@ -135,8 +135,8 @@ impl Drop for Holding<'_> {
     }
 }
 
-/// Number of messages in a publish; `None` if it needs a command of its own, because it is packed
-/// or may be acknowledged before it is applied.
+/// Number of messages in a publish; `None` if it needs a command of its own, because it is
+/// packed or may be acknowledged before it is applied.
 fn messages(proposal: &Proposal) -> Option<u32> {
     match (&proposal.command, proposal.caller.acknowledge()) {
         (Command::Publish { batch, .. }, Some(Acknowledge::Synced)) if !batch.is_packed => {

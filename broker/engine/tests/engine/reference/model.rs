@@ -89,8 +89,9 @@ pub(super) struct Message {
     is_due: bool,
     /// The entry whose command gave it back last.
     returned_at: u64,
-    /// When each of its times to live began and when it ends: its own, and that of the queue.
-    lives: Vec<(u64, u64)>,
+    /// When its time to live began and when it ends: its own or that of the queue, whichever ends
+    /// first by the clock.
+    life: Option<(u64, u64)>,
     /// True while it has expired only by a clock that is not proven, and no consumer holds it.
     is_overdue: bool,
     /// True if it has its place in an ordered queue, and waits only for the queue's delay.

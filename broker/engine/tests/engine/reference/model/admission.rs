@@ -172,7 +172,7 @@ impl Model {
             due,
             returned_at: 0,
             is_due: due <= entered && !is_in_line,
-            lives: by_queue.into_iter().chain(by_message).collect(),
+            life: by_queue.into_iter().chain(by_message).min_by_key(|it| it.1),
             is_overdue: false,
             is_in_line,
             place: joins_now.then_some((self.entered, u64::MAX)),

@@ -7,13 +7,13 @@ use super::{Dimension, Message, Model, Now, State};
 
 impl Message {
     fn has_expired(&self, now: Now) -> bool {
-        self.lives.iter().any(|(_, end)| *end <= now.wall)
+        self.life.is_some_and(|(_, end)| end <= now.wall)
     }
 
     /// True if its time is over even without the time that the clock has skipped since it began.
     fn has_surely_expired(&self, now: Now) -> bool {
-        self.lives.iter().any(|(start, end)| {
-            let skip = now.skip.filter(|(from, _)| start <= from);
+        self.life.is_some_and(|(start, end)| {
+            let skip = now.skip.filter(|(from, _)| start <= *from);
             end + skip.map_or(0, |(_, skipped)| skipped) <= now.wall
         })
     }
@@ -54,7 +54,7 @@ impl Model {
             let is_over = message.has_surely_expired(now);
             if is_over {
                 // The message has had its time, even if the clock goes back during its lease.
-                message.lives = vec![(0, 0)];
+                message.life = Some((0, 0));
             }
             let is_overdue = message.is_at_rest() && message.has_expired(now) && !is_over;
             if is_overdue && message.state != State::Parked {
