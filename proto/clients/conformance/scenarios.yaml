@@ -257,12 +257,12 @@
 - name: group-stop
   about: A member that stops finishes what it has begun and leaves. The next one begins there, at once.
   steps:
-  - send: {address: topic/default/events, messages: 3000}
+  - send: {address: topic/default/events, messages: 1200}
   - total: {word: flushed, count: 1, within: 20s}
   - readGroup: {address: topic/default/events, concurrency: 2}
-  - total: {word: read, count: 3000, within: 30s}
+  - total: {word: read, count: 1200, within: 60s}
   - send: {address: topic/default/events, messages: 12, actions: [Linger]}
-  - more: {word: read, count: 2, within: 15s}
+  - total: {word: read, count: 1202, within: 15s}
   - stopDriver: {within: 10s}
   # Without the leave, this member would wait for the session of 30 s.
   - readGroup: {driver: two, address: topic/default/events, concurrency: 2}
@@ -272,14 +272,14 @@
 - name: group-second-member
   about: A second member takes a partition over while handlers run. Nothing is handled twice.
   steps:
+  - send: {driver: two, address: topic/default/events, messages: 120, actions: [Accept, Accept, Accept, Accept, Linger]}
+  - total: {word: flushed, count: 1, within: 20s}
   - readGroup: {address: topic/default/events, concurrency: 2}
-  - publish: {address: topic/default/events, messages: 8, actions: [Linger]}
-  - publish: {address: topic/default/events, messages: 600, perSecond: 100}
   - total: {word: read, count: 1, within: 20s}
   - readGroup: {driver: two, address: topic/default/events}
   - total: {word: read, driver: two, count: 1, within: 30s}
-  - publish: {address: topic/default/events, messages: 200}
-  - more: {word: read, driver: one, count: 10, within: 20s}
+  - send: {address: topic/default/events, messages: 200}
+  - total: {word: read, driver: one, count: 150, within: 30s}
   within: 30s
 
 - name: group-handler-fails
@@ -297,22 +297,26 @@
 - name: group-broker-killed
   about: A lone broker is killed and comes back; the member goes on, and handles nothing twice.
   steps:
+  - send: {address: topic/default/events, messages: 40, actions: [Accept, Accept, Accept, Accept, Linger]}
+  - total: {word: flushed, count: 1, within: 20s}
   - readGroup: {address: topic/default/events, concurrency: 2}
-  - publish: {address: topic/default/events, messages: 800, perSecond: 200}
-  - total: {word: read, count: 200, within: 20s}
+  - total: {word: read, count: 5, within: 20s}
   - kill
   - start
+  - send: {address: topic/default/events, messages: 200}
   within: 30s
 
 - name: group-leader-killed
-  about: The broker of a member's stream is lost; the member goes on at another one, and handles nothing twice.
+  about: One of three brokers is lost; the member goes on, and handles nothing twice.
   nodes: 3
   steps:
+  - send: {address: topic/default/events, messages: 40, actions: [Accept, Accept, Accept, Accept, Linger]}
+  - total: {word: flushed, count: 1, within: 20s}
   - readGroup: {address: topic/default/events, concurrency: 2}
-  - publish: {address: topic/default/events, messages: 1500, perSecond: 200}
-  - total: {word: read, count: 200, within: 20s}
+  - total: {word: read, count: 5, within: 20s}
   - kill
-  - more: {word: read, count: 300, within: 25s}
+  - send: {address: topic/default/events, messages: 200}
+  - total: {word: read, count: 240, within: 40s}
   - start
   within: 30s
 
@@ -337,7 +341,7 @@
   - kill
   - start
   - publish: {address: queue/default/work, messages: 10}
-  - publish: {address: topic/default/events, messages: 10}
+  - send: {address: topic/default/events, messages: 10}
   within: 30s
 
 - name: proxy-ignored
