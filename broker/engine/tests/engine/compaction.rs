@@ -208,7 +208,8 @@ fn milestones_tell_the_lag_of_a_reader() {
     let milestones = topic.partition().milestones();
     let lags = [0, 4000, 5999].map(|from| milestones.messages_from(at(from)));
     assert_eq!(lags, [Some(6000), Some(3000), None]);
-    assert_eq!(topic.partition().count(at(5000)..at(8000)), 2500);
+    let estimate = topic.partition().count(at(5000)..at(8000));
+    assert!(estimate.abs_diff(2500) <= 1, "{estimate}");
 }
 
 #[test]

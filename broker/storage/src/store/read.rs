@@ -72,11 +72,7 @@ pub(crate) fn read(
     let (mut out, mut bytes, mut at) = (Stretch::default(), 0, from.get());
     let mut records_max = limits.messages_max;
     while out.records.len() < records_max && (out.packed.is_empty() || bytes < limits.bytes_max) {
-        let (located, forgettings) = {
-            let state = log.lock();
-            (state.locate(at), state.forgettings)
-        };
-        let Some((live, place)) = located else {
+        let Some((live, place, forgettings)) = log.lock().locate_for_read(at) else {
             break;
         };
         let (offsets, stored_at, batch) = match fetch.find(live, &place)? {

@@ -10,16 +10,16 @@ use std::sync::atomic::Ordering;
 use millrace_types::{LogId, Offset};
 
 use super::Store;
-use super::log::LogState;
+use super::log::{BodyLocation, LogState};
 use super::run::Run;
 use crate::range_set::RangeSet;
 
 /// The thinned offsets in the part of a log that a spill writes.
 #[derive(Debug, Default)]
 pub(super) struct Omitted {
-    /// Those that were known when the writing began.
+    /// The offsets that were thinned when the writing began.
     known: Vec<Range<u64>>,
-    /// Those of them that were not written.
+    /// The known offsets that were not written.
     absent: RangeSet,
 }
 
@@ -112,6 +112,12 @@ impl Store {
 }
 
 impl LogState {
+    /// As `locate`, and the present value of `forgettings`.
+    pub(super) fn locate_for_read(&self, from: u64) -> Option<(u64, BodyLocation, u32)> {
+        let (offset, place) = self.locate(from)?;
+        Some((offset, place, self.forgettings))
+    }
+
     /// The parts of `range` that are not discarded; `None` if offsets were forgotten since
     /// `forgettings` was read, so that the messages have to be located again.
     pub(super) fn undiscarded(
