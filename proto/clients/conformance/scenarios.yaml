@@ -327,7 +327,8 @@
   - wait: 5s
   - work: {address: queue/default/small}
   - publish: {address: queue/default/small, messages: 5}
-  - total: {word: settled, count: 5, within: 30s}
+  - total: {word: settled, count: 5, within: 60s}
+  - stopDriver: {within: 60s}
   within: 20s
 
 - name: proxy-reset

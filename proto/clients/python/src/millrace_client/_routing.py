@@ -149,9 +149,11 @@ class Routing:
         stream = Stream(route, method, frame, reply, self.succeeded)
         stream.renew_at = stream.opened_at + seconds_to_renewal(route.token)
         self._streams.add(stream)
-        if sum(one.route.channel is route.channel for one in self._streams) >= _STREAMS_MAX:
+        sharing = (one.route.channel is route.channel for one in self._streams)
+        if len(self._streams) >= _STREAMS_MAX and sum(sharing) >= _STREAMS_MAX:
             self._disconnect(route)
-        self._look()
+        now = time.monotonic()
+        self._look_by(self._look_at(stream, now), now)
         return stream
 
     def ended(self, stream: Stream, error: MillraceError | None, *, is_left: bool = False) -> None:
@@ -165,7 +167,8 @@ class Routing:
 
     def release(self, stream: Stream) -> None:
         """Stops to watch over a stream, which may still be open."""
-        self._heard_at = self.heard_at()
+        if stream.has_answered:
+            self._heard_at = max(self._heard_at or 0.0, stream.heard_at)
         self._streams.discard(stream)
 
     def succeeded(self, route: Route) -> None:
@@ -429,9 +432,16 @@ class Routing:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        if now < again < math.inf:
-            loop = asyncio.get_running_loop()
-            self._timer = loop.call_later(again - now, self._look)
+        self._look_by(again, now)
+
+    def _look_by(self, again: float, now: float) -> None:
+        """Looks at all streams at this time, unless that happens earlier."""
+        loop = asyncio.get_running_loop()
+        moment = loop.time() + again - now
+        if now < again and moment < (math.inf if self._timer is None else self._timer.when()):
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer = loop.call_at(moment, self._look)
 
     def _look_at(self, stream: Stream, now: float) -> float:
         """Looks at one stream. Returns when to look again."""
