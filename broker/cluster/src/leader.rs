@@ -25,6 +25,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// The node that executes a call.
 #[derive(Debug)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a box would cost each forwarded call an allocation"
+)]
 pub(crate) enum Executor {
     /// This node.
     Here,

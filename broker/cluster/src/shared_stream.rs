@@ -28,7 +28,7 @@ pub use inbound::Inbound;
 pub(crate) use opening::SharedSlot;
 pub use opening::{CONSUME_METHOD, PUBLISH_METHOD, SubstreamCall};
 pub use parcel::Parcel;
-use parcel::{Piece, SubstreamOpen};
+use parcel::{ParcelPiece, SubstreamOpen};
 use substream::{Side, Substream, SubstreamWriter};
 pub use substream::{SubstreamMessage, SubstreamReader, SubstreamSource};
 
@@ -167,7 +167,7 @@ impl SubstreamTable {
 
 impl Parcels {
     /// Takes the pieces that are ready, as far as they fit into a parcel.
-    fn gather(&mut self, context: &mut Context<'_>) -> Vec<Piece> {
+    fn gather(&mut self, context: &mut Context<'_>) -> Vec<ParcelPiece> {
         let (mut pieces, mut bytes) = (Vec::new(), 0);
         while bytes < PARCEL_BYTES_TARGET
             && let Poll::Ready(Some(written)) = self.writers.poll_next_unpin(context)

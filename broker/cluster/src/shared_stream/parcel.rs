@@ -9,12 +9,12 @@ use tonic::{Code, Status};
 #[derive(Clone, PartialEq, Message)]
 pub struct Parcel {
     #[prost(message, repeated, tag = "1")]
-    pub(super) pieces: Vec<Piece>,
+    pub(super) pieces: Vec<ParcelPiece>,
 }
 
 /// What one end of a substream tells the other. The fields count in their order.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Piece {
+pub(super) struct ParcelPiece {
     /// The caller chooses the number.
     #[prost(uint64, tag = "1")]
     pub(super) substream: u64,
@@ -62,7 +62,7 @@ pub(super) struct SubstreamEnd {
     details: Vec<u8>,
 }
 
-impl Piece {
+impl ParcelPiece {
     pub(super) const fn is_empty(&self) -> bool {
         self.open.is_none()
             && self.message.is_none()
@@ -123,7 +123,7 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert("h", HeaderValue::from_static("v"));
         let end = Status::with_details(Code::Aborted, "t", Bytes::from_static(b"d"));
-        let pieces = vec![Piece {
+        let pieces = vec![ParcelPiece {
             substream: 7,
             open: Some(Box::new(SubstreamOpen::new("m", &headers))),
             message: Some(Vec::new()),

@@ -15,7 +15,7 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use tonic::Status;
 
-use super::parcel::{Piece, SubstreamEnd, SubstreamOpen};
+use super::parcel::{ParcelPiece, SubstreamEnd, SubstreamOpen};
 
 /// A writer waits while the reader has not reported this many bytes. One message may exceed it.
 pub(super) const WINDOW_BYTES: u64 = 2 << 20;
@@ -84,7 +84,7 @@ pub(super) struct SubstreamWriter {
 
 /// A piece that a writer has made.
 pub(super) struct Written {
-    pub(super) piece: Piece,
+    pub(super) piece: ParcelPiece,
     pub(super) is_last: bool,
 }
 
@@ -125,7 +125,7 @@ impl Substream {
         }
     }
 
-    pub(super) fn receive(&self, piece: Piece) {
+    pub(super) fn receive(&self, piece: ParcelPiece) {
         let state = &mut *self.lock();
         if let Some(message) = piece.message.filter(|_| !state.has_lost_reader) {
             state.received.push_back(message.into());
@@ -209,7 +209,7 @@ impl Drop for SubstreamReader {
 
 impl SubstreamWriter {
     /// Fills in what there is to send, and returns true if nothing follows it.
-    fn write(&mut self, piece: &mut Piece, context: &mut Context<'_>) -> bool {
+    fn write(&mut self, piece: &mut ParcelPiece, context: &mut Context<'_>) -> bool {
         let side = self.substream.side;
         let (credited, has_lost_reader) = {
             let state = &mut *self.substream.lock();
@@ -255,9 +255,9 @@ impl Stream for SubstreamWriter {
         if this.is_done {
             return Poll::Ready(None);
         }
-        let mut piece = Piece {
+        let mut piece = ParcelPiece {
             substream: this.substream.id,
-            ..Piece::default()
+            ..ParcelPiece::default()
         };
         let is_last = this.write(&mut piece, context);
         this.is_done = is_last;

@@ -45,6 +45,8 @@ async fn a_reply_queue_costs_no_revision_until_another_protocol_needs_it() {
     sender.send(&publish(&kept, b"later")).await;
     assert_eq!(body(&mut owner).await, b"later");
 
+    // A message without an ack could be delivered again while the connection closes.
+    owner.send(&[1, 2, 3, 4].map(ack).concat()).await;
     owner.call(CLOSE, &[&[0; 7]]).await;
     assert_eq!(home.memory_queue_count(), 0);
 }
