@@ -162,7 +162,11 @@ async fn each_partition_has_its_own_window_and_moves_with_its_last_commit() {
     let revoke = first.revoked().await;
     assert_eq!((revoke.partition, revoke.lost), (1, false));
     first.release(1, 3).await;
-    let assigned = second.assigned().await;
+    // The heartbeat that reports the release may wait for the answer to a ping.
+    let assigned = tokio::select! {
+        assigned = second.assigned() => assigned,
+        other = first.next() => panic!("no pings but {other:?}"),
+    };
     assert_eq!((assigned.partition, assigned.start), (1, 3));
     assert_eq!(second.places(2).await, [(1, 3), (1, 4)]);
 
