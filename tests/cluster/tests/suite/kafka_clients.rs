@@ -94,6 +94,7 @@ async fn a_java_listener_of_spring_retries_a_failure_and_then_buries_it() -> Res
     serve(listener).await
 }
 
+/// The tool allows itself ten seconds in all, so it fails on a machine that is overloaded.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_java_compatibility_test_of_kafka_passes() -> Result<()> {
     let broker = KafkaBroker::start().await?;

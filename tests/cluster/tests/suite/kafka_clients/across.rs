@@ -25,7 +25,7 @@ spec: {}
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
 metadata: {name: billing}
-spec: {bindings: [{topicRef: {name: orders}}]}
+spec: {bindings: [{topic: {name: orders}}]}
 ";
 const CODECS: [&str; 4] = ["gzip", "snappy", "lz4", "zstd"];
 /// Number of records in each compression.
