@@ -19,8 +19,6 @@ const REPLY_WITHIN: Duration = Duration::from_secs(15);
 /// A call is refused if it can neither reach the node nor find it gone within this time.
 const PATIENCE: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_millis(100);
-/// A node that was found gone is not called again for this long.
-const GONE_FOR: Duration = Duration::from_secs(1);
 /// A failure after this much time without a call begins a new silence.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
@@ -32,7 +30,6 @@ pub(super) struct SilentNodes(Mutex<HashMap<NodeId, Silence>>);
 struct Silence {
     since: Instant,
     last_failure: Instant,
-    found_gone: Option<Instant>,
 }
 
 impl Cluster {
@@ -43,7 +40,9 @@ impl Cluster {
         request: O::Request,
     ) -> Result<Option<O::Reply>, Refusal> {
         let (silent, began) = (&self.memory_queues().silent, Instant::now());
-        while !silent.is_gone(node) {
+        let mut is_connected = false;
+        // A node that was found gone is asked, too: it may be back, with new queues.
+        loop {
             let (caller, place) = (Caller::anyone().within(REPLY_WITHIN), Place::Node(node));
             let refusal = match self.operate::<O>(&caller, place, request.clone()).await {
                 Ok(reply) => {
@@ -62,11 +61,10 @@ impl Cluster {
                 }
                 // This node has too many calls under way, which says nothing about the other one.
                 ErrorCode::Overloaded | ErrorCode::NoSuchNode => {}
-                _ if silent.has_failed(node) >= SILENCE_MAX && self.is_current().await => {
-                    silent.note_gone(node);
-                    break;
-                }
-                _ => {}
+                _ if silent.has_failed(node) < SILENCE_MAX => {}
+                // Only a failure after that proof counts: this node may have been cut off before.
+                _ if is_connected => break,
+                _ => is_connected = self.is_current().await,
             }
             if began.elapsed() >= PATIENCE || self.tasks().stop().is_draining() {
                 return Err(refusal);
@@ -83,17 +81,6 @@ impl Cluster {
 }
 
 impl SilentNodes {
-    fn is_gone(&self, node: NodeId) -> bool {
-        let found = lock(&self.0).get(&node).and_then(|it| it.found_gone);
-        found.is_some_and(|found| found.elapsed() < GONE_FOR)
-    }
-
-    fn note_gone(&self, node: NodeId) {
-        if let Some(silence) = lock(&self.0).get_mut(&node) {
-            silence.found_gone = Some(Instant::now());
-        }
-    }
-
     /// Notes a failed call, and returns for how long the node has been silent.
     fn has_failed(&self, node: NodeId) -> Duration {
         let (mut all, now) = (lock(&self.0), Instant::now());
@@ -101,7 +88,6 @@ impl SilentNodes {
         let silence = all.entry(node).or_insert(Silence {
             since: now,
             last_failure: now,
-            found_gone: None,
         });
         silence.last_failure = now;
         now - silence.since
