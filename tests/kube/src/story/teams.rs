@@ -73,6 +73,7 @@ fn found(world: &World) -> Result<()> {
     let spec = json!({
         "storage": { "size": "1Gi" },
         "auth": { "mode": "Enforce" },
+        "listeners": { "sqs": { "port": 9324 } },
         "tenancy": { "allowedNamespaces": { "from": "All" } },
     });
     world
