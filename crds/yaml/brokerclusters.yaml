@@ -295,7 +295,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096.
+                          4096, and for `amqp` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -339,7 +339,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096.
+                          4096, and for `amqp` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -430,7 +430,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096.
+                          4096, and for `amqp` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -532,7 +532,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096.
+                          4096, and for `amqp` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -572,7 +572,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096.
+                          4096, and for `amqp` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -611,7 +611,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096.
+                          4096, and for `amqp` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer

@@ -300,7 +300,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096.
+                          4096, and for `amqp` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -344,7 +344,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096.
+                          4096, and for `amqp` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -435,7 +435,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096.
+                          4096, and for `amqp` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -537,7 +537,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096.
+                          4096, and for `amqp` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -577,7 +577,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096.
+                          4096, and for `amqp` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -616,7 +616,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096.
+                          4096, and for `amqp` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer

@@ -170,6 +170,63 @@ spec:
                 required:
                 - name
                 type: object
+              compaction:
+                description: |-
+                  Makes each partition keep only the newest message of each key; `{}` has the defaults.
+                  Messages without a key are refused. `retention` applies beside it. Default: no compaction.
+                properties:
+                  dirtyPercent:
+                    description: |-
+                      A partition is compacted when this percentage of its bytes is new. A lower one needs less
+                      space and more reading. 0 to 100, default 50.
+                    maximum: 100.0
+                    minimum: 0.0
+                    type: integer
+                  maxLag:
+                    description: |-
+                      A message removes the older ones of its key after this time, however few messages are new; a
+                      duration. 1s to 10 years, and at least `minLag`. Default: no limit.
+                    maxLength: 20
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        must be 1s to 87600h, in hours, minutes and seconds like 36h, 1h30m or 500ms (a
+                        day is 24h, a week 168h)
+                      rule: >-
+                        self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
+                        duration('1s') && duration(self) <= duration('87600h')
+                  minLag:
+                    description: |-
+                      A younger message neither is removed nor removes others; a duration. 0s to 10 years, default
+                      0s.
+                    maxLength: 20
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        must be 0s to 87600h, in hours, minutes and seconds like 36h, 1h30m or 500ms (a
+                        day is 24h, a week 168h)
+                      rule: >-
+                        self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
+                        duration('0s') && duration(self) <= duration('87600h')
+                  tombstones:
+                    description: |-
+                      How long a tombstone, a message without a payload, stays after the older messages of its key
+                      are removed; a duration. A reader that begins at the start has this long to get to the end.
+                      0s to 10 years, default 24h.
+                    maxLength: 20
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        must be 0s to 87600h, in hours, minutes and seconds like 36h, 1h30m or 500ms (a
+                        day is 24h, a week 168h)
+                      rule: >-
+                        self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
+                        duration('0s') && duration(self) <= duration('87600h')
+                type: object
+                x-kubernetes-validations:
+                - fieldPath: .maxLag
+                  message: must be at least minLag
+                  rule: "!has(self.minLag) || !has(self.maxLag) || duration(self.minLag) <= duration(self.maxLag)"
               dedup:
                 default:
                   window: 2m
@@ -385,6 +442,9 @@ spec:
             - fieldPath: .storage
               message: must be Log with subscriberNamespaces
               rule: "!has(self.storage) || self.storage == 'Log' || !has(self.subscriberNamespaces)"
+            - fieldPath: .storage
+              message: must be Log with compaction
+              rule: "!has(self.storage) || self.storage == 'Log' || !has(self.compaction)"
           status:
             default: {}
             description: The observed state of a Topic.

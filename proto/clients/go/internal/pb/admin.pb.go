@@ -146,8 +146,12 @@ type ChangeTopicRequest struct {
 	Labels []*Label `protobuf:"bytes,8,rep,name=labels,proto3" json:"labels,omitempty"`
 	// Names of labels that are removed first.
 	RemovedLabels []string `protobuf:"bytes,9,rep,name=removed_labels,json=removedLabels,proto3" json:"removed_labels,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Switches compaction on. Those of its fields that are set replace the present ones.
+	Compaction *TopicSpec_Compaction `protobuf:"bytes,30,opt,name=compaction,proto3" json:"compaction,omitempty"`
+	// Switches compaction off. Not together with `compaction`.
+	RemoveCompaction bool `protobuf:"varint,31,opt,name=remove_compaction,json=removeCompaction,proto3" json:"remove_compaction,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ChangeTopicRequest) Reset() {
@@ -241,6 +245,20 @@ func (x *ChangeTopicRequest) GetRemovedLabels() []string {
 		return x.RemovedLabels
 	}
 	return nil
+}
+
+func (x *ChangeTopicRequest) GetCompaction() *TopicSpec_Compaction {
+	if x != nil {
+		return x.Compaction
+	}
+	return nil
+}
+
+func (x *ChangeTopicRequest) GetRemoveCompaction() bool {
+	if x != nil {
+		return x.RemoveCompaction
+	}
+	return false
 }
 
 type ChangeTopicResponse struct {
@@ -2557,12 +2575,14 @@ func (x *BindingInfo) GetStalled() string {
 }
 
 type PartitionInfo struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Partition     uint32                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
-	Shard         uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
-	Offsets       *OffsetRange           `protobuf:"bytes,3,opt,name=offsets,proto3" json:"offsets,omitempty"`
-	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Oldest        *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=oldest,proto3" json:"oldest,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Partition uint32                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	Shard     uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	Offsets   *OffsetRange           `protobuf:"bytes,3,opt,name=offsets,proto3" json:"offsets,omitempty"`
+	Bytes     uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Oldest    *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=oldest,proto3" json:"oldest,omitempty"`
+	// Number of the offsets whose messages compaction has removed.
+	Compacted     uint64 `protobuf:"varint,30,opt,name=compacted,proto3" json:"compacted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2630,6 +2650,13 @@ func (x *PartitionInfo) GetOldest() *timestamppb.Timestamp {
 		return x.Oldest
 	}
 	return nil
+}
+
+func (x *PartitionInfo) GetCompacted() uint64 {
+	if x != nil {
+		return x.Compacted
+	}
+	return 0
 }
 
 type StartRedriveRequest struct {
@@ -3682,7 +3709,7 @@ var File_millrace_go_client_v1_admin_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"!millrace_go_client/v1/admin.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a$millrace_go_client/v1/topology.proto\"\xae\x04\n" +
+	"!millrace_go_client/v1/admin.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a$millrace_go_client/v1/topology.proto\"\xa8\x05\n" +
 	"\x12ChangeTopicRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12#\n" +
 	"\n" +
@@ -3694,7 +3721,11 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\x11max_message_bytes\x18\x06 \x01(\x04H\x03R\x0fmaxMessageBytes\x88\x01\x01\x12I\n" +
 	"\vpartitioner\x18\a \x01(\x0e2\".millrace_go_client.v1.PartitionerH\x04R\vpartitioner\x88\x01\x01\x124\n" +
 	"\x06labels\x18\b \x03(\v2\x1c.millrace_go_client.v1.LabelR\x06labels\x12%\n" +
-	"\x0eremoved_labels\x18\t \x03(\tR\rremovedLabelsB\r\n" +
+	"\x0eremoved_labels\x18\t \x03(\tR\rremovedLabels\x12K\n" +
+	"\n" +
+	"compaction\x18\x1e \x01(\v2+.millrace_go_client.v1.TopicSpec.CompactionR\n" +
+	"compaction\x12+\n" +
+	"\x11remove_compaction\x18\x1f \x01(\bR\x10removeCompactionB\r\n" +
 	"\v_partitionsB\x12\n" +
 	"\x10_retention_bytesB\x15\n" +
 	"\x13_retention_messagesB\x14\n" +
@@ -3876,13 +3907,14 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x16\n" +
 	"\x06cursor\x18\x03 \x01(\x04R\x06cursor\x12\x10\n" +
 	"\x03lag\x18\x04 \x01(\x04R\x03lag\x12\x18\n" +
-	"\astalled\x18\x05 \x01(\tR\astalled\"\xcb\x01\n" +
+	"\astalled\x18\x05 \x01(\tR\astalled\"\xe9\x01\n" +
 	"\rPartitionInfo\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12<\n" +
 	"\aoffsets\x18\x03 \x01(\v2\".millrace_go_client.v1.OffsetRangeR\aoffsets\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x122\n" +
-	"\x06oldest\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\"\x8a\x03\n" +
+	"\x06oldest\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x12\x1c\n" +
+	"\tcompacted\x18\x1e \x01(\x04R\tcompacted\"\x8a\x03\n" +
 	"\x13StartRedriveRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12&\n" +
@@ -4058,109 +4090,111 @@ var file_millrace_go_client_v1_admin_proto_goTypes = []any{
 	(*durationpb.Duration)(nil),     // 56: google.protobuf.Duration
 	(Partitioner)(0),                // 57: millrace_go_client.v1.Partitioner
 	(*Label)(nil),                   // 58: millrace_go_client.v1.Label
-	(*TopologyObject)(nil),          // 59: millrace_go_client.v1.TopologyObject
-	(*Binding)(nil),                 // 60: millrace_go_client.v1.Binding
-	(*Message)(nil),                 // 61: millrace_go_client.v1.Message
-	(*timestamppb.Timestamp)(nil),   // 62: google.protobuf.Timestamp
-	(DeclaredBy)(0),                 // 63: millrace_go_client.v1.DeclaredBy
-	(Paused)(0),                     // 64: millrace_go_client.v1.Paused
-	(*OffsetRange)(nil),             // 65: millrace_go_client.v1.OffsetRange
-	(Death_Reason)(0),               // 66: millrace_go_client.v1.Death.Reason
-	(*Error)(nil),                   // 67: millrace_go_client.v1.Error
+	(*TopicSpec_Compaction)(nil),    // 59: millrace_go_client.v1.TopicSpec.Compaction
+	(*TopologyObject)(nil),          // 60: millrace_go_client.v1.TopologyObject
+	(*Binding)(nil),                 // 61: millrace_go_client.v1.Binding
+	(*Message)(nil),                 // 62: millrace_go_client.v1.Message
+	(*timestamppb.Timestamp)(nil),   // 63: google.protobuf.Timestamp
+	(DeclaredBy)(0),                 // 64: millrace_go_client.v1.DeclaredBy
+	(Paused)(0),                     // 65: millrace_go_client.v1.Paused
+	(*OffsetRange)(nil),             // 66: millrace_go_client.v1.OffsetRange
+	(Death_Reason)(0),               // 67: millrace_go_client.v1.Death.Reason
+	(*Error)(nil),                   // 68: millrace_go_client.v1.Error
 }
 var file_millrace_go_client_v1_admin_proto_depIdxs = []int32{
 	56, // 0: millrace_go_client.v1.ChangeTopicRequest.retention_age:type_name -> google.protobuf.Duration
 	57, // 1: millrace_go_client.v1.ChangeTopicRequest.partitioner:type_name -> millrace_go_client.v1.Partitioner
 	58, // 2: millrace_go_client.v1.ChangeTopicRequest.labels:type_name -> millrace_go_client.v1.Label
-	55, // 3: millrace_go_client.v1.TrimRequest.all:type_name -> millrace_go_client.v1.TrimRequest.All
-	59, // 4: millrace_go_client.v1.DeclareRequest.objects:type_name -> millrace_go_client.v1.TopologyObject
-	8,  // 5: millrace_go_client.v1.DeclareResponse.warnings:type_name -> millrace_go_client.v1.Warning
-	12, // 6: millrace_go_client.v1.BindRequest.bindings:type_name -> millrace_go_client.v1.QueueBinding
-	12, // 7: millrace_go_client.v1.BindRequest.removed:type_name -> millrace_go_client.v1.QueueBinding
-	60, // 8: millrace_go_client.v1.QueueBinding.binding:type_name -> millrace_go_client.v1.Binding
-	61, // 9: millrace_go_client.v1.RouteRequest.message:type_name -> millrace_go_client.v1.Message
-	8,  // 10: millrace_go_client.v1.BindResponse.warnings:type_name -> millrace_go_client.v1.Warning
-	16, // 11: millrace_go_client.v1.BindResponse.replays:type_name -> millrace_go_client.v1.Replay
-	19, // 12: millrace_go_client.v1.ListConnectionsResponse.connections:type_name -> millrace_go_client.v1.Connection
-	62, // 13: millrace_go_client.v1.Connection.since:type_name -> google.protobuf.Timestamp
-	24, // 14: millrace_go_client.v1.QuotasResponse.namespaces:type_name -> millrace_go_client.v1.NamespaceQuotas
-	25, // 15: millrace_go_client.v1.NamespaceQuotas.bytes:type_name -> millrace_go_client.v1.QuotaLevel
-	25, // 16: millrace_go_client.v1.NamespaceQuotas.messages_per_second:type_name -> millrace_go_client.v1.QuotaLevel
-	25, // 17: millrace_go_client.v1.NamespaceQuotas.connections:type_name -> millrace_go_client.v1.QuotaLevel
-	0,  // 18: millrace_go_client.v1.ListRequest.kind:type_name -> millrace_go_client.v1.ListRequest.Kind
-	28, // 19: millrace_go_client.v1.ListResponse.items:type_name -> millrace_go_client.v1.Summary
-	29, // 20: millrace_go_client.v1.Summary.queue:type_name -> millrace_go_client.v1.QueueStats
-	31, // 21: millrace_go_client.v1.Summary.topic:type_name -> millrace_go_client.v1.TopicStats
-	63, // 22: millrace_go_client.v1.Summary.declared_by:type_name -> millrace_go_client.v1.DeclaredBy
-	60, // 23: millrace_go_client.v1.Summary.client_bindings:type_name -> millrace_go_client.v1.Binding
-	59, // 24: millrace_go_client.v1.Summary.declared:type_name -> millrace_go_client.v1.TopologyObject
-	62, // 25: millrace_go_client.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
-	30, // 26: millrace_go_client.v1.QueueStats.removed:type_name -> millrace_go_client.v1.RemovedMessages
-	28, // 27: millrace_go_client.v1.DescribeResponse.summary:type_name -> millrace_go_client.v1.Summary
-	59, // 28: millrace_go_client.v1.DescribeResponse.declared:type_name -> millrace_go_client.v1.TopologyObject
-	35, // 29: millrace_go_client.v1.DescribeResponse.consumers:type_name -> millrace_go_client.v1.ConsumerInfo
-	36, // 30: millrace_go_client.v1.DescribeResponse.bindings:type_name -> millrace_go_client.v1.BindingInfo
-	37, // 31: millrace_go_client.v1.DescribeResponse.partitions:type_name -> millrace_go_client.v1.PartitionInfo
-	34, // 32: millrace_go_client.v1.DescribeResponse.condition:type_name -> millrace_go_client.v1.QueueCondition
-	60, // 33: millrace_go_client.v1.DescribeResponse.declared_bindings:type_name -> millrace_go_client.v1.Binding
-	8,  // 34: millrace_go_client.v1.DescribeResponse.warnings:type_name -> millrace_go_client.v1.Warning
-	12, // 35: millrace_go_client.v1.DescribeResponse.exchange_bindings:type_name -> millrace_go_client.v1.QueueBinding
-	64, // 36: millrace_go_client.v1.QueueCondition.paused:type_name -> millrace_go_client.v1.Paused
-	65, // 37: millrace_go_client.v1.PartitionInfo.offsets:type_name -> millrace_go_client.v1.OffsetRange
-	62, // 38: millrace_go_client.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
-	66, // 39: millrace_go_client.v1.StartRedriveRequest.reason:type_name -> millrace_go_client.v1.Death.Reason
-	38, // 40: millrace_go_client.v1.Redrive.request:type_name -> millrace_go_client.v1.StartRedriveRequest
-	1,  // 41: millrace_go_client.v1.Redrive.state:type_name -> millrace_go_client.v1.Redrive.State
-	62, // 42: millrace_go_client.v1.Redrive.started_at:type_name -> google.protobuf.Timestamp
-	40, // 43: millrace_go_client.v1.Redrive.targets:type_name -> millrace_go_client.v1.RedriveTarget
-	67, // 44: millrace_go_client.v1.Redrive.error:type_name -> millrace_go_client.v1.Error
-	67, // 45: millrace_go_client.v1.RedriveTarget.error:type_name -> millrace_go_client.v1.Error
-	39, // 46: millrace_go_client.v1.ListRedrivesResponse.redrives:type_name -> millrace_go_client.v1.Redrive
-	39, // 47: millrace_go_client.v1.CancelRedriveResponse.redrive:type_name -> millrace_go_client.v1.Redrive
-	64, // 48: millrace_go_client.v1.PauseRequest.paused:type_name -> millrace_go_client.v1.Paused
-	26, // 49: millrace_go_client.v1.Admin.List:input_type -> millrace_go_client.v1.ListRequest
-	32, // 50: millrace_go_client.v1.Admin.Describe:input_type -> millrace_go_client.v1.DescribeRequest
-	6,  // 51: millrace_go_client.v1.Admin.Declare:input_type -> millrace_go_client.v1.DeclareRequest
-	9,  // 52: millrace_go_client.v1.Admin.Delete:input_type -> millrace_go_client.v1.DeleteRequest
-	11, // 53: millrace_go_client.v1.Admin.Bind:input_type -> millrace_go_client.v1.BindRequest
-	13, // 54: millrace_go_client.v1.Admin.Route:input_type -> millrace_go_client.v1.RouteRequest
-	22, // 55: millrace_go_client.v1.Admin.Quotas:input_type -> millrace_go_client.v1.QuotasRequest
-	17, // 56: millrace_go_client.v1.Admin.ListConnections:input_type -> millrace_go_client.v1.ListConnectionsRequest
-	20, // 57: millrace_go_client.v1.Admin.CloseConnection:input_type -> millrace_go_client.v1.CloseConnectionRequest
-	2,  // 58: millrace_go_client.v1.Admin.ChangeTopic:input_type -> millrace_go_client.v1.ChangeTopicRequest
-	4,  // 59: millrace_go_client.v1.Admin.Trim:input_type -> millrace_go_client.v1.TrimRequest
-	45, // 60: millrace_go_client.v1.Queues.Purge:input_type -> millrace_go_client.v1.PurgeRequest
-	47, // 61: millrace_go_client.v1.Queues.Pause:input_type -> millrace_go_client.v1.PauseRequest
-	49, // 62: millrace_go_client.v1.Queues.Cancel:input_type -> millrace_go_client.v1.CancelRequest
-	51, // 63: millrace_go_client.v1.Queues.Retry:input_type -> millrace_go_client.v1.RetryRequest
-	53, // 64: millrace_go_client.v1.Queues.Send:input_type -> millrace_go_client.v1.SendRequest
-	38, // 65: millrace_go_client.v1.Queues.StartRedrive:input_type -> millrace_go_client.v1.StartRedriveRequest
-	41, // 66: millrace_go_client.v1.Queues.ListRedrives:input_type -> millrace_go_client.v1.ListRedrivesRequest
-	43, // 67: millrace_go_client.v1.Queues.CancelRedrive:input_type -> millrace_go_client.v1.CancelRedriveRequest
-	27, // 68: millrace_go_client.v1.Admin.List:output_type -> millrace_go_client.v1.ListResponse
-	33, // 69: millrace_go_client.v1.Admin.Describe:output_type -> millrace_go_client.v1.DescribeResponse
-	7,  // 70: millrace_go_client.v1.Admin.Declare:output_type -> millrace_go_client.v1.DeclareResponse
-	10, // 71: millrace_go_client.v1.Admin.Delete:output_type -> millrace_go_client.v1.DeleteResponse
-	15, // 72: millrace_go_client.v1.Admin.Bind:output_type -> millrace_go_client.v1.BindResponse
-	14, // 73: millrace_go_client.v1.Admin.Route:output_type -> millrace_go_client.v1.RouteResponse
-	23, // 74: millrace_go_client.v1.Admin.Quotas:output_type -> millrace_go_client.v1.QuotasResponse
-	18, // 75: millrace_go_client.v1.Admin.ListConnections:output_type -> millrace_go_client.v1.ListConnectionsResponse
-	21, // 76: millrace_go_client.v1.Admin.CloseConnection:output_type -> millrace_go_client.v1.CloseConnectionResponse
-	3,  // 77: millrace_go_client.v1.Admin.ChangeTopic:output_type -> millrace_go_client.v1.ChangeTopicResponse
-	5,  // 78: millrace_go_client.v1.Admin.Trim:output_type -> millrace_go_client.v1.TrimResponse
-	46, // 79: millrace_go_client.v1.Queues.Purge:output_type -> millrace_go_client.v1.PurgeResponse
-	48, // 80: millrace_go_client.v1.Queues.Pause:output_type -> millrace_go_client.v1.PauseResponse
-	50, // 81: millrace_go_client.v1.Queues.Cancel:output_type -> millrace_go_client.v1.CancelResponse
-	52, // 82: millrace_go_client.v1.Queues.Retry:output_type -> millrace_go_client.v1.RetryResponse
-	54, // 83: millrace_go_client.v1.Queues.Send:output_type -> millrace_go_client.v1.SendResponse
-	39, // 84: millrace_go_client.v1.Queues.StartRedrive:output_type -> millrace_go_client.v1.Redrive
-	42, // 85: millrace_go_client.v1.Queues.ListRedrives:output_type -> millrace_go_client.v1.ListRedrivesResponse
-	44, // 86: millrace_go_client.v1.Queues.CancelRedrive:output_type -> millrace_go_client.v1.CancelRedriveResponse
-	68, // [68:87] is the sub-list for method output_type
-	49, // [49:68] is the sub-list for method input_type
-	49, // [49:49] is the sub-list for extension type_name
-	49, // [49:49] is the sub-list for extension extendee
-	0,  // [0:49] is the sub-list for field type_name
+	59, // 3: millrace_go_client.v1.ChangeTopicRequest.compaction:type_name -> millrace_go_client.v1.TopicSpec.Compaction
+	55, // 4: millrace_go_client.v1.TrimRequest.all:type_name -> millrace_go_client.v1.TrimRequest.All
+	60, // 5: millrace_go_client.v1.DeclareRequest.objects:type_name -> millrace_go_client.v1.TopologyObject
+	8,  // 6: millrace_go_client.v1.DeclareResponse.warnings:type_name -> millrace_go_client.v1.Warning
+	12, // 7: millrace_go_client.v1.BindRequest.bindings:type_name -> millrace_go_client.v1.QueueBinding
+	12, // 8: millrace_go_client.v1.BindRequest.removed:type_name -> millrace_go_client.v1.QueueBinding
+	61, // 9: millrace_go_client.v1.QueueBinding.binding:type_name -> millrace_go_client.v1.Binding
+	62, // 10: millrace_go_client.v1.RouteRequest.message:type_name -> millrace_go_client.v1.Message
+	8,  // 11: millrace_go_client.v1.BindResponse.warnings:type_name -> millrace_go_client.v1.Warning
+	16, // 12: millrace_go_client.v1.BindResponse.replays:type_name -> millrace_go_client.v1.Replay
+	19, // 13: millrace_go_client.v1.ListConnectionsResponse.connections:type_name -> millrace_go_client.v1.Connection
+	63, // 14: millrace_go_client.v1.Connection.since:type_name -> google.protobuf.Timestamp
+	24, // 15: millrace_go_client.v1.QuotasResponse.namespaces:type_name -> millrace_go_client.v1.NamespaceQuotas
+	25, // 16: millrace_go_client.v1.NamespaceQuotas.bytes:type_name -> millrace_go_client.v1.QuotaLevel
+	25, // 17: millrace_go_client.v1.NamespaceQuotas.messages_per_second:type_name -> millrace_go_client.v1.QuotaLevel
+	25, // 18: millrace_go_client.v1.NamespaceQuotas.connections:type_name -> millrace_go_client.v1.QuotaLevel
+	0,  // 19: millrace_go_client.v1.ListRequest.kind:type_name -> millrace_go_client.v1.ListRequest.Kind
+	28, // 20: millrace_go_client.v1.ListResponse.items:type_name -> millrace_go_client.v1.Summary
+	29, // 21: millrace_go_client.v1.Summary.queue:type_name -> millrace_go_client.v1.QueueStats
+	31, // 22: millrace_go_client.v1.Summary.topic:type_name -> millrace_go_client.v1.TopicStats
+	64, // 23: millrace_go_client.v1.Summary.declared_by:type_name -> millrace_go_client.v1.DeclaredBy
+	61, // 24: millrace_go_client.v1.Summary.client_bindings:type_name -> millrace_go_client.v1.Binding
+	60, // 25: millrace_go_client.v1.Summary.declared:type_name -> millrace_go_client.v1.TopologyObject
+	63, // 26: millrace_go_client.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
+	30, // 27: millrace_go_client.v1.QueueStats.removed:type_name -> millrace_go_client.v1.RemovedMessages
+	28, // 28: millrace_go_client.v1.DescribeResponse.summary:type_name -> millrace_go_client.v1.Summary
+	60, // 29: millrace_go_client.v1.DescribeResponse.declared:type_name -> millrace_go_client.v1.TopologyObject
+	35, // 30: millrace_go_client.v1.DescribeResponse.consumers:type_name -> millrace_go_client.v1.ConsumerInfo
+	36, // 31: millrace_go_client.v1.DescribeResponse.bindings:type_name -> millrace_go_client.v1.BindingInfo
+	37, // 32: millrace_go_client.v1.DescribeResponse.partitions:type_name -> millrace_go_client.v1.PartitionInfo
+	34, // 33: millrace_go_client.v1.DescribeResponse.condition:type_name -> millrace_go_client.v1.QueueCondition
+	61, // 34: millrace_go_client.v1.DescribeResponse.declared_bindings:type_name -> millrace_go_client.v1.Binding
+	8,  // 35: millrace_go_client.v1.DescribeResponse.warnings:type_name -> millrace_go_client.v1.Warning
+	12, // 36: millrace_go_client.v1.DescribeResponse.exchange_bindings:type_name -> millrace_go_client.v1.QueueBinding
+	65, // 37: millrace_go_client.v1.QueueCondition.paused:type_name -> millrace_go_client.v1.Paused
+	66, // 38: millrace_go_client.v1.PartitionInfo.offsets:type_name -> millrace_go_client.v1.OffsetRange
+	63, // 39: millrace_go_client.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
+	67, // 40: millrace_go_client.v1.StartRedriveRequest.reason:type_name -> millrace_go_client.v1.Death.Reason
+	38, // 41: millrace_go_client.v1.Redrive.request:type_name -> millrace_go_client.v1.StartRedriveRequest
+	1,  // 42: millrace_go_client.v1.Redrive.state:type_name -> millrace_go_client.v1.Redrive.State
+	63, // 43: millrace_go_client.v1.Redrive.started_at:type_name -> google.protobuf.Timestamp
+	40, // 44: millrace_go_client.v1.Redrive.targets:type_name -> millrace_go_client.v1.RedriveTarget
+	68, // 45: millrace_go_client.v1.Redrive.error:type_name -> millrace_go_client.v1.Error
+	68, // 46: millrace_go_client.v1.RedriveTarget.error:type_name -> millrace_go_client.v1.Error
+	39, // 47: millrace_go_client.v1.ListRedrivesResponse.redrives:type_name -> millrace_go_client.v1.Redrive
+	39, // 48: millrace_go_client.v1.CancelRedriveResponse.redrive:type_name -> millrace_go_client.v1.Redrive
+	65, // 49: millrace_go_client.v1.PauseRequest.paused:type_name -> millrace_go_client.v1.Paused
+	26, // 50: millrace_go_client.v1.Admin.List:input_type -> millrace_go_client.v1.ListRequest
+	32, // 51: millrace_go_client.v1.Admin.Describe:input_type -> millrace_go_client.v1.DescribeRequest
+	6,  // 52: millrace_go_client.v1.Admin.Declare:input_type -> millrace_go_client.v1.DeclareRequest
+	9,  // 53: millrace_go_client.v1.Admin.Delete:input_type -> millrace_go_client.v1.DeleteRequest
+	11, // 54: millrace_go_client.v1.Admin.Bind:input_type -> millrace_go_client.v1.BindRequest
+	13, // 55: millrace_go_client.v1.Admin.Route:input_type -> millrace_go_client.v1.RouteRequest
+	22, // 56: millrace_go_client.v1.Admin.Quotas:input_type -> millrace_go_client.v1.QuotasRequest
+	17, // 57: millrace_go_client.v1.Admin.ListConnections:input_type -> millrace_go_client.v1.ListConnectionsRequest
+	20, // 58: millrace_go_client.v1.Admin.CloseConnection:input_type -> millrace_go_client.v1.CloseConnectionRequest
+	2,  // 59: millrace_go_client.v1.Admin.ChangeTopic:input_type -> millrace_go_client.v1.ChangeTopicRequest
+	4,  // 60: millrace_go_client.v1.Admin.Trim:input_type -> millrace_go_client.v1.TrimRequest
+	45, // 61: millrace_go_client.v1.Queues.Purge:input_type -> millrace_go_client.v1.PurgeRequest
+	47, // 62: millrace_go_client.v1.Queues.Pause:input_type -> millrace_go_client.v1.PauseRequest
+	49, // 63: millrace_go_client.v1.Queues.Cancel:input_type -> millrace_go_client.v1.CancelRequest
+	51, // 64: millrace_go_client.v1.Queues.Retry:input_type -> millrace_go_client.v1.RetryRequest
+	53, // 65: millrace_go_client.v1.Queues.Send:input_type -> millrace_go_client.v1.SendRequest
+	38, // 66: millrace_go_client.v1.Queues.StartRedrive:input_type -> millrace_go_client.v1.StartRedriveRequest
+	41, // 67: millrace_go_client.v1.Queues.ListRedrives:input_type -> millrace_go_client.v1.ListRedrivesRequest
+	43, // 68: millrace_go_client.v1.Queues.CancelRedrive:input_type -> millrace_go_client.v1.CancelRedriveRequest
+	27, // 69: millrace_go_client.v1.Admin.List:output_type -> millrace_go_client.v1.ListResponse
+	33, // 70: millrace_go_client.v1.Admin.Describe:output_type -> millrace_go_client.v1.DescribeResponse
+	7,  // 71: millrace_go_client.v1.Admin.Declare:output_type -> millrace_go_client.v1.DeclareResponse
+	10, // 72: millrace_go_client.v1.Admin.Delete:output_type -> millrace_go_client.v1.DeleteResponse
+	15, // 73: millrace_go_client.v1.Admin.Bind:output_type -> millrace_go_client.v1.BindResponse
+	14, // 74: millrace_go_client.v1.Admin.Route:output_type -> millrace_go_client.v1.RouteResponse
+	23, // 75: millrace_go_client.v1.Admin.Quotas:output_type -> millrace_go_client.v1.QuotasResponse
+	18, // 76: millrace_go_client.v1.Admin.ListConnections:output_type -> millrace_go_client.v1.ListConnectionsResponse
+	21, // 77: millrace_go_client.v1.Admin.CloseConnection:output_type -> millrace_go_client.v1.CloseConnectionResponse
+	3,  // 78: millrace_go_client.v1.Admin.ChangeTopic:output_type -> millrace_go_client.v1.ChangeTopicResponse
+	5,  // 79: millrace_go_client.v1.Admin.Trim:output_type -> millrace_go_client.v1.TrimResponse
+	46, // 80: millrace_go_client.v1.Queues.Purge:output_type -> millrace_go_client.v1.PurgeResponse
+	48, // 81: millrace_go_client.v1.Queues.Pause:output_type -> millrace_go_client.v1.PauseResponse
+	50, // 82: millrace_go_client.v1.Queues.Cancel:output_type -> millrace_go_client.v1.CancelResponse
+	52, // 83: millrace_go_client.v1.Queues.Retry:output_type -> millrace_go_client.v1.RetryResponse
+	54, // 84: millrace_go_client.v1.Queues.Send:output_type -> millrace_go_client.v1.SendResponse
+	39, // 85: millrace_go_client.v1.Queues.StartRedrive:output_type -> millrace_go_client.v1.Redrive
+	42, // 86: millrace_go_client.v1.Queues.ListRedrives:output_type -> millrace_go_client.v1.ListRedrivesResponse
+	44, // 87: millrace_go_client.v1.Queues.CancelRedrive:output_type -> millrace_go_client.v1.CancelRedriveResponse
+	69, // [69:88] is the sub-list for method output_type
+	50, // [50:69] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_admin_proto_init() }

@@ -85,17 +85,24 @@ func (Death_Reason) EnumDescriptor() ([]byte, []int) {
 type RecordBatch_Codec int32
 
 const (
-	// `records` is not compressed. The only codec yet; others are refused.
+	// `records` is not compressed.
 	RecordBatch_NONE RecordBatch_Codec = 0
+	// `records` is one record batch of Apache Kafka in format 2, with any of its compressions and up
+	// to 4194304 records, which a topic stores as it is. It has its own checksum, so `crc32c` is not
+	// looked at. It is the only batch of its request, which sets `partition` and `ignore_keys`, and
+	// takes at most 10000 messages of a stream's credit. Needs feature level 4.
+	RecordBatch_KAFKA RecordBatch_Codec = 1
 )
 
 // Enum value maps for RecordBatch_Codec.
 var (
 	RecordBatch_Codec_name = map[int32]string{
 		0: "NONE",
+		1: "KAFKA",
 	}
 	RecordBatch_Codec_value = map[string]int32{
-		"NONE": 0,
+		"NONE":  0,
+		"KAFKA": 1,
 	}
 )
 
@@ -1300,16 +1307,17 @@ const file_millrace_go_client_v1_message_proto_rawDesc = "" +
 	"\asubject\x18\x06 \x01(\tR\asubject\x12+\n" +
 	"\x03ttl\x18\a \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x14\n" +
 	"\x05first\x18\b \x01(\bR\x05first\x12\x18\n" +
-	"\ahandled\x18\t \x01(\bR\ahandled\"\xfc\x01\n" +
+	"\ahandled\x18\t \x01(\bR\ahandled\"\x87\x02\n" +
 	"\vRecordBatch\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x16\n" +
 	"\x06crc32c\x18\x02 \x01(\aR\x06crc32c\x12\x18\n" +
 	"\arecords\x18\x03 \x01(\fR\arecords\x12>\n" +
 	"\x05codec\x18\x04 \x01(\x0e2(.millrace_go_client.v1.RecordBatch.CodecR\x05codec\x12;\n" +
 	"\bproducer\x18\x05 \x01(\v2\x1f.millrace_go_client.v1.ProducerR\bproducer\x12\x15\n" +
-	"\x06age_ms\x18\x06 \x01(\x04R\x05ageMs\"\x11\n" +
+	"\x06age_ms\x18\x06 \x01(\x04R\x05ageMs\"\x1c\n" +
 	"\x05Codec\x12\b\n" +
-	"\x04NONE\x10\x00\"\x88\x01\n" +
+	"\x04NONE\x10\x00\x12\t\n" +
+	"\x05KAFKA\x10\x01\"\x88\x01\n" +
 	"\bProducer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x14\n" +

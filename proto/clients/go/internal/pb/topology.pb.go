@@ -1192,6 +1192,9 @@ type TopicSpec struct {
 	// Makes the topic an exchange, which keeps nothing. Of the other fields, it has only
 	// `max_message_bytes`, `deletion_policy`, `orphan_ttl` and `bindings`. Needs feature level 4.
 	Exchange *Exchange `protobuf:"bytes,20,opt,name=exchange,proto3" json:"exchange,omitempty"`
+	// Makes each partition keep only the newest message of each key; retention applies beside it.
+	// Messages without a key are refused. Needs feature level 4.
+	Compaction *TopicSpec_Compaction `protobuf:"bytes,30,opt,name=compaction,proto3" json:"compaction,omitempty"`
 	// The other namespaces whose queues may be bound to this stored topic, at most 256; `*` stands for
 	// all. This field and the next one need feature level 4, and are not for the topics of clients.
 	SubscriberNamespaces []string `protobuf:"bytes,40,rep,name=subscriber_namespaces,json=subscriberNamespaces,proto3" json:"subscriber_namespaces,omitempty"`
@@ -1305,6 +1308,13 @@ func (x *TopicSpec) GetLabels() []*Label {
 func (x *TopicSpec) GetExchange() *Exchange {
 	if x != nil {
 		return x.Exchange
+	}
+	return nil
+}
+
+func (x *TopicSpec) GetCompaction() *TopicSpec_Compaction {
+	if x != nil {
+		return x.Compaction
 	}
 	return nil
 }
@@ -1748,6 +1758,80 @@ func (x *QueueSpec_DeadLetter) GetBySubject() bool {
 	return false
 }
 
+type TopicSpec_Compaction struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// How long a message with `no_payload` stays after the older ones of its key are removed;
+	// unset: 24 hours.
+	Tombstones *durationpb.Duration `protobuf:"bytes,1,opt,name=tombstones,proto3" json:"tombstones,omitempty"`
+	// A message that is younger than this neither is removed nor removes others.
+	MinLag *durationpb.Duration `protobuf:"bytes,2,opt,name=min_lag,json=minLag,proto3" json:"min_lag,omitempty"`
+	// A message removes the older ones of its key after this time, however few messages are new.
+	// At least `min_lag`; unset or 0: no bound.
+	MaxLag *durationpb.Duration `protobuf:"bytes,3,opt,name=max_lag,json=maxLag,proto3" json:"max_lag,omitempty"`
+	// Otherwise a partition is compacted when this part of its bytes is new: 0 to 100; unset: 50.
+	DirtyPercent  *uint32 `protobuf:"varint,4,opt,name=dirty_percent,json=dirtyPercent,proto3,oneof" json:"dirty_percent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TopicSpec_Compaction) Reset() {
+	*x = TopicSpec_Compaction{}
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TopicSpec_Compaction) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TopicSpec_Compaction) ProtoMessage() {}
+
+func (x *TopicSpec_Compaction) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TopicSpec_Compaction.ProtoReflect.Descriptor instead.
+func (*TopicSpec_Compaction) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{7, 0}
+}
+
+func (x *TopicSpec_Compaction) GetTombstones() *durationpb.Duration {
+	if x != nil {
+		return x.Tombstones
+	}
+	return nil
+}
+
+func (x *TopicSpec_Compaction) GetMinLag() *durationpb.Duration {
+	if x != nil {
+		return x.MinLag
+	}
+	return nil
+}
+
+func (x *TopicSpec_Compaction) GetMaxLag() *durationpb.Duration {
+	if x != nil {
+		return x.MaxLag
+	}
+	return nil
+}
+
+func (x *TopicSpec_Compaction) GetDirtyPercent() uint32 {
+	if x != nil && x.DirtyPercent != nil {
+		return *x.DirtyPercent
+	}
+	return 0
+}
+
 // For each partition; unset or 0: no bound.
 type TopicSpec_Retention struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1760,7 +1844,7 @@ type TopicSpec_Retention struct {
 
 func (x *TopicSpec_Retention) Reset() {
 	*x = TopicSpec_Retention{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1772,7 +1856,7 @@ func (x *TopicSpec_Retention) String() string {
 func (*TopicSpec_Retention) ProtoMessage() {}
 
 func (x *TopicSpec_Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1785,7 +1869,7 @@ func (x *TopicSpec_Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicSpec_Retention.ProtoReflect.Descriptor instead.
 func (*TopicSpec_Retention) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{7, 0}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{7, 1}
 }
 
 func (x *TopicSpec_Retention) GetAge() *durationpb.Duration {
@@ -1920,7 +2004,7 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\tH\x00R\x05value\x88\x01\x01\x123\n" +
 	"\x05typed\x18\x03 \x01(\v2\x1d.millrace_go_client.v1.HeaderR\x05typedB\b\n" +
-	"\x06_value\"\xf9\x06\n" +
+	"\x06_value\"\xb4\t\n" +
 	"\tTopicSpec\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x01 \x01(\rR\n" +
@@ -1938,9 +2022,21 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\vpartitioner\x18\n" +
 	" \x01(\x0e2\".millrace_go_client.v1.PartitionerR\vpartitioner\x124\n" +
 	"\x06labels\x18\v \x03(\v2\x1c.millrace_go_client.v1.LabelR\x06labels\x12;\n" +
-	"\bexchange\x18\x14 \x01(\v2\x1f.millrace_go_client.v1.ExchangeR\bexchange\x123\n" +
+	"\bexchange\x18\x14 \x01(\v2\x1f.millrace_go_client.v1.ExchangeR\bexchange\x12K\n" +
+	"\n" +
+	"compaction\x18\x1e \x01(\v2+.millrace_go_client.v1.TopicSpec.CompactionR\n" +
+	"compaction\x123\n" +
 	"\x15subscriber_namespaces\x18( \x03(\tR\x14subscriberNamespaces\x12:\n" +
-	"\bbindings\x18) \x03(\v2\x1e.millrace_go_client.v1.BindingR\bbindings\x1aj\n" +
+	"\bbindings\x18) \x03(\v2\x1e.millrace_go_client.v1.BindingR\bbindings\x1a\xeb\x01\n" +
+	"\n" +
+	"Compaction\x129\n" +
+	"\n" +
+	"tombstones\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"tombstones\x122\n" +
+	"\amin_lag\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06minLag\x122\n" +
+	"\amax_lag\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06maxLag\x12(\n" +
+	"\rdirty_percent\x18\x04 \x01(\rH\x00R\fdirtyPercent\x88\x01\x01B\x10\n" +
+	"\x0e_dirty_percent\x1aj\n" +
 	"\tRetention\x12+\n" +
 	"\x03age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x1a\n" +
@@ -2007,7 +2103,7 @@ func file_millrace_go_client_v1_topology_proto_rawDescGZIP() []byte {
 }
 
 var file_millrace_go_client_v1_topology_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_millrace_go_client_v1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_millrace_go_client_v1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_millrace_go_client_v1_topology_proto_goTypes = []any{
 	(Paused)(0),                   // 0: millrace_go_client.v1.Paused
 	(Partitioner)(0),              // 1: millrace_go_client.v1.Partitioner
@@ -2031,11 +2127,12 @@ var file_millrace_go_client_v1_topology_proto_goTypes = []any{
 	(*QueueSpec_Delivery)(nil),    // 19: millrace_go_client.v1.QueueSpec.Delivery
 	(*QueueSpec_Backoff)(nil),     // 20: millrace_go_client.v1.QueueSpec.Backoff
 	(*QueueSpec_DeadLetter)(nil),  // 21: millrace_go_client.v1.QueueSpec.DeadLetter
-	(*TopicSpec_Retention)(nil),   // 22: millrace_go_client.v1.TopicSpec.Retention
-	(*durationpb.Duration)(nil),   // 23: google.protobuf.Duration
-	(Durability)(0),               // 24: millrace_go_client.v1.Durability
-	(*timestamppb.Timestamp)(nil), // 25: google.protobuf.Timestamp
-	(*Header)(nil),                // 26: millrace_go_client.v1.Header
+	(*TopicSpec_Compaction)(nil),  // 22: millrace_go_client.v1.TopicSpec.Compaction
+	(*TopicSpec_Retention)(nil),   // 23: millrace_go_client.v1.TopicSpec.Retention
+	(*durationpb.Duration)(nil),   // 24: google.protobuf.Duration
+	(Durability)(0),               // 25: millrace_go_client.v1.Durability
+	(*timestamppb.Timestamp)(nil), // 26: google.protobuf.Timestamp
+	(*Header)(nil),                // 27: millrace_go_client.v1.Header
 }
 var file_millrace_go_client_v1_topology_proto_depIdxs = []int32{
 	14, // 0: millrace_go_client.v1.QueueSpec.bindings:type_name -> millrace_go_client.v1.Binding
@@ -2043,47 +2140,51 @@ var file_millrace_go_client_v1_topology_proto_depIdxs = []int32{
 	13, // 2: millrace_go_client.v1.QueueSpec.limits:type_name -> millrace_go_client.v1.QueueLimits
 	21, // 3: millrace_go_client.v1.QueueSpec.dead_letter:type_name -> millrace_go_client.v1.QueueSpec.DeadLetter
 	2,  // 4: millrace_go_client.v1.QueueSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
-	23, // 5: millrace_go_client.v1.QueueSpec.dedup_window:type_name -> google.protobuf.Duration
-	24, // 6: millrace_go_client.v1.QueueSpec.durability:type_name -> millrace_go_client.v1.Durability
-	23, // 7: millrace_go_client.v1.QueueSpec.orphan_ttl:type_name -> google.protobuf.Duration
+	24, // 5: millrace_go_client.v1.QueueSpec.dedup_window:type_name -> google.protobuf.Duration
+	25, // 6: millrace_go_client.v1.QueueSpec.durability:type_name -> millrace_go_client.v1.Durability
+	24, // 7: millrace_go_client.v1.QueueSpec.orphan_ttl:type_name -> google.protobuf.Duration
 	12, // 8: millrace_go_client.v1.QueueSpec.rules:type_name -> millrace_go_client.v1.QueueRules
-	23, // 9: millrace_go_client.v1.QueueSpec.receive_wait:type_name -> google.protobuf.Duration
+	24, // 9: millrace_go_client.v1.QueueSpec.receive_wait:type_name -> google.protobuf.Duration
 	11, // 10: millrace_go_client.v1.QueueSpec.labels:type_name -> millrace_go_client.v1.Label
-	23, // 11: millrace_go_client.v1.QueueSpec.unused_ttl:type_name -> google.protobuf.Duration
+	24, // 11: millrace_go_client.v1.QueueSpec.unused_ttl:type_name -> google.protobuf.Duration
 	10, // 12: millrace_go_client.v1.QueueSpec.owner:type_name -> millrace_go_client.v1.QueueOwner
 	0,  // 13: millrace_go_client.v1.QueueRules.paused:type_name -> millrace_go_client.v1.Paused
-	23, // 14: millrace_go_client.v1.QueueRules.delay:type_name -> google.protobuf.Duration
-	23, // 15: millrace_go_client.v1.QueueRules.ttl:type_name -> google.protobuf.Duration
+	24, // 14: millrace_go_client.v1.QueueRules.delay:type_name -> google.protobuf.Duration
+	24, // 15: millrace_go_client.v1.QueueRules.ttl:type_name -> google.protobuf.Duration
 	4,  // 16: millrace_go_client.v1.QueueRules.overflow:type_name -> millrace_go_client.v1.QueueRules.Overflow
 	5,  // 17: millrace_go_client.v1.QueueRules.ordering:type_name -> millrace_go_client.v1.QueueRules.Ordering
 	15, // 18: millrace_go_client.v1.Binding.headers:type_name -> millrace_go_client.v1.HeaderMatch
 	7,  // 19: millrace_go_client.v1.Binding.match:type_name -> millrace_go_client.v1.Binding.Match
 	6,  // 20: millrace_go_client.v1.Binding.start:type_name -> millrace_go_client.v1.Binding.Start
-	25, // 21: millrace_go_client.v1.Binding.start_at:type_name -> google.protobuf.Timestamp
-	26, // 22: millrace_go_client.v1.HeaderMatch.typed:type_name -> millrace_go_client.v1.Header
-	22, // 23: millrace_go_client.v1.TopicSpec.retention:type_name -> millrace_go_client.v1.TopicSpec.Retention
+	26, // 21: millrace_go_client.v1.Binding.start_at:type_name -> google.protobuf.Timestamp
+	27, // 22: millrace_go_client.v1.HeaderMatch.typed:type_name -> millrace_go_client.v1.Header
+	23, // 23: millrace_go_client.v1.TopicSpec.retention:type_name -> millrace_go_client.v1.TopicSpec.Retention
 	2,  // 24: millrace_go_client.v1.TopicSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
-	23, // 25: millrace_go_client.v1.TopicSpec.dedup_window:type_name -> google.protobuf.Duration
-	24, // 26: millrace_go_client.v1.TopicSpec.durability:type_name -> millrace_go_client.v1.Durability
-	23, // 27: millrace_go_client.v1.TopicSpec.orphan_ttl:type_name -> google.protobuf.Duration
+	24, // 25: millrace_go_client.v1.TopicSpec.dedup_window:type_name -> google.protobuf.Duration
+	25, // 26: millrace_go_client.v1.TopicSpec.durability:type_name -> millrace_go_client.v1.Durability
+	24, // 27: millrace_go_client.v1.TopicSpec.orphan_ttl:type_name -> google.protobuf.Duration
 	1,  // 28: millrace_go_client.v1.TopicSpec.partitioner:type_name -> millrace_go_client.v1.Partitioner
 	11, // 29: millrace_go_client.v1.TopicSpec.labels:type_name -> millrace_go_client.v1.Label
 	17, // 30: millrace_go_client.v1.TopicSpec.exchange:type_name -> millrace_go_client.v1.Exchange
-	14, // 31: millrace_go_client.v1.TopicSpec.bindings:type_name -> millrace_go_client.v1.Binding
-	8,  // 32: millrace_go_client.v1.Exchange.type:type_name -> millrace_go_client.v1.Exchange.Type
-	9,  // 33: millrace_go_client.v1.TopologyObject.queue:type_name -> millrace_go_client.v1.QueueSpec
-	16, // 34: millrace_go_client.v1.TopologyObject.topic:type_name -> millrace_go_client.v1.TopicSpec
-	23, // 35: millrace_go_client.v1.QueueSpec.Delivery.ack_deadline:type_name -> google.protobuf.Duration
-	20, // 36: millrace_go_client.v1.QueueSpec.Delivery.backoff:type_name -> millrace_go_client.v1.QueueSpec.Backoff
-	23, // 37: millrace_go_client.v1.QueueSpec.Backoff.initial:type_name -> google.protobuf.Duration
-	23, // 38: millrace_go_client.v1.QueueSpec.Backoff.max:type_name -> google.protobuf.Duration
-	13, // 39: millrace_go_client.v1.QueueSpec.DeadLetter.limits:type_name -> millrace_go_client.v1.QueueLimits
-	23, // 40: millrace_go_client.v1.TopicSpec.Retention.age:type_name -> google.protobuf.Duration
-	41, // [41:41] is the sub-list for method output_type
-	41, // [41:41] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	22, // 31: millrace_go_client.v1.TopicSpec.compaction:type_name -> millrace_go_client.v1.TopicSpec.Compaction
+	14, // 32: millrace_go_client.v1.TopicSpec.bindings:type_name -> millrace_go_client.v1.Binding
+	8,  // 33: millrace_go_client.v1.Exchange.type:type_name -> millrace_go_client.v1.Exchange.Type
+	9,  // 34: millrace_go_client.v1.TopologyObject.queue:type_name -> millrace_go_client.v1.QueueSpec
+	16, // 35: millrace_go_client.v1.TopologyObject.topic:type_name -> millrace_go_client.v1.TopicSpec
+	24, // 36: millrace_go_client.v1.QueueSpec.Delivery.ack_deadline:type_name -> google.protobuf.Duration
+	20, // 37: millrace_go_client.v1.QueueSpec.Delivery.backoff:type_name -> millrace_go_client.v1.QueueSpec.Backoff
+	24, // 38: millrace_go_client.v1.QueueSpec.Backoff.initial:type_name -> google.protobuf.Duration
+	24, // 39: millrace_go_client.v1.QueueSpec.Backoff.max:type_name -> google.protobuf.Duration
+	13, // 40: millrace_go_client.v1.QueueSpec.DeadLetter.limits:type_name -> millrace_go_client.v1.QueueLimits
+	24, // 41: millrace_go_client.v1.TopicSpec.Compaction.tombstones:type_name -> google.protobuf.Duration
+	24, // 42: millrace_go_client.v1.TopicSpec.Compaction.min_lag:type_name -> google.protobuf.Duration
+	24, // 43: millrace_go_client.v1.TopicSpec.Compaction.max_lag:type_name -> google.protobuf.Duration
+	24, // 44: millrace_go_client.v1.TopicSpec.Retention.age:type_name -> google.protobuf.Duration
+	45, // [45:45] is the sub-list for method output_type
+	45, // [45:45] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_topology_proto_init() }
@@ -2102,13 +2203,14 @@ func file_millrace_go_client_v1_topology_proto_init() {
 		(*TopologyObject_Topic)(nil),
 	}
 	file_millrace_go_client_v1_topology_proto_msgTypes[12].OneofWrappers = []any{}
+	file_millrace_go_client_v1_topology_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_topology_proto_rawDesc), len(file_millrace_go_client_v1_topology_proto_rawDesc)),
 			NumEnums:      9,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

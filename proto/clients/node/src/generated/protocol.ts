@@ -2919,6 +2919,7 @@ export function writeRecordBatch(to: Writer, message: Draft<RecordBatch>): void 
 
 export const RecordBatchCodec = {
   NONE: 0,
+  KAFKA: 1,
 } as const;
 
 export interface Released {

@@ -2074,6 +2074,7 @@ final class Protocol {
     private RecordBatchCodec() {}
 
     static final int NONE = 0;
+    static final int KAFKA = 1;
   }
 
   static final class Released implements WireWriter.Part {
