@@ -134,10 +134,10 @@ mod tests {
     /// may read the cluster `infra/main`, and no other one outside of `team`.
     async fn found(named: Option<&str>, objects: Value) -> String {
         let api_server = tower::service_fn(move |request: Request<Body>| {
-            let status = |code| (code, json!({ "status": "Failure", "code": code }));
+            let status = |code, reason| (code, json!({ "code": code, "reason": reason }));
             let path = request.uri().path().split_once("/namespaces/").unwrap().1;
             let (code, body) = match path.strip_prefix("team/") {
-                Some(single) if single.contains('/') => status(404),
+                Some(single) if single.contains('/') => status(404, "NotFound"),
                 Some(plural) => {
                     let items = objects.get(plural).cloned().unwrap_or(json!([]));
                     (200, json!({ "metadata": {}, "items": items }))
@@ -145,7 +145,7 @@ mod tests {
                 None if path == "infra/brokerclusters/main" => {
                     (200, object("BrokerCluster", "infra", "main", json!({})))
                 }
-                None => status(403),
+                None => status(403, "Forbidden"),
             };
             let body = Body::from(body.to_string().into_bytes());
             let response = Response::builder().status(code).body(body).unwrap();
