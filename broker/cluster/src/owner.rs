@@ -10,12 +10,13 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
 use millrace_engine::spec::ConnectionId;
 use millrace_node::CatalogueView;
 use millrace_types::{Address, ErrorCode, LogId, Refusal};
 use tokio::runtime::Handle;
+use tokio::time::sleep;
 
 use crate::caller::Caller;
 use crate::cluster::Cluster;
@@ -25,6 +26,10 @@ pub(crate) use watch::FindEnded;
 
 /// Number of addresses from which on a connection forgets those that are not its queues any more.
 const FORGOTTEN_FROM: usize = 64;
+/// Time for which a deletion is repeated, which covers an election. A node that drains would
+/// otherwise make one attempt, just when leaders change, and the names would stay locked.
+const DELETE_WITHIN: Duration = Duration::from_secs(3);
+const DELETE_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// Stands for a connection that may own queues. Dropping it deletes them in the background.
 #[derive(Debug)]
@@ -170,8 +175,13 @@ impl Drop for QueueOwner {
 }
 
 async fn delete(cluster: &Cluster, queues: &[(Address, LogId)]) {
-    if let Err(refusal) = cluster.broker().delete_seen(queues).await {
-        tracing::debug!(%refusal, "the queues of a connection that has ended are not deleted yet");
+    let until = Instant::now() + DELETE_WITHIN;
+    while let Err(refusal) = cluster.broker().delete_seen(queues).await {
+        if !refusal.code.is_retryable() || Instant::now() >= until {
+            tracing::debug!(%refusal, "the queues of an ended connection are not deleted yet");
+            return;
+        }
+        sleep(DELETE_AGAIN_AFTER).await;
     }
 }
 
