@@ -14,7 +14,7 @@ metadata:
 spec: {}
 extra: 1
 ---
-# error: spec.bindings[0].topic.namespace
+# error: spec.bindings[0].topic.cluster
 # error: spec.bindings[0].pattern
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
@@ -22,7 +22,7 @@ metadata:
   name: a
 spec:
   bindings:
-    - topic: { name: t, namespace: other }
+    - topic: { name: t, cluster: other }
       pattern: a
 ---
 # error: spec.wrong
