@@ -414,7 +414,7 @@ impl DiskFile for SimFile {
     }
 
     fn write_at(&self, buffers: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
-        self.disk.run_fatal(&self.path, || {
+        let operation = || {
             let write = || self.inner.write_at(buffers, offset);
             let damaged = || {
                 let bytes = buffers.iter().flat_map(|slice| slice.iter().copied());
@@ -422,7 +422,12 @@ impl DiskFile for SimFile {
                 SilentFault::Write(self.path.clone(), offset, start)
             };
             self.disk.watched(write, damaged)
-        })
+        };
+        // The list of the journal's files keeps its former version, and is written again.
+        match self.path.ends_with("contents") {
+            true => self.disk.run(operation),
+            false => self.disk.run_fatal(&self.path, operation),
+        }
     }
 
     fn sync_data(&self) -> io::Result<()> {
