@@ -56,8 +56,12 @@ impl Broker {
         .await
     }
 
+    #[inline]
     pub(super) fn propose_publish(&self, proposal: Proposal) {
-        if let Some(proposal) = self.node.held.hold(proposal) {
+        // A thread sees at least its own beginning, and only that matters.
+        if self.node.held.holders.load(Ordering::Relaxed) == 0 {
+            self.node.propose(proposal);
+        } else if let Some(proposal) = self.node.held.hold(proposal) {
             self.node.propose(proposal);
         }
     }
@@ -77,10 +81,6 @@ impl HeldPublishes {
 
     /// Keeps a proposal, or returns it if this thread holds none back.
     fn hold(&self, proposal: Proposal) -> Option<Proposal> {
-        // A thread sees at least its own beginning, and only that matters.
-        if self.holders.load(Ordering::Relaxed) == 0 {
-            return Some(proposal);
-        }
         let (thread, mut all) = (thread::current().id(), self.lock());
         let Some((_, held)) = all.iter_mut().find(|(holder, _)| *holder == thread) else {
             return Some(proposal);
