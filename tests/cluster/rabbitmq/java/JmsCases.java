@@ -46,7 +46,7 @@ final class JmsCases {
 
   private static void properties(Connection connection) throws JMSException {
     var session = connection.createSession(false, Session.AUTO_ACKNOWLEDGE);
-    var queue = session.createQueue(Cases.name());
+    final var queue = session.createQueue(Cases.name());
     var sent = session.createMapMessage();
     sent.setDouble("price", 1.5);
     sent.setIntProperty("count", 7);
