@@ -253,6 +253,7 @@ impl Placed {
             (Placement::Topic { partitions, .. }, _) => ObjectKind::Topic { partitions },
         };
         Object {
+            address: Some(&self.address),
             uid: &self.uid,
             generation: self.generation,
             orphaned: self.state != PlacedState::Active,
@@ -282,6 +283,7 @@ impl Placed {
             return None;
         };
         Some(Object {
+            address: None,
             wire: &NOT_DECLARED,
             bindings: &[],
             message_bytes_max: queue.dead_letter.limits.message_bytes_max,
@@ -300,6 +302,9 @@ impl Placed {
 /// A queue, an implicit dead-letter queue or a topic, as the catalogue returns it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Object<'a> {
+    /// The declared address, which can be kept without a copy; `None` for an implicit dead-letter
+    /// queue and a built-in exchange.
+    pub address: Option<&'a Arc<Address>>,
     /// UID of the Kubernetes resource.
     pub uid: &'a str,
     /// Generation of the Kubernetes resource.
@@ -363,6 +368,7 @@ impl<'a> Object<'a> {
         static NOT_DECLARED: Bytes = Bytes::new();
         static ORIGIN: Origin = Origin::Resource;
         Some(Self {
+            address: None,
             message_bytes_max: DeclaredExchange::builtin(address)?.message_bytes_max,
             partitioner: Partitioner::default(),
             is_compacted: false,

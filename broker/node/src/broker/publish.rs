@@ -3,6 +3,7 @@
 
 use std::future::Future;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -40,6 +41,7 @@ impl Future for PublishFuture {
 
 /// A valid batch with the place where it will be stored.
 struct Checked {
+    address: Arc<Address>,
     partition: u32,
     shard: ShardId,
     log: LogId,
@@ -48,6 +50,7 @@ struct Checked {
 
 /// A batch that was proposed to its shard.
 struct Sent {
+    address: Arc<Address>,
     partition: u32,
     pending: Pending<Published>,
 }
@@ -78,7 +81,7 @@ impl Broker {
             Ok(self.send(checked, permit, options.acknowledge))
         });
         let until = self.node.host.now() + options.answer_within;
-        self.answers(address, sent.collect(), until)
+        self.answers(sent.collect(), until)
     }
 
     /// Like `publish_as`, but slows the publisher down: waits a moment while memory is short, and
@@ -120,7 +123,7 @@ impl Broker {
         }
         drop(seat);
         let until = start + options.answer_within.min(ANSWER_WAIT_MAX);
-        self.answers(address, sent, until)
+        self.answers(sent, until)
     }
 
     /// Chooses the shard and partition of a batch and notes the partition in it, so that publishing
@@ -136,13 +139,8 @@ impl Broker {
         Ok((shard, partition))
     }
 
-    fn answers(
-        &self,
-        address: &Address,
-        sent: Vec<Result<Sent, Refusal>>,
-        until: Instant,
-    ) -> PublishFuture {
-        let (broker, address) = (self.clone(), address.clone());
+    fn answers(&self, sent: Vec<Result<Sent, Refusal>>, until: Instant) -> PublishFuture {
+        let broker = self.clone();
         PublishFuture(Box::pin(async move {
             let host = &broker.node.host;
             let left = until.saturating_duration_since(host.now());
@@ -157,7 +155,7 @@ impl Broker {
                         continue;
                     }
                 };
-                let partition = sent.partition;
+                let (address, partition) = (sent.address, sent.partition);
                 let answer = tokio::select! {
                     biased;
                     answer = sent.pending.answer() => answer,
@@ -183,7 +181,9 @@ impl Broker {
         let (partition, shard, log) = self.place(address, &object, &batch)?;
         check(address, &object, &batch)?;
         self.check_delays(address, &object, &batch)?;
+        let declared = object.address.cloned();
         Ok(Checked {
+            address: declared.unwrap_or_else(|| Arc::new(address.clone())),
             partition,
             shard,
             log,
@@ -210,6 +210,7 @@ impl Broker {
 
     fn send(&self, checked: Checked, permit: Permit, acknowledge: Acknowledge) -> Sent {
         let Checked {
+            address,
             partition,
             shard,
             log,
@@ -251,7 +252,11 @@ impl Broker {
                 _permit: permit,
             }),
         });
-        Sent { partition, pending }
+        Sent {
+            address,
+            partition,
+            pending,
+        }
     }
 
     fn place(
