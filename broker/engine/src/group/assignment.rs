@@ -1,6 +1,6 @@
 //! The members of a group whose partitions the broker assigns, with what each owns and is to own.
 //!
-//! Promises: a partition has at most one owner. The leader decides who gets what, and a change
+//! Promises: a partition has at most one owner. The leader assigns the partitions, and a change
 //! carries the result, so the way of assigning can differ between versions.
 
 use alloc::collections::{BTreeMap, BTreeSet};

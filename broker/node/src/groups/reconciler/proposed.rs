@@ -1,4 +1,4 @@
-//! The next state of a group while calls are decided: who is a member, and what each asks for.
+//! The next state of a group while calls are decided: its members and their subscriptions.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
