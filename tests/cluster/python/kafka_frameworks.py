@@ -8,6 +8,8 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -28,6 +30,7 @@ PATIENCE_SECONDS = 420
 SPLIT = sys.argv.index("--")
 SCENARIO, BROKER, *OTHERS = sys.argv[1:SPLIT]
 JAVA = sys.argv[SPLIT + 1 :]
+CONNECT_TOPICS = ["config", "offset", "status"]
 SMOKE_TOPICS = (
     "data echo max min min-suppressed min-raw dif sum sws-raw sws-suppressed cnt avg tagg fk"
 )
@@ -97,21 +100,25 @@ def consumer(broker: str, group: str = "checker") -> Consumer:
     return Consumer({"bootstrap.servers": broker, "group.id": group, "enable.auto.commit": False})
 
 
-def read(broker: str, topic: str, count: int) -> list[Record]:
-    """Waits for the first records of partition 0, and returns their keys and values."""
+def read_until(broker: str, topic: str, has_all: Callable[[list[Record]], bool]) -> list[Record]:
+    """Reads partition 0 from its start until `has_all` holds, and returns keys and values."""
     until(f"{topic} exists", lambda: topic in topics(broker))
     reader = consumer(broker)
     reader.assign([TopicPartition(topic, 0, 0)])
     records: list[Record] = []
 
-    def has_all() -> bool:
-        found = reader.consume(count - len(records), 1)
+    def is_done() -> bool:
+        found = reader.consume(1000, 1)
         records.extend((one.key(), one.value()) for one in found if not one.error())
-        return len(records) == count
+        return has_all(records)
 
-    until(f"{topic} has {count} records", has_all)
+    until(f"{topic} has its records", is_done)
     reader.close()
     return records
+
+
+def read(broker: str, topic: str, count: int) -> list[Record]:
+    return read_until(broker, topic, lambda records: len(records) >= count)
 
 
 def compaction() -> None:
@@ -163,23 +170,32 @@ def rest(port: int, path: str, body: object = None) -> Any:
         return None
 
 
-def connect() -> None:
-    """A worker copies a topic, and after its restart goes on from what its topics say."""
+def free_port() -> int:
     with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+        return int(free.getsockname()[1])
+
+
+def connect_worker(group: str, port: int, converter: str) -> str:
+    """The class and the arguments of a worker of Connect. Its topics begin with `group`."""
     settings: dict[str, object] = {
         "bootstrap.servers": BROKER,
-        "group.id": "connect",
+        "group.id": group,
         "listeners": f"http://127.0.0.1:{port}",
         "plugin.discovery": "service_load",
-        "key.converter": "org.apache.kafka.connect.converters.ByteArrayConverter",
-        "value.converter": "org.apache.kafka.connect.converters.ByteArrayConverter",
     }
-    kinds = ["config", "offset", "status"]
-    for kind in kinds:
-        settings[f"{kind}.storage.topic"] = f"connect-{kind}"
+    for part in ["key", "value"]:
+        settings[f"{part}.converter"] = f"org.apache.kafka.connect.{converter}"
+        settings[f"{part}.converter.schemas.enable"] = "false"
+    for kind in CONNECT_TOPICS:
+        settings[f"{kind}.storage.topic"] = f"{group}-{kind}"
         settings[f"{kind}.storage.replication.factor"] = 1
-    worker = f"connect.cli.ConnectDistributed {properties('connect.properties', settings)}"
+    return f"connect.cli.ConnectDistributed {properties('connect.properties', settings)}"
+
+
+def connect() -> None:
+    """A worker copies a topic, and after its restart goes on from what its topics say."""
+    port = free_port()
+    worker = connect_worker("connect", port, "converters.ByteArrayConverter")
     source = {
         "connector.class": "org.apache.kafka.connect.mirror.MirrorSourceConnector",
         "source.cluster.alias": "copy",
@@ -196,10 +212,88 @@ def connect() -> None:
     with running(worker):
         until("a connector is made", lambda: bool(rest(port, "connectors/lines/config", source)))
         read(BROKER, "copy.lines", 2)
-    assert [policy(BROKER, f"connect-{kind}") for kind in kinds] == ["compact"] * 3
+    assert [policy(BROKER, f"connect-{kind}") for kind in CONNECT_TOPICS] == ["compact"] * 3
     produce("lines", lines[2:])
     with running(worker):
         assert read(BROKER, "copy.lines", 3) == lines
+
+
+@contextmanager
+def postgres(port: int) -> Iterator[Callable[[str], None]]:
+    """Runs a new PostgreSQL from Debian's package. Yields a function that executes SQL."""
+    programs = max(Path("/usr/lib/postgresql").glob("*/bin/initdb")).parent
+    address = ["-h", "127.0.0.1", "-p", str(port)]
+    launch = ["setpriv", "--pdeathsig", "QUIT"]
+
+    def execute(sql: str) -> None:
+        subprocess.run([programs / "psql", *address, "-XqU", "postgres", "-c", sql], check=True)
+
+    def is_ready() -> bool:
+        return subprocess.call([programs / "pg_isready", "-q", *address]) == 0
+
+    with tempfile.TemporaryDirectory() as data:
+        if os.getuid() == 0:
+            # PostgreSQL refuses to run as root.
+            shutil.chown(data, "nobody")
+            launch += ["--reuid", "nobody", "--regid", "nogroup", "--clear-groups"]
+        create = [f"{programs}/initdb", "--no-sync", "--no-locale", "-EUTF8", "-Atrust"]
+        subprocess.run([*launch, *create, "-Upostgres", data], cwd=data, check=True)
+        serve = [f"{programs}/postgres", "-D", data, *address, "-k", "", "--wal_level=logical"]
+        with subprocess.Popen([*launch, *serve], cwd=data) as server:
+            try:
+                until("PostgreSQL serves", is_ready)
+                yield execute
+            finally:
+                server.send_signal(signal.SIGQUIT)
+
+
+def changes(last_id: int) -> list[tuple[int, str | None]]:
+    """Waits for a row in Debezium's topic. Returns the id and the operation of each record."""
+
+    def change(record: Record) -> tuple[int, str | None]:
+        key, value = record
+        return json.loads(key or b"")["id"], None if value is None else json.loads(value)["op"]
+
+    def has_row(records: list[Record]) -> bool:
+        return any(change(one)[0] == last_id for one in records)
+
+    return [change(one) for one in read_until(BROKER, "shop.public.orders", has_row)]
+
+
+def debezium() -> None:
+    """A table's changes reach a compacted topic, also those made while the worker is down."""
+    port, database_port = free_port(), free_port()
+    worker = connect_worker("debezium", port, "json.JsonConverter")
+    source = {
+        "connector.class": "io.debezium.connector.postgresql.PostgresConnector",
+        "plugin.name": "pgoutput",
+        "database.hostname": "127.0.0.1",
+        "database.port": database_port,
+        "database.user": "postgres",
+        "database.dbname": "postgres",
+        "topic.prefix": "shop",
+        "topic.creation.default.partitions": 1,
+        "topic.creation.default.replication.factor": 1,
+        "topic.creation.default.cleanup.policy": "compact",
+        "topic.creation.default.min.compaction.lag.ms": 3_600_000,
+    }
+    with postgres(database_port) as execute:
+        execute("CREATE TABLE orders (id int PRIMARY KEY, state text)")
+        execute("INSERT INTO orders VALUES (1, 'new'), (2, 'new')")
+        with running(worker):
+            until("a connector is made", lambda: bool(rest(port, "connectors/shop/config", source)))
+            changes(2)
+            execute("UPDATE orders SET state = 'paid' WHERE id = 1")
+            execute("DELETE FROM orders WHERE id = 2")
+            execute("INSERT INTO orders VALUES (3, 'new')")
+            changes(3)
+        execute("INSERT INTO orders VALUES (4, 'new')")
+        with running(worker):
+            found = changes(4)
+    # A change may come twice. A second snapshot would show that the worker has lost its offset.
+    wanted = [(1, "r"), (2, "r"), (1, "u"), (2, "d"), (2, None), (3, "c"), (4, "c")]
+    assert list(dict.fromkeys(found)) == wanted, found
+    assert policy(BROKER, "shop.public.orders") == "compact"
 
 
 def mirror() -> None:
@@ -246,7 +340,7 @@ def mirror() -> None:
 
 
 def main() -> None:
-    scenarios = {one.__name__: one for one in [compaction, streams, connect, mirror]}
+    scenarios = {one.__name__: one for one in [compaction, streams, connect, debezium, mirror]}
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)
         scenarios[SCENARIO]()

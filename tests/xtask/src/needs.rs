@@ -17,6 +17,7 @@ pub(crate) enum Need {
     Namespaces,
     Nextest,
     Node,
+    Postgresql,
     Python,
     RustComponents,
     Shellcheck,
@@ -47,7 +48,7 @@ pub(crate) enum Source {
     Cargo(&'static str),
 }
 
-static RECIPES: [Recipe; 15] = [
+static RECIPES: [Recipe; 16] = [
     Recipe::programs(Need::Apt, "Debian's apt-get", "command -v apt-get"),
     Recipe::programs(Need::Cxx, "a C++ compiler", "${CXX:-c++} --version").from(&[Debian("g++")]),
     Recipe::programs(Need::Fuse, "FUSE", "true").and_kernel("unshare --mount true <>/dev/fuse"),
@@ -93,6 +94,12 @@ static RECIPES: [Recipe; 15] = [
         r"command -v npm && node --version | grep -E '^v(20\.(19|2[0-9])|2[2-9]|[3-9][0-9])\.'",
     )
     .from(&[Conda("nodejs=22"), Debian("nodejs npm")]),
+    Recipe::programs(
+        Need::Postgresql,
+        "Debian's PostgreSQL",
+        "ls /usr/lib/postgresql/*/bin/initdb",
+    )
+    .from(&[Debian("postgresql")]),
     Recipe::programs(
         Need::Python,
         "Python 3.11 or newer with venv",

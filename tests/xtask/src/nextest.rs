@@ -62,7 +62,7 @@ const GROUPS: &[(Group, &str)] = &[
 ];
 
 /// What tests of the process suite need, as patterns of their names.
-const NEEDS: [(Need, &str); 8] = [
+const NEEDS: [(Need, &str); 9] = [
     (
         Need::Go,
         "^go_client::|the_go_client|go_programs|_for_go_|amqp091_go",
@@ -76,6 +76,7 @@ const NEEDS: [(Need, &str); 8] = [
         Need::Python,
         "python|^fronts::kafka::|(^|:)sqs(_clients)?::",
     ),
+    (Need::Postgresql, "postgresql"),
     (Need::Shellcheck, "shellcheck"),
     (Need::Mounts, "^full_disk::"),
     (Need::LoopDevices, "^power::"),

@@ -37,6 +37,11 @@ async fn python_restarts_a_java_worker_of_connect() -> Result<()> {
     on_one_broker("connect", "connect").await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn python_follows_postgresql_with_the_java_connector_of_debezium() -> Result<()> {
+    on_one_broker("debezium", "debezium").await
+}
+
 /// With a control, the topic moves from Kafka to Millrace.
 #[tokio::test(flavor = "multi_thread")]
 async fn python_moves_a_topic_and_its_group_with_the_java_mirror_maker() -> Result<()> {
