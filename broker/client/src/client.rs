@@ -115,7 +115,7 @@ impl Client {
     /// runtime.
     ///
     /// # Errors
-    /// When the URL or the certificates of the authorities are malformed.
+    /// When the URL, the certificates of the authorities or `MILLRACE_PROXY` are malformed.
     pub fn connect(options: impl Into<ClientOptions>) -> Result<Self, Error> {
         Self::create(options.into(), None)
     }

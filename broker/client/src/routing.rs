@@ -27,8 +27,8 @@ use self::route::{Purpose, Recipient};
 use crate::client::{self, ClientOptions};
 use crate::error::Error;
 use crate::identity::IdentityFiles;
-use crate::task;
 use crate::token::TokenFile;
+use crate::{proxy, task};
 
 /// How long the first call waits for the names of the leaders. After that, it goes to the
 /// configured server.
@@ -102,7 +102,7 @@ impl ConfiguredServer {
 /// Prepares a connection, which the first call opens.
 ///
 /// # Errors
-/// When the URL, the authorities or the certificate cannot be used.
+/// When the URL, the authorities, the certificate or the proxy cannot be used.
 fn connect(
     url: &str,
     within: Duration,
@@ -111,7 +111,7 @@ fn connect(
     let (revision, identity) = identity.current()?;
     let endpoint = client::endpoint(url, within, (options, identity))?;
     Ok(ServerConnection {
-        channel: Arc::new(endpoint.connect_lazy()),
+        channel: Arc::new(proxy::channel(&endpoint)?),
         identity: revision,
     })
 }
