@@ -6,7 +6,9 @@
 pub mod action;
 mod books;
 mod brokers;
+mod certificates;
 mod driver;
+mod forward_proxy;
 pub mod language;
 mod proxy;
 mod run;

@@ -4,13 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
 use std::io::stdin;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use millrace_client::{
-    Applied, Client, ConsumerOptions, Delivery, Error, Event, GroupOptions, Message, Position,
-    Publisher, PublisherOptions, Settle, StoredMessage, SubscribeOptions, WorkOptions,
+    Applied, Client, ClientIdentity, ClientOptions, ConsumerOptions, Delivery, Error, Event,
+    GroupOptions, Message, Position, Publisher, PublisherOptions, Settle, StoredMessage,
+    SubscribeOptions, WorkOptions,
 };
 use millrace_cluster_tests::conformance::action::{Action, key, number, payload};
 use serde::Deserialize;
@@ -94,9 +96,21 @@ fn say(said: &Value) {
     println!("{said}");
 }
 
+/// Creates the client, with the files that the suite names.
+fn client() -> Result<Client> {
+    let mut options = ClientOptions::new(env::var("MILLRACE_SERVER").context("MILLRACE_SERVER")?);
+    let file = |name: &str| env::var_os(name).map(PathBuf::from);
+    let identity = file("MILLRACE_CLIENT_CERTIFICATE").zip(file("MILLRACE_CLIENT_KEY"));
+    options.tls_identity = identity.map(|(certificate, key)| ClientIdentity { certificate, key });
+    Ok(match file("MILLRACE_TLS_AUTHORITIES") {
+        Some(authorities) => Client::connect_trusting(options, authorities)?,
+        None => Client::connect(options)?,
+    })
+}
+
 #[tokio::main]
 async fn main() -> Result<()> {
-    let client = Client::connect(env::var("MILLRACE_SERVER").context("MILLRACE_SERVER")?)?;
+    let client = client()?;
     let mut asked_to_end = signal(SignalKind::terminate())?;
     let (stop, stopped) = watch::channel(false);
     let mut driver = CommandRunner {

@@ -40,7 +40,7 @@ const PAGE: u32 = 1000;
 /// logs.
 pub(super) async fn run(scenario: &Scenario, program: &Program, folder: &Path) -> Result<()> {
     let topology = std::fs::read_to_string(super::folder().join("topology.yaml"))?;
-    let brokers = Brokers::start(scenario.nodes, &topology).await?;
+    let brokers = Brokers::start(scenario, &topology).await?;
     let mut run = ScenarioRun {
         scenario,
         program,
@@ -146,9 +146,10 @@ impl ScenarioRun<'_> {
     /// Returns a driver, and starts it when it is used first.
     async fn driver(&mut self, name: &str) -> Result<&mut Driver> {
         if !self.drivers.contains_key(name) {
-            let servers = self.brokers.servers(self.scenario.servers).await?;
             let mut environment = self.scenario.environment.clone();
-            environment.insert("MILLRACE_SERVER".to_owned(), servers);
+            for (variable, value) in self.brokers.variables(self.scenario.servers).await? {
+                environment.insert(variable.to_owned(), value);
+            }
             let driver = Driver::start(self.program, name, &environment, self.folder, &self.books)?;
             self.drivers.insert(name.to_owned(), driver);
         }

@@ -26,6 +26,9 @@ pub struct Scenario {
     /// The brokers whose addresses the drivers get.
     #[serde(default)]
     pub servers: Servers,
+    /// The sides that show a certificate. Without it, there is no TLS.
+    #[serde(default)]
+    pub tls: Option<Tls>,
     /// Environment variables of the drivers.
     #[serde(default)]
     pub environment: BTreeMap<String, String>,
@@ -63,6 +66,18 @@ pub enum Servers {
     Follower,
     /// A proxy in front of the leader of `work`, which resets all streams when it loses the broker.
     Proxy,
+    /// A name for the leader of `work` that only the proxy in `MILLRACE_PROXY` resolves.
+    ForwardProxy,
+}
+
+/// The sides of a connection that show a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Tls {
+    /// The brokers.
+    Server,
+    /// Also the drivers. The broker, a lone one, enforces rights and knows them by nothing else.
+    Mutual,
 }
 
 /// A step of a scenario.
@@ -112,6 +127,12 @@ pub enum Step {
     Transfer,
     /// Asks the leader of `work` to end (SIGTERM), which must happen within this time.
     Drain(#[serde(deserialize_with = "duration")] Duration),
+    /// Stops and starts each broker in turn.
+    RestartAll,
+    /// Replaces the authority in the drivers' `ca.crt`, and the brokers' certificate.
+    NewAuthority,
+    /// Replaces the drivers' certificate by one that the broker accepts for this long.
+    NewCertificate(#[serde(deserialize_with = "duration")] Duration),
     /// Stops the process of a driver (SIGSTOP).
     PauseDriver(String),
     /// Continues the process of this driver.
@@ -293,6 +314,8 @@ fn parse(text: &str) -> Result<Vec<Scenario>> {
         ensure!(one.nodes > 0, "{}: nodes is 0", one.name);
         let has_followers = one.nodes > 1 || one.servers != Servers::Follower;
         ensure!(has_followers, "{}: a single node has no follower", one.name);
+        let is_supported = one.nodes == 1 || one.tls != Some(Tls::Mutual);
+        ensure!(is_supported, "{}: mutual TLS needs one node", one.name);
         for step in &one.steps {
             if let Step::Publish(publish) | Step::Send(publish) | Step::Fork(publish) = step {
                 let name = &one.name;
