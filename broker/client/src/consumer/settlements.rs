@@ -138,6 +138,11 @@ impl Settlements {
                     self.refused.push(request);
                 }
                 Some(error) => {
+                    // After an earlier attempt, the message is probably settled.
+                    let is_news = request.settle != Settle::Extend && !request.attempted;
+                    if is_news && request.answer.is_closed() {
+                        tracing::warn!(%error, "a message could not be settled");
+                    }
                     over.push(request.tag.clone());
                     reply(request, Err(error));
                 }
@@ -187,4 +192,54 @@ fn reply(request: Request, answer: Result<(), Error>) {
     };
     // Sending fails if the caller dropped the handle, and does not need the answer.
     drop(request.answer.send(answer));
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_proto::v1;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    /// Lets the server refuse an acceptance.
+    fn refuse(tag: &'static str, answer: oneshot::Sender<Result<(), Error>>) {
+        let mut settlements = Settlements::new();
+        settlements.add(Request {
+            tag: tag.into(),
+            settle: Settle::Accept,
+            attempted: false,
+            answer,
+        });
+        let error = Some(v1::Error {
+            reason: "STALE_DELIVERY".to_owned(),
+            message: tag.to_owned(),
+            ..v1::Error::default()
+        });
+        let tag = tag.into();
+        let results = SettleResults {
+            sequence: settlements.batch().sequence,
+            refused: vec![v1::SettleRefusal { tag, error }],
+            settled: 0,
+        };
+        settlements.answered(&results).unwrap();
+    }
+
+    #[test]
+    fn a_refusal_is_logged_unless_the_program_waits_for_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap());
+        let (answer, mut awaited) = oneshot::channel();
+
+        tracing::subscriber::with_default(subscriber.finish(), || {
+            refuse("awaited", answer);
+            let (unheard, receiver) = oneshot::channel();
+            drop(receiver);
+            refuse("unheard", unheard);
+        });
+
+        assert!(awaited.try_recv().unwrap().is_err());
+        let log = std::fs::read_to_string(file.path()).unwrap();
+        assert_eq!(log.lines().count(), 1, "{log}");
+        assert!(log.contains("unheard (STALE_DELIVERY)"), "{log}");
+    }
 }
