@@ -2,12 +2,13 @@
 //! and memory. A connection above the limit takes the place of one without a login ([`places`]).
 //! If there is none, it is closed at once, and its client tries again later.
 //!
-//! A connection whose front has not reported a greeting within [`GREETING_MAX`] is closed.
+//! A connection is closed if its front does not report a greeting in time ([`greeting`]).
 //! Otherwise silent connections could use up the limit and delay the stop of the node.
 //!
 //! A port with a certificate accepts connections with and without TLS, unless it requires TLS. So
 //! nodes and probes can connect without TLS, and no second port is needed.
 
+mod greeting;
 mod handshake;
 mod places;
 
@@ -30,6 +31,7 @@ use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::either::Either;
 use tracing::{debug, info, warn};
 
+use self::greeting::GreetingLimits;
 use self::handshake::{Arriving, Failure};
 use self::places::ConnectionPlaces;
 use crate::connection::{Connection, Socket, peer_certificates};
@@ -38,6 +40,7 @@ use crate::link::{Account, Link, LinkState};
 use crate::listener::{ListenerSettings, Services};
 use crate::memory::{Buffered, Unread};
 
+pub(crate) use greeting::GreetingTimer;
 pub use handshake::Encryption;
 pub(crate) use places::ConnectionPlace;
 pub use places::Recognition;
@@ -49,12 +52,6 @@ pub const CONNECTIONS_DEFAULT: usize = 4_096;
 /// clients return at once: the system drops the rest, which try again only after seconds.
 /// Linux lowers it to `net.core.somaxconn`.
 const BACKLOG: u32 = 65_535;
-/// Time limit for a TLS handshake and the greeting. It covers many round trips of a slow
-/// network.
-const GREETING_MAX: Duration = Duration::from_secs(10);
-/// The same limit while the node drains. One round trip is enough for connections that were just
-/// made.
-const LAST_GREETING_MAX: Duration = Duration::from_secs(1);
 /// Pause between two attempts to accept a connection while the system has no file descriptors or
 /// memory.
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
@@ -72,7 +69,7 @@ pub struct Acceptor {
     tls: Vec<Arc<dyn Encryption>>,
     /// `None` if the connections are not those of clients.
     clients: Option<Clients>,
-    greeting_max: Duration,
+    greeting: GreetingLimits,
     /// Number of connections that know of the drain.
     drained: Arc<AtomicU64>,
     /// TLS handshakes in progress.
@@ -125,7 +122,7 @@ impl Acceptor {
             places: ConnectionPlaces::new(CONNECTIONS_DEFAULT),
             tls: Vec::new(),
             clients: None,
-            greeting_max: GREETING_MAX,
+            greeting: GreetingLimits::default(),
             drained: Arc::default(),
             handshakes: FuturesUnordered::new(),
             pause: None,
@@ -249,11 +246,11 @@ impl Acceptor {
         arriving.place.belongs_to(&link);
         let Arriving {
             socket,
-            late,
+            greeting,
             place,
             ..
         } = arriving;
-        Some(Connection::new(socket, link, late, place))
+        Some(Connection::new(socket, link, greeting, place))
     }
 
     /// Counts and logs a connection that has ended before its front got it.
@@ -336,21 +333,6 @@ fn is_of_one_connection(error: &io::Error) -> bool {
     )
 }
 
-/// Resolves when the time limit for the greeting of a new connection has passed.
-fn late(within: Duration, stop: Stop) -> BoxFuture<'static, ()> {
-    let draining = async move {
-        stop.draining().await;
-        sleep(LAST_GREETING_MAX).await;
-    };
-    async move {
-        tokio::select! {
-            () = sleep(within) => {}
-            () = draining => {}
-        }
-    }
-    .boxed()
-}
-
 impl Stream for Acceptor {
     type Item = Connection;
 
@@ -371,7 +353,7 @@ impl Stream for Acceptor {
                 socket,
                 address,
                 place,
-                late: late(self.greeting_max, self.stop.clone()),
+                greeting: GreetingTimer::start(self.greeting, self.stop.clone()),
             };
             if let Some(tls) = self.tls.iter().find_map(|tls| tls.acceptor()) {
                 let place = Arc::clone(&arriving.place);

@@ -11,8 +11,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use millrace_cluster::Direction;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -20,7 +18,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-use crate::acceptor::{ConnectionPlace, Recognition};
+use crate::acceptor::{ConnectionPlace, GreetingTimer, Recognition};
 use crate::counters::Dropped;
 use crate::link::Link;
 use crate::memory::Throttle;
@@ -31,8 +29,8 @@ pub(crate) type Socket = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 pub struct Connection {
     socket: Socket,
     link: Link,
-    /// Resolves when the greeting is late; `None` once it is over.
-    late: Option<BoxFuture<'static, ()>>,
+    /// `None` once the greeting is over.
+    greeting: Option<GreetingTimer>,
     throttle: Throttle,
     place: Arc<ConnectionPlace>,
     /// Set if the connection ends for a reason that is counted.
@@ -43,7 +41,7 @@ impl Connection {
     pub(crate) fn new(
         socket: Socket,
         link: Link,
-        late: BoxFuture<'static, ()>,
+        greeting: GreetingTimer,
         place: Arc<ConnectionPlace>,
     ) -> Self {
         if let Some(account) = link.account() {
@@ -52,7 +50,7 @@ impl Connection {
         Self {
             socket,
             link,
-            late: Some(late),
+            greeting: Some(greeting),
             throttle: Throttle::default(),
             place,
             dropped: None,
@@ -159,12 +157,12 @@ impl AsyncRead for Connection {
             account.buffered.add(bytes);
             account.row.count_bytes(Direction::Read, bytes);
         }
-        if let Some(late) = &mut this.late {
+        if let Some(greeting) = &mut this.greeting {
             if this.link.0.has_greeted.load(Ordering::Relaxed) {
-                this.late = None;
-            } else if read.is_pending() && late.poll_unpin(context).is_ready() {
-                // A future that has resolved must not be polled again.
-                *late = std::future::ready(()).boxed();
+                this.greeting = None;
+            } else if read.is_ready() {
+                greeting.heard();
+            } else if greeting.poll_late(context).is_ready() {
                 let text = "the client sent no request in time";
                 let error = io::Error::new(io::ErrorKind::TimedOut, text);
                 return this.fail(Dropped::Silent, error);

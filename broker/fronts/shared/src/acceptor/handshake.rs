@@ -5,13 +5,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
 use millrace_cluster::ClientCertificate;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_util::either::Either;
 
+use super::greeting::GreetingTimer;
 use super::places::ConnectionPlace;
 use crate::connection::Socket;
 
@@ -40,8 +40,7 @@ pub(super) struct Arriving<S> {
     pub(super) socket: S,
     pub(super) address: SocketAddr,
     pub(super) place: Arc<ConnectionPlace>,
-    /// Resolves when the greeting is late.
-    pub(super) late: BoxFuture<'static, ()>,
+    pub(super) greeting: GreetingTimer,
 }
 
 /// Why a connection ended before its front got it.
@@ -59,7 +58,7 @@ impl Arriving<TcpStream> {
             socket: Either::Left(self.socket),
             address: self.address,
             place: self.place,
-            late: self.late,
+            greeting: self.greeting,
         }
     }
 
@@ -68,28 +67,23 @@ impl Arriving<TcpStream> {
         tls: TlsAcceptor,
     ) -> Result<Arriving<Socket>, Failure> {
         let mut first = [0];
-        let read = tokio::select! {
-            biased;
-            read = self.socket.peek(&mut first) => read,
-            () = &mut self.late => return Err(Failure::Late),
-        };
-        if !matches!(read, Ok(1)) {
+        let read = self.greeting.wait_for(self.socket.peek(&mut first)).await;
+        if !matches!(read.ok_or(Failure::Late)?, Ok(1)) {
             return Err(Failure::Gone);
         }
         if first != [HANDSHAKE] {
             return Ok(self.plain());
         }
-        let stream = tokio::select! {
-            biased;
-            stream = tls.accept(self.socket) => stream,
-            () = &mut self.late => return Err(Failure::Late),
-        };
+        // Boxed, because its future is large and each wrapper would copy it.
+        let accepting = Box::pin(tls.accept(self.socket));
+        let stream = self.greeting.wait_for(accepting).await;
+        let stream = stream.ok_or(Failure::Late)?;
         let stream = stream.map_err(|error| Failure::Tls(self.address, error))?;
         Ok(Arriving {
             socket: Either::Right(Box::new(stream)),
             address: self.address,
             place: self.place,
-            late: self.late,
+            greeting: self.greeting,
         })
     }
 }

@@ -12,7 +12,10 @@ async fn connections(greeting_max: Duration, stop: &Stop) -> (Acceptor, SocketAd
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let connections = Acceptor {
-        greeting_max,
+        greeting: GreetingLimits {
+            silence: LONG,
+            total: greeting_max,
+        },
         ..Acceptor::new(listener, stop)
     };
     (connections, address)
@@ -115,4 +118,23 @@ async fn a_client_that_has_greeted_may_be_quiet() {
     };
     let (read, ()) = tokio::join!(connection.read_u8(), later);
     assert_eq!(read.unwrap(), b'a');
+}
+
+#[tokio::test]
+async fn the_time_in_which_the_node_does_not_read_is_not_the_silence_of_its_client() {
+    let (mut connections, address) = connections(LONG, &Stop::default()).await;
+    connections.greeting.silence = Duration::from_millis(20);
+    let mut client = TcpStream::connect(address).await.unwrap();
+    let mut connection = connections.next().await.unwrap();
+    assert!(connection.read_u8().now_or_never().is_none());
+    client.write_all(b"a").await.unwrap();
+    // This connection is younger, so the time limit has passed for both when it ends.
+    let _silent = TcpStream::connect(address).await.unwrap();
+    let mut silent = connections.next().await.unwrap();
+    silent.read_u8().await.unwrap_err();
+
+    assert_eq!(connection.read_u8().await.unwrap(), b'a');
+    assert!(connection.read_u8().now_or_never().is_none());
+    let end = connection.read_u8().await.unwrap_err();
+    assert_eq!(end.kind(), io::ErrorKind::TimedOut);
 }
