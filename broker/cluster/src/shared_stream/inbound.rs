@@ -21,6 +21,12 @@ impl<T: prost::Message + Default> Inbound<T> {
         Self(Carrier::Shared(encoded.boxed()))
     }
 
+    /// True if another node sends the messages, within a shared stream.
+    #[must_use]
+    pub const fn is_shared(&self) -> bool {
+        matches!(self.0, Carrier::Shared(_))
+    }
+
     /// The next message; `None` at the end. Cancel-safe.
     ///
     /// # Errors

@@ -101,6 +101,17 @@ impl<T> Outbox<T> {
         let _gone = self.post(Err(status(refusal)), None).await;
     }
 
+    /// True if a reply would have to wait.
+    pub(super) fn is_full(&self) -> bool {
+        self.0.capacity() == 0
+    }
+
+    /// Resolves when a reply would not have to wait. Cancel-safe.
+    pub(super) async fn roomy(&self) {
+        // If the client has disconnected, the next reply fails at once.
+        drop(self.0.reserve().await);
+    }
+
     /// Resolves when the client has disconnected. Cancel-safe.
     pub(super) async fn closed(&self) {
         self.0.closed().await;

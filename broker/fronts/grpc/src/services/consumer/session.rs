@@ -266,14 +266,20 @@ impl<'a> Session<'a> {
                 }
                 SessionInput::Open | SessionInput::Ended | SessionInput::Closed => {}
             }
-            let listening = self.input == SessionInput::Open && self.settles.len() < SETTLES_MAX;
+            // Another node reads only as fast as its client, and has its own limits for that. Its
+            // settlements and signs of life must not wait for the replies.
+            let is_shared = frames.is_shared();
+            let is_full = is_shared && self.outbox.is_full();
+            let listening =
+                self.input == SessionInput::Open && (self.settles.len() < SETTLES_MAX || is_shared);
             let is_idle = self.settles.is_empty() && !self.consumer.is_busy();
+            let room = |bytes| self.room.take(bytes);
             tokio::select! {
                 biased;
                 () = stop.ended() => return Ok(Err(self.unfinished())),
                 () = self.outbox.closed() => return Err(Gone),
                 () = has_had_time(self.told), if is_idle => return Ok(Err(draining())),
-                event = self.consumer.next(|bytes| self.room.take(bytes)) => match event {
+                event = self.consumer.next(room), if !is_full => match event {
                     Some(event) => match self.tell(event).await? {
                         Ok(()) => {}
                         Err(refusal) => return Ok(Err(refusal)),
@@ -285,7 +291,8 @@ impl<'a> Session<'a> {
                         return Ok(Err(refusal));
                     }
                 }
-                () = self.room.unblocked() => {}
+                () = self.room.unblocked(), if !is_full => {}
+                () = self.outbox.roomy(), if is_full => {}
                 _ = ping.tick() => {
                     let is_silent = self.heard.elapsed() > self.consumer.session_ttl();
                     // A client that holds messages may be too busy with them to answer pings, so
@@ -293,7 +300,9 @@ impl<'a> Session<'a> {
                     if listening && is_silent && !self.consumer.may_be_silent() {
                         return Ok(Err(self.silent().await));
                     }
-                    self.send(Reply::Ping(v1::Ping {})).await?;
+                    if !is_full {
+                        self.send(Reply::Ping(v1::Ping {})).await?;
+                    }
                 }
             }
         }
