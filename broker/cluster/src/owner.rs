@@ -2,10 +2,10 @@
 //! deleted when the connection ends. Only the node of the connection knows whether it is alive, so
 //! the catalogue's leader asks that node (`watch`).
 
+mod ended;
 mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::hash::{BuildHasher as _, RandomState};
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +20,7 @@ use tokio::time::sleep;
 
 use crate::caller::Caller;
 use crate::cluster::Cluster;
-use crate::tasks::Kind;
+use ended::EndedConnections;
 
 pub(crate) use watch::FindEnded;
 
@@ -46,6 +46,7 @@ pub(crate) struct Owners {
     opened: AtomicU64,
     /// The addresses that each open connection has declared for itself.
     open: Mutex<BTreeMap<u64, BTreeSet<Address>>>,
+    ended: EndedConnections,
 }
 
 impl Default for Owners {
@@ -55,6 +56,7 @@ impl Default for Owners {
             start: RandomState::new().hash_one(SystemTime::now()),
             opened: AtomicU64::new(0),
             open: Mutex::default(),
+            ended: EndedConnections::default(),
         }
     }
 }
@@ -145,32 +147,31 @@ impl QueueOwner {
     /// Deletes the connection's queues. If that fails, the catalogue's leader deletes them later.
     pub async fn close(self) {
         let queues = self.end();
-        delete(&self.cluster, &queues).await;
+        if !queues.is_empty() {
+            let connection = self.cluster.connection(self.number);
+            self.cluster.delete_ended(connection, queues).await.ok();
+        }
     }
 
     /// Ends the connection, and returns its queues at the first call.
-    fn end(&self) -> Vec<(Address, LogId)> {
+    fn end(&self) -> Vec<Address> {
         let queues = self.cluster.owners().open().remove(&self.number.get());
         self.cluster.memory_queues().forget(self.number.get());
         let view = self.cluster.broker().catalogue().borrow().clone();
         let connection = Some(self.cluster.connection(self.number));
         let own = queues.into_iter().flatten();
-        let own = own.filter(|queue| owner_of(&view, queue) == connection);
-        own.filter_map(|queue| with_log(&view, &queue)).collect()
+        own.filter(|queue| owner_of(&view, queue) == connection)
+            .collect()
     }
 }
 
 impl Drop for QueueOwner {
     fn drop(&mut self) {
-        let (cluster, queues) = (self.cluster.clone(), self.end());
-        let tasks = self.cluster.tasks();
-        if queues.is_empty() || tasks.stop().is_draining() || Handle::try_current().is_err() {
-            return;
+        let (cluster, queues) = (&self.cluster, self.end());
+        let is_draining = cluster.tasks().stop().is_draining();
+        if !queues.is_empty() && !is_draining && Handle::try_current().is_ok() {
+            drop(cluster.delete_ended(cluster.connection(self.number), queues));
         }
-        tasks.spawn(Kind::Stream, "owned queues", async move {
-            delete(&cluster, &queues).await;
-            Ok::<(), Infallible>(())
-        });
     }
 }
 

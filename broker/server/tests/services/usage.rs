@@ -415,6 +415,34 @@ async fn only_its_owner_uses_an_exclusive_queue_and_it_goes_with_the_owner() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_queues_of_connections_that_end_together_share_their_deletion() {
+    const CONNECTIONS: u64 = 40;
+    let node = one().await;
+    let mut owners = Vec::new();
+    for number in 0..CONNECTIONS {
+        let (owner, address) = (cluster(&node).queue_owner(), at(&format!("{OWN}{number}")));
+        let queue = DeclareQueue {
+            address,
+            ..exclusive()
+        };
+        let caller = client().with_owner(&owner);
+        declare(&node, &caller, queue).await.unwrap();
+        owners.push(owner);
+    }
+    let before = topology(&mut node.cluster().await).await.revision;
+
+    let closing = owners.into_iter().map(|owner| owner.close());
+    within(futures::future::join_all(closing)).await;
+
+    let revisions = topology(&mut node.cluster().await).await.revision - before;
+    assert!(revisions < CONNECTIONS, "{revisions} revisions");
+    for number in 0..CONNECTIONS {
+        let counted = counts(&node, &format!("{OWN}{number}")).await;
+        assert_eq!(counted, Err(ErrorCode::NoSuchQueue));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_queues_of_a_node_that_stays_away_are_deleted() {
     let mut nodes = three().await;
     let owner = cluster(&nodes[1]).queue_owner();
