@@ -108,7 +108,7 @@ impl Cluster {
         };
         let (declared, queues) = (topology::declared_by_client(object)?, self.memory_queues());
         let state = MemoryState::new(&declared).filter(|_| !self.is_in_catalogue(address));
-        let Some((state, memory)) = state.zip(queues.lend(QUEUE_BYTES)) else {
+        let Some((state, memory)) = state.zip(queues.lend_for_queue(owner.get())) else {
             return Ok(None);
         };
         self.admit_owner(&caller.doing("declare"), address).await?;
@@ -144,6 +144,17 @@ impl MemoryQueues {
         let queues = self.table.indexes().by_owner.remove(&owner);
         for queue in queues.into_iter().flat_map(HashMap::into_values) {
             queue.change(MemoryState::delete);
+        }
+    }
+
+    /// Takes the memory of an empty queue. The first one of a connection is a part of that
+    /// connection's own memory, so idle connections leave the budget to messages.
+    fn lend_for_queue(&self, owner: u64) -> Option<LentMemory> {
+        let lend = self.lender.get()?;
+        let has_one = self.table.indexes().by_owner.contains_key(&owner);
+        match has_one {
+            true => lend(QUEUE_BYTES),
+            false => Some(Box::new(())),
         }
     }
 

@@ -109,9 +109,9 @@ impl Operation for PublishRound {
         let logs = round.batches.chunk_by(|one, next| one.log == next.log);
         let logs: Vec<&[RoundBatch]> = logs.collect();
         let sending = async {
-            let (began, mut sent) = (Instant::now(), Vec::new());
+            let (began, mut sent, mut catalogue) = (Instant::now(), Vec::new(), None);
             for batches in logs {
-                let started = start(cluster, &round.producer, batches, began).await;
+                let started = start(cluster, &round.producer, batches, began, &mut catalogue).await;
                 sent.push((batches.len(), started));
             }
             sent
@@ -131,15 +131,26 @@ impl Operation for PublishRound {
 }
 
 /// Proposes the batches of one queue or partition, of which there is at least one.
+///
+/// The catalogue's leader is asked once in a round, and `catalogue` has the result: all publishers
+/// of a node wait for the round, and a thousand subscribers may have left since it was made. The
+/// sender has seen each queue in the catalogue, so none is sought in the memory of another node.
 async fn start(
     cluster: &Cluster,
     producer: &[u8],
     batches: &[RoundBatch],
     began: Instant,
+    catalogue: &mut Option<Result<(), Refusal>>,
 ) -> Result<PublishFuture, Refusal> {
     let (broker, first) = (cluster.broker(), &batches[0]);
     let address = argument::address(&first.address)?;
-    broker.find(&address).await?;
+    let is_known = broker.catalogue().borrow().lookup(&address).is_some();
+    if !is_known {
+        if catalogue.is_none() {
+            *catalogue = Some(broker.current_catalogue().await.map(drop));
+        }
+        catalogue.clone().transpose()?;
+    }
     let view = broker.catalogue().borrow().clone();
     let (_, log) = match address.is_queue() {
         true => view.require_queue(&address)?,

@@ -48,7 +48,10 @@ impl Broker {
             Err(refusal) if is_doubtful(&refusal) => {}
             found => return found,
         }
-        self.node.list_unknown(address).await?;
+        let is_listed = self.node.list_unknown(address).await?;
+        if is_listed && look(&self.node.catalogue.view.borrow()).is_ok() {
+            return Ok(());
+        }
         let view = self.node.current_view().await?;
         look(&view).map_err(|refusal| self.node.unless_expected(refusal))
     }

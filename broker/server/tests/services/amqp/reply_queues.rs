@@ -1,5 +1,9 @@
 //! Tests what only the broker can see of queues in memory, and other protocols as their publishers.
 
+use millrace_cluster::{Caller, OperationCall};
+use prost::Message as _;
+use prost::encoding::{bytes, string, uint64};
+
 use super::wire::*;
 use super::{guest, with_amqp};
 use crate::elsewhere::{declared, founders};
@@ -56,7 +60,7 @@ async fn the_queues_in_memory_end_with_a_connection_that_is_closed_on_request() 
     let (node, address) = super::node().await;
     let (cluster, mut owner) = (node.running().cluster(), guest(address).await);
     reply_queue(&mut owner).await;
-    let caller = millrace_cluster::Caller::anyone();
+    let caller = Caller::anyone();
     let request = millrace_proto::v1::ListConnectionsRequest {
         protocol: "amqp".to_owned(),
         ..Default::default()
@@ -69,4 +73,50 @@ async fn the_queues_in_memory_end_with_a_connection_that_is_closed_on_request() 
     assert_eq!(close[..2], 320_u16.to_be_bytes());
     assert!(String::from_utf8_lossy(&close).contains("CONNECTION_FORCED - a test"));
     assert_eq!(cluster.memory_queue_count(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_queue_of_a_connection_stays_in_memory_when_others_have_used_it_up() {
+    let node = Node::with(|config| {
+        with_amqp(config);
+        config.memory_limit = Some(32 << 20);
+    })
+    .await;
+    node.has_every_feature().await;
+    let address = node.running().addresses().listeners["amqp"];
+    let (cluster, mut greedy) = (node.running().cluster(), guest(address).await);
+    let mut declared = 0;
+    while cluster.memory_queue_count() == declared {
+        greedy.call((50, 10), &[&[0, 0, 0, 0b100], NO_TABLE]).await;
+        declared += 1;
+        assert!(declared < 1_000, "the queues have no limit");
+    }
+    let mut others = [guest(address).await, guest(address).await];
+    let before = cluster.memory_queue_count();
+
+    for other in &mut others {
+        reply_queue(other).await;
+    }
+    assert_eq!(cluster.memory_queue_count(), before + 2);
+}
+
+/// The node in the name of a deleted queue may be gone, and all publishers wait for the round.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_round_for_a_queue_that_has_left_the_catalogue_does_not_seek_it_in_memory() {
+    let (node, address) = super::node().await;
+    let (cluster, mut owner) = (node.running().cluster(), guest(address).await);
+    let queue = format!("queue/test/{}", reply_queue(&mut owner).await);
+    let before = revision(&node).await;
+    let [mut batch, mut round, mut call]: [Vec<u8>; 3] = Default::default();
+    string::encode(1, &queue, &mut batch);
+    uint64::encode(2, &1, &mut batch);
+    bytes::encode(2, &batch, &mut round);
+    string::encode(1, &"PublishRound".to_owned(), &mut call);
+    bytes::encode(2, &round, &mut call);
+
+    let call = OperationCall::decode(&call[..]).unwrap();
+    let results = within(cluster.serve_operation(&Caller::anyone(), call)).await;
+
+    assert!(String::from_utf8_lossy(&results.unwrap()).contains("is not declared"));
+    assert_eq!(revision(&node).await, before);
 }
