@@ -126,9 +126,11 @@ impl<'a> WaitTimer<'a> {
     /// Decides about a call that the node passes on by itself, and for which it has already waited
     /// as long as an election takes. Returns true when it is time to repeat the call.
     pub(crate) async fn again(&mut self, refusal: &Refusal) -> bool {
-        if !self.is_extended(refusal) {
-            return false;
-        }
+        self.is_extended(refusal) && self.pause().await
+    }
+
+    /// Waits before the next attempt. Returns false if the time is over.
+    async fn pause(&mut self) -> bool {
         let left = self.left();
         sleep(PAUSE.min(left)).await;
         !left.is_zero()
@@ -148,6 +150,15 @@ fn limit(wait: Option<LeaderWait>, left: Option<Duration>) -> Duration {
         (Some(wait), None) => wait.limit,
         (Some(wait), Some(left)) => wait.limit.min(left - left / ANSWER_PARTS),
     }
+}
+
+/// True if a change of the catalogue may be stored, and its caller takes repetitions. The next
+/// attempt finds the change, and waits again until the shards have applied it.
+fn is_unconfirmed(refusal: &Refusal, caller: &Caller) -> bool {
+    refusal.code == ErrorCode::ShardUnavailable
+        && caller
+            .leader_wait()
+            .is_some_and(|wait| wait.repeats_unknown)
 }
 
 impl Cluster {
@@ -172,6 +183,7 @@ impl Cluster {
             };
             let is_repeated = match waiting.queues_for(&refusal) {
                 true => Box::pin(self.await_turn(&mut turn, waiting.left())).await,
+                false if is_unconfirmed(&refusal, caller) => waiting.pause().await,
                 false => waiting.again(&refusal).await,
             };
             if !is_repeated {

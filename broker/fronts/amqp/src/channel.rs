@@ -194,6 +194,7 @@ impl Channel {
                         multiple,
                         verdict,
                     } => self.settle(tag, multiple, verdict).await,
+                    method if is_paced(&method) => Box::pin(self.call_in_turn(method)).await,
                     // Boxed, so that an idle channel does not keep the memory of the largest call.
                     method => Box::pin(self.call(method)).await,
                 };
@@ -213,6 +214,13 @@ impl Channel {
                 Ok(())
             }
         }
+    }
+
+    async fn call_in_turn(&mut self, method: Method) -> Result<(), Fault> {
+        // A publish that is blocked must not hold a turn.
+        Box::pin(self.catch_up()).await?;
+        let client = Arc::clone(&self.client);
+        client.pacer.run(move || self.call(method)).await
     }
 
     async fn call(&mut self, method: Method) -> Result<(), Fault> {
@@ -283,4 +291,20 @@ impl Channel {
             self.reply(reply);
         }
     }
+}
+
+/// True for the methods with which clients set themselves up.
+const fn is_paced(method: &Method) -> bool {
+    matches!(
+        method,
+        Method::DeclareExchange(_)
+            | Method::DeleteExchange(_)
+            | Method::BindExchange(_)
+            | Method::UnbindExchange(_)
+            | Method::DeclareQueue(_)
+            | Method::BindQueue(_)
+            | Method::UnbindQueue(_)
+            | Method::DeleteQueue(_)
+            | Method::Consume(_)
+    )
 }

@@ -18,6 +18,7 @@ use crate::fault::{Code, Fault};
 use crate::lock::lock;
 use crate::names;
 use crate::outbox::Outbox;
+use crate::pacer::Pacer;
 use crate::wire::Reply;
 
 /// Clients of AMQP repeat no method, so a call waits this long for a leader.
@@ -33,6 +34,7 @@ pub(crate) struct Client {
     /// For the default exchange; it sends through `publisher`.
     pub(crate) queues: QueuePublisher,
     pub(crate) locks: Locks,
+    pub(crate) pacer: Pacer,
     /// Changes when the client sends a new secret.
     pub(crate) callers: watch::Sender<Caller>,
     /// Cancelled when the client is gone, or its channels have had their time to finish.

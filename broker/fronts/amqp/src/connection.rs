@@ -146,8 +146,11 @@ async fn converse(welcome: Welcome, source: &mut FrameSource) -> Ending {
     };
     let ending = Box::pin(finish(&client, dispatcher, source, ending)).await;
     client.locks.forget(&client.outbox);
-    // If the catalogue does not answer in time, the deletion goes on in the background.
-    Box::pin(timeout(FINISH_MAX, owner.close())).await.ok();
+    // Otherwise, and if the catalogue does not answer in time, the deletion goes on in the
+    // background. A lost client may be back already, and need the place of its old connection.
+    if !matches!(ending, Ending::Lost) || client.cluster.tasks().stop().is_draining() {
+        Box::pin(timeout(FINISH_MAX, owner.close())).await.ok();
+    }
     ending
 }
 

@@ -17,6 +17,7 @@ mod lock;
 mod message;
 mod names;
 mod outbox;
+mod pacer;
 mod server;
 mod wire;
 

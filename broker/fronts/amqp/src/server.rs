@@ -7,6 +7,7 @@ use millrace_cluster::Cluster;
 use millrace_front::{Front, Listener, Mount};
 
 use crate::connection::{self, Locks};
+use crate::pacer::MethodQueues;
 
 /// Makes the front for the listeners of the protocol.
 pub const MOUNT: Mount = Mount {
@@ -15,6 +16,7 @@ pub const MOUNT: Mount = Mount {
         Box::new(AmqpFront {
             cluster: services.cluster.clone(),
             locks: Locks::default(),
+            methods: Arc::default(),
         })
     },
 };
@@ -24,6 +26,7 @@ pub const MOUNT: Mount = Mount {
 pub(crate) struct AmqpFront {
     pub(crate) cluster: Cluster,
     pub(crate) locks: Locks,
+    pub(crate) methods: Arc<MethodQueues>,
 }
 
 impl Front for AmqpFront {

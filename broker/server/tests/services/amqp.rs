@@ -199,6 +199,23 @@ async fn a_login_has_the_rights_of_its_user_and_lasts_as_long_as_its_newest_secr
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_user_without_rights_does_not_learn_which_queues_exist() {
+    const PASSIVE: u8 = 1;
+    let (node, address) = node().await;
+    using(&node, USERS);
+    for (login, queue, code) in [
+        (b"\0eve\0of-eve", "orders", 403),
+        (b"\0eve\0of-eve", "missing", 403),
+        (b"\0ann\0of-ann", "missing", 404),
+    ] {
+        let mut wire = Wire::login(address, "PLAIN", login).await.open(0).await;
+        let declare = method((50, 10), &[&[0, 0], &short(queue), &[PASSIVE], NO_TABLE]);
+        wire.send(&declare).await;
+        assert_eq!(wire.code((20, 40)).await, code, "{queue}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_drain_closes_connections_with_320_and_fails_no_message() {
     let (mut node, address) = node().await;
     node.publish(ORDERS, vec![message("a")]).await;

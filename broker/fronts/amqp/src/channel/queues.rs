@@ -116,7 +116,16 @@ impl Channel {
         let addresses: Vec<Address> = std::iter::once(queue.clone()).chain(dead).collect();
         let caller = client.caller();
         let found = client.cluster.declaration(&caller, &addresses, |_| true);
-        found.await.map_err(|it| client.refused(&queue, &it))
+        let mut refusal = match found.await {
+            Ok(found) => return Ok(found),
+            Err(refusal) => refusal,
+        };
+        if is_missing(&refusal) {
+            // A client without any right to the name must not learn whether the queue exists.
+            let checked = Box::pin(client.cluster.queue_counts(&caller, &queue)).await;
+            refusal = checked.err().unwrap_or(refusal);
+        }
+        Err(client.refused(&queue, &refusal))
     }
 }
 

@@ -16,6 +16,7 @@ use crate::client::{Alarms, Client, Terms, general_fault, patient};
 use crate::fault::{Code, Fault};
 use crate::names;
 use crate::outbox::{Outbox, Traffic};
+use crate::pacer::Pacer;
 use crate::server::AmqpFront;
 use crate::wire::{FrameKind, Method, MethodId, PROTOCOL_HEADER, Reply, Table, Tuning, Value};
 
@@ -68,7 +69,17 @@ pub(super) struct Welcome {
 struct Visitor {
     logged_in: LoggedIn,
     name: String,
-    properties: Table,
+    habits: Habits,
+}
+
+/// What a client's properties say about it. Their table can take many times the memory of its
+/// frame, so it is not kept while a login waits.
+#[derive(Clone, Copy)]
+struct Habits {
+    takes_cancel: bool,
+    takes_blocked: bool,
+    takes_failure_close: bool,
+    is_py_amqp: bool,
 }
 
 impl Greeting {
@@ -89,8 +100,8 @@ impl Greeting {
             return Err(expected("connection.open"));
         };
         let terms = self.terms(&visitor, tuning, virtual_host)?;
-        source.frame_bytes_max = terms.frame_bytes_max;
-        let AmqpFront { cluster, locks } = self.front;
+        source.open(terms.frame_bytes_max);
+        let cluster = self.front.cluster;
         let owner = cluster.queue_owner();
         let caller = patient(visitor.logged_in.caller, &owner);
         let publisher = cluster.repeating_publisher(&caller).await;
@@ -109,7 +120,8 @@ impl Greeting {
             terms,
             publisher,
             queues,
-            locks,
+            locks: self.front.locks,
+            pacer: Pacer::new(self.front.methods),
             callers: watch::Sender::new(caller),
             lost: self.lost,
             uncommitted: AtomicUsize::new(0),
@@ -142,10 +154,7 @@ impl Greeting {
         else {
             return Err(expected("connection.start-ok"));
         };
-        let named = ["connection_name", "product"].map(|key| properties.get(key));
-        if let Some(name) = named.into_iter().flatten().find_map(Value::text) {
-            self.link.name_client(name.as_bytes());
-        }
+        let habits = self.introduce(properties);
         if !mechanisms.split(' ').any(|offered| offered == mechanism) {
             let text = format!("unknown authentication mechanism '{mechanism}'");
             return Err(Fault::new(Code::CommandInvalid, text).of(START_OK).into());
@@ -164,7 +173,7 @@ impl Greeting {
                 return Ok(Visitor {
                     logged_in,
                     name,
-                    properties,
+                    habits,
                 });
             }
             Err(refusal) => refusal,
@@ -173,12 +182,26 @@ impl Greeting {
         if refusal.code.is_retryable() {
             return Err(general_fault(&refusal).into());
         }
-        if !can(&properties, "authentication_failure_close") {
+        if !habits.takes_failure_close {
             return Err(Ending::Lost);
         }
         let why = refusal.message;
         let text = format!("Login was refused using authentication mechanism {mechanism}: {why}");
         Err(Fault::new(Code::AccessRefused, text).into())
+    }
+
+    /// Names the client in the table of connections.
+    fn introduce(&self, properties: Table) -> Habits {
+        let text = |key: &str| properties.get(key).and_then(Value::text);
+        if let Some(name) = text("connection_name").or(text("product")) {
+            self.link.name_client(name.as_bytes());
+        }
+        Habits {
+            takes_cancel: can(&properties, "consumer_cancel_notify"),
+            takes_blocked: can(&properties, "connection.blocked"),
+            takes_failure_close: can(&properties, "authentication_failure_close"),
+            is_py_amqp: text("product") == Some("py-amqp"),
+        }
     }
 
     fn terms(&self, visitor: &Visitor, tuning: Tuning, host: String) -> Result<Terms, Fault> {
@@ -195,7 +218,6 @@ impl Greeting {
                 Fault::new(Code::NotAllowed, text).of(OPEN)
             })?
         };
-        let product = visitor.properties.get("product").and_then(Value::text);
         let heartbeat = Duration::from_secs(tuning.heartbeat_seconds.into());
         Ok(Terms {
             user: principal.map_or(&*visitor.name, |it| it.user()).to_owned(),
@@ -204,9 +226,9 @@ impl Greeting {
             channel_max: tuning.channel_max,
             frame_bytes_max: tuning.frame_bytes_max as usize,
             heartbeat: Some(heartbeat).filter(|it| !it.is_zero()),
-            takes_cancel: can(&visitor.properties, "consumer_cancel_notify"),
-            takes_blocked: can(&visitor.properties, "connection.blocked"),
-            changes_running_consumers: product == Some("py-amqp"),
+            takes_cancel: visitor.habits.takes_cancel,
+            takes_blocked: visitor.habits.takes_blocked,
+            changes_running_consumers: visitor.habits.is_py_amqp,
         })
     }
 }

@@ -30,7 +30,9 @@ pub(super) struct FrameSource {
     buffer: BytesMut,
     /// True if the last read has filled the buffer.
     is_busy: bool,
-    pub(super) frame_bytes_max: usize,
+    /// False during the handshake, so that a client without a login gets no large buffer.
+    is_open: bool,
+    frame_bytes_max: usize,
 }
 
 impl FrameSource {
@@ -40,8 +42,15 @@ impl FrameSource {
             link,
             buffer: BytesMut::new(),
             is_busy: false,
+            is_open: false,
             frame_bytes_max: GREETING_FRAME_BYTES_MAX,
         }
+    }
+
+    /// Ends the limits of the handshake.
+    pub(super) const fn open(&mut self, frame_bytes_max: usize) {
+        self.is_open = true;
+        self.frame_bytes_max = frame_bytes_max;
     }
 
     /// Reads the first bytes of a connection, and returns whether they ask for AMQP 0-9-1.
@@ -93,7 +102,7 @@ impl FrameSource {
         let read = poll_fn(|context| self.poll_fill(context));
         match timeout(silence_max.unwrap_or(Duration::MAX), read).await {
             Ok(Ok(1..)) => {
-                self.is_busy = self.buffer.len() == self.buffer.capacity();
+                self.is_busy = self.is_open && self.buffer.len() == self.buffer.capacity();
                 return Ok(());
             }
             Ok(Ok(0)) => {}
