@@ -232,7 +232,7 @@ impl Access {
         let (mut policy, complaints) = Policy::new(file, &self.0.fingerprints);
         policy.clients_declare = self.0.clients_declare.load(Ordering::Relaxed);
         if self.0.offers_scram.load(Ordering::Relaxed) {
-            policy.derive_scram(file, &self.0.fingerprints);
+            policy.derive_scram(file, &self.0.fingerprints, &self.policy());
         }
         (policy, complaints)
     }

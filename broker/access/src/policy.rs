@@ -80,6 +80,8 @@ pub struct Policy {
     pub(crate) clients_declare: bool,
     /// The verifiers for SCRAM by login name; empty unless a listener offers it.
     scram: HashMap<String, Vec<(ScramVerifier, Arc<Principal>)>>,
+    /// The same verifiers, by login name and the fingerprint of the secret.
+    derived: HashMap<(String, Fingerprint), Arc<[ScramVerifier; 2]>>,
     users: HashMap<Fingerprint, Arc<Principal>>,
     access_keys: HashMap<String, (Sensitive, Arc<Principal>)>,
     managers: HashSet<String>,
@@ -136,6 +138,7 @@ impl Policy {
             same_namespace: file.same_namespace == SameNamespace::Allow,
             clients_declare: false,
             scram: HashMap::new(),
+            derived: HashMap::new(),
             users: HashMap::new(),
             access_keys: HashMap::new(),
             signers: HashSet::new(),
@@ -195,7 +198,15 @@ impl Policy {
 
     /// Derives the verifiers for SCRAM of the users that were accepted. Deriving one at its first
     /// use would tell by the time that the user exists.
-    pub(crate) fn derive_scram(&mut self, file: &AccessFile, fingerprints: &Fingerprints) {
+    ///
+    /// Each takes milliseconds, which a withdrawn right has to wait. So those of unchanged secrets
+    /// are taken from the policy `before`.
+    pub(crate) fn derive_scram(
+        &mut self,
+        file: &AccessFile,
+        fingerprints: &Fingerprints,
+        before: &Self,
+    ) {
         let tokens = file.users.iter().filter_map(|user| {
             let token = user.token.as_ref()?;
             let principal = self
@@ -206,9 +217,17 @@ impl Policy {
         let keys = self.access_keys.iter();
         let keys = keys.map(|(id, (secret, principal))| (id, secret, principal));
         for (name, secret, principal) in keys.chain(tokens) {
-            let verifiers = ScramVerifier::all(name, secret.reveal().as_bytes());
+            let secret = secret.reveal().as_bytes();
+            let login = (name.clone(), fingerprints.of(secret));
+            let verifiers = before.derived.get(&login).cloned();
+            let verifiers = verifiers.unwrap_or_else(|| Arc::new(ScramVerifier::all(name, secret)));
             let known = self.scram.entry(name.clone()).or_default();
-            known.extend(verifiers.map(|verifier| (verifier, Arc::clone(principal))));
+            known.extend(
+                verifiers
+                    .iter()
+                    .map(|it| (it.clone(), Arc::clone(principal))),
+            );
+            self.derived.insert(login, verifiers);
         }
     }
 
@@ -291,4 +310,32 @@ impl Policy {
 fn plain_serial(serial: &str) -> String {
     let digits = serial.replace(':', "");
     digits.trim_start_matches('0').to_ascii_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_crds::access::Author;
+
+    use super::*;
+
+    #[test]
+    fn only_a_new_secret_is_derived_for_scram() {
+        let fingerprints = Fingerprints::new([7; 32]);
+        let (empty, _) = Policy::new(&AccessFile::default(), &fingerprints);
+        let after = |before: &Policy, text: &str| {
+            let file = AccessFile::read(text, Author::Person).unwrap();
+            let (mut policy, _) = Policy::new(&file, &fingerprints);
+            policy.derive_scram(&file, &fingerprints, before);
+            policy
+        };
+        let verifiers = |policy: &Policy| Arc::clone(policy.derived.values().next().unwrap());
+
+        let first = after(&empty, "users: [{name: ann, token: a}]");
+        let same = after(&first, "users: [{name: ann, token: a, groups: [g]}]");
+        let rotated = after(&same, "users: [{name: ann, token: b}]");
+
+        assert!(Arc::ptr_eq(&verifiers(&first), &verifiers(&same)));
+        assert_eq!(rotated.scram("ann").len(), 2);
+        assert!(rotated.scram("ann")[0].0 != same.scram("ann")[0].0);
+    }
 }
