@@ -5,6 +5,7 @@
 //! with the tags that its client holds. It can be attached again until its time to live is over.
 
 mod attached;
+mod contact;
 mod following;
 mod frames;
 mod ledger;
@@ -266,6 +267,14 @@ impl Consumer {
             SessionLink::Once(attached) => attached.touch(),
             SessionLink::Following(following) => following.touch(),
         }
+    }
+
+    /// True if the leader may have ended the session for its silence: [`Consumer::touch`] has not
+    /// reached it for half of the time to live, now or a short time ago. Always false with
+    /// [`LeaderChange::Ends`].
+    #[must_use]
+    pub fn was_cut_off(&self) -> bool {
+        matches!(&self.way, SessionLink::Following(following) if following.was_cut_off())
     }
 
     /// Whether the client may hold messages that it has not settled.

@@ -15,6 +15,7 @@ use millrace_node::{
 use millrace_types::{Address, Applied, Count, ErrorCode, Refusal, SessionId};
 
 use super::attached::Attached;
+use super::contact::Contact;
 use super::ledger::Ledger;
 use super::{Opened, expired};
 use crate::caller::Caller;
@@ -41,6 +42,7 @@ pub(super) struct Following {
     search_max: Duration,
     /// True if the window has changed while the session was being attached.
     is_window_untold: bool,
+    contact: Contact,
     ledger: Ledger,
     /// Connection to the leader; `None` while the session is being attached again, and after its
     /// end.
@@ -84,6 +86,7 @@ impl Following {
             session: opened.session,
             search_max: opened.session_ttl.max(SEARCH_MIN),
             is_window_untold: false,
+            contact: Contact::new(opened.session_ttl, Instant::now()),
             ledger,
             open,
             attached: Some(attached),
@@ -134,10 +137,15 @@ impl Following {
         self.attached.as_ref().is_none_or(Attached::may_be_silent)
     }
 
-    pub(super) fn touch(&self) {
+    pub(super) fn touch(&mut self) {
         if let Some(attached) = &self.attached {
             attached.touch();
+            self.contact.touch(Instant::now());
         }
+    }
+
+    pub(super) fn was_cut_off(&self) -> bool {
+        self.contact.was_cut_off(Instant::now())
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -179,6 +187,7 @@ impl Following {
                                 attached.set_window(self.open.in_flight.messages);
                             }
                             self.attached = Some(attached);
+                            self.contact.confirm(Instant::now());
                             self.tell_credit();
                             None
                         }

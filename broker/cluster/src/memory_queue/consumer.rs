@@ -116,6 +116,12 @@ impl QueueConsumer {
         self.listed.iter_mut().for_each(Consumer::touch);
     }
 
+    /// See [`Consumer::was_cut_off`].
+    #[must_use]
+    pub fn was_cut_off(&self) -> bool {
+        self.listed.as_ref().is_some_and(Consumer::was_cut_off)
+    }
+
     /// See [`Consumer::settle`].
     ///
     /// # Errors

@@ -13,7 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
 use super::holder::{Delivery, Notice, Order, Post, is_late, release, settlement};
 use crate::client::is_missing;
-use crate::fault::Fault;
+use crate::fault::{Code, Fault};
 use crate::outbox::Traffic;
 use crate::wire::{Reply, Verdict};
 
@@ -250,7 +250,15 @@ impl Subscription {
     }
 
     /// Finds out whether the session has ended with its queue.
+    ///
+    /// The exclusive and auto-delete queues of a silent node are deleted. Clients declare them
+    /// again after a lost connection, but not after `basic.cancel`.
     async fn ended(&mut self, mut refusal: Refusal) -> Notice {
+        if !self.is_cancelled && self.consumer.was_cut_off() {
+            let why = &refusal.message;
+            let text = format!("this broker was cut off from the leader of the queue: {why}");
+            return Notice::Failed(Fault::new(Code::ConnectionForced, text));
+        }
         let client = &self.post.outlet.client;
         if refusal.code == ErrorCode::SessionExpired {
             let (caller, queue) = (client.caller(), &self.wishes.queue.address);
