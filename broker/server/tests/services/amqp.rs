@@ -173,6 +173,27 @@ async fn a_blocked_publisher_acks_and_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_commit_that_fails_counts_against_the_message_that_it_acks() {
+    let (node, address) = node().await;
+    let small = queue_with("small", |spec| {
+        spec.limits.get_or_insert_default().max_messages = 1;
+    });
+    node.declare(vec![small]).await;
+    node.publish(ORDERS, vec![message("order")]).await;
+    let mut wire = guest(address).await;
+    wire.call((90, 10), &[]).await;
+    wire.call((60, 70), &[&[0, 0], &short("orders"), &[0]])
+        .await;
+
+    let (result, commit) = (publish("small", b"a"), method((90, 20), &[]));
+    wire.send(&[ack(1), result.clone(), result, commit].concat())
+        .await;
+
+    assert_eq!(wire.code((20, 40)).await, 406);
+    assert_eq!(node.receive(ORDERS, 1).await[0].attempts, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_login_has_the_rights_of_its_user_and_lasts_as_long_as_its_newest_secret() {
     let (node, address) = node().await;
     node.publish(ORDERS, vec![message("a")]).await;

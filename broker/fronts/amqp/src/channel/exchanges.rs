@@ -76,7 +76,7 @@ impl Channel {
         let deleted = client.cluster.delete_exchange(&caller, &address, deletion);
         deleted
             .await
-            .map_err(|it| not_removed(client, &address, &it))?;
+            .map_err(|it| not_removed(client, "", &address, &it))?;
         self.reply_unless(delete.no_wait, Reply::DeleteExchangeOk);
         Ok(())
     }
@@ -130,7 +130,9 @@ async fn remove(client: &Client, bind: &Bind, destination: Address) -> Result<()
     let binding = binding(client, bind, destination)?;
     let (caller, source) = (client.caller(), binding.source.clone());
     match client.cluster.unbind_exchange(&caller, binding).await {
-        Err(refusal) if !is_missing(&refusal) => Err(not_removed(client, &source, &refusal)),
+        Err(refusal) if !is_missing(&refusal) => {
+            Err(not_removed(client, "binding of ", &source, &refusal))
+        }
         _ => Ok(()),
     }
 }

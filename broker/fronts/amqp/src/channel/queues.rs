@@ -92,7 +92,7 @@ impl Channel {
         };
         let addresses = [queue.to_string()];
         let deleted = client.cluster.delete(&caller, &addresses, deletion).await;
-        deleted.map_err(|refusal| not_removed(client, &queue, &refusal))?;
+        deleted.map_err(|refusal| not_removed(client, "", &queue, &refusal))?;
         client.locks.release(&queue);
         self.reply_unless(delete.no_wait, Reply::DeleteQueueOk(counts.ready));
         Ok(())
@@ -191,13 +191,19 @@ pub(super) fn reserved(kind: &str, name: &str) -> Fault {
 }
 
 /// Translates the refusal to remove something. What YAML declares is protected from clients.
-pub(super) fn not_removed(client: &Client, address: &Address, refusal: &Refusal) -> Fault {
+/// `part` is empty, or names the part of the object that was to be removed.
+pub(super) fn not_removed(
+    client: &Client,
+    part: &str,
+    address: &Address,
+    refusal: &Refusal,
+) -> Fault {
     let fault = client.refused(address, refusal);
     // A refusal with a namespace says that its clients may not change anything.
     if refusal.code != ErrorCode::NotAllowed || refusal.metadata.contains_key("namespace") {
         return fault;
     }
     let (object, why) = (client.describe(address), &refusal.message);
-    let text = format!("Cannot delete protected {object}: {why}");
+    let text = format!("Cannot delete protected {part}{object}: {why}");
     Fault::new(Code::ResourceLocked, text)
 }

@@ -77,12 +77,12 @@ impl Channel {
 
     pub(super) async fn commit(&mut self) -> Result<(), Fault> {
         let transaction = self.transaction.as_mut().ok_or_else(not_transactional)?;
-        let settlements = std::mem::take(&mut transaction.settlements);
         for outgoing in transaction.take_publishes() {
             self.publishes.push(outgoing);
         }
+        // After a failure the acks stay in the transaction, so that their messages count as failed.
         self.publishes.finished().await?;
-        for (taken, verdict) in settlements {
+        for (taken, verdict) in std::mem::take(&mut transaction.settlements) {
             self.holders.settle(taken, verdict);
         }
         self.catch_up().await?;
