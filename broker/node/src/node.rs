@@ -8,6 +8,7 @@ mod finding;
 pub(crate) mod leader_wait;
 pub(crate) mod levels;
 pub(crate) mod options;
+mod outboxes;
 mod refusals;
 mod room;
 pub(crate) mod start;

@@ -396,6 +396,13 @@ impl Pumps {
 
 async fn run(node: Arc<Node>, job: Job) {
     loop {
+        if let Job::Remove { shard, queue } = job {
+            tokio::select! {
+                biased;
+                () = node.pumps.stop.cancelled() => return,
+                () = remove::await_outbox(&node, shard, queue) => {}
+            }
+        }
         // The semaphore is never closed.
         let Ok(_permit) = node.pumps.permits.acquire().await else {
             return;

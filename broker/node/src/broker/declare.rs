@@ -190,8 +190,7 @@ impl Broker {
         addresses: &[Address],
         deletion: Deletion,
     ) -> Result<Vec<Address>, Refusal> {
-        let mut attempts = Attempts::begin(&self.node)?;
-        let view = attempts.current_view().await?;
+        let view = Attempts::begin(&self.node)?.current_view().await?;
         let mut existing = Vec::new();
         for address in addresses {
             match view.lookup(address).map(|object| object.origin) {
@@ -203,6 +202,8 @@ impl Broker {
         if existing.is_empty() {
             return Ok(existing);
         }
+        self.node.await_outboxes(&existing).await;
+        let mut attempts = Attempts::begin(&self.node)?;
         let step = |step| CatalogueCommand::Delete {
             addresses: existing.clone(),
             step,
@@ -245,8 +246,10 @@ impl Broker {
         let mut revision = 0;
         for queues in queues.chunks(DELTA_OBJECTS_MAX) {
             let last = queues.iter().map(|(_, log)| *log).max().unwrap_or_default();
+            let addresses: Vec<_> = queues.iter().map(|(address, _)| address.clone()).collect();
+            self.node.await_outboxes(&addresses).await;
             let command = CatalogueCommand::Delete {
-                addresses: queues.iter().map(|(address, _)| address.clone()).collect(),
+                addresses,
                 step: DeletionStep::RemoveSeen { last },
             };
             revision = Attempts::new(&self.node).order_surely(command).await?;

@@ -102,7 +102,10 @@ async fn empty(node: &Arc<Node>, shard: ShardId, queue: LogId, reason: Reason) -
             send(node, (shard, queue), &outbox).await
         };
         if let Err(ended) = done {
-            return ended;
+            // A queue that was deleted during the step has no letters that could be stuck.
+            let is_gone = matches!(ended, PumpEnd::Stuck(_))
+                && matches!(ask(node, shard, queue, reason).await, Ok(None));
+            return if is_gone { PumpEnd::CaughtUp } else { ended };
         }
         sent_to = Some(outbox.target);
     }

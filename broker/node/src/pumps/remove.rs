@@ -2,7 +2,7 @@
 //! finds the queue again.
 
 use millrace_engine::catalogue::{CatalogueCommand, DeletionStep};
-use millrace_types::{LogId, Refusal, ShardId};
+use millrace_types::{Address, LogId, Refusal, ShardId};
 
 use super::PumpEnd;
 use crate::node::Node;
@@ -14,12 +14,24 @@ pub(super) async fn run(node: &Node, shard: ShardId, queue: LogId) -> PumpEnd {
     }
 }
 
-async fn remove(node: &Node, shard: ShardId, log: LogId) -> Result<(), Refusal> {
-    let abandoned = node.ask(shard, move |shard| {
+/// Waits until the dead letters of the queue have left. The caller must hold no permit, because
+/// the pump of these letters needs one.
+pub(super) async fn await_outbox(node: &Node, shard: ShardId, log: LogId) {
+    if let Ok(Some(address)) = abandoned(node, shard, log).await {
+        node.await_outboxes(&[address]).await;
+    }
+}
+
+async fn abandoned(node: &Node, shard: ShardId, log: LogId) -> Result<Option<Address>, Refusal> {
+    let address = node.ask(shard, move |shard| {
         let queue = shard.queue(log).filter(|queue| queue.is_abandoned())?;
         Some(queue.address().clone())
     });
-    let Some(address) = abandoned.await? else {
+    address.await
+}
+
+async fn remove(node: &Node, shard: ShardId, log: LogId) -> Result<(), Refusal> {
+    let Some(address) = abandoned(node, shard, log).await? else {
         return Ok(());
     };
     tracing::debug!(%address, "a queue that nobody uses is deleted");

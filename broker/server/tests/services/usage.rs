@@ -205,6 +205,7 @@ async fn a_silent_consumer_loses_its_queue_after_its_own_time_to_live() {
     assert_eq!(refusal.code, ErrorCode::InUse);
 
     assert!(matches!(event(&mut silent).await, ConsumerEvent::Closed(_)));
+    assert!(silent.was_cut_off());
 
     consume(&node, opening(QUEUE, 1)).await.unwrap();
 }
@@ -356,6 +357,55 @@ async fn a_queue_goes_with_its_last_consumer_however_that_ends() {
 
     consumed().await.vanished();
     deleted(&node).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_hands_over_its_dead_letters_however_it_is_deleted() {
+    /// More than a pump moves in two steps.
+    const LETTERS: u32 = 600;
+    let node = one().await;
+    node.declare(vec![queue("orders")]).await;
+    for (ending, round) in ["delete", "cancel", "vanish", "close"].into_iter().zip(1..) {
+        let owner = cluster(&node).queue_owner();
+        let caller = client().with_owner(&owner);
+        let mut source = own(|spec| {
+            spec.auto_delete = matches!(ending, "cancel" | "vanish");
+            spec.delivery.get_or_insert_default().max_in_flight = 10 * LETTERS;
+            let target = spec.dead_letter.get_or_insert_default();
+            match ending {
+                "delete" => target.queue = QUEUE.into(),
+                _ => (target.by_subject, target.subject) = (true, Some("orders".into())),
+            }
+        });
+        source.exclusive = ending == "close";
+        declare(&node, &caller, source).await.unwrap();
+        node.publish(OWN, vec![message("m"); LETTERS as usize])
+            .await;
+        let opened = cluster(&node).consume(&caller, opening(OWN, LETTERS), LeaderChange::GoesOn);
+        let mut consumer = within(opened).await.unwrap();
+        let mut tags = take(&mut consumer, LETTERS as usize).await;
+        for tag in &mut tags {
+            let note = String::new();
+            tag.settle = Settle::Reject { note };
+        }
+        consumer.settle(1, tags).unwrap();
+        while !matches!(event(&mut consumer).await, ConsumerEvent::Settled(_)) {}
+
+        match ending {
+            "delete" => {
+                let names = [OWN.to_owned()];
+                let deleting = cluster(&node).delete(&caller, &names, Deletion::WithMessages);
+                within(deleting).await.unwrap();
+            }
+            "cancel" => within(consumer.cancel()).await.unwrap(),
+            "vanish" => consumer.vanished(),
+            _ => within(owner.close()).await,
+        }
+
+        deleted(&node).await;
+        let arrived = Ok((round * u64::from(LETTERS), 0));
+        assert_eq!(counts(&node, QUEUE).await, arrived, "{ending}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -50,6 +50,21 @@ impl Topology {
         }
     }
 
+    /// True if a queue sends its dead letters elsewhere than to its implicit dead-letter queue, and
+    /// that target is not known to be missing.
+    #[must_use]
+    pub fn has_outside_dead_letter_target(&self, queue: &Address) -> bool {
+        let spec = self.objects.get(queue).map(|placed| &*placed.spec);
+        let Some(DeclaredSpec::Queue(declared)) = spec else {
+            return false;
+        };
+        let exists = |target: &Address| self.lookup(target).is_some_and(|it| !it.orphaned);
+        match &declared.dead_letter.route {
+            Some(route) => route.to.is_queue() || exists(&route.to),
+            None => declared.dead_letter.queue.as_ref().is_some_and(exists),
+        }
+    }
+
     /// Whether an object is an orphan of a resource. The frozen object of a client stays a target,
     /// because it is used again if its deletion fails.
     fn has_lost_resource(&self, address: &Address) -> bool {

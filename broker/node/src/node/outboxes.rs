@@ -1,0 +1,71 @@
+//! Delays the deletion of queues until their dead letters have left. A rejected or expired message
+//! belongs to its target, and would otherwise be deleted with the outbox.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use millrace_types::{Address, LogId, ShardId};
+
+use super::Node;
+use crate::broker::log_facts::LOGS_SLICE;
+use crate::catalogue::view::CatalogueView;
+
+/// The wait ends when the outboxes have not shrunk for this long, which covers several elections.
+/// Otherwise a full target would keep a queue and its name for ever.
+const STANDSTILL_MAX: Duration = Duration::from_secs(10);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+impl Node {
+    /// Waits until these queues hold no dead letters for other queues, or the letters stand still.
+    pub(crate) async fn await_outboxes(&self, queues: &[Address]) {
+        let by_shard = with_outside_target(&self.catalogue.view.borrow(), queues);
+        let mut waits = Vec::new();
+        for (shard, logs) in &by_shard {
+            for slice in logs.chunks(LOGS_SLICE) {
+                waits.push(self.await_outboxes_in(*shard, slice));
+            }
+        }
+        join_all(waits).await;
+    }
+
+    async fn await_outboxes_in(&self, shard: ShardId, logs: &[LogId]) {
+        let (mut fewest, mut since) = (None, self.host.now());
+        loop {
+            if let Ok(facts) = self.log_facts(shard, logs.to_vec()).await {
+                let stats = facts.iter().filter_map(|(_, facts)| facts.queue());
+                let letters: u64 = stats.map(|stats| stats.dying).sum();
+                if letters == 0 {
+                    return;
+                }
+                if fewest.is_none_or(|fewest| letters < fewest) {
+                    (fewest, since) = (Some(letters), self.host.now());
+                }
+            }
+            if self.host.now() >= since + STANDSTILL_MAX {
+                tracing::warn!(
+                    %shard,
+                    ?logs,
+                    letters = fewest,
+                    "queues are deleted although their dead letters may not have left"
+                );
+                return;
+            }
+            self.host.sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+/// The queues whose dead letters have a target that exists and outlasts them.
+fn with_outside_target(view: &CatalogueView, queues: &[Address]) -> BTreeMap<ShardId, Vec<LogId>> {
+    let mut by_shard: BTreeMap<ShardId, Vec<LogId>> = BTreeMap::new();
+    for queue in queues {
+        let topology = view.topology();
+        if topology.is_ok_and(|it| it.has_outside_dead_letter_target(queue))
+            && let Ok((shard, log)) = view.require_queue(queue)
+        {
+            by_shard.entry(shard).or_default().push(log);
+        }
+    }
+    by_shard
+}
