@@ -138,6 +138,42 @@ impl Cluster {
         Ok(visible)
     }
 
+    /// The topics of any namespace whose partition 0 has one of these logs, and to which the caller
+    /// has any right. Orphans are left out.
+    ///
+    /// # Errors
+    /// As `topic_layouts`, and `AUTHORIZATION_UNAVAILABLE`.
+    pub async fn layouts_of_logs(
+        &self,
+        caller: &Caller,
+        logs: &BTreeSet<LogId>,
+    ) -> Result<Vec<Layout>, Refusal> {
+        self.admit_known(caller).await?;
+        let before = Address::Topic {
+            namespace: String::new(),
+            name: String::new(),
+        };
+        // As in `topic_layouts`, this brings the catalogue up to date.
+        drop(self.broker().find(&before).await);
+        let view = self.broker().catalogue().borrow().clone();
+        let mut found = Vec::new();
+        for (address, topic) in view.topology()?.iter_after(&before) {
+            let first = topic.partitions().first();
+            if !topic.orphaned && first.is_some_and(|(_, log)| logs.contains(log)) {
+                found.push(Layout::of(address, &topic));
+            }
+        }
+        let mut visible = Vec::with_capacity(found.len());
+        for layout in found {
+            match self.admit_lookup(caller, &layout.address).await {
+                Ok(()) => visible.push(layout),
+                Err(refusal) if is_missing(&refusal) => {}
+                Err(refusal) => return Err(refusal),
+            }
+        }
+        Ok(visible)
+    }
+
     /// The nodes with their addresses in a network, which is the name of a listener.
     ///
     /// # Errors

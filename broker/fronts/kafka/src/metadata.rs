@@ -104,7 +104,7 @@ async fn answer(call: &Call, query: MetadataQuery) -> Result<MetadataResponse, R
     let brokers = call.brokers().await?;
     let named = |layout: &Layout| found(&brokers, call.name_of(&layout.address), layout);
     let mut topics = Vec::new();
-    let mut by_id: Option<BTreeMap<Uuid, Layout>> = None;
+    let by_id = by_id(call, &brokers, query.topics.as_deref().unwrap_or_default()).await?;
     if query.topics.is_none() {
         topics.extend(listed(call).await?.iter().map(named));
     }
@@ -114,14 +114,7 @@ async fn answer(call: &Call, query: MetadataQuery) -> Result<MetadataResponse, R
                 Ok(layout) => found(&brokers, TopicName(name), &layout),
                 Err(refusal) => refused(call, TopicName(name), &refusal),
             },
-            WantedTopic::Id(id) => {
-                if by_id.is_none() {
-                    let all = listed(call).await?.into_iter();
-                    by_id = Some(all.map(|it| (id_of(&brokers, &it), it)).collect());
-                }
-                let layout = by_id.as_ref().and_then(|all| all.get(&id));
-                layout.map_or_else(|| unknown_id(call, id), named)
-            }
+            WantedTopic::Id(id) => by_id.get(&id).map_or_else(|| unknown_id(call, id), named),
         });
     }
     let broker = |entry: &BrokerEntry| {
@@ -142,6 +135,27 @@ async fn listed(call: &Call) -> Result<Vec<Layout>, Refusal> {
     let mut all = all.await?;
     all.retain(|layout| is_topic_name(layout.address.name()));
     Ok(all)
+}
+
+/// The topics that are wanted by id. With `group.protocol=consumer`, a client learns the names of
+/// its assigned topics in this way, so an id finds every topic that its name would find.
+async fn by_id(
+    call: &Call,
+    brokers: &Brokers,
+    wanted: &[WantedTopic],
+) -> Result<BTreeMap<Uuid, Layout>, Refusal> {
+    let logs = wanted.iter().filter_map(|topic| match topic {
+        WantedTopic::Id(id) => Some(topic_id::first_log(*id)),
+        WantedTopic::Name(_) => None,
+    });
+    let logs: BTreeSet<_> = logs.collect();
+    if logs.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let layouts = call.cluster.layouts_of_logs(&call.caller, &logs).await?;
+    let layouts = layouts.into_iter();
+    let layouts = layouts.filter(|it| is_topic_name(it.address.name()));
+    Ok(layouts.map(|it| (id_of(brokers, &it), it)).collect())
 }
 
 async fn by_name(call: &Call, name: &str, may_create: bool) -> Result<Layout, Refusal> {

@@ -13,3 +13,8 @@ pub(crate) fn of(cluster_id: &str, first: LogId) -> Uuid {
     // Kafka reserves ids whose upper half is 0, and avoids those whose base64 begins with a dash.
     Uuid::from_u64_pair((hash >> 1) | 1, first.get())
 }
+
+/// The log of partition 0, if the id is one of this cluster.
+pub(crate) fn first_log(id: Uuid) -> LogId {
+    LogId::new(id.as_u64_pair().1)
+}

@@ -1,5 +1,6 @@
 //! Logins by SASL, and what a client may do with and without one.
 
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
     ApiVersionsRequest, InitProducerIdRequest, SaslAuthenticateRequest, SaslAuthenticateResponse,
     SaslHandshakeRequest,
@@ -108,6 +109,31 @@ async fn a_login_gives_the_rights_of_its_user_until_the_credential_is_gone() {
     for mut wire in open {
         assert_eq!(wire.frame().await, None);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_id_finds_the_topics_of_any_namespace_to_which_a_user_has_a_right() {
+    let mut orders = topic("orders", 2);
+    orders.address = "topic/shop/orders".into();
+    let node = node(vec![orders, topic("events", 1), topic("hidden", 1)]).await;
+    let names = about(&["shop/orders", "events", "hidden"]);
+    let known = connect(&node).await.call(12, &names).await;
+    let ids = known.topics.iter().map(|it| {
+        let topic = MetadataRequestTopic::default().with_name(None);
+        topic.with_topic_id(it.topic_id)
+    });
+    let request = about(&[]).with_topics(Some(ids.collect()));
+    let right = "- {users: [eve], verbs: [consume], topics: ['shop/orders', 'test/events']}";
+    using(&node, &format!("{USERS}{right}\n"));
+
+    let mut wire = connect(&node).await;
+    log_in(&mut wire, "PLAIN", "\0eve\0of-eve").await;
+    let mut found = wire.call(12, &request).await;
+    let hidden = found.topics.pop().unwrap();
+    assert_eq!((hidden.name, hidden.error_code), (None, 100));
+    let codes: Vec<_> = found.topics.iter().map(|it| it.error_code).collect();
+    assert_eq!(codes, [0, 0]);
+    assert_eq!(listed(&found), [("shop/orders", 0, 2), ("events", 0, 1)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
