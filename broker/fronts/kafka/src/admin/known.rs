@@ -113,8 +113,8 @@ impl Meaning {
     pub(super) const fn documentation(self) -> &'static str {
         match self {
             Self::RetentionAge => "Age of a message, by the broker's clock, at which it is deleted",
-            Self::RetentionBytes => "Bytes that each partition keeps, without compression",
-            Self::MessageBytes => "Size of the largest message, without compression",
+            Self::RetentionBytes => "Bytes that each partition keeps, as they are stored",
+            Self::MessageBytes => "Size that a batch as sent, or else each record, may have",
             Self::CleanupPolicy => {
                 "delete applies retention; compact keeps each key's newest record"
             }
