@@ -170,7 +170,14 @@ impl Publisher {
     /// Consecutive publishes keep their order without waiting for each other's results. Each result
     /// has to be awaited: if one is dropped, the stream sends nothing to the shards of that publish
     /// any more.
-    pub async fn send(&self, publish: Publish) -> Decision {
+    pub fn send(&self, publish: Publish) -> impl Future<Output = Decision> {
+        self.send_until(publish, None)
+    }
+
+    /// As `send`, for a client that gives up on a late result. A publish with more messages than a
+    /// second of its quota allows is stored first and paid afterwards. It is refused if an earlier
+    /// one is still unpaid at `until`. With `None`, it waits until it has paid for itself.
+    pub async fn send_until(&self, publish: Publish, until: Option<Instant>) -> Decision {
         let cluster = &self.0.cluster;
         let count = publish.entries.len();
         if let Err(refusal) = self.admit(&publish).await {
@@ -187,7 +194,7 @@ impl Publisher {
                 return Box::pin(std::future::ready(decided));
             }
         };
-        let charged = cluster.charge_frame(&self.0.client, &target.address, &entries);
+        let charged = cluster.charge_frame(&self.0.client, &target.address, &entries, until);
         if let Err(refusal) = charged.await {
             return self.refuse(refusal, count);
         }

@@ -13,6 +13,7 @@
 mod book;
 mod connections;
 mod copies;
+mod debt;
 mod gauge;
 mod limits;
 mod measuring;
@@ -34,6 +35,7 @@ use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::publish::{Amount, OutgoingBatch};
 use book::{QuotaBook, Verdict};
+use debt::Debts;
 use gauge::Knowledge;
 use measuring::Rounds;
 use rate::WAIT_MAX;
@@ -63,6 +65,7 @@ struct QuotaState {
     /// Whether the task that measures is running.
     is_measured: AtomicBool,
     book: Mutex<QuotaBook>,
+    debts: Debts,
     rounds: watch::Sender<Rounds>,
     /// Asks for a measurement before the next regular one.
     wanted: Notify,
@@ -130,6 +133,28 @@ impl Quotas {
         let wait = self.decide(wait_max, charge).await?;
         if !wait.is_zero() {
             sleep(wait).await;
+        }
+        Ok(())
+    }
+
+    /// The number of messages to pay for next: all, unless they are more than a second allows.
+    fn part(&self, namespace: &str, unpaid: u32) -> u32 {
+        match self.book().rate_limit(namespace) {
+            Some(limit) if u64::from(unpaid) > limit => {
+                u32::try_from(limit.div_ceil(PARTS_A_SECOND)).map_or(unpaid, |part| part.max(1))
+            }
+            _ => unpaid,
+        }
+    }
+
+    /// Pays for messages in parts. The limit is read for each, so that a higher one ends the wait.
+    async fn pay(&self, namespace: &str, mut unpaid: u32) -> Result<(), Refusal> {
+        while unpaid > 0 {
+            let messages = self.part(namespace, unpaid);
+            let turn = (Instant::now(), Duration::MAX);
+            let wait = self.book().pace(namespace, messages.into(), turn)?;
+            sleep(wait).await;
+            unpaid -= messages;
         }
         Ok(())
     }
@@ -226,7 +251,7 @@ impl Cluster {
 
     /// Like `charge`, for a frame of a stream. A frame with more messages than a second allows is
     /// not refused, because clients that split a batch lose the order of its messages. It waits
-    /// until it has paid for all of them.
+    /// until it has paid for all of them, or with `until` pays afterwards.
     ///
     /// # Errors
     /// `QUOTA_EXCEEDED`.
@@ -235,12 +260,16 @@ impl Cluster {
         caller: &Caller,
         address: &Address,
         batches: &[OutgoingBatch],
+        until: Option<tokio::time::Instant>,
     ) -> Result<(), Refusal> {
         if !self.quotas().are_enforced() || caller.is_of_node() {
             return Ok(());
         }
         let amount = self.amount_with_copies(address, batches);
-        self.charge_amount(caller, address, amount).await
+        match until {
+            Some(until) => Box::pin(self.charge_afterwards(caller, address, amount, until)).await,
+            None => self.charge_amount(caller, address, amount).await,
+        }
     }
 
     /// Like `charge_frame`, for messages that are not batches yet.
@@ -257,25 +286,10 @@ impl Cluster {
         if !quotas.are_enforced() || caller.is_of_node() {
             return Ok(());
         }
-        // The limit is read for each part, so that a higher one ends the wait.
-        let part = |unpaid: u32| match quotas.book().rate_limit(namespace) {
-            Some(limit) if u64::from(unpaid) > limit => {
-                u32::try_from(limit.div_ceil(PARTS_A_SECOND)).map_or(unpaid, |part| part.max(1))
-            }
-            _ => unpaid,
-        };
-        let messages = part(whole.messages);
+        let messages = quotas.part(namespace, whole.messages);
         let first = Amount { messages, ..whole };
         quotas.charge(namespace, first, patience(caller)).await?;
-        let mut unpaid = whole.messages - messages;
-        while unpaid > 0 {
-            let messages = part(unpaid);
-            let turn = (Instant::now(), Duration::MAX);
-            let wait = quotas.book().pace(namespace, messages.into(), turn)?;
-            sleep(wait).await;
-            unpaid -= messages;
-        }
-        Ok(())
+        quotas.pay(namespace, whole.messages - messages).await
     }
 
     /// Like `charge`, for messages of a client of this node that are checked already.

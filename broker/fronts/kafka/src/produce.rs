@@ -127,7 +127,8 @@ pub(crate) async fn produce(
     let mut producing = Producing {
         call: &call,
         memory: memory.as_ref(),
-        until,
+        // The other half is left for storing. A refusal would reach no producer with `acks=0`.
+        quota_until: (acks != 0).then_some(until - query.timeout / 2),
         is_answered: acks != 0,
         throttled: Duration::ZERO,
     };

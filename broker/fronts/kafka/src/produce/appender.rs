@@ -35,7 +35,8 @@ const TOPIC_BYTES_MAX: usize = NAMESPACE_BYTES_MAX + 1 + NAME_BYTES_MAX;
 pub(super) struct Producing<'a> {
     pub(super) call: &'a Call,
     pub(super) memory: Option<&'a Reservation>,
-    pub(super) until: Instant,
+    /// End of the wait for a quota of messages; `None` if the wait has no end.
+    pub(super) quota_until: Option<Instant>,
     /// False with `acks=0`. Such a client cannot be sent to the leader, so its batches are
     /// forwarded.
     pub(super) is_answered: bool,
@@ -129,7 +130,10 @@ impl Appender {
                 }
             }
         };
-        sent.inspect_err(|_| self.flight.orders().refused(&pair, next))
+        sent.inspect_err(|fault| match fault.refusal.code {
+            ErrorCode::QuotaExceeded => self.flight.orders().held_back(&pair, next),
+            _ => self.flight.orders().refused(&pair, next),
+        })
     }
 
     async fn send(
@@ -156,18 +160,20 @@ impl Appender {
                 partitioning: Partitioning::All(number),
                 acknowledge: Acknowledge::OnSync,
             };
-            let decision = self.publish(request, publish).await?;
+            // A refusal between two parts would make each retry pay for the first one again.
+            let until = request.quota_until.filter(|_| results.is_empty());
+            let decision = self.publish(request, publish, until).await?;
             results.push(self.follow(call, decision, part.memory, numbered.take()));
         }
         Ok(Appended(results))
     }
 
-    /// A quota of messages slows the connection down, as in Kafka, and refuses only when the time
-    /// of the request is over.
+    /// A quota of messages slows the connection down, as in Kafka, and refuses only at `until`.
     async fn publish(
         &mut self,
         request: &mut Producing<'_>,
         publish: Publish,
+        until: Option<Instant>,
     ) -> Result<Decision, Refusal> {
         let call = request.call;
         loop {
@@ -176,16 +182,20 @@ impl Appender {
                 None => call.cluster.publisher(&call.caller).await?,
             };
             self.publisher = Some(publisher.clone());
-            let mut decision = publisher.send(publish.clone()).await;
+            let mut decision = publisher.send_until(publish.clone(), until).await;
             let Some(decided) = (&mut decision).now_or_never() else {
                 return Ok(decision);
             };
-            let Some(pause) = pause_for_quota(&decided, request.until) else {
+            let Some((refusal, pause)) = pause_for_quota(&decided) else {
                 // The next batch must not be given to a publisher that has ended.
                 let is_broken = decided.broken.is_some();
                 self.flight.is_broken.fetch_or(is_broken, Ordering::Relaxed);
                 return Ok(Box::pin(std::future::ready(decided)));
             };
+            if until.is_some_and(|until| until <= Instant::now() + pause) {
+                self.flight.is_broken.store(true, Ordering::Relaxed);
+                return Err(refusal.clone());
+            }
             request.throttled += pause;
             sleep(pause).await;
             self.renew().await;
@@ -263,11 +273,11 @@ impl Flight {
     }
 }
 
-fn pause_for_quota(decided: &Decided, until: Instant) -> Option<Duration> {
+/// The refusal by a quota of messages, and the pause before the next attempt.
+fn pause_for_quota(decided: &Decided) -> Option<(&Refusal, Duration)> {
     let refusal = decided.results.first()?.as_ref().err()?;
     let millis = refusal.retry_after_ms?.clamp(PAUSE_MS_MIN, PAUSE_MS_MAX);
-    let pause = Duration::from_millis(millis);
-    (refusal.code == ErrorCode::QuotaExceeded && Instant::now() + pause < until).then_some(pause)
+    (refusal.code == ErrorCode::QuotaExceeded).then_some((refusal, Duration::from_millis(millis)))
 }
 
 fn undecided() -> Refusal {

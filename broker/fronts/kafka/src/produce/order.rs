@@ -86,6 +86,14 @@ impl ProducerOrders {
             *progress = Progress::RefusedBefore(next);
         }
     }
+
+    /// As `refused`, for a batch that a quota has held back. The later ones must not reach even a
+    /// partition that knows the producer, because they would use up the quota in vain.
+    pub(super) fn held_back(&mut self, pair: &Pair, next: ProducerSequence) {
+        if let Some(progress) = self.0.get_mut(pair) {
+            *progress = Progress::RefusedBefore(next);
+        }
+    }
 }
 
 #[cfg(test)]

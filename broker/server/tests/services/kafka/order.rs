@@ -7,7 +7,7 @@ use millrace_cluster::{NamespaceQuotas, QuotaLimits};
 
 use super::wire::{batch, batch_of, produce, produced, record, values};
 use super::{connect, node};
-use crate::support::{eventually, queue, topic};
+use crate::support::{Node, eventually, queue, topic};
 
 /// A batch of the producer 7.
 fn numbered(epoch: i16, sequence: i32, values: &[&str]) -> Bytes {
@@ -81,23 +81,65 @@ async fn a_batch_with_more_records_than_a_native_one_is_stored_once() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_quota_of_messages_delays_batches_and_refuses_none() {
-    let node = node(vec![topic("events", 1)]).await;
+async fn limit_rate(node: &Node, messages_per_second: u64) {
     let limits = QuotaLimits {
-        messages_per_second: Some(10),
+        messages_per_second: Some(messages_per_second),
         ..QuotaLimits::default()
     };
     let cluster = node.running().cluster();
     cluster.set_quotas(NamespaceQuotas::new(limits, [("test".to_owned(), limits)]));
-    let mut producers = Vec::new();
-    for _ in 0..5 {
-        producers.push(connect(&node).await);
-    }
     eventually("the quota holds", || async {
         !cluster.quota_use().is_empty()
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_that_takes_minutes_of_a_quota_is_acknowledged_first_and_paid_afterwards() {
+    let node = node(vec![topic("events", 1)]).await;
+    limit_rate(&node, 10).await;
+    let (mut first, mut second) = (connect(&node).await, connect(&node).await);
+    let large = |sequence| numbered(0, sequence, &vec![""; 5_000]);
+    assert_eq!(first.produce("events", 0, large(0)).await, (0, 0));
+
+    // The debt is the namespace's, and holds up only large batches and their successors.
+    let hurried = produce("events", 0, large(5_000)).with_timeout_ms(1_000);
+    assert_eq!(produced(&second.call(12, &hurried).await), (56, -1));
+    assert_eq!(produced(&first.call(12, &hurried).await), (56, -1));
+    assert_eq!(first.produce("events", 0, large(10_000)).await, (6, -1));
+    assert_eq!(second.produce("events", 0, batch(&["a"])).await, (0, 5_000));
+
+    limit_rate(&node, 4_000).await;
+    assert_eq!(first.produce("events", 0, large(5_000)).await, (0, 5_001));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quota_of_messages_drops_no_batch_of_a_producer_without_acknowledgements() {
+    let node = node(vec![topic("events", 1)]).await;
+    limit_rate(&node, 10).await;
+    let mut producers = Vec::new();
+    let request = produce("events", 0, batch(&["a"; 9]));
+    let request = request.with_acks(0).with_timeout_ms(1_000);
+    for _ in 0..4 {
+        let mut wire = connect(&node).await;
+        wire.send(12, &request).await;
+        producers.push(wire);
+    }
+    eventually("all batches are stored", || async {
+        let mut wire = connect(&node).await;
+        wire.fetch("events", 0, 0).await.high_watermark == 36
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quota_of_messages_delays_batches_and_refuses_none() {
+    let node = node(vec![topic("events", 1)]).await;
+    limit_rate(&node, 10).await;
+    let mut producers = Vec::new();
+    for _ in 0..5 {
+        producers.push(connect(&node).await);
+    }
 
     let request = produce("events", 0, batch(&["a"; 8]));
     let calls = producers.iter_mut().map(|wire| wire.call(12, &request));
