@@ -36,7 +36,13 @@ pub(crate) async fn find(
         None => {
             let what = format!("BrokerClusters of namespace {home}");
             let all = own.list(&ListParams::default()).await;
-            all.map_err(|e| refused(&what, &e))?.items
+            let failure = |error| match error {
+                kube::Error::Api(status) if status.is_forbidden() => Failure::failed(format_args!(
+                    "you may not list the {what}; --cluster NAMESPACE/NAME names a shared cluster"
+                )),
+                error => refused(&what, &error),
+            };
+            all.map_err(failure)?.items
         }
     };
     if !found.is_empty() {
@@ -102,8 +108,9 @@ where
 fn only(names: BTreeSet<String>, namespace: &str) -> Result<String, Failure> {
     match Vec::from_iter(names).as_slice() {
         [] => Err(Failure::not_found(format_args!(
-            "there is no such BrokerCluster in namespace {namespace}, and it uses none elsewhere; \
-             --namespace names another one, and --cluster NAMESPACE/NAME a shared cluster"
+            "there is no such BrokerCluster in namespace {namespace}, and nothing that you may \
+             list there names one elsewhere; --namespace names another namespace, and --cluster \
+             NAMESPACE/NAME a shared cluster"
         ))),
         [name] => Ok(name.clone()),
         names => Err(Failure::usage(format_args!(
@@ -138,6 +145,7 @@ mod tests {
             let path = request.uri().path().split_once("/namespaces/").unwrap().1;
             let (code, body) = match path.strip_prefix("team/") {
                 Some(single) if single.contains('/') => status(404, "NotFound"),
+                Some(plural) if objects[plural] == "forbidden" => status(403, "Forbidden"),
                 Some(plural) => {
                     let items = objects.get(plural).cloned().unwrap_or(json!([]));
                     (200, json!({ "metadata": {}, "items": items }))
@@ -185,6 +193,12 @@ mod tests {
             (Some("main"), both.clone(), "infra/main"),
             (Some("y"), both, "-n x --clusterrole=millrace-guest"),
             (Some("infra/main"), json!({}), "infra/main"),
+            (None, json!({ "queues": "forbidden" }), "that you may list"),
+            (
+                None,
+                json!({ "brokerclusters": "forbidden" }),
+                "--cluster NAMESPACE/NAME",
+            ),
         ] {
             let found = found(named, objects).await;
             let is_text = expected.contains(' ') && found.contains(expected);

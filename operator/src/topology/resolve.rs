@@ -82,7 +82,8 @@ pub fn resolve(
         ),
         (None, None) => no(
             reasons::CLUSTER_NOT_FOUND,
-            "there is no BrokerCluster in this namespace".to_owned(),
+            "there is no BrokerCluster in this namespace; spec.clusterRef names a shared one"
+                .to_owned(),
         ),
     }
 }
