@@ -20,8 +20,8 @@ use super::whereabouts::Whereabouts;
 
 /// Time between two checks. The kubelet itself takes a minute or more to write a change.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Upper bound for a file: a setting is a single line.
-const BYTES_MAX: u64 = 4096;
+/// Upper bound for a file. The longest one names every namespace that a shared cluster admits.
+const BYTES_MAX: u64 = 128 << 10;
 /// File with the filter of the log, in the format of `MILLRACE_LOG`.
 const LOG: &str = "log";
 /// File with the highest feature level that this node offers its cluster.
@@ -149,4 +149,21 @@ pub(super) fn read(dir: &Path, name: &str) -> io::Result<String> {
         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     }
     Ok(text.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_quotas_of_a_thousand_namespaces_are_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let quotas: Vec<_> = (0..1000).map(|n| format!("{n:063}=10000")).collect();
+        std::fs::write(dir.path().join(CLIENT_OBJECTS), quotas.join(",")).unwrap();
+
+        let text = read(dir.path(), CLIENT_OBJECTS).unwrap();
+
+        let quotas: ClientQuotas = text.parse().unwrap();
+        assert_eq!(quotas.of(&format!("{:063}", 999)), 10_000);
+    }
 }
