@@ -144,7 +144,12 @@ impl Cluster {
             view = self.awaiting_catalogue(caller, current).await?;
         }
         let is_to_exchange = |one: &&v1::QueueBinding| {
-            source(one).is_some_and(|it| view.require(&it).is_ok_and(|it| it.is_exchange()))
+            // A foreign exchange is refused like a stored topic, which hides whether it exists.
+            let destination = one.queue.parse::<Address>().ok();
+            let is_own =
+                |it: &Address| destination.is_none_or(|to| to.namespace() == it.namespace());
+            let source = source(one).filter(is_own);
+            source.is_some_and(|it| view.require(&it).is_ok_and(|it| it.is_exchange()))
         };
         let removals = removed.iter().filter(|one| !is_left_over(&view, one));
         match made.iter().chain(removals).filter(is_to_exchange).count() {
