@@ -48,6 +48,8 @@ pub const DATA_VOLUME: &str = "data";
 pub const BROKER_CONTAINER: &str = "broker";
 /// Settings file that says who may do what.
 pub const ACCESS_FILE: &str = "access";
+/// Settings file with the namespaces in which clients may declare queues and topics, and how many.
+pub const CLIENT_OBJECTS_FILE: &str = "client_objects";
 /// Key of the token in the control Secret.
 pub const TOKEN_KEY: &str = "token";
 /// Key of the password in a Secret with an access key.

@@ -7,6 +7,8 @@ use kube::core::{Expression, Selector, SelectorExt as _};
 use millrace_crds::{AllowedFrom, AllowedNamespaces, LabelExpression, LabelOperator};
 use tokio::sync::watch;
 
+use crate::scope::Scope;
+
 /// Labels of a namespace.
 type Labels = BTreeMap<String, String>;
 
@@ -104,6 +106,14 @@ impl Namespaces {
         labels.keys().cloned().collect()
     }
 
+    /// The namespaces of a scope whose labels are not known; `None` if not even their names are.
+    pub(crate) fn unread(&self, scope: &Scope) -> Option<BTreeSet<String>> {
+        match scope {
+            Scope::All => self.are_read.borrow().then(BTreeSet::new),
+            Scope::Only(names) => Some(names - &self.names()),
+        }
+    }
+
     /// Like [`consent`], with the stored labels of the namespace `other`.
     pub(crate) fn consent(&self, allowed: &AllowedNamespaces, own: &str, other: &str) -> Consent {
         let labels = self.labels.read().unwrap_or_else(PoisonError::into_inner);
@@ -176,6 +186,18 @@ mod tests {
             assert_eq!(found, expected, "{allowed:?}");
             assert_eq!(consent(&allowed, "infra", "infra", None), Consent::Given);
         }
+    }
+
+    #[test]
+    fn a_namespace_is_unread_until_its_labels_or_all_names_are_known() {
+        let namespaces = Namespaces::default();
+        let some = Scope::Only(["a".to_owned(), "b".to_owned()].into());
+        namespaces.set("a", Some(Labels::new()));
+
+        assert_eq!(namespaces.unread(&some), Some(["b".to_owned()].into()));
+        assert_eq!(namespaces.unread(&Scope::All), None);
+        namespaces.note_read();
+        assert_eq!(namespaces.unread(&Scope::All), Some(BTreeSet::new()));
     }
 
     #[test]

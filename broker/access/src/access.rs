@@ -3,13 +3,14 @@
 mod account_checks;
 mod control_calls;
 mod kept;
+mod namespaces;
 mod passwords;
 mod records;
 mod scram_logins;
 mod signers;
 mod token_reviews;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -139,6 +140,8 @@ struct Shared {
     /// True if the node has a listener whose clients usually declare what they use.
     clients_declare: AtomicBool,
     offers_scram: AtomicBool,
+    /// The namespaces that the cluster admits; `None` for all.
+    namespaces: Mutex<Option<BTreeSet<String>>>,
     fingerprints: Fingerprints,
     tokens: Mutex<KnownTokens>,
     /// Access keys of ServiceAccounts by id; `None` until the operator has brought them.
@@ -197,6 +200,7 @@ impl Access {
             policy: Mutex::new(Arc::new(policy)),
             clients_declare: AtomicBool::new(false),
             offers_scram: AtomicBool::new(false),
+            namespaces: Mutex::default(),
             fingerprints,
             tokens: Mutex::default(),
             account_keys: Mutex::default(),
@@ -360,7 +364,7 @@ impl Access {
             return Err(Unproven::Denied);
         }
         if principal.proof == Proof::AccessKey && !self.has_key_of(principal) {
-            return Err(Unproven::Unknown);
+            return Err(Unproven::Withdrawn);
         }
         if policy.asks_operator
             && let Some(account) = &principal.account
@@ -404,7 +408,11 @@ impl Access {
         now: Moment,
     ) -> Look {
         let policy = self.policy();
-        if let Some(grounds) = policy.grounds(principal, verb, object) {
+        let grounds = policy.grounds(principal, verb, object);
+        if grounds != Some(Grounds::Manager) && self.is_closed(object) {
+            return Look::Refused;
+        }
+        if let Some(grounds) = grounds {
             return Look::Allowed(grounds);
         }
         if !policy.asks_operator {

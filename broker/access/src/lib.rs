@@ -41,7 +41,7 @@ pub use figures::Count;
 pub use policy::{Complaint, Grounds, Policy};
 pub use principal::{Principal, Proof, Subject};
 pub use protected::{ConsumerGroup, Protected, Resource};
-pub use refusals::{expired, forbidden, hidden, unavailable, unproven, unreviewed};
+pub use refusals::{expired, forbidden, hidden, not_admitted, unavailable, unproven, unreviewed};
 pub use reviews::Review;
 pub use scram::{ScramError, ScramExchange};
 pub use verifier::{TOLERANCE, Unproven};

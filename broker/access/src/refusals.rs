@@ -32,7 +32,7 @@ pub fn unproven(why: Unproven, audiences: &[String]) -> Refusal {
     }
     let audience = audiences.first().map_or("", String::as_str);
     let text = match audience {
-        _ if why.is_of_certificate() => why.to_string(),
+        _ if why.is_of_certificate() || why == Unproven::Withdrawn => why.to_string(),
         "" => why.to_string(),
         audience => format!("{why}; want a token for audience {audience}"),
     };
@@ -66,6 +66,20 @@ pub fn forbidden(principal: &Principal, verb: Verb, object: &impl Protected) -> 
     match object.resource() {
         Resource::Groups => refusal.with("resource", "groups"),
         Resource::Queues | Resource::Topics => refusal,
+    }
+}
+
+/// The refusal in a namespace that the cluster does not admit, whether or not the object exists.
+#[must_use]
+pub fn not_admitted(principal: &Principal, verb: Verb, object: &impl Protected) -> Refusal {
+    let message = format!(
+        "the cluster does not admit namespace {}, so {object} cannot be used: see \
+         spec.tenancy.allowedNamespaces of the BrokerCluster",
+        object.namespace()
+    );
+    Refusal {
+        message,
+        ..forbidden(principal, verb, object)
     }
 }
 

@@ -76,6 +76,9 @@ pub enum Unproven {
     /// The ServiceAccount of the token does not exist any more.
     #[error("the ServiceAccount of the token was deleted")]
     Deleted,
+    /// The access key was removed after it had proven an identity.
+    #[error("the access key was withdrawn, or its ServiceAccount was deleted")]
+    Withdrawn,
     /// The token was issued for longer than the cluster allows.
     #[error("the token was issued for longer than serviceAccounts.maxLifetime")]
     Lifetime,
@@ -91,7 +94,7 @@ impl Unproven {
             Self::TrustDomain => "trust_domain",
             Self::Nameless => "name",
             Self::OfBroker => "broker",
-            Self::Unknown | Self::TooLong => "unknown",
+            Self::Unknown | Self::TooLong | Self::Withdrawn => "unknown",
             Self::Issuer => "issuer",
             Self::Key => "key",
             Self::Signature => "signature",

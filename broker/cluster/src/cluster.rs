@@ -89,9 +89,10 @@ impl Cluster {
         }))
     }
 
-    /// Sets how many queues and topics clients may declare at this node. Until then, they may
-    /// declare none.
+    /// Sets how many queues and topics clients may declare at this node, and in which namespaces
+    /// they may use any. Until then, they may declare none.
     pub fn allow_clients(&self, quotas: ClientQuotas) {
+        self.access().admit_namespaces(quotas.admitted());
         self.0.client_quotas.send_replace(quotas);
     }
 

@@ -154,7 +154,10 @@ impl Cluster {
         for address in &addresses {
             self.admit_owner(caller, address).await?;
             self.check_owner(caller, address)?;
-            self.quota(address.namespace())?;
+            // Managers remove what a namespace has left behind.
+            if !self.access().is_closed(address) {
+                self.quota(address.namespace())?;
+            }
         }
         if let [queue] = &addresses[..]
             && self.delete_in_memory(caller, queue, deletion)?

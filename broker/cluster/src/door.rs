@@ -17,7 +17,7 @@ use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use millrace_access::{
     Access, Credential, Grounds, Look, Mode, Moment, Names, Principal, Protected, Resource, Review,
-    TOLERANCE, Unproven, Verb, forbidden, hidden, unavailable, unproven, unreviewed,
+    TOLERANCE, Unproven, Verb, forbidden, hidden, not_admitted, unavailable, unproven, unreviewed,
 };
 use millrace_node::List;
 use millrace_types::{Address, ErrorCode, Refusal};
@@ -389,6 +389,9 @@ impl Cluster {
             return Err(refusal);
         }
         let usual = verbs.first().copied().unwrap_or(Verb::Manage);
+        if access.is_closed(address) {
+            return Err(not_admitted(principal, usual, address));
+        }
         // A group is made by its first member, so a refusal tells nothing about what exists.
         if address.resource() == Resource::Groups {
             return Err(forbidden(principal, usual, address));

@@ -66,6 +66,7 @@ pub(super) async fn dereference(
         keys: TokenKeys::default(),
         client_authorities: client_authorities::read(client, &key, cluster).await?,
         tenants: BTreeSet::new(),
+        undecided: None,
     })
 }
 

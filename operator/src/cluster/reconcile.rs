@@ -224,6 +224,8 @@ async fn steps(
             // An incomplete list would take the quotas of some namespaces away for a while.
             let _either = tokio::time::timeout(LABELS_READ, ctx.stores.namespaces.read()).await;
         }
+        // In this order, labels that arrive between the two calls close no namespace.
+        references.undecided = ctx.stores.namespaces.unread(&ctx.stores.scope);
         references.tenants = ctx.stores.tenants(cluster);
     }
     let has_claims = references

@@ -29,8 +29,6 @@ const DRAIN_VARIABLE: &str = "MILLRACE_DRAIN_TIMEOUT";
 const LOG_FILE: &str = "log";
 /// Settings file with the highest feature level that the broker offers; empty means any.
 const FEATURE_LEVEL_FILE: &str = "feature_level_max";
-/// File with the number of queues and topics that clients may declare.
-const CLIENT_OBJECTS_FILE: &str = "client_objects";
 /// Environment variable with the free space, in bytes, below which a broker refuses publishes.
 const RESERVE_VARIABLE: &str = "MILLRACE_DISK_RESERVE";
 
@@ -272,8 +270,8 @@ fn live_settings(
     ]);
     // An additional settings file would change the pod template, so it exists only in clusters that
     // need it.
-    if let Some(quotas) = client_objects::quotas(spec, namespace, &references.tenants) {
-        settings.insert(CLIENT_OBJECTS_FILE.to_owned(), quotas);
+    if let Some(quotas) = client_objects::quotas(spec, namespace, references) {
+        settings.insert(names::CLIENT_OBJECTS_FILE.to_owned(), quotas);
     }
     settings
 }

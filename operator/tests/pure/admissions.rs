@@ -277,6 +277,22 @@ fn a_changed_access_file_is_brought_to_the_pods_at_once() {
     assert_eq!(words(&plan(&denied, &observed)), ["refresh orders-0"]);
 }
 
+#[test]
+fn a_changed_list_of_namespaces_is_brought_to_the_pods_at_once() {
+    let admitting = |namespaces: &str| {
+        let cluster = cluster(&json!({ "mode": "Enforce" }), json!({}));
+        let mut desired = validated(&cluster, claimless());
+        let settings = &mut desired.live_settings;
+        settings.insert("client_objects".to_owned(), namespaces.to_owned());
+        plan(&desired, &converged(&desired)).steps
+    };
+
+    let (before, after) = (admitting("a=1,b=1,only"), admitting("a=1,only"));
+
+    assert!(matches!(after[..], [Step::Refresh { .. }]), "{after:?}");
+    assert_ne!(before, after);
+}
+
 /// Every key of the settings is also an environment variable, and Linux limits each variable to 128
 /// KiB.
 #[test]

@@ -257,7 +257,7 @@ fn a_listener_for_kafka_or_amqp_lets_the_admitted_namespaces_declare_unless_the_
     let all = json!({ "from": "All" });
     for (listener, tenancy, expected) in [
         ("sqs", json!({ "allowedNamespaces": all }), None),
-        ("amqp", json!({}), Some("shop=10000")),
+        ("amqp", json!({}), Some("shop=10000,only")),
         ("kafka", json!({ "allowedNamespaces": all }), Some("10000")),
         (
             "kafka",
@@ -279,4 +279,23 @@ fn a_listener_for_kafka_or_amqp_lets_the_admitted_namespaces_declare_unless_the_
         let quotas = settings.get("client_objects").map(String::as_str);
         assert_eq!(quotas, expected, "{listener} {tenancy}");
     }
+}
+
+#[test]
+fn a_selector_closes_the_namespaces_whose_labels_are_known_not_to_fit() {
+    let selector = json!({ "from": "Selector", "selector": { "matchLabels": { "a": "b" } } });
+    let tenancy = json!({ "allowedNamespaces": selector });
+    let spec = json!({ "listeners": { "amqp": { "port": 1 } }, "tenancy": tenancy });
+    let references = References {
+        tenants: ["team".to_owned()].into(),
+        undecided: Some(["team".to_owned(), "unread".to_owned()].into()),
+        ..claimless()
+    };
+
+    let settings = validated(&with_spec(spec), references).live_settings;
+
+    assert_eq!(
+        settings["client_objects"],
+        "shop=10000,team=10000,unread=0,only"
+    );
 }

@@ -46,6 +46,7 @@ pub(crate) fn claimless() -> References {
         keys: TokenKeys::default(),
         client_authorities: Vec::new(),
         tenants: [].into(),
+        undecided: None,
         platform: Default::default(),
     }
 }

@@ -27,6 +27,7 @@ mod short;
 mod sqs;
 mod storage;
 mod stream;
+mod subscriptions;
 mod teams;
 mod tenancy;
 
@@ -50,6 +51,7 @@ pub(crate) const MAIN: &[&[Case]] = &[
     access::LATER,
     protocols::CASES,
     teams::CASES,
+    subscriptions::CASES,
     certificates::CASES,
     stream::CASES,
     change::CASES,

@@ -185,6 +185,8 @@ users:
         assert_eq!(states(), [Ok(()), Ok(())]);
         using(&access, "users: [{name: bob, token: of-bob}]");
         access.replace_account_keys(&[]);
-        assert_eq!(states(), [Err(Unproven::Unknown); 2]);
+        assert_eq!(states(), [Err(Unproven::Withdrawn); 2]);
+        let refusal = crate::unproven(Unproven::Withdrawn, &["ours".to_owned()]);
+        assert!(!refusal.message.contains("token"), "{refusal:?}");
     }
 }

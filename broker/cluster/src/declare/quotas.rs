@@ -1,7 +1,10 @@
 //! How many queues and topics clients may declare, by namespace.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
+
+/// The word in a list that closes the namespaces which the list does not name.
+const ONLY: &str = "only";
 
 /// Upper bounds of the queues and topics that clients may have, by namespace. By default, they may
 /// have none.
@@ -10,6 +13,8 @@ pub struct ClientQuotas {
     by_namespace: BTreeMap<String, u32>,
     /// Quota of the namespaces that have none of their own.
     others: u32,
+    /// True if the queues and topics of those namespaces are closed to clients.
+    closes_others: bool,
 }
 
 /// A text does not describe quotas.
@@ -24,6 +29,7 @@ impl ClientQuotas {
         Self {
             by_namespace: BTreeMap::new(),
             others: quota,
+            closes_others: false,
         }
     }
 
@@ -33,10 +39,17 @@ impl ClientQuotas {
         let quota = self.by_namespace.get(namespace).copied();
         quota.unwrap_or(self.others)
     }
+
+    /// The namespaces whose queues and topics clients may use; `None` for all.
+    pub(crate) fn admitted(&self) -> Option<BTreeSet<String>> {
+        let names = || self.by_namespace.keys().cloned().collect();
+        self.closes_others.then(names)
+    }
 }
 
 /// Parses `1000`, which holds for every namespace, or `shop=1000,billing=50`. A list may contain
-/// one number without a namespace, for all others. An empty text allows nothing.
+/// one number without a namespace, for all others, or the word `only`, which closes them. An empty
+/// text allows nothing.
 impl FromStr for ClientQuotas {
     type Err = QuotasError;
 
@@ -48,6 +61,10 @@ impl FromStr for ClientQuotas {
             .map(str::trim)
             .filter(|part| !part.is_empty())
         {
+            if part == ONLY {
+                quotas.closes_others = true;
+                continue;
+            }
             let (namespace, quota) = match part.split_once('=') {
                 Some((namespace, quota)) => (Some(namespace), quota),
                 None => (None, part),
@@ -61,7 +78,10 @@ impl FromStr for ClientQuotas {
                 None => quotas.others = quota,
             }
         }
-        Ok(quotas)
+        match quotas.closes_others && quotas.others > 0 {
+            true => Err(wrong()),
+            false => Ok(quotas),
+        }
     }
 }
 
@@ -75,6 +95,7 @@ mod tests {
             ("", 0, 0),
             ("7", 7, 7),
             ("shop=5", 5, 0),
+            ("shop=5,only", 5, 0),
             ("shop=0, 9", 0, 9),
             ("billing=1,shop=2,3", 2, 3),
         ] {
@@ -85,7 +106,7 @@ mod tests {
                 "{text}"
             );
         }
-        for wrong in ["x", "shop=", "=5", "shop=5=6", "-1"] {
+        for wrong in ["x", "shop=", "=5", "shop=5=6", "-1", "5,only"] {
             assert!(
                 wrong.parse::<ClientQuotas>().is_err(),
                 "{wrong:?} was taken"

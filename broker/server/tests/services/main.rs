@@ -9,6 +9,7 @@ mod access;
 mod access_accounts;
 mod access_bounds;
 mod access_declare;
+mod access_namespaces;
 mod admin;
 mod amqp;
 mod answers;

@@ -1,7 +1,8 @@
 //! Makes the kubelet update a changed access file in the broker pods at once. Pure.
 //!
 //! The kubelet updates mounted settings about once a minute, but at once when the annotations of
-//! the pod change. This matters when a stolen credential is denied.
+//! the pod change. This matters when a stolen credential is denied, and when a namespace is
+//! admitted or shut out.
 
 use super::Step;
 use crate::cluster::desired::Desired;
@@ -12,14 +13,19 @@ use crate::{hash, names};
 /// One step for each pod whose access file may be outdated. There are no steps before the ConfigMap
 /// has the new file, or if the cluster has never checked clients.
 pub(super) fn refresh(desired: &Desired, observed: &Observed) -> Vec<Step> {
-    let wanted = desired.live_settings.get(names::ACCESS_FILE);
     let config_map = (Kind::ConfigMap, desired.key.config_map());
-    let there = observed.objects.get(&config_map);
-    let there = there.and_then(|there| there["data"][names::ACCESS_FILE].as_str());
-    if !desired.admission.is_mounted || wanted.map(String::as_str) != there {
+    let config_map = observed.objects.get(&config_map);
+    let wanted = |file: &str| desired.live_settings.get(file).map(String::as_str);
+    let is_written =
+        |file: &str| wanted(file) == config_map.and_then(|it| it["data"][file].as_str());
+    let (access, namespaces) = (names::ACCESS_FILE, names::CLIENT_OBJECTS_FILE);
+    if !desired.admission.is_mounted || !is_written(access) || !is_written(namespaces) {
         return Vec::new();
     }
-    let latest = hash::of_json(&wanted);
+    let latest = match wanted(namespaces) {
+        Some(namespaces) => hash::of_json(&(wanted(access), namespaces)),
+        None => hash::of_json(&wanted(access)),
+    };
     let is_open = desired.admission.is_open();
     let pods = observed.pods.iter().filter(|pod| !pod.leaving);
     let old = pods.filter(|pod| match &pod.access_hash {

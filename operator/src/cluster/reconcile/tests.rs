@@ -251,6 +251,7 @@ fn three_pods(status: &serde_json::Value) -> FakeApi {
         keys: TokenKeys::default(),
         client_authorities: Vec::new(),
         tenants: [].into(),
+        undecided: None,
         platform: Default::default(),
     };
     let desired = validate(&parsed, references).unwrap();

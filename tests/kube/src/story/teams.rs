@@ -73,7 +73,7 @@ fn found(world: &World) -> Result<()> {
     let spec = json!({
         "storage": { "size": "1Gi" },
         "auth": { "mode": "Enforce" },
-        "listeners": { "sqs": { "port": 9324 } },
+        "listeners": { "sqs": { "port": 9324 }, "amqp": { "port": 5672 } },
         "tenancy": { "allowedNamespaces": { "from": "All" } },
     });
     world

@@ -1,0 +1,30 @@
+//! Closes the queues and topics of namespaces that the cluster does not admit.
+//!
+//! A namespace's admin can grant every right there, so rights alone cannot shut a namespace out.
+
+use std::collections::BTreeSet;
+
+use super::{Access, lock};
+use crate::protected::{Protected, Resource};
+
+impl Access {
+    /// Leaves the queues and topics of all other namespaces to managers; `None` admits every
+    /// namespace. After a change, open streams check their rights again.
+    pub fn admit_namespaces(&self, admitted: Option<BTreeSet<String>>) {
+        let mut known = lock(&self.0.namespaces);
+        if *known != admitted {
+            *known = admitted;
+            drop(known);
+            self.0.changes.send_modify(|changes| *changes += 1);
+        }
+    }
+
+    /// True for a queue or topic of a namespace that is not admitted. Consumer groups stay open: a
+    /// client of Kafka has its group in its own namespace, wherever the topics are.
+    #[must_use]
+    pub fn is_closed(&self, object: &impl Protected) -> bool {
+        let admitted = lock(&self.0.namespaces);
+        let is_missing = |names: &BTreeSet<String>| !names.contains(object.namespace());
+        admitted.as_ref().is_some_and(is_missing) && object.resource() != Resource::Groups
+    }
+}
