@@ -43,15 +43,15 @@ def measure(options: argparse.Namespace, system: str, nodes: int, pace: int) -> 
     # Memory that other loads have freed would hide that of the connections.
     together = [load for load in loads if load != "memory"]
     for group in filter(None, [together, loads[len(together) :]]):
-        script = ["python/bin/python", "-Wignore", HERE / "measure.py"]
-        command = [SCRIPTS / "isolate", *script, json.dumps(plan | {"loads": group})]
+        script = ["python/bin/python", "-Wignore", str(HERE / "measure.py")]
+        command = [str(SCRIPTS / "isolate"), *script, json.dumps(plan | {"loads": group})]
         began = time.monotonic()
         with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
             for load, found in map(json.loads, process.stdout or []):
                 figures[load] = found
                 shown = ", ".join(f"{name} {cell(value)}" for name, value in found.items())
                 after = f"after {time.monotonic() - began:.0f} s"
-                print(f"{system}, {nodes} nodes, {load}, {after}: {shown}", file=sys.stderr)
+                print(f"{system} x {nodes}, {load}, {after}: {shown}", file=sys.stderr)
         for node in range(nodes):
             shutil.rmtree(f"data-bench/{node + 1}", ignore_errors=True)
     return figures
