@@ -254,7 +254,8 @@ fn is_there(file: &dyn DiskFile, slot: &[u8], at: u64) -> bool {
     read.is_ok() && found == slot
 }
 
-/// The slot that counts; `None` if neither can be read.
+/// The slot that counts; `None` if neither can be read. If only one can be read, the other may
+/// have taken files off the list. Then only the last file counts, which no single change removes.
 fn read(file: &dyn DiskFile) -> io::Result<Option<Listed>> {
     let mut slots = Vec::new();
     for at in [0, SLOT_BYTES] {
@@ -267,9 +268,14 @@ fn read(file: &dyn DiskFile) -> io::Result<Option<Listed>> {
             }
         }
     }
-    let latest = slots.into_iter().max_by_key(|listed| listed.change);
-    if latest.is_none() {
+    let is_whole = slots.len() == 2;
+    let Some(mut latest) = slots.into_iter().max_by_key(|listed| listed.change) else {
         tracing::warn!("the list of the journal's files cannot be read: no file will be missed");
+        return Ok(None);
+    };
+    if !is_whole {
+        tracing::warn!("half of the list of the journal's files cannot be read");
+        latest.files = latest.files.last().copied().into_iter().collect();
     }
-    Ok(latest)
+    Ok(Some(latest))
 }

@@ -213,3 +213,26 @@ fn numbers(files: &[PathBuf]) -> std::collections::BTreeSet<u64> {
         .filter_map(|path| super::super::files::number_of(path))
         .collect()
 }
+
+#[test]
+fn with_one_damaged_slot_only_the_last_file_is_missed() {
+    let memory = MemoryDisk::new();
+    let files = killed(&memory);
+    let dir = open_dir(&memory);
+    let mut inventory = Inventory::open(&dir, &numbers(&files)).unwrap();
+    let first = *numbers(&files).first().unwrap();
+    inventory.remove(&[first]).unwrap();
+    drop((inventory, dir));
+    let whole = memory.content(&data_path().join("contents")).unwrap();
+    for slot in 0..2 {
+        let disk = memory.duplicate();
+        let mut damaged = whole.clone();
+        damaged[slot * 4096 + 100] ^= 1;
+        put(&disk, &damaged);
+        let dir = open_dir(&disk);
+
+        let without_last = Inventory::open(&dir, &numbers(&files[1..files.len() - 1]));
+        assert!(matches!(without_last, Err(OpenError::Incomplete { .. })));
+        Inventory::open(&dir, &numbers(&files[1..])).unwrap();
+    }
+}
