@@ -281,7 +281,10 @@ impl Node {
         }
         let leader = refusal.metadata.get("leader");
         let leader = leader.and_then(|leader| leader.parse().ok());
-        let led = leader.map_or(Led::Nobody, |leader| Led::There(NodeId::new(leader)));
+        // The other node may not know yet that this one has lost its replica.
+        let own = self.disk.data_dir.node();
+        let leader = leader.map(NodeId::new).filter(|leader| *leader != own);
+        let led = leader.map_or(Led::Nobody, Led::There);
         self.peers.leaders.set(shard, led);
     }
 }
