@@ -72,6 +72,7 @@ impl From<Malformed> for Fault {
                 Self::new(Code::CommandInvalid, text).of(MethodId(class, method))
             }
             Malformed::NotText | Malformed::TooDeep(_) => Self::new(Code::SyntaxError, text),
+            Malformed::ContentClass(_) => Self::new(Code::UnexpectedFrame, text),
             _ => Self::new(Code::FrameError, text),
         }
     }

@@ -146,3 +146,11 @@ fn a_long_reply_text_is_cut_between_characters() {
     assert_eq!(fields.text().unwrap().len(), 254);
     assert_eq!(fields.array(), Ok([0, 50, 0, 10]));
 }
+
+#[test]
+fn a_content_header_of_another_class_is_an_unexpected_frame() {
+    let header = Bytes::from_static(&[0, 90, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+    let refused = ContentHeader::decode(header).map(drop).unwrap_err();
+    let text = Fault::from(refused).to_string();
+    assert!(text.starts_with("UNEXPECTED_FRAME - "), "{text}");
+}
