@@ -31,6 +31,9 @@ pub fn server(timing: &Timing) -> Server {
         .http2_keepalive_interval(Some(timing.keep_alive_every))
         .http2_keepalive_timeout(Some(timing.keep_alive_within))
         .max_concurrent_streams(STREAMS_MAX)
+        // A peer cancels many calls at once when it loses many clients. Above this number the
+        // connection is closed with all other calls and shared streams, by default above 20.
+        .http2_max_pending_accept_reset_streams(Some(STREAMS_MAX as usize))
         .max_frame_size(H2_FRAME_BYTES_MAX)
         .http2_max_header_list_size(HEADER_LIST_BYTES_MAX)
 }

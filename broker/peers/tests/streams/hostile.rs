@@ -227,6 +227,44 @@ async fn garbage_on_the_port_costs_its_connection() {
 }
 
 #[tokio::test]
+async fn many_calls_that_are_cancelled_at_once_leave_their_connection_open() {
+    const HEADERS: u8 = 1;
+    const RESET: u8 = 3;
+    const SETTINGS: u8 = 4;
+    const PING: u8 = 6;
+    const GO_AWAY: u8 = 7;
+    let frame = |kind: u8, flags: u8, stream: u8, body: &[u8]| {
+        let length = u8::try_from(body.len()).unwrap();
+        [&[0, 0, length, kind, flags, 0, 0, 0, stream][..], body].concat()
+    };
+    let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    bytes.extend(frame(SETTINGS, 0, 0, &[]));
+    for stream in (1..200).step_by(2) {
+        // The headers are `POST`, `http` and `/`; the reason is `CANCEL`.
+        bytes.extend(frame(HEADERS, 4, stream, &[0x83, 0x86, 0x84]));
+        bytes.extend(frame(RESET, 0, stream, &[0, 0, 0, 8]));
+    }
+    bytes.extend(frame(PING, 0, 0, &[0; 8]));
+    let node = Node::start(1).await;
+    let mut socket = TcpStream::connect(node.address).await.unwrap();
+
+    socket.write_all(&bytes).await.unwrap();
+
+    loop {
+        let mut head = [0; 9];
+        socket.read_exact(&mut head).await.unwrap();
+        let mut body = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+        socket.read_exact(&mut body).await.unwrap();
+        assert_ne!(head[3], GO_AWAY, "{}", String::from_utf8_lossy(&body));
+        if head[3..5] == [PING, 1] {
+            break;
+        }
+    }
+    drop(socket);
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_port_that_does_not_answer_is_given_up_and_tried_again() {
     let mut hasty = options(1);
     hasty.timing.dial_within = Duration::from_millis(20);
