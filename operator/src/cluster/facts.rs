@@ -36,7 +36,7 @@ pub struct References {
     pub client_authorities: Vec<Vec<Certificate>>,
     /// The other namespaces that the cluster admits, if one of its settings lists them.
     pub tenants: std::collections::BTreeSet<String>,
-    /// Those that it may admit, too, because their labels are not known; `None` if that can be any.
+    /// The namespaces whose labels are not known; `None` if not even their names are.
     pub undecided: Option<std::collections::BTreeSet<String>>,
     /// Habits of the Kubernetes cluster.
     pub platform: Platform,
