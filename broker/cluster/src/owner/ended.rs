@@ -25,6 +25,14 @@ struct EndedConnection {
 }
 
 impl EndedConnections {
+    /// Returns true if a task has to be started.
+    fn push(&self, connection: EndedConnection) -> bool {
+        let mut waiting = self.waiting();
+        let is_idle = waiting.is_none();
+        waiting.get_or_insert_default().push(connection);
+        is_idle
+    }
+
     /// Takes all that wait. If there are none, the task has to end.
     fn take(&self) -> Option<Vec<EndedConnection>> {
         let mut waiting = self.waiting();
@@ -47,39 +55,52 @@ impl Cluster {
         queues: Vec<Address>,
     ) -> oneshot::Receiver<Infallible> {
         let (_done, ended) = oneshot::channel();
-        let mut waiting = self.owners().ended.waiting();
-        let is_running = waiting.is_some();
         let connection = EndedConnection { id, queues, _done };
-        waiting.get_or_insert_default().push(connection);
-        drop(waiting);
-        if !is_running {
-            let cluster = self.clone();
-            self.tasks()
-                .spawn(Kind::Stream, "owned queues", async move {
-                    tokio::select! {
-                        biased;
-                        () = cluster.tasks().stop().ended() => {}
-                        () = cluster.delete_waiting() => return Ok::<(), Infallible>(()),
-                    }
-                    *cluster.owners().ended.waiting() = None;
-                    Ok(())
-                });
+        let cluster = self.clone();
+        if self.have_dead_letter_targets(&connection.queues) {
+            // The deletion waits for the dead letters, which must not hold up other connections.
+            self.spawn_deletion(async move { cluster.delete_together(&[connection]).await });
+        } else if self.owners().ended.push(connection) {
+            self.spawn_deletion(async move {
+                while let Some(connections) = cluster.owners().ended.take() {
+                    cluster.delete_together(&connections).await;
+                }
+            });
         }
         ended
     }
 
-    async fn delete_waiting(&self) {
-        while let Some(connections) = self.owners().ended.take() {
-            // The log ids of one deletion have to be from one view.
-            let (view, mut queues) = (self.broker().catalogue().borrow().clone(), Vec::new());
-            for connection in &connections {
-                for queue in &connection.queues {
-                    if owner_of(&view, queue) == Some(connection.id) {
-                        queues.extend(with_log(&view, queue));
-                    }
+    fn have_dead_letter_targets(&self, queues: &[Address]) -> bool {
+        let view = self.broker().catalogue().borrow().clone();
+        let mut queues = queues.iter();
+        view.topology()
+            .is_ok_and(|it| queues.any(|queue| it.has_outside_dead_letter_target(queue)))
+    }
+
+    fn spawn_deletion(&self, deletion: impl Future<Output = ()> + Send + 'static) {
+        let (tasks, deletion) = (self.tasks(), Box::pin(deletion));
+        let stop = tasks.stop().clone();
+        tasks.spawn(Kind::Stream, "owned queues", async move {
+            tokio::select! {
+                biased;
+                () = stop.ended() => {}
+                () = deletion => {}
+            }
+            Ok::<(), Infallible>(())
+        });
+    }
+
+    async fn delete_together(&self, connections: &[EndedConnection]) {
+        // The log ids of one deletion have to be from one view.
+        let (view, mut queues) = (self.broker().catalogue().borrow().clone(), Vec::new());
+        for connection in connections {
+            for queue in &connection.queues {
+                if owner_of(&view, queue) == Some(connection.id) {
+                    queues.extend(with_log(&view, queue));
                 }
             }
-            delete(self, &queues).await;
         }
+        drop(view);
+        delete(self, &queues).await;
     }
 }
