@@ -1,7 +1,8 @@
 """What connections of AMQP 0-9-1 cost a broker on this machine: Millrace or RabbitMQ.
 
 idle   opens --count connections at once, each with one consumer. Reports the brokers' memory and
-       processor time for each, then drops them all and lets them return at once.
+       processor time for each, then drops them all and lets them return at once. A --bystander in
+       another process sends itself messages through an exchange, and reports the slowest one.
 calls  makes calls that each declare, consume and delete a new exclusive reply queue. Its clients
        can be slower than the broker, so compare the processor time of a call, too.
 
@@ -10,8 +11,10 @@ Connections go to the ports in turn. Restart the brokers before `idle`: freed me
 
 import argparse
 import asyncio
+import multiprocessing
 import os
 import resource
+import socket
 import struct
 import time
 from pathlib import Path
@@ -21,6 +24,9 @@ NO_TABLE = bytes(4)
 HEARTBEAT = b"\x08\0\0\0\0\0\0\xce"
 DURABLE, EXCLUSIVE = 2, 4
 LIMIT_SECONDS = 600
+FANOUT, DIRECT = b"amq.fanout", b"amq.direct"
+# The bystander has a queue in each of four shards, and pauses this long after each message.
+BYSTANDER_QUEUES, BYSTANDER_PAUSE_SECONDS = 4, 0.05
 
 
 def short(text: bytes) -> bytes:
@@ -78,23 +84,63 @@ class Client:
         self.writer.write(method(group, number, *fields))
         return await self.expect(group, number + 1)
 
-    async def consume(self, name: bytes) -> bytes:
+    async def consume(self, name: bytes, exchange: bytes = b"") -> bytes:
         """Declares a queue and consumes it without acks. An empty name makes an exclusive one."""
         flags = bytes([DURABLE if name else EXCLUSIVE])
         reply = await self.call(50, 10, b"\0\0", short(name), flags, NO_TABLE)
         name = reply[1 : 1 + reply[0]]
+        if exchange:
+            binding = short(name) + short(exchange) + short(name)
+            await self.call(50, 20, b"\0\0", binding, b"\0", NO_TABLE)
         await self.call(60, 20, b"\0\0", short(name), short(name), b"\x02", NO_TABLE)
         return name
 
-    def publish(self, queue: bytes, body: bytes) -> None:
+    def publish(self, key: bytes, body: bytes, exchange: bytes = b"") -> None:
         header = frame(2, 1, struct.pack(">HHQH", 60, 0, len(body), 0))
-        publish = method(60, 40, b"\0\0\0", short(queue), b"\0")
+        publish = method(60, 40, b"\0\0", short(exchange), short(key), b"\0")
         self.writer.write(publish + header + frame(3, 1, body))
 
     async def delivery(self) -> bytes:
         await self.expect(60, 60)
         await self.frame()
         return await self.frame()
+
+    def drop(self) -> None:
+        """Resets the connection, so that its port is free at once."""
+        linger = struct.pack("ii", 1, 0)
+        self.writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
+        self.writer.transport.abort()
+
+
+class Bystander:
+    """A client at the first port that is at work all the time, in a process of its own."""
+
+    def __init__(self, options: argparse.Namespace) -> None:
+        self.slowest = multiprocessing.Value("d", 0.0)
+        self.process = multiprocessing.get_context("fork").Process(
+            target=lambda: asyncio.run(self.work(options)), daemon=True
+        )
+        self.process.start()
+
+    async def work(self, options: argparse.Namespace) -> None:
+        client = await Client.connect(options, 0)
+        names = [f"bystander.{number}".encode() for number in range(BYSTANDER_QUEUES)]
+        for name in names:
+            await client.consume(name, DIRECT)
+        while True:
+            for name in names:
+                began = time.monotonic()
+                client.publish(name, b"work", DIRECT)
+                await client.delivery()
+                self.slowest.value = max(self.slowest.value, time.monotonic() - began)
+                await asyncio.sleep(BYSTANDER_PAUSE_SECONDS)
+
+    def take_slowest(self) -> float:
+        """The seconds of the slowest message since the last call."""
+        if not self.process.is_alive():
+            raise ConnectionError("the bystander has failed")
+        slowest, self.slowest.value = self.slowest.value, 0.0
+        return float(slowest)
 
 
 class Usage:
@@ -117,7 +163,7 @@ async def storm(options: argparse.Namespace, what: str) -> list[tuple[Client, as
         while True:
             try:
                 client = await Client.connect(options, number)
-                await client.consume(name)
+                await client.consume(name, FANOUT if options.bound else b"")
                 return client, asyncio.create_task(client.frame())
             except (OSError, asyncio.IncompleteReadError) as error:
                 failures.append(repr(error))
@@ -135,7 +181,11 @@ async def storm(options: argparse.Namespace, what: str) -> list[tuple[Client, as
     return clients
 
 
-async def idle(options: argparse.Namespace) -> None:
+async def idle(options: argparse.Namespace, bystander: Bystander | None) -> None:
+    def report_bystander(when: str) -> None:
+        if bystander:
+            print(f"  the bystander's slowest message {when}: {bystander.take_slowest():.2f} s")
+
     async def rest() -> tuple[Usage, float]:
         first = Usage(options.pid)
         await asyncio.sleep(options.seconds)
@@ -143,18 +193,28 @@ async def idle(options: argparse.Namespace) -> None:
         return last, (last.seconds - first.seconds) / (last.at - first.at)
 
     empty, load_empty = await rest()
+    report_bystander("before")
     clients = await storm(options, f"{options.count} connections arrive")
     full, load_full = await rest()
+    report_bystander("since then")
     if lost := sum(reading.done() for _, reading in clients):
         raise ConnectionError(f"the broker has ended {lost} idle connections or their consumers")
     print(f"memory of each: {(full.bytes - empty.bytes) / options.count / 1024:.1f} KiB")
     print(f"idle: {(load_full - load_empty) / options.count * 1e6:.1f} µs a second for each")
     for client, reading in clients:
         reading.cancel()
-        client.writer.transport.abort()
+        client.drop()
     await asyncio.sleep(0)
-    for _, reading in await storm(options, "all are dropped and return"):
+    clients = await storm(options, "all are dropped and return")
+    if options.bound and not options.queues:
+        began = time.monotonic()
+        clients[0][0].publish(b"", b"to all", FANOUT)
+        await asyncio.gather(*(reading for _, reading in clients))
+        print(f"one message reaches all in {time.monotonic() - began:.2f} s")
+    report_bystander("since the drop")
+    for client, reading in clients:
         reading.cancel()
+        client.drop()
 
 
 async def calls(options: argparse.Namespace) -> None:
@@ -201,12 +261,15 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=30, help="of each measurement")
     parser.add_argument("--count", type=int, default=1500, help="idle: connections")
     parser.add_argument("--queues", type=int, default=0, help="idle: shared ones; 0: exclusive")
+    parser.add_argument("--bound", action="store_true", help="idle: queues bind amq.fanout")
+    parser.add_argument("--bystander", action="store_true", help="idle: see above")
     parser.add_argument("--callers", type=int, default=16, help="calls: at the same time")
     options = parser.parse_args()
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    scenario = idle if options.scenario == "idle" else calls
-    asyncio.run(asyncio.wait_for(scenario(options), LIMIT_SECONDS + 2 * options.seconds))
+    bystander = Bystander(options) if options.bystander else None
+    scenario = idle(options, bystander) if options.scenario == "idle" else calls(options)
+    asyncio.run(asyncio.wait_for(scenario, LIMIT_SECONDS + 2 * options.seconds))
 
 
 if __name__ == "__main__":
