@@ -49,6 +49,7 @@ type Client struct {
 	servers   []string
 	namespace string
 	tls       *certificates
+	proxy     forwardProxy
 	timeout   time.Duration
 	log       *slog.Logger
 	tracer    Tracer // nil without tracing
@@ -111,7 +112,12 @@ func Logger(logger *slog.Logger) Option {
 // TLS; several servers are separated by commas. If server is empty, the environment variable
 // MILLRACE_SERVER is used, or `http://127.0.0.1:7070`.
 func Dial(server string, options ...Option) (*Client, error) {
+	proxy, err := proxyOfEnvironment()
+	if err != nil {
+		return nil, err
+	}
 	client := &Client{
+		proxy:      proxy,
 		namespace:  fallback(os.Getenv("MILLRACE_NAMESPACE"), "default"),
 		timeout:    time.Minute,
 		tls:        &certificates{shown: map[*shownConn]struct{}{}},
@@ -233,10 +239,9 @@ func (client *Client) connect(address string, isSecure bool, timeout, again time
 			MinConnectTimeout: timeout,
 		}),
 	}
-	if os.Getenv("MILLRACE_IGNORE_PROXY") != "" {
-		options = append(options, grpc.WithNoProxy())
-	}
-	return newPool(func() (*grpc.ClientConn, error) { return grpc.NewClient("dns:///"+address, options...) })
+	target, forProxy := client.proxy.target(address)
+	options = append(options, forProxy...)
+	return newPool(func() (*grpc.ClientConn, error) { return grpc.NewClient(target, options...) })
 }
 
 // nextServer replaces a given server that has failed. Several calls may notice the same failure.

@@ -5,6 +5,7 @@ import { createConnection } from "node:net";
 import * as grpc from "@grpc/grpc-js";
 
 import { fromStatus } from "./errors";
+import type { ForwardProxy } from "./proxy";
 import type { Tls } from "./tls";
 import { type Draft, type Reader, type Writer, decode, encode } from "./wire";
 
@@ -66,10 +67,10 @@ export function recipient(node: string, cluster: string): string {
 }
 
 /** Creates the connection to a server. The first call opens it. */
-export function connect(host: string, tls: Tls | undefined): grpc.Client {
+export function connect(host: string, tls: Tls | undefined, proxy: ForwardProxy): grpc.Client {
   const credentials = tls?.credentials ?? grpc.credentials.createInsecure();
-  const proxy = process.env.MILLRACE_IGNORE_PROXY ? { "grpc.enable_http_proxy": 0 } : {};
-  return new grpc.Client(`dns:${host}`, credentials, { ...OPTIONS, ...proxy });
+  const options = { ...OPTIONS, ...proxy.options(host) };
+  return new grpc.Client(`dns:${proxy.firstHop(host)}`, credentials, options);
 }
 
 /** An operation that is under way. */

@@ -12,6 +12,7 @@ import { Following, type FollowedStream } from "./following";
 import * as protocol from "./generated/protocol";
 import type { Logger } from "./log";
 import { Pool } from "./pool";
+import { ForwardProxy } from "./proxy";
 import { type Cancellable, type Method, type Route, ask, connect, probe, recipient } from "./route";
 import { Stream } from "./stream";
 import type { Tls } from "./tls";
@@ -72,6 +73,7 @@ type Watch = Set<Stream<protocol.RoutingRequest, protocol.RoutingState>>;
 /** The connections of a client, and what it knows about its cluster. */
 export class Routing {
   readonly #options: RoutingOptions;
+  readonly #proxy = new ForwardProxy();
   readonly #tokens = new TokenFile();
   readonly #clients = new Map<string, grpc.Client>();
   readonly #pools = new WeakMap<grpc.Client, Pool>();
@@ -149,7 +151,7 @@ export class Routing {
   /** The connections for the streams of a route. */
   pool({ host, client }: Route): Pool {
     const another = (): grpc.Client =>
-      connect(host, this.#isSecure ? this.#options.tls : undefined);
+      connect(host, this.#isSecure ? this.#options.tls : undefined, this.#proxy);
     const pool = this.#pools.get(client) ?? new Pool(client, another);
     this.#pools.set(client, pool);
     return pool;
@@ -248,7 +250,7 @@ export class Routing {
       }
       this.#clients.clear();
     }
-    const client = this.#clients.get(host) ?? connect(host, tls);
+    const client = this.#clients.get(host) ?? connect(host, tls, this.#proxy);
     this.#clients.set(host, client);
     return client;
   }
@@ -469,7 +471,7 @@ export class Routing {
     let route: Route | undefined;
     try {
       route = this.#direct(name, node);
-      await probe(route.host, GREET_MS, this.#asking);
+      await probe(this.#proxy.firstHop(route.host), GREET_MS, this.#asking);
       const { nodeId } = await ask(route, METADATA, {}, GREET_MS, this.#asking);
       if (nodeId !== name) {
         throw new MillraceError("NOT_LEADER", "another node answers there");

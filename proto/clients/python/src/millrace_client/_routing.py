@@ -21,6 +21,7 @@ import grpc.aio
 
 from . import _wire, errors
 from ._backoff import Backoff
+from ._proxy import ForwardProxy
 from ._stream import Route, Stream, ask, connect
 from ._tls import Tls
 from ._token import TokenFile, seconds_to_renewal
@@ -63,6 +64,7 @@ class Options:
 
     servers: tuple[str, ...]
     tls: Tls
+    proxy: ForwardProxy
     call_seconds: float
     direct: bool = True
     """Whether the client connects to the leaders. If not, the configured server forwards all."""
@@ -224,7 +226,7 @@ class Routing:
             self._channels.clear()
         channel = self._channels.get(url)
         if channel is None:
-            channel = self._channels[url] = connect(url, self._options.tls)
+            channel = self._channels[url] = connect(url, self._options.tls, self._options.proxy)
         return channel
 
     def _disconnect(self, route: Route) -> None:

@@ -16,6 +16,7 @@ from ._consumer import Delivery, Session
 from ._core import Core
 from ._health import Health, observe
 from ._member import Launch, Member
+from ._proxy import ForwardProxy
 from ._publisher import Publisher as Publishing
 from ._reader import Position, Reading
 from ._requests import Requests
@@ -81,7 +82,7 @@ class Base:
             from ._tracing import Tracing  # noqa: PLC0415 (OpenTelemetry is optional)
 
             tracing = Tracing(tracer)
-        self._core = Core(_routing.Options(servers, tls, timeout, direct), tracing)
+        self._core = Core(_routing.Options(servers, tls, ForwardProxy(), timeout, direct), tracing)
         self._publishing: dict[str, Publishing] = {}
         self._sessions: set[Session] = set()
         self._requests = Requests(self._core)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import os
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -15,6 +14,7 @@ import grpc
 import grpc.aio
 
 from . import errors
+from ._proxy import ForwardProxy
 from ._tls import Tls
 from .errors import MillraceError
 
@@ -50,7 +50,7 @@ class Route:
         return tuple((name, value) for name, value in headers if value is not None)
 
 
-def connect(url: str, tls: Tls) -> grpc.aio.Channel:
+def connect(url: str, tls: Tls, proxy: ForwardProxy) -> grpc.aio.Channel:
     """Creates the connection to a server. The first call opens it."""
     parts = urlsplit(url)
     port = parts.port or (443 if parts.scheme == "https" else 80)
@@ -68,9 +68,8 @@ def connect(url: str, tls: Tls) -> grpc.aio.Channel:
         ("grpc.max_reconnect_backoff_ms", _RECONNECT_MS[1]),
         # Otherwise, the clients of a process share connections, and one may close another's.
         ("grpc.use_local_subchannel_pool", 1),
+        *proxy.options(parts.hostname),
     ]
-    if os.environ.get("MILLRACE_IGNORE_PROXY"):
-        options.append(("grpc.enable_http_proxy", 0))
     if parts.scheme == "https":
         return grpc.aio.secure_channel(f"{host}:{port}", tls.credentials(), options=options)
     return grpc.aio.insecure_channel(f"{host}:{port}", options=options)

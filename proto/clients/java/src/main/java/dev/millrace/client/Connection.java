@@ -7,6 +7,7 @@ import io.grpc.InsecureChannelCredentials;
 import io.grpc.ManagedChannel;
 import io.grpc.Metadata;
 import io.grpc.MethodDescriptor;
+import io.grpc.ProxyDetector;
 import io.grpc.okhttp.OkHttpChannelBuilder;
 import java.lang.System.Logger;
 import java.net.URI;
@@ -56,6 +57,7 @@ final class Connection {
   private final Loop loop;
   private final List<URI> servers;
   private final TlsFiles tls;
+  private final ProxyDetector proxy = ForwardProxy.ofEnvironment();
   private final Token token;
   private final Routing routing;
   private final Set<Stream<?, ?>> streams = new HashSet<>();
@@ -311,10 +313,8 @@ final class Connection {
   }
 
   private ManagedChannel connect(OkHttpChannelBuilder builder) {
-    if (!Client.environment("MILLRACE_IGNORE_PROXY", "").isEmpty()) {
-      builder.proxyDetector(address -> null);
-    }
     return builder
+        .proxyDetector(proxy)
         .executor(loop)
         .socketFactory(new Sockets())
         .flowControlWindow(WINDOW_BYTES)
