@@ -314,6 +314,27 @@ def test_a_client_made_before_a_fork_works_after_it(broker: Broker) -> None:
         assert [order.payload for order in client.consume("queue/billing", limit=1)] == [b"child"]
 
 
+def _count_threads_of_a_child(url: str) -> None:
+    with sync.Client(url) as client:
+        client.publish("queue/billing", "parent")
+        child = os.fork()
+        if child == 0:
+            os._exit(len(list(Path("/proc/self/task").iterdir())))
+        sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) - 1)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_grpc_starts_no_threads_in_a_forked_process(
+    broker: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("GRPC_ENABLE_FORK_SUPPORT", raising=False)
+    spawn = multiprocessing.get_context("spawn")
+    process = spawn.Process(target=_count_threads_of_a_child, args=[broker.url])
+    process.start()
+    process.join(LIMIT)
+    assert process.exitcode == 0
+
+
 def test_a_client_used_before_a_fork_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_core, "_used_by", 1)
     with sync.Client() as client, pytest.raises(MillraceError, match="after the fork"):

@@ -58,6 +58,9 @@ class Core:
                 raise MillraceError("FORKED", text)
             if self._loop is None:
                 _used_by = os.getpid()
+                # Otherwise gRPC starts its threads again in each forked process, where they often
+                # crash. gRPC reads the variable when it is first used.
+                os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
                 self._loop = asyncio.new_event_loop()
                 self._thread = threading.Thread(
                     target=_run, args=(self._loop,), name="millrace-client", daemon=True
