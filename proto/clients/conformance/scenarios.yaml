@@ -59,11 +59,16 @@
   about: Each request gets its own answer, also while the broker drains at which the client asked.
   nodes: 3
   steps:
-  - work: {driver: worker, address: queue/default/work, concurrency: 8}
-  - request: {address: queue/default/work, messages: 1500, perSecond: 200}
-  - total: {word: answered, count: 200, within: 20s}
+  - work: {driver: worker, address: queue/default/work, concurrency: 16}
+  - request: {address: queue/default/work, messages: 100}
+  - total: {word: answered, count: 100, within: 20s}
+  # Some requests are always open. More than the worker can handle would wait in the queue for longer than the
+  # broker drains, and get no answer.
+  - request: {address: queue/default/work, messages: 300, perSecond: 40, actions: [Accept, Accept, Accept, Accept, Linger]}
+  - more: {word: answered, count: 50, within: 20s}
   - drain: 10s
-  - more: {word: answered, count: 500, within: 10s}
+  - request: {address: queue/default/work, messages: 100}
+  - more: {word: answered, count: 100, within: 10s}
   - start
   within: 20s
 
@@ -357,6 +362,72 @@
   - work: {address: queue/default/work}
   - publish: {address: queue/default/work, messages: 10}
   within: 20s
+
+- name: proxy-named
+  about: A client reaches its broker through the proxy in MILLRACE_PROXY, also after a restart.
+  servers: forwardProxy
+  environment: {no_proxy: ""}
+  steps:
+  - work: {address: queue/default/work}
+  - publish: {address: queue/default/work, messages: 10}
+  - total: {word: settled, count: 10, within: 20s}
+  - drain: 10s
+  - start
+  - publish: {address: queue/default/work, messages: 10}
+  within: 20s
+
+- name: proxy-named-tls
+  about: Through a proxy, a client checks the certificate for the broker's name.
+  servers: forwardProxy
+  tls: server
+  environment: {no_proxy: ""}
+  steps:
+  - work: {address: queue/default/work}
+  - publish: {address: queue/default/work, messages: 10}
+  within: 20s
+
+- name: tls-new-authority
+  about: The cluster gets a new authority, and its broker is killed. A running client reads `ca.crt` again.
+  tls: server
+  steps:
+  - work: {address: queue/default/work}
+  - read: {address: topic/default/events}
+  - publish: {address: queue/default/work, messages: 1, actions: [Linger]}
+  - total: {word: handed, count: 1, within: 20s}
+  - newAuthority
+  - kill
+  - start
+  - publish: {address: queue/default/work, messages: 10}
+  - send: {address: topic/default/events, messages: 10}
+  within: 30s
+
+- name: tls-new-authority-rolling
+  about: Three brokers get a new authority and restart in turn, while messages flow.
+  nodes: 3
+  tls: server
+  steps:
+  - work: {address: queue/default/work, concurrency: 4}
+  - publish: {address: queue/default/work, messages: 500, perSecond: 50}
+  - total: {word: settled, count: 50, within: 20s}
+  - newAuthority
+  - restartAll
+  - publish: {address: queue/default/work, messages: 10}
+  within: 30s
+
+- name: tls-client-certificate
+  about: A client is known by its certificate alone. It goes on with the next one when the first ends.
+  tls: mutual
+  steps:
+  - newCertificate: 15s
+  - work: {address: queue/default/work}
+  - read: {address: topic/default/events}
+  - publish: {address: queue/default/work, messages: 10}
+  - total: {word: settled, count: 10, within: 12s}
+  - newCertificate: 60m
+  - publish: {address: queue/default/work, messages: 360, perSecond: 20}
+  - wait: 17s
+  - send: {address: topic/default/events, messages: 10}
+  within: 30s
 
 - name: fork
   about: A client that was made before a fork works in the child. One that was used refuses there at once.

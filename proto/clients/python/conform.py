@@ -213,7 +213,10 @@ async def main() -> None:
 
     threading.Thread(target=listen, daemon=True).start()
     loop.add_signal_handler(signal.SIGTERM, lines.put_nowait, "")
-    async with Client() as client:
+    authorities = os.environ.get("MILLRACE_TLS_AUTHORITIES")
+    certificate = os.environ.get("MILLRACE_CLIENT_CERTIFICATE")
+    identity = (certificate, os.environ["MILLRACE_CLIENT_KEY"]) if certificate else None
+    async with Client(tls_authorities=authorities, tls_identity=identity) as client:
         driver = Driver(client)
         ending: set[asyncio.Task[None]] = set()
         endless: set[asyncio.Task[None]] = set()

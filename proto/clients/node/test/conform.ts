@@ -22,7 +22,15 @@ interface Command {
   attemptsMax: number;
 }
 
-const client = new Client();
+const {
+  MILLRACE_TLS_AUTHORITIES: tlsAuthoritiesFile,
+  MILLRACE_CLIENT_CERTIFICATE: certificateFile,
+  MILLRACE_CLIENT_KEY: keyFile,
+} = process.env;
+const client = new Client(undefined, {
+  ...(tlsAuthoritiesFile && { tlsAuthoritiesFile }),
+  ...(certificateFile && keyFile && { tlsIdentity: { certificateFile, keyFile } }),
+});
 const stop = new AbortController();
 const released = new Set<number>();
 const failed = new Set<number>();

@@ -62,8 +62,20 @@ type driver struct {
 	failed   sync.Map
 }
 
+// tlsOptions returns the options for the files that the suite names.
+func tlsOptions() []millrace.Option {
+	var options []millrace.Option
+	if file := os.Getenv("MILLRACE_TLS_AUTHORITIES"); file != "" {
+		options = append(options, millrace.TLSAuthoritiesFile(file))
+	}
+	if file := os.Getenv("MILLRACE_CLIENT_CERTIFICATE"); file != "" {
+		options = append(options, millrace.TLSIdentity(file, os.Getenv("MILLRACE_CLIENT_KEY")))
+	}
+	return options
+}
+
 func main() {
-	client, err := millrace.Dial("")
+	client, err := millrace.Dial("", tlsOptions()...)
 	if err != nil {
 		log.Fatal(err)
 	}

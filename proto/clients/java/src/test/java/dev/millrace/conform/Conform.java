@@ -4,6 +4,7 @@ import com.google.gson.Gson;
 import com.google.gson.GsonBuilder;
 import dev.millrace.client.Applied;
 import dev.millrace.client.Client;
+import dev.millrace.client.ClientOptions;
 import dev.millrace.client.Deliveries;
 import dev.millrace.client.Delivery;
 import dev.millrace.client.Event;
@@ -21,6 +22,7 @@ import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -43,7 +45,7 @@ public final class Conform {
   private static final String AS_TOLD = "as its number says";
 
   private final Gson json = new GsonBuilder().serializeNulls().create();
-  private final Client client = Client.connect();
+  private final Client client = Client.connect(options());
 
   /** Workers and readers, which are closed when the driver is asked to end. */
   private final ConcurrentLinkedQueue<AutoCloseable> takers = new ConcurrentLinkedQueue<>();
@@ -76,6 +78,21 @@ public final class Conform {
       driver.begin(driver.json.fromJson(line, Command.class));
     }
     System.exit(0);
+  }
+
+  /** The options for the files that the suite names. */
+  private static ClientOptions options() {
+    ClientOptions options = ClientOptions.defaults();
+    String authorities = System.getenv("MILLRACE_TLS_AUTHORITIES");
+    if (authorities != null) {
+      options = options.withTlsAuthorities(Path.of(authorities));
+    }
+    String certificate = System.getenv("MILLRACE_CLIENT_CERTIFICATE");
+    if (certificate != null) {
+      Path key = Path.of(System.getenv("MILLRACE_CLIENT_KEY"));
+      options = options.withTlsIdentity(Path.of(certificate), key);
+    }
+    return options;
   }
 
   /** Ends the driver, on SIGTERM or when stdin ends. */
