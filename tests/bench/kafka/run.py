@@ -1,11 +1,14 @@
 #!/usr/bin/env python3
 """Runs Kafka's own measuring tools against Kafka and Millrace, and prints the ratios.
 
-Needs Java and Maven. The systems run one after the other, each on empty directories.
+Needs Java and Maven. The systems run one after the other, each on empty directories. All tools run
+in one JVM. Each figure goes to stderr as it is measured, and the table of medians to stdout.
 """
 
 import argparse
+import itertools
 import json
+import math
 import os
 import random
 import re
@@ -16,7 +19,6 @@ import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from datetime import datetime
@@ -28,9 +30,16 @@ MILLRACE, KAFKA, UNSYNCED = "Millrace", "Kafka", "Kafka without sync"
 RECORD_BYTES = 1024
 PARTITIONS = 4
 START_SECONDS_MAX = 180
-TOOL_SECONDS_MAX = 1800
+# Millrace runs first, so its passes do not count until the JVM has compiled the tools.
+CLIENT_WARM_UP_SECONDS = 15
+# A measurement reads its topic at least this often, so that a single reader takes long enough.
+READS_MIN = 3
+# The brokers are idle if they take at most this part of a core during one look.
+IDLE_LOAD, LOOK_SECONDS, LOOKS_MAX = 0.25, 0.2, 10
 
 Figures = dict[str, float]
+# The results of the passes, by figure and system.
+Runs = dict[str, dict[str, list[float]]]
 
 
 @dataclass
@@ -40,6 +49,7 @@ class Setup:
     options: argparse.Namespace
     java: list[str]
     payloads: Path
+    tools: subprocess.Popen[str]
 
 
 @dataclass
@@ -50,15 +60,23 @@ class Cluster:
     brokers: str
     pids: list[int]
 
-    def tool(self, line: str) -> str:
-        """Runs a tool of Kafka against the brokers, and returns what it has printed."""
-        name, *arguments = line.split()
-        command = [*self.setup.java, "-Xmx512m", f"org.apache.kafka.tools.{name}"]
-        command += ["--bootstrap-server", self.brokers, *arguments]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=TOOL_SECONDS_MAX)
-        if done.returncode != 0:
-            raise RuntimeError(f"{line}\n{done.stdout}{done.stderr}")
-        return done.stdout
+    @property
+    def records(self) -> int:
+        """The number of records in a topic."""
+        return int(self.setup.options.records) // len(self.pids)
+
+    def tool(self, *lines: str) -> str:
+        """Runs tools of Kafka at the same time, and returns what they have printed."""
+        tools, said = self.setup.tools, ""
+        assert tools.stdin
+        assert tools.stdout
+        commands = [line.replace(" ", f" --bootstrap-server {self.brokers} ", 1) for line in lines]
+        print(";".join(commands), file=tools.stdin, flush=True)
+        for line in tools.stdout:
+            if line == "done\n":
+                return said
+            said += line
+        raise RuntimeError(f"{lines[0]}\n{said}")
 
     def processor_seconds(self) -> float:
         """Returns the processor time of all brokers so far."""
@@ -66,18 +84,26 @@ class Cluster:
         ticks = sum(int(field) for stat in stats for field in stat.split()[11:13])
         return ticks / os.sysconf("SC_CLK_TCK")
 
-    @contextmanager
-    def topic(self, name: str, partitions: int) -> Iterator[None]:
-        """Creates a topic as soon as the brokers serve, and deletes it after the block."""
-        create = f"TopicCommand --create --if-not-exists --topic {name} --partitions {partitions}"
-        until = time.monotonic() + START_SECONDS_MAX
-        while True:
-            try:
-                self.tool(f"{create} --replication-factor {len(self.pids)}")
+    def settled_seconds(self) -> float:
+        """Like `processor_seconds`, after the work that the brokers do behind their answers."""
+        seconds = self.processor_seconds()
+        for _ in range(LOOKS_MAX):
+            time.sleep(LOOK_SECONDS)  # polls
+            before, seconds = seconds, self.processor_seconds()
+            if seconds - before <= IDLE_LOAD * LOOK_SECONDS:
                 break
-            except RuntimeError:
-                if time.monotonic() > until:
-                    raise
+        return seconds
+
+    @contextmanager
+    def topic(self, name: str, partitions: int, system: str) -> Iterator[None]:
+        """Creates a topic, and deletes it after the block."""
+        self.tool(
+            f"TopicCommand --create --topic {name} --partitions {partitions} "
+            f"--replication-factor {len(self.pids)}"
+            + (" --config flush.messages=1" if system == KAFKA else "")
+        )
+        # Otherwise a sync would wait for what an earlier measurement has left in the page cache.
+        os.sync()
         yield
         self.tool(f"TopicCommand --delete --topic {name}")
 
@@ -108,12 +134,13 @@ def kafka(setup: Setup, data: Path, settings: dict[str, object]) -> list[str]:
     subprocess.run([*setup.java, *storage], check=True, capture_output=True)
     # These are the options of Kafka's own start script.
     tuning = ["-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20"]
-    return [*setup.java, *tuning, "-XX:InitiatingHeapOccupancyPercent=35", "kafka.Kafka", str(file)]
+    tuning += ["-XX:InitiatingHeapOccupancyPercent=35", "-Dlog4j2.level=INFO"]
+    return [*setup.java, *tuning, "kafka.Kafka", str(file)]
 
 
-def kafka_settings(system: str, clients: str, peers: list[str], node: int) -> dict[str, object]:
+def kafka_settings(clients: str, peers: list[str], node: int) -> dict[str, object]:
     """Returns the settings of one broker, which is also a controller."""
-    settings: dict[str, object] = {
+    return {
         "process.roles": "broker,controller",
         "node.id": node,
         "controller.quorum.voters": ",".join(f"{n}@{peer}" for n, peer in enumerate(peers)),
@@ -125,7 +152,16 @@ def kafka_settings(system: str, clients: str, peers: list[str], node: int) -> di
         "group.initial.rebalance.delay.ms": 0,
         "log.segment.delete.delay.ms": 0,
     }
-    return settings | ({"log.flush.interval.messages": 1} if system == KAFKA else {})
+
+
+def await_start(log: Path, system: str) -> None:
+    """Waits until a broker has logged that it serves."""
+    mark = "ready" if system == MILLRACE else "Kafka Server started"
+    until = time.monotonic() + START_SECONDS_MAX
+    while mark not in log.read_text():
+        if time.monotonic() > until:
+            raise RuntimeError(f"a broker has not started: see {log}")
+        time.sleep(LOOK_SECONDS)  # polls
 
 
 @contextmanager
@@ -133,6 +169,7 @@ def started(setup: Setup, system: str, nodes: int) -> Iterator[Cluster]:
     """Runs the brokers of a system until the end of the block."""
     home, addresses = setup.payloads.parent, free_addresses(2 * nodes)
     clients, peers = addresses[:nodes], addresses[nodes:]
+    logs = [home / f"{system} {node}.log" for node in range(nodes)]
     with ExitStack() as stack:
         folder, pids = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=home))), []
         for node, address in enumerate(clients):
@@ -140,11 +177,13 @@ def started(setup: Setup, system: str, nodes: int) -> Iterator[Cluster]:
             if system == MILLRACE:
                 command = millrace(setup, data, address, peers, node)
             else:
-                command = kafka(setup, data, kafka_settings(system, address, peers, node))
-            log = stack.enter_context((home / f"{system} {node}.log").open("w"))
+                command = kafka(setup, data, kafka_settings(address, peers, node))
+            log = stack.enter_context(logs[node].open("w"))
             broker = stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
             stack.callback(broker.kill)
             pids.append(broker.pid)
+        for file in logs:
+            await_start(file, system)
         yield Cluster(setup, ",".join(clients), pids)
 
 
@@ -158,45 +197,40 @@ def last_match(pattern: str, said: str) -> tuple[str, ...]:
 
 def produce(cluster: Cluster, topic: str, codec: str) -> Figures:
     """Measures one idempotent producer."""
-    options, before = cluster.setup.options, cluster.processor_seconds()
+    setup, before = cluster.setup, cluster.settled_seconds()
     said = cluster.tool(
-        f"ProducerPerformance --topic {topic} --num-records {options.records} --throughput -1 "
-        f"--payload-file {cluster.setup.payloads} --command-property acks=all "
-        f"compression.type={codec} batch.size={options.batch_bytes} enable.metrics.push=false"
+        f"ProducerPerformance --topic {topic} --num-records {cluster.records} --throughput -1 "
+        f"--payload-file {setup.payloads.name} --command-property acks=all "
+        f"compression.type={codec} batch.size={setup.options.batch_bytes} enable.metrics.push=false"
     )
-    cost = (cluster.processor_seconds() - before) / options.records
+    cost = (cluster.settled_seconds() - before) / cluster.records
     sent, rate = last_match(r"(\d+) records sent, ([\d.]+) records/sec.*99th", said)
-    if int(sent) != options.records:
+    if int(sent) != cluster.records:
         raise RuntimeError(f"not all records were acknowledged:\n{said}")
     return {"producing, records/s": float(rate), "producing, broker's µs a record": cost * 1e6}
 
 
-def read(cluster: Cluster, topic: str, group: str) -> tuple[float, float]:
-    """Reads a whole topic. Returns when the reader had joined its group, and when it was done."""
-    records = cluster.setup.options.records
-    said = cluster.tool(
-        f"ConsumerPerformance --topic {topic} --group {group} --num-records {records} "
-        "--timeout 120000"
-    )
-    pattern = r", ([\d-]+ [\d:]+), [\d.]+, [\d.]+, (\d+), [\d.]+, -?\d+, (-?\d+),"
-    end, count, fetch_ms = last_match(pattern, said)
-    if int(count) < records:
-        raise RuntimeError(f"not all records were read:\n{said}")
-    done = datetime.strptime(end, "%Y-%m-%d %H:%M:%S:%f").timestamp()
-    return done - int(fetch_ms) / 1e3, done
+def read(cluster: Cluster, topic: str, groups: list[str]) -> float:
+    """Reads a topic in each group. Returns the seconds from the first join to the last record."""
+    line = f"ConsumerPerformance --topic {topic} --num-records {cluster.records} --timeout 120000"
+    said = cluster.tool(*(f"{line} --group {group}" for group in groups))
+    rows = re.findall(r", ([\d-]+ [\d:]+), [\d.]+, [\d.]+, (\d+), [\d.]+, -?\d+, (-?\d+),", said)
+    if [int(count) for _, count, _ in rows] != [cluster.records] * len(groups):
+        raise RuntimeError(f"not each record was read once:\n{said}")
+    done = [datetime.strptime(end, "%Y-%m-%d %H:%M:%S:%f").timestamp() for end, _, _ in rows]
+    return max(done) - min(end - int(row[2]) / 1e3 for end, row in zip(done, rows, strict=True))
 
 
 def consume(cluster: Cluster, topic: str, readers: int) -> Figures:
     """Measures readers that each read everything, in groups of their own."""
-    before, records = cluster.processor_seconds(), readers * cluster.setup.options.records
-    with ThreadPoolExecutor(readers) as pool:
-        groups = [f"{topic}-{readers}-{reader}" for reader in range(readers)]
-        joined, done = zip(
-            *pool.map(lambda group: read(cluster, topic, group), groups), strict=True
-        )
+    before, turns, seconds = cluster.processor_seconds(), math.ceil(READS_MIN / readers), 0.0
+    for turn in range(turns):
+        groups = [f"{topic}-{readers}-{turn}-{reader}" for reader in range(readers)]
+        seconds += read(cluster, topic, groups)
+    records = turns * readers * cluster.records
     cost = (cluster.processor_seconds() - before) / records
     return {
-        f"{readers} reading, records/s": records / (max(done) - min(joined)),
+        f"{readers} reading, records/s": records / seconds,
         f"{readers} reading, broker's µs a record": cost * 1e6,
     }
 
@@ -211,21 +245,36 @@ def latency(cluster: Cluster, topic: str) -> Figures:
     return {"end to end, mean ms": float(mean), "end to end, p99 ms": float(p99)}
 
 
-def one_pass(cluster: Cluster, system: str, number: int) -> Figures:
+def one_pass(cluster: Cluster, system: str, number: int) -> Iterator[tuple[str, float]]:
     """Measures everything once, on new topics."""
-    figures: Figures = {}
-    for codec in cluster.setup.options.codecs:
-        topic = f"{codec}-{number}"
-        with cluster.topic(topic, PARTITIONS):
+    options, is_synced = cluster.setup.options, system != UNSYNCED
+    for codec in options.codecs:
+        topic = f"{codec}-{number}" if is_synced else f"{codec}-unsynced-{number}"
+        with cluster.topic(topic, PARTITIONS, system):
             found = produce(cluster, topic, codec)
-            for readers in cluster.setup.options.readers if system != UNSYNCED else []:
+            for readers in options.readers if is_synced else []:
                 found |= consume(cluster, topic, readers)
-        figures |= {f"{codec}: {name}": figure for name, figure in found.items()}
-    if system != UNSYNCED:
-        with cluster.topic(f"latency-{number}", 1):
-            figures |= latency(cluster, f"latency-{number}")
-    print(system, len(cluster.pids), number, figures, file=sys.stderr)
-    return figures
+        yield from ((f"{codec}: {name}", figure) for name, figure in found.items())
+    if is_synced:
+        with cluster.topic(f"latency-{number}", 1, system):
+            yield from latency(cluster, f"latency-{number}").items()
+
+
+def measure(setup: Setup, systems: list[str], nodes: int, runs: Runs) -> None:
+    """Adds the figures of one cluster. Kafka's has topics that sync, and topics that do not."""
+    options, counted = setup.options, 0
+    warm_up = CLIENT_WARM_UP_SECONDS if systems == [MILLRACE] else options.warm_up * nodes
+    with started(setup, systems[0], nodes) as cluster:
+        began, numbers = time.monotonic(), itertools.count()
+        while counted < options.passes:
+            number, is_counted = next(numbers), time.monotonic() - began >= warm_up
+            counted += is_counted
+            for system in systems:
+                label = f"{system}, {nodes} nodes, {'counted' if is_counted else 'warm-up'}"
+                for name, figure in one_pass(cluster, system, number):
+                    seconds = time.monotonic() - began
+                    print(f"{seconds:4.0f} s  {label}: {name} {figure:.2f}", file=sys.stderr)
+                    runs[name][system] += [figure] if is_counted else []
 
 
 def write_payloads(file: Path) -> None:
@@ -237,8 +286,9 @@ def write_payloads(file: Path) -> None:
     file.write_text("\n".join(lines))
 
 
-def prepare() -> Setup:
-    """Reads the options, and installs what is missing."""
+@contextmanager
+def prepared() -> Iterator[Setup]:
+    """Reads the options, installs what is missing, and runs the JVM of the tools."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter
     )
@@ -248,47 +298,48 @@ def prepare() -> Setup:
     add("--nodes", type=int, nargs="+", default=[1, 3], help="sizes of the clusters")
     add("--codecs", nargs="+", default=["none", "lz4"], help="values of compression.type")
     add("--readers", type=int, nargs="+", default=[1, 10], help="numbers of readers")
-    add("--records", type=int, default=500_000, help="records of 1 KiB in each topic")
+    add("--records", type=int, default=600_000, help="records in a topic, divided by the nodes")
     add("--round-trips", type=int, default=5000, help="records whose latency is measured")
     add("--batch-bytes", type=int, default=16384, help="batch.size of the producer")
     add("--passes", type=int, default=3, help="runs, of which the median counts")
-    add("--warm-up", type=int, default=1, help="runs before those, which do not count")
+    add("--warm-up", type=int, default=120, help="seconds before those, for each Kafka broker")
     add("--synced-only", action="store_true", help="leave out Kafka's default, which does not sync")
     add("--jars", type=Path, help="directory with Kafka's jars, in place of fetching them")
     options = parser.parse_args()
     home = options.directory.resolve() / "kafka"
     home.mkdir(parents=True, exist_ok=True)
-    jars = options.jars or home / "jars"
+    jars = (options.jars or home / "jars").resolve()
     if not jars.exists():
         fetch = ["mvn", "-q", "-B", "dependency:copy-dependencies", f"-DoutputDirectory={jars}"]
         subprocess.run(fetch, cwd=HERE, check=True)
     write_payloads(home / "payloads.txt")
-    return Setup(options, ["java", "-Duser.language=en", "-cp", f"{jars}/*"], home / "payloads.txt")
+    java = ["java", "-Duser.language=en", "-cp", f"{jars}/*"]
+    command = [*java, "-Xms2g", "-Xmx2g", "-XX:+UseParallelGC", str(HERE / "Tools.java")]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, cwd=home, stdin=pipe, stdout=pipe, text=True) as tools:
+        try:
+            yield Setup(options, java, home / "payloads.txt", tools)
+        finally:
+            tools.kill()
 
 
 def main() -> None:
     """Measures, and prints the medians with Millrace's ratio to each."""
-    setup = prepare()
-    options = setup.options
-    others = [KAFKA] if options.synced_only else [KAFKA, UNSYNCED]
-    runs: dict[tuple[int, str], dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
-    for nodes in options.nodes:
-        for system in [MILLRACE, *others]:
-            with started(setup, system, nodes) as cluster:
-                for number in range(options.warm_up + options.passes):
-                    figures = one_pass(cluster, system, number)
-                    for name in figures if number >= options.warm_up else []:
-                        runs[nodes, name][system].append(figures[name])
-
-    print(f"| nodes | | {MILLRACE} |", *(f"{other} | ratio |" for other in others))
-    print("|---|---|---:|" + "---:|---:|" * len(others))
-    for (nodes, name), found in runs.items():
-        own = median(found[MILLRACE])
-        cells = [str(nodes), name, f"{own:.2f}"]
-        for other in others:
-            theirs = median(found[other] or [0])
-            cells += [f"{theirs:.2f}", f"{own / theirs:.2f}"] if theirs else ["", ""]
-        print("|", " | ".join(cells), "|")
+    with prepared() as setup:
+        others = [KAFKA] if setup.options.synced_only else [KAFKA, UNSYNCED]
+        print(f"| nodes | | {MILLRACE} |", *(f"{other} | ratio |" for other in others))
+        print("|---|---|---:|" + "---:|---:|" * len(others))
+        for nodes in setup.options.nodes:
+            runs: Runs = defaultdict(lambda: defaultdict(list))
+            measure(setup, [MILLRACE], nodes, runs)
+            measure(setup, others, nodes, runs)
+            for name, found in runs.items():
+                own = median(found[MILLRACE])
+                cells = [str(nodes), name, f"{own:.2f}"]
+                for other in others:
+                    theirs = median(found[other] or [0])
+                    cells += [f"{theirs:.2f}", f"{own / theirs:.2f}"] if theirs else ["", ""]
+                print("|", " | ".join(cells), "|", flush=True)
 
 
 if __name__ == "__main__":
