@@ -44,7 +44,10 @@ const GROUPS: &[(Group, &str)] = &[
         Group::KafkaClients,
         "binary(suite) & test(/^kafka_clients::/)",
     ),
-    (Group::Benchmarks, "kind(test) & package(millrace-bench)"),
+    (
+        Group::Benchmarks,
+        "kind(test) & package(millrace-bench) | test(/::ten_thousand_bound_queues_/)",
+    ),
     (Group::Languages, "binary(suite) & test(/^prepare::/)"),
     (
         Group::Clients,

@@ -83,8 +83,8 @@ fn a_thousand_bound_queues_cost_the_reads_and_commands_of_ten() {
     assert_no_dearer_than_ten(1_000);
 }
 
+/// Takes long in a debug build, so it runs in `test --long benchmarks`.
 #[test]
-#[ignore = "declares 10 000 queues, which takes long in a debug build"]
 fn ten_thousand_bound_queues_cost_the_reads_and_commands_of_ten() {
     assert_no_dearer_than_ten(millrace_types::BOUND_QUEUES_MAX);
 }
