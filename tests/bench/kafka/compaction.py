@@ -111,6 +111,19 @@ def report(state: str, broker: Broker) -> None:
     )
 
 
+def fill(broker: Broker, options: argparse.Namespace) -> None:
+    """Publishes the keys. Without a named partition, each key is a batch of its own."""
+    broker.run(f"declare topic/keys --partitions {PARTITIONS}")
+    parts = PARTITIONS if options.batched else 1
+    for part in range(parts):
+        keys = range(part, options.keys, parts)
+        with (broker.folder / "keys").open("w") as file:
+            for numbers in [keys, keys[1::2]]:
+                file.writelines(f'{{"key":"customer-{number}"}}\n' for number in numbers)
+        place = f"--partition {part}" if options.batched else ""
+        broker.run(f"publish topic/keys --lines --json-key key {place}", "keys")
+
+
 def compact(broker: Broker, options: argparse.Namespace) -> None:
     """Switches compaction on, and measures until all superseded messages are removed."""
     resting, during = publish_rates(broker, options.messages, RATES_AT_REST), []
@@ -143,19 +156,18 @@ def main() -> None:
     add("broker", help="release build of millrace")
     add("directory", type=Path, help="for the data and the log")
     add("--keys", type=int, default=10_000_000, help="keys of the compacted topic")
+    add("--batched", action="store_true", help="fill the partitions in turn, which is faster")
     add("--messages", type=int, default=200_000, help="messages of 1 KiB for a rate; 0: no rates")
     add("--memory-limit", default="4Gi", help="of the broker; it bounds the keys of one pass")
     options = parser.parse_args()
+    if options.keys % (2 * PARTITIONS):
+        parser.error(f"--keys must be a multiple of {2 * PARTITIONS}")
     options.directory.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=options.directory.resolve()) as name:
         folder = Path(name)
         (folder / "plain").write_text(("x" * MESSAGE_BYTES + "\n") * options.messages)
-        with (folder / "keys").open("w") as file:
-            for numbers in [range(options.keys), range(1, options.keys, 2)]:
-                file.writelines(f'{{"key":"customer-{number}"}}\n' for number in numbers)
         with started(options, folder) as broker:
-            broker.run(f"declare topic/keys --partitions {PARTITIONS}")
-            broker.run("publish topic/keys --lines --json-key key", "keys")
+            fill(broker, options)
         with started(options, folder) as broker:
             report("before", broker)
             compact(broker, options)
