@@ -80,11 +80,13 @@ def started(options: argparse.Namespace, folder: Path) -> Iterator[Broker]:
     command += [f"--metrics-listen={metrics}", "--control-listen=127.0.0.1:0"]
     command += ["--client-objects=10", f"--memory-limit={options.memory_limit}"]
     log = options.directory / "compaction.log"
-    with log.open("a") as file, subprocess.Popen(command, stderr=file) as process:
+    with log.open("w") as file, subprocess.Popen(command, stderr=file) as process:
         try:
-            broker = Broker(options.broker, folder, process.pid, address, metrics)
-            broker.run("list")
-            yield broker
+            while '"ready"' not in log.read_text():
+                if process.poll() is not None:
+                    raise RuntimeError(f"the broker has ended: see {log}")
+                time.sleep(LOOK_SECONDS)  # polls
+            yield Broker(options.broker, folder, process.pid, address, metrics)
         finally:
             process.terminate()
 
