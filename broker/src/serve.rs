@@ -28,6 +28,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::{cli, tell};
 
+/// How long a node stays after an order to restart, so that its reply to the order can leave.
+const REPLY_TIME: Duration = Duration::from_secs(1);
+
 /// Text at the end of `millrace serve --help`, because supervisors depend on the exit codes.
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -261,7 +264,11 @@ async fn serve(config: Config, mut settings: Settings) -> u8 {
         biased;
         reason = running.failed() => {
             tracing::error!(reason, "the node cannot go on");
-            exit::of_failure(&reason)
+            let code = exit::of_failure(&reason);
+            if code == exit::RESTART {
+                tokio::time::sleep(REPLY_TIME).await;
+            }
+            code
         }
         _ = signals.next() => drain(running, signals).await,
         never = settings.follow(|settings| take_over(settings, &running)) => match never {},
