@@ -163,6 +163,9 @@ impl World<'_> {
                 })?;
             }
         }
+        // A publish may arrive after the first round. `unfinished_work` would not ask for another
+        // one if its queue was deleted once, and has come back with the old disks.
+        self.take_everything()?;
         let mut rest = None;
         for _ in 0..LOOKS_MAX {
             self.take_everything()?;
