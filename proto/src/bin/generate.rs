@@ -9,8 +9,9 @@ use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::Type;
 
 /// Protocol files for clients and the operator.
-const PUBLIC: [&str; 14] = [
+const PUBLIC: [&str; 17] = [
     "millrace/v1/access.proto",
+    "millrace/v1/activity.proto",
     "millrace/v1/admin.proto",
     "millrace/v1/answers.proto",
     "millrace/v1/certificates.proto",
@@ -19,9 +20,11 @@ const PUBLIC: [&str; 14] = [
     "millrace/v1/error.proto",
     "millrace/v1/groups.proto",
     "millrace/v1/message.proto",
+    "millrace/v1/monitor.proto",
     "millrace/v1/nodes.proto",
     "millrace/v1/publisher.proto",
     "millrace/v1/routing.proto",
+    "millrace/v1/search.proto",
     "millrace/v1/stream.proto",
     "millrace/v1/topology.proto",
 ];
