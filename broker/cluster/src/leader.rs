@@ -149,6 +149,11 @@ impl<'a> Attempts<'a> {
         }
     }
 
+    /// True if the wait for a leader was in vain. A node that drains gives that reason instead.
+    pub(crate) fn has_no_leader(&self) -> bool {
+        self.route == Route::Nobody && !self.cluster.tasks().stop().is_draining()
+    }
+
     /// Whether to repeat a refused call. Returns when it is time for the next attempt.
     pub(crate) async fn again(&mut self, refusal: &Refusal) -> bool {
         if !self.is_repeated(refusal) {

@@ -250,6 +250,11 @@ impl Cluster {
         let mut todo: Vec<usize> = (0..group.batches.len()).collect();
         loop {
             let found = match attempts.place().await {
+                // A worker would refuse the batches too, but its answer can come too late, and it
+                // would then be unknown whether they were stored.
+                Ok(Executor::Here) if attempts.has_no_leader() => {
+                    vec![Err(self.broker().not_leader(shard)); todo.len()]
+                }
                 Ok(Executor::Here) => group.publish_here(self.broker(), &todo).await,
                 Ok(Executor::There(remote)) => group.publish_there(&remote, caller, &todo).await,
                 Err(refusal) => vec![Err(refusal); todo.len()],
