@@ -41,6 +41,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             headers: args.header,
             ..Message::default()
         }),
+        explain: false,
     };
     let targets = client.admin().route(request).await;
     let targets = targets.map_err(|error| Failure::call(&address, client.url(), &error))?;

@@ -22,6 +22,7 @@ pub mod encoded {
 pub mod membership;
 mod message;
 pub mod peer;
+mod verdict;
 
 /// The encoded `FileDescriptorSet` of the public protocol, for gRPC reflection and tests.
 pub const DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptor.bin");

@@ -29,7 +29,7 @@ impl Args {
             reason: self.reason.map(|why| Reason::from(why).into()),
             subject: self.subject.clone(),
             note: self.note.clone(),
-            exclusive: false,
+            ..StartRedriveRequest::default()
         }
     }
 }

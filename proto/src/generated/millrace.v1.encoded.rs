@@ -1450,3 +1450,30 @@ pub mod stream_reader_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SearchResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub messages: ::prost::alloc::vec::Vec<FoundMessage>,
+    /// Empty if everything was searched. A page can be empty although there is a token.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+    /// What this call has read.
+    #[prost(uint64, tag = "3")]
+    pub scanned_messages: u64,
+    #[prost(uint64, tag = "4")]
+    pub scanned_bytes: u64,
+    /// When the last message that it has read was stored.
+    #[prost(message, optional, tag = "5")]
+    pub reached: ::core::option::Option<::prost_types::Timestamp>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FoundMessage {
+    /// A message of a topic has no state.
+    #[prost(message, optional, tag = "1")]
+    pub peeked: ::core::option::Option<PeekedMessage>,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// Size of the whole payload.
+    #[prost(uint64, tag = "3")]
+    pub payload_bytes: u64,
+}

@@ -686,6 +686,327 @@ pub mod access_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Says whether a queue, topic or group is well. A verdict comes when its condition has held for
+/// 30 seconds, and goes 30 seconds after it has ended.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Verdict {
+    #[prost(enumeration = "verdict::Kind", tag = "1")]
+    pub kind: i32,
+    #[prost(enumeration = "verdict::Severity", tag = "2")]
+    pub severity: i32,
+    /// One or two sentences with the figures behind the verdict. They do not name the object.
+    #[prost(string, tag = "3")]
+    pub evidence: ::prost::alloc::string::String,
+    /// Unset if it is not known.
+    #[prost(message, optional, tag = "4")]
+    pub since: ::core::option::Option<::prost_types::Timestamp>,
+}
+/// Nested message and enum types in `Verdict`.
+pub mod verdict {
+    /// The first kind that fits is the verdict.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// Not known, for example below feature level 4.
+        Unspecified = 0,
+        /// Its shard does not answer. This verdict comes at once, since there are no figures.
+        NoLeader = 1,
+        /// Retention has removed messages that it had not got, within the last hour.
+        Missed = 2,
+        Paused = 3,
+        /// Publishes are refused, or bindings wait for room.
+        Full = 4,
+        BindingStalled = 5,
+        /// Messages wait, and there is neither a consumer nor a poller.
+        NobodyConsumes = 6,
+        /// Consumers hold messages and settle none.
+        ConsumersStuck = 7,
+        /// Most deliveries fail, or keys are parked.
+        Failing = 8,
+        /// The backlog keeps growing, or its oldest message is too old.
+        FallsBehind = 9,
+        /// A group rebalances again and again.
+        Rebalancing = 10,
+        KeepsUp = 11,
+        Idle = 12,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "KIND_UNSPECIFIED",
+                Self::NoLeader => "NO_LEADER",
+                Self::Missed => "MISSED",
+                Self::Paused => "PAUSED",
+                Self::Full => "FULL",
+                Self::BindingStalled => "BINDING_STALLED",
+                Self::NobodyConsumes => "NOBODY_CONSUMES",
+                Self::ConsumersStuck => "CONSUMERS_STUCK",
+                Self::Failing => "FAILING",
+                Self::FallsBehind => "FALLS_BEHIND",
+                Self::Rebalancing => "REBALANCING",
+                Self::KeepsUp => "KEEPS_UP",
+                Self::Idle => "IDLE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_UNSPECIFIED" => Some(Self::Unspecified),
+                "NO_LEADER" => Some(Self::NoLeader),
+                "MISSED" => Some(Self::Missed),
+                "PAUSED" => Some(Self::Paused),
+                "FULL" => Some(Self::Full),
+                "BINDING_STALLED" => Some(Self::BindingStalled),
+                "NOBODY_CONSUMES" => Some(Self::NobodyConsumes),
+                "CONSUMERS_STUCK" => Some(Self::ConsumersStuck),
+                "FAILING" => Some(Self::Failing),
+                "FALLS_BEHIND" => Some(Self::FallsBehind),
+                "REBALANCING" => Some(Self::Rebalancing),
+                "KEEPS_UP" => Some(Self::KeepsUp),
+                "IDLE" => Some(Self::Idle),
+                _ => None,
+            }
+        }
+    }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Severity {
+        Unspecified = 0,
+        Good = 1,
+        Neutral = 2,
+        Warning = 3,
+        Bad = 4,
+    }
+    impl Severity {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "SEVERITY_UNSPECIFIED",
+                Self::Good => "GOOD",
+                Self::Neutral => "NEUTRAL",
+                Self::Warning => "WARNING",
+                Self::Bad => "BAD",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "SEVERITY_UNSPECIFIED" => Some(Self::Unspecified),
+                "GOOD" => Some(Self::Good),
+                "NEUTRAL" => Some(Self::Neutral),
+                "WARNING" => Some(Self::Warning),
+                "BAD" => Some(Self::Bad),
+                _ => None,
+            }
+        }
+    }
+}
+/// Messages in a second over the last ten seconds. A figure that does not apply to the object is 0.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Rates {
+    /// Stored in a queue or topic, or routed by an exchange. For a group: stored in its topics.
+    #[prost(double, tag = "1")]
+    pub received: f64,
+    #[prost(double, tag = "2")]
+    pub delivered: f64,
+    /// Accepted by consumers. For a group: passed by its cursors.
+    #[prost(double, tag = "3")]
+    pub done: f64,
+    /// Deliveries that were retried or rejected, or whose lease has lapsed.
+    #[prost(double, tag = "4")]
+    pub failed: f64,
+    /// Have become dead letters.
+    #[prost(double, tag = "5")]
+    pub dead: f64,
+    /// Matched no binding of an exchange.
+    #[prost(double, tag = "6")]
+    pub unroutable: f64,
+}
+/// Counted by the present leader, so each begins at 0 after a change of leader.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Counters {
+    #[prost(message, optional, tag = "1")]
+    pub since: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(uint64, tag = "2")]
+    pub received: u64,
+    #[prost(uint64, tag = "3")]
+    pub delivered: u64,
+    /// Of the delivered ones: had been delivered before.
+    #[prost(uint64, tag = "4")]
+    pub redelivered: u64,
+    /// Ended leases, by outcome.
+    #[prost(uint64, tag = "5")]
+    pub accepted: u64,
+    #[prost(uint64, tag = "6")]
+    pub retried: u64,
+    #[prost(uint64, tag = "7")]
+    pub rejected: u64,
+    #[prost(uint64, tag = "8")]
+    pub released: u64,
+    #[prost(uint64, tag = "9")]
+    pub lapsed: u64,
+    /// Have become dead letters, by `Death.Reason`.
+    #[prost(uint64, tag = "10")]
+    pub dead_max_deliveries: u64,
+    #[prost(uint64, tag = "11")]
+    pub dead_rejected: u64,
+    #[prost(uint64, tag = "12")]
+    pub dead_expired: u64,
+    #[prost(uint64, tag = "13")]
+    pub dead_displaced: u64,
+    /// Matched no binding of an exchange.
+    #[prost(uint64, tag = "14")]
+    pub unroutable: u64,
+    /// Passed by the cursors of a group.
+    #[prost(uint64, tag = "15")]
+    pub read: u64,
+}
+/// The last hour, by minute and the oldest first. All lists have the same length, at most 60. Minutes
+/// before the first one are not known. The last one is not over yet.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct History {
+    /// The beginning of the first minute.
+    #[prost(message, optional, tag = "1")]
+    pub start: ::core::option::Option<::prost_types::Timestamp>,
+    /// Messages in a second, as in `Rates`. NaN: not known.
+    #[prost(float, repeated, tag = "2")]
+    pub received: ::prost::alloc::vec::Vec<f32>,
+    #[prost(float, repeated, tag = "3")]
+    pub done: ::prost::alloc::vec::Vec<f32>,
+    #[prost(float, repeated, tag = "4")]
+    pub failed: ::prost::alloc::vec::Vec<f32>,
+    #[prost(float, repeated, tag = "5")]
+    pub dead: ::prost::alloc::vec::Vec<f32>,
+    /// At the end of each minute: messages that wait, or the lag of a group. NaN: not known.
+    #[prost(float, repeated, tag = "6")]
+    pub backlog: ::prost::alloc::vec::Vec<f32>,
+    /// At the end of each minute: consumers, or members of a group. NaN: not known.
+    #[prost(float, repeated, tag = "7")]
+    pub consumers: ::prost::alloc::vec::Vec<f32>,
+    /// The newest 16, the oldest first.
+    #[prost(message, repeated, tag = "8")]
+    pub events: ::prost::alloc::vec::Vec<history::Event>,
+}
+/// Nested message and enum types in `History`.
+pub mod history {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Event {
+        #[prost(message, optional, tag = "1")]
+        pub at: ::core::option::Option<::prost_types::Timestamp>,
+        /// A few words, such as `last consumer left` or `new leader`.
+        #[prost(string, tag = "2")]
+        pub text: ::prost::alloc::string::String,
+    }
+}
+/// What a queue, topic, exchange or group does, as its leaders see it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Activity {
+    #[prost(message, optional, tag = "1")]
+    pub verdict: ::core::option::Option<Verdict>,
+    /// Unset if they are not known, as in the first seconds of a leader.
+    #[prost(message, optional, tag = "2")]
+    pub rates: ::core::option::Option<Rates>,
+    /// Unset if they are not known, and in lists.
+    #[prost(message, optional, tag = "3")]
+    pub counters: ::core::option::Option<Counters>,
+    /// Unset in lists, and for objects that were not used within the hour.
+    #[prost(message, optional, tag = "4")]
+    pub history: ::core::option::Option<History>,
+    /// Dead letters of the last hour that are still there: a finding beside the verdict.
+    #[prost(uint64, tag = "5")]
+    pub recent_dead_letters: u64,
+    /// Of a group: the age of the oldest message that it has not read. Unset if it is not known.
+    #[prost(message, optional, tag = "6")]
+    pub late_by: ::core::option::Option<::prost_types::Duration>,
+    /// The topics and exchanges that a queue or group gets messages from; at most 16.
+    #[prost(message, repeated, tag = "7")]
+    pub inflows: ::prost::alloc::vec::Vec<Inflow>,
+    /// Consumers, pollers and members by principal and protocol, the largest first; at most 8.
+    #[prost(message, repeated, tag = "8")]
+    pub consumers: ::prost::alloc::vec::Vec<ConsumerCount>,
+    /// The last consumer that has left a queue, if this leader has seen it.
+    #[prost(message, optional, tag = "9")]
+    pub last_departure: ::core::option::Option<Departure>,
+}
+/// The messages that a queue or group gets from one topic or exchange.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Inflow {
+    /// `topic/NAMESPACE/NAME`.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// Of the first three bindings. Empty for a group.
+    #[prost(string, repeated, tag = "2")]
+    pub patterns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Messages in a second; unset if it is not known.
+    #[prost(double, optional, tag = "3")]
+    pub rate: ::core::option::Option<f64>,
+    /// Messages copied or read under this leader.
+    #[prost(uint64, tag = "4")]
+    pub copied: u64,
+    /// Messages behind; unset if it is not known.
+    #[prost(uint64, optional, tag = "5")]
+    pub lag: ::core::option::Option<u64>,
+    /// Why it does not move; empty when it does.
+    #[prost(string, tag = "6")]
+    pub stalled: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConsumerCount {
+    /// Empty in mode `Open`.
+    #[prost(string, tag = "1")]
+    pub principal: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub protocol: ::prost::alloc::string::String,
+    /// The name that one of the clients gives itself.
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "4")]
+    pub count: u32,
+    /// They have no session, and have asked for messages within the last minute.
+    #[prost(bool, tag = "5")]
+    pub polling: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Departure {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub principal: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub protocol: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub at: ::core::option::Option<::prost_types::Timestamp>,
+    /// It lost its connection, as opposed to closing it.
+    #[prost(bool, tag = "5")]
+    pub lost: bool,
+}
 /// Why an operation failed. If a whole call fails, this is the only detail of the gRPC status
 /// (`grpc-status-details-bin`). If a part of a batch fails, it is in the result of that part.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1981,18 +2302,37 @@ pub struct QueueBinding {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RouteRequest {
-    /// Address of an exchange.
+    /// Address of an exchange or stored topic.
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
     /// Only its subject and headers count.
     #[prost(message, optional, tag = "2")]
     pub message: ::core::option::Option<Message>,
+    /// Fills in `RouteResponse.bindings`.
+    #[prost(bool, tag = "3")]
+    pub explain: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RouteResponse {
     /// In order of their addresses.
     #[prost(string, repeated, tag = "1")]
     pub targets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Those that fit first; at most 200. Bindings of targets that the caller may not browse are left out.
+    #[prost(message, repeated, tag = "2")]
+    pub bindings: ::prost::alloc::vec::Vec<TestedBinding>,
+    /// Bindings that the caller may see and that are not listed.
+    #[prost(uint64, tag = "3")]
+    pub more_bindings: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TestedBinding {
+    #[prost(message, optional, tag = "1")]
+    pub binding: ::core::option::Option<QueueBinding>,
+    #[prost(bool, tag = "2")]
+    pub fits: bool,
+    /// A few words, such as which word of the subject or which header differs.
+    #[prost(string, tag = "3")]
+    pub why: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BindResponse {
@@ -2151,6 +2491,15 @@ pub struct ListRequest {
     /// Sets `Summary.declared`.
     #[prost(bool, tag = "5")]
     pub with_declarations: bool,
+    /// Only objects whose name contains this text.
+    #[prost(string, tag = "6")]
+    pub name: ::prost::alloc::string::String,
+    /// Only objects with one of these verdicts. Empty: all. Needs feature level 4.
+    #[prost(enumeration = "verdict::Kind", repeated, tag = "7")]
+    pub verdicts: ::prost::alloc::vec::Vec<i32>,
+    /// Only queues with dead letters.
+    #[prost(bool, tag = "8")]
+    pub with_dead_letters: bool,
 }
 /// Nested message and enum types in `ListRequest`.
 pub mod list_request {
@@ -2222,6 +2571,9 @@ pub struct Summary {
     /// Only if the request asks for it.
     #[prost(message, optional, tag = "7")]
     pub declared: ::core::option::Option<TopologyObject>,
+    /// If `stats` is unset because a shard does not answer, the verdict is `NO_LEADER`.
+    #[prost(message, optional, tag = "8")]
+    pub activity: ::core::option::Option<Activity>,
     #[prost(oneof = "summary::Stats", tags = "3, 4")]
     pub stats: ::core::option::Option<summary::Stats>,
 }
@@ -2357,6 +2709,19 @@ pub struct ConsumerInfo {
     /// It gets no messages, because the queue has a single consumer and that is another one.
     #[prost(bool, tag = "4")]
     pub waiting: bool,
+    /// The rest is known for connected consumers, from feature level 4 on.
+    #[prost(string, tag = "5")]
+    pub protocol: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub principal: ::prost::alloc::string::String,
+    /// `HOST:PORT`.
+    #[prost(string, tag = "7")]
+    pub client_address: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "8")]
+    pub since: ::core::option::Option<::prost_types::Timestamp>,
+    /// Unset if it has settled nothing.
+    #[prost(message, optional, tag = "9")]
+    pub last_settled_at: ::core::option::Option<::prost_types::Timestamp>,
 }
 /// How far a queue has come with one partition of a topic it is bound to.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2423,6 +2788,12 @@ pub struct StartRedriveRequest {
     /// runs up to 10 for one queue.
     #[prost(bool, tag = "9")]
     pub exclusive: bool,
+    /// `note` has to be the whole note.
+    #[prost(bool, tag = "10")]
+    pub whole_note: bool,
+    /// Only messages below this offset, such as those that `Messages.Causes` has counted.
+    #[prost(uint64, optional, tag = "11")]
+    pub before: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Redrive {
@@ -2808,8 +3179,8 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Admin", "Bind"));
             self.inner.unary(req, path, codec).await
         }
-        /// Says which queues and stored topics would get a message that is published to an exchange. Stores
-        /// nothing.
+        /// Says which queues and stored topics would get a message that is published to an exchange or a
+        /// stored topic. Stores nothing.
         pub async fn route(
             &mut self,
             request: impl tonic::IntoRequest<super::RouteRequest>,
@@ -2990,8 +3361,8 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::BindRequest>,
         ) -> std::result::Result<tonic::Response<super::BindResponse>, tonic::Status>;
-        /// Says which queues and stored topics would get a message that is published to an exchange. Stores
-        /// nothing.
+        /// Says which queues and stored topics would get a message that is published to an exchange or a
+        /// stored topic. Stores nothing.
         async fn route(
             &self,
             request: tonic::Request<super::RouteRequest>,
@@ -9093,6 +9464,8 @@ pub struct GroupSummary {
     /// `group.protocol=consumer`. Otherwise one of the members does.
     #[prost(bool, tag = "10")]
     pub assigned_by_broker: bool,
+    #[prost(message, optional, tag = "11")]
+    pub activity: ::core::option::Option<Activity>,
 }
 /// Nested message and enum types in `GroupSummary`.
 pub mod group_summary {
@@ -9805,6 +10178,526 @@ pub mod groups_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OverviewRequest {
+    /// Empty: all namespaces.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// Upper bound for each list of objects: 1..=100; 0 means 12.
+    #[prost(uint32, tag = "2")]
+    pub objects_max: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OverviewResponse {
+    /// Each list has the worst first, and then the busiest. Each item has its `activity`, with history.
+    #[prost(message, repeated, tag = "1")]
+    pub queues: ::prost::alloc::vec::Vec<Summary>,
+    #[prost(message, repeated, tag = "2")]
+    pub groups: ::prost::alloc::vec::Vec<GroupSummary>,
+    /// The busiest topics and exchanges, and those that the queues and groups above read.
+    #[prost(message, repeated, tag = "3")]
+    pub topics: ::prost::alloc::vec::Vec<Summary>,
+    /// The queues with the most dead letters of the last hour, and then with the most dead letters.
+    #[prost(message, repeated, tag = "4")]
+    pub dead_letters: ::prost::alloc::vec::Vec<Summary>,
+    /// Unset if a shard does not answer.
+    #[prost(message, optional, tag = "5")]
+    pub totals: ::core::option::Option<Totals>,
+    /// How many queues and groups have each verdict. Only kinds that occur.
+    #[prost(message, repeated, tag = "6")]
+    pub verdicts: ::prost::alloc::vec::Vec<VerdictCount>,
+    /// Declared objects. Known without leaders.
+    #[prost(uint64, tag = "7")]
+    pub queue_count: u64,
+    #[prost(uint64, tag = "8")]
+    pub topic_count: u64,
+    /// Unset if a shard does not answer.
+    #[prost(uint64, optional, tag = "9")]
+    pub group_count: ::core::option::Option<u64>,
+    /// Shards without a leader that answers. Shard 0 has the catalogue.
+    #[prost(uint32, repeated, tag = "10")]
+    pub silent_shards: ::prost::alloc::vec::Vec<u32>,
+    /// Namespaces with objects, in order; at most 1000. Not limited by `OverviewRequest.namespace`.
+    #[prost(string, repeated, tag = "11")]
+    pub namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The caller's rights may hide some objects.
+    #[prost(bool, tag = "12")]
+    pub filtered: bool,
+    /// Brokers of the cluster, and those of them that answer.
+    #[prost(uint32, tag = "13")]
+    pub brokers: u32,
+    #[prost(uint32, tag = "14")]
+    pub brokers_serving: u32,
+    /// By protocol, of the connections that the caller could list.
+    #[prost(message, repeated, tag = "15")]
+    pub connections: ::prost::alloc::vec::Vec<ProtocolCount>,
+    #[prost(string, tag = "16")]
+    pub cluster_id: ::prost::alloc::string::String,
+}
+/// Sums over queues, topics and groups.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Totals {
+    /// Unset if they are not known yet. `received` counts what clients publish, without copies.
+    #[prost(message, optional, tag = "1")]
+    pub rates: ::core::option::Option<Rates>,
+    /// `backlog` and `consumers` are those of queues.
+    #[prost(message, optional, tag = "2")]
+    pub history: ::core::option::Option<History>,
+    /// Messages of queues that may be delivered now.
+    #[prost(uint64, tag = "3")]
+    pub ready: u64,
+    #[prost(uint64, tag = "4")]
+    pub in_flight: u64,
+    #[prost(uint64, tag = "5")]
+    pub delayed: u64,
+    #[prost(uint64, tag = "6")]
+    pub dead_letters: u64,
+    /// Of all groups.
+    #[prost(uint64, tag = "7")]
+    pub lag: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VerdictCount {
+    #[prost(enumeration = "verdict::Kind", tag = "1")]
+    pub kind: i32,
+    #[prost(uint64, tag = "2")]
+    pub queues: u64,
+    #[prost(uint64, tag = "3")]
+    pub groups: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProtocolCount {
+    #[prost(string, tag = "1")]
+    pub protocol: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub connections: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BrokersRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BrokersResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub brokers: ::prost::alloc::vec::Vec<BrokerState>,
+    #[prost(message, repeated, tag = "2")]
+    pub shards: ::prost::alloc::vec::Vec<ShardState>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BrokerState {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// The name of its pod or host, as far as it is known.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub zone: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub version: ::prost::alloc::string::String,
+    /// Shards that it leads.
+    #[prost(uint32, repeated, tag = "5")]
+    pub leads: ::prost::alloc::vec::Vec<u32>,
+    /// Unset if it does not answer.
+    #[prost(message, optional, tag = "6")]
+    pub figures: ::core::option::Option<broker_state::Figures>,
+}
+/// Nested message and enum types in `BrokerState`.
+pub mod broker_state {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Figures {
+        #[prost(bool, tag = "1")]
+        pub draining: bool,
+        #[prost(uint64, tag = "2")]
+        pub disk_size_bytes: u64,
+        #[prost(uint64, tag = "3")]
+        pub disk_free_bytes: u64,
+        #[prost(uint64, tag = "4")]
+        pub disk_reserve_bytes: u64,
+        /// Of the journal's syncs in the last minutes; unset if there were none.
+        #[prost(message, optional, tag = "5")]
+        pub sync_p99: ::core::option::Option<::prost_types::Duration>,
+        #[prost(uint64, tag = "6")]
+        pub connections: u64,
+        #[prost(message, optional, tag = "7")]
+        pub started_at: ::core::option::Option<::prost_types::Timestamp>,
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShardState {
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// The id of a broker; empty if no leader is known.
+    #[prost(string, tag = "2")]
+    pub leader: ::prost::alloc::string::String,
+    /// The ids of the brokers with a replica.
+    #[prost(string, repeated, tag = "3")]
+    pub replicas: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Generated client implementations.
+pub mod monitor_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Says whether the cluster is well, and why not. Changes nothing. Each answer has only what the
+    /// caller may browse, in its sums too. Needs feature level 4.
+    #[derive(Debug, Clone)]
+    pub struct MonitorClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> MonitorClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> MonitorClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            MonitorClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// The objects that need a look and the busiest ones, with sums. Its cost does not depend on the
+        /// number of idle objects.
+        pub async fn overview(
+            &mut self,
+            request: impl tonic::IntoRequest<super::OverviewRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::OverviewResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Monitor/Overview",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Monitor", "Overview"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The brokers and their shards. Works without a majority. Needs `browse` in all namespaces.
+        pub async fn brokers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BrokersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BrokersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Monitor/Brokers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Monitor", "Brokers"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod monitor_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with MonitorServer.
+    #[async_trait]
+    pub trait Monitor: std::marker::Send + std::marker::Sync + 'static {
+        /// The objects that need a look and the busiest ones, with sums. Its cost does not depend on the
+        /// number of idle objects.
+        async fn overview(
+            &self,
+            request: tonic::Request<super::OverviewRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::OverviewResponse>,
+            tonic::Status,
+        >;
+        /// The brokers and their shards. Works without a majority. Needs `browse` in all namespaces.
+        async fn brokers(
+            &self,
+            request: tonic::Request<super::BrokersRequest>,
+        ) -> std::result::Result<tonic::Response<super::BrokersResponse>, tonic::Status>;
+    }
+    /// Says whether the cluster is well, and why not. Changes nothing. Each answer has only what the
+    /// caller may browse, in its sums too. Needs feature level 4.
+    #[derive(Debug)]
+    pub struct MonitorServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> MonitorServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for MonitorServer<T>
+    where
+        T: Monitor,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/millrace.v1.Monitor/Overview" => {
+                    #[allow(non_camel_case_types)]
+                    struct OverviewSvc<T: Monitor>(pub Arc<T>);
+                    impl<T: Monitor> tonic::server::UnaryService<super::OverviewRequest>
+                    for OverviewSvc<T> {
+                        type Response = super::OverviewResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::OverviewRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Monitor>::overview(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = OverviewSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Monitor/Brokers" => {
+                    #[allow(non_camel_case_types)]
+                    struct BrokersSvc<T: Monitor>(pub Arc<T>);
+                    impl<T: Monitor> tonic::server::UnaryService<super::BrokersRequest>
+                    for BrokersSvc<T> {
+                        type Response = super::BrokersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BrokersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Monitor>::brokers(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BrokersSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for MonitorServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "millrace.v1.Monitor";
+    impl<T> tonic::server::NamedService for MonitorServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoutingRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -10312,6 +11205,478 @@ pub mod routing_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "millrace.v1.Routing";
     impl<T> tonic::server::NamedService for RoutingServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// A message has to fit all filters that are set.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SearchRequest {
+    /// A queue, dead-letter queue or stored topic.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// Of a topic. Unset: all partitions.
+    #[prost(uint32, optional, tag = "2")]
+    pub partition: ::core::option::Option<u32>,
+    /// Otherwise the newest come first.
+    #[prost(bool, tag = "3")]
+    pub oldest_first: bool,
+    /// A pattern, as in bindings.
+    #[prost(string, tag = "4")]
+    pub subject: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", optional, tag = "5")]
+    pub key: ::core::option::Option<::prost::bytes::Bytes>,
+    /// Only messages with this header, and with `header_value` if that is set.
+    #[prost(string, tag = "6")]
+    pub header: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "7")]
+    pub header_value: ::core::option::Option<::prost::alloc::string::String>,
+    /// The payload contains this text; at most 1 KiB.
+    #[prost(string, tag = "8")]
+    pub text: ::prost::alloc::string::String,
+    /// Stored at or after `since`, and before `until`.
+    #[prost(message, optional, tag = "9")]
+    pub since: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(message, optional, tag = "10")]
+    pub until: ::core::option::Option<::prost_types::Timestamp>,
+    /// Only the message at this offset. A topic needs `partition`.
+    #[prost(uint64, optional, tag = "11")]
+    pub offset: ::core::option::Option<u64>,
+    /// Only dead letters with exactly this cause.
+    #[prost(message, optional, tag = "12")]
+    pub cause: ::core::option::Option<Cause>,
+    /// 1..=100; 0 means 20.
+    #[prost(uint32, tag = "13")]
+    pub messages_max: u32,
+    /// Payloads are cut to this size. Unset: they are whole.
+    #[prost(uint32, optional, tag = "14")]
+    pub payload_bytes_max: ::core::option::Option<u32>,
+    /// From `next_page_token`, with the same filters.
+    #[prost(string, tag = "15")]
+    pub page_token: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SearchResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub messages: ::prost::alloc::vec::Vec<FoundMessage>,
+    /// Empty if everything was searched. A page can be empty although there is a token.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+    /// What this call has read.
+    #[prost(uint64, tag = "3")]
+    pub scanned_messages: u64,
+    #[prost(uint64, tag = "4")]
+    pub scanned_bytes: u64,
+    /// When the last message that it has read was stored.
+    #[prost(message, optional, tag = "5")]
+    pub reached: ::core::option::Option<::prost_types::Timestamp>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FoundMessage {
+    /// A message of a topic has no state.
+    #[prost(message, optional, tag = "1")]
+    pub peeked: ::core::option::Option<PeekedMessage>,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// Size of the whole payload.
+    #[prost(uint64, tag = "3")]
+    pub payload_bytes: u64,
+}
+/// What the last death of a dead letter says.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Cause {
+    /// `queue/NAMESPACE/NAME`.
+    #[prost(string, tag = "1")]
+    pub queue: ::prost::alloc::string::String,
+    #[prost(enumeration = "death::Reason", tag = "2")]
+    pub reason: i32,
+    #[prost(string, tag = "3")]
+    pub note: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CausesRequest {
+    /// The queue that has the dead letters, such as `queue/NAMESPACE/NAME/dead`.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CausesResponse {
+    /// The most frequent first; at most 50.
+    #[prost(message, repeated, tag = "1")]
+    pub causes: ::prost::alloc::vec::Vec<CauseCount>,
+    /// Messages that were read and have another cause, or none.
+    #[prost(uint64, tag = "2")]
+    pub others: u64,
+    /// Messages that were read, the oldest first, and messages in the queue.
+    #[prost(uint64, tag = "3")]
+    pub scanned: u64,
+    #[prost(uint64, tag = "4")]
+    pub total: u64,
+    /// The counts cover the messages below this offset. See `StartRedriveRequest.before`.
+    #[prost(uint64, tag = "5")]
+    pub before: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CauseCount {
+    #[prost(message, optional, tag = "1")]
+    pub cause: ::core::option::Option<Cause>,
+    #[prost(uint64, tag = "2")]
+    pub letters: u64,
+    #[prost(message, optional, tag = "3")]
+    pub first: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(message, optional, tag = "4")]
+    pub last: ::core::option::Option<::prost_types::Timestamp>,
+}
+/// Generated client implementations.
+pub mod messages_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Finds messages. No call takes or delays one. Each reads a bounded amount, and says how far it came.
+    #[derive(Debug, Clone)]
+    pub struct MessagesClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> MessagesClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> MessagesClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            MessagesClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Needs the right to peek at the queue, or to read the topic.
+        pub async fn search(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SearchRequest>,
+        ) -> std::result::Result<tonic::Response<super::SearchResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Messages/Search",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Messages", "Search"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Counts the dead letters in a queue by their cause. Needs `browse` at the queue.
+        pub async fn causes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CausesRequest>,
+        ) -> std::result::Result<tonic::Response<super::CausesResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Messages/Causes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Messages", "Causes"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod messages_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with MessagesServer.
+    #[async_trait]
+    pub trait Messages: std::marker::Send + std::marker::Sync + 'static {
+        /// Needs the right to peek at the queue, or to read the topic.
+        async fn search(
+            &self,
+            request: tonic::Request<super::SearchRequest>,
+        ) -> std::result::Result<tonic::Response<super::SearchResponse>, tonic::Status>;
+        /// Counts the dead letters in a queue by their cause. Needs `browse` at the queue.
+        async fn causes(
+            &self,
+            request: tonic::Request<super::CausesRequest>,
+        ) -> std::result::Result<tonic::Response<super::CausesResponse>, tonic::Status>;
+    }
+    /// Finds messages. No call takes or delays one. Each reads a bounded amount, and says how far it came.
+    #[derive(Debug)]
+    pub struct MessagesServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> MessagesServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for MessagesServer<T>
+    where
+        T: Messages,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/millrace.v1.Messages/Search" => {
+                    #[allow(non_camel_case_types)]
+                    struct SearchSvc<T: Messages>(pub Arc<T>);
+                    impl<T: Messages> tonic::server::UnaryService<super::SearchRequest>
+                    for SearchSvc<T> {
+                        type Response = super::SearchResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SearchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Messages>::search(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SearchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Messages/Causes" => {
+                    #[allow(non_camel_case_types)]
+                    struct CausesSvc<T: Messages>(pub Arc<T>);
+                    impl<T: Messages> tonic::server::UnaryService<super::CausesRequest>
+                    for CausesSvc<T> {
+                        type Response = super::CausesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CausesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Messages>::causes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CausesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for MessagesServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "millrace.v1.Messages";
+    impl<T> tonic::server::NamedService for MessagesServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

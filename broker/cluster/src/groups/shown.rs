@@ -36,6 +36,7 @@ pub(super) fn summary(
         shard: shard.get(),
         topics,
         assigned_by_broker: facts.group.is_assigned_by_broker(),
+        activity: None,
     };
     if summary.assigned_by_broker {
         "consumer".clone_into(&mut summary.protocol_type);

@@ -201,6 +201,7 @@ async fn a_client_binds_by_typed_headers_and_a_dry_run_shows_the_targets() {
                 headers: vec![header("n", value)],
                 ..v1::Message::default()
             }),
+            explain: false,
         };
         let response = node.admin().await.route(request).await;
         response.map(|response| response.into_inner().targets)

@@ -35,6 +35,7 @@ pub(crate) fn summary(summary: Summary) -> v1::Summary {
         declared_by: declared_by(by).into(),
         client_bindings: bindings.collect(),
         declared: None,
+        activity: None,
     }
 }
 
@@ -189,6 +190,7 @@ fn consumer(facts: ConsumerFacts) -> v1::ConsumerInfo {
         name: facts.name,
         in_flight: facts.in_flight,
         connected: facts.connected,
+        ..v1::ConsumerInfo::default()
     }
 }
 

@@ -1,0 +1,97 @@
+//! Names, words and severities of verdicts, which are the same wherever a verdict is shown.
+
+use crate::v1::verdict::{Kind, Severity};
+
+impl Kind {
+    /// All known verdicts, the worst first.
+    pub const ALL: [Self; 12] = [
+        Self::NoLeader,
+        Self::Missed,
+        Self::Full,
+        Self::BindingStalled,
+        Self::NobodyConsumes,
+        Self::ConsumersStuck,
+        Self::Failing,
+        Self::FallsBehind,
+        Self::Rebalancing,
+        Self::Paused,
+        Self::KeepsUp,
+        Self::Idle,
+    ];
+
+    /// Name, words, and the anchor of the runbook.
+    const fn texts(self) -> [&'static str; 3] {
+        match self {
+            Self::Unspecified => ["Unknown", "Unknown", ""],
+            Self::NoLeader => ["NoLeader", "No leader", "noleader"],
+            Self::Missed => ["Missed", "Missed messages", "missed"],
+            Self::Paused => ["Paused", "Paused", "paused"],
+            Self::Full => ["Full", "Full", "full"],
+            Self::BindingStalled => ["BindingStalled", "Binding stalled", "bindingstalled"],
+            Self::NobodyConsumes => ["NobodyConsumes", "Nobody consumes", "nobodyconsumes"],
+            Self::ConsumersStuck => ["ConsumersStuck", "Consumers stuck", "consumersstuck"],
+            Self::Failing => ["Failing", "Failing", "failing"],
+            Self::FallsBehind => ["FallsBehind", "Falls behind", "fallsbehind"],
+            Self::Rebalancing => ["Rebalancing", "Rebalancing", "rebalancing"],
+            Self::KeepsUp => ["KeepsUp", "Keeps up", ""],
+            Self::Idle => ["Idle", "Idle", ""],
+        }
+    }
+
+    /// The name in YAML, status, options and labels of metrics, such as `NobodyConsumes`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        self.texts()[0]
+    }
+
+    /// The words on the page, such as `Nobody consumes`.
+    #[must_use]
+    pub const fn words(self) -> &'static str {
+        self.texts()[1]
+    }
+
+    /// The anchor of its section in `docs/runbooks.md`; empty if there is nothing to do.
+    #[must_use]
+    pub const fn runbook(self) -> &'static str {
+        self.texts()[2]
+    }
+
+    /// The known verdict with this name, in any case.
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Self> {
+        let mut all = Self::ALL.into_iter();
+        all.find(|kind| kind.name().eq_ignore_ascii_case(name))
+    }
+
+    /// How urgent the verdict is.
+    #[must_use]
+    pub const fn severity(self) -> Severity {
+        match self {
+            Self::Unspecified => Severity::Unspecified,
+            Self::KeepsUp | Self::Idle => Severity::Good,
+            Self::Paused => Severity::Neutral,
+            Self::Failing | Self::FallsBehind | Self::Rebalancing => Severity::Warning,
+            Self::NoLeader
+            | Self::Missed
+            | Self::Full
+            | Self::BindingStalled
+            | Self::NobodyConsumes
+            | Self::ConsumersStuck => Severity::Bad,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_verdict_of_the_protocol_is_listed_by_severity_and_found_by_its_name() {
+        let known: Vec<Kind> = (1..100).filter_map(|n| Kind::try_from(n).ok()).collect();
+        assert_eq!(known.len(), Kind::ALL.len());
+        for kind in known {
+            assert_eq!(Kind::from_name(&kind.name().to_lowercase()), Some(kind));
+        }
+        assert!(Kind::ALL.is_sorted_by(|a, b| a.severity() >= b.severity()));
+    }
+}
