@@ -1,0 +1,18 @@
+//! One request for a page, after the guards have passed it.
+
+use millrace_cluster::{Caller, Cluster};
+
+use crate::query::Query;
+
+/// Everything that a page may know about its request.
+pub(crate) struct Visit<'a> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) caller: Caller,
+    pub(crate) query: Query,
+    /// The proven identity; `None` in mode `Open`.
+    pub(crate) user: Option<String>,
+    /// False if the listener hides the content of messages from all callers.
+    pub(crate) shows_payloads: bool,
+    /// False if the listener only reads.
+    pub(crate) may_act: bool,
+}
