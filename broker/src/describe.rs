@@ -3,11 +3,11 @@
 mod bindings;
 mod compaction;
 mod exchange;
-pub(crate) mod spec;
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use millrace_crds::spec;
 use millrace_crds::{ExpiryAction, OnFailure, Ordering, Overflow, Paused, Size, Span};
 use millrace_proto::v1::summary::Stats;
 use millrace_proto::v1::topology_object::Spec;

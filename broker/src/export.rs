@@ -1,22 +1,13 @@
 //! `millrace export`: prints the queues and topics that clients have declared as YAML. A resource
 //! or topology file with this YAML adopts them with their messages.
 
-use millrace_crds::{DEFAULT_NAMESPACE, QueueSpec, TopicSpec, to_yaml};
-use millrace_proto::v1::topology_object::Spec;
-use millrace_proto::v1::{self, DeclaredBy, Summary};
+use millrace_crds::{DEFAULT_NAMESPACE, spec};
+use millrace_proto::v1::{DeclaredBy, Summary};
 use millrace_types::Address;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
 
 use crate::connection::Connection;
-use crate::describe::spec;
 use crate::exit::Failure;
 use crate::{output, tell};
-
-/// Start and factor of the hash FNV-1a, which is the same in every version.
-const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
-const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
 /// Options of `millrace export`.
 #[derive(Debug, clap::Args)]
@@ -65,75 +56,15 @@ fn document(item: &Summary) -> Option<Result<String, Failure>> {
     if item.declared_by() != DeclaredBy::Client {
         return None;
     }
-    let name = (!address.has_plain_name()).then(|| address.name().to_owned());
-    let resource_name = match &name {
-        Some(name) => label(name),
-        None => address.name().to_owned(),
-    };
-    let (kind, spec) = match declared {
-        Spec::Queue(wire) => {
-            let mut wire: v1::QueueSpec = wire.clone();
-            wire.bindings.extend_from_slice(&item.client_bindings);
-            let spec = spec::queue_at(&item.address, &wire);
-            ("Queue", set_fields(&QueueSpec { name, ..spec }))
-        }
-        Spec::Topic(wire) => {
-            let spec = spec::topic(wire);
-            ("Topic", set_fields(&TopicSpec { name, ..spec }))
-        }
-    };
-    let resource = json!({
-        "apiVersion": "millrace.dev/v1alpha1",
-        "kind": kind,
-        "metadata": {"name": resource_name, "namespace": address.namespace()},
-        "spec": spec,
-    });
-    let yaml = to_yaml(&resource);
+    let yaml = spec::resource_yaml(&address, declared, &item.client_bindings);
     Some(yaml.map_err(|error| Failure::failed(format_args!("{address}: {error}"))))
-}
-
-/// A name for the resource of a queue or topic whose own name Kubernetes does not take: what is
-/// left of that name, and a number that tells apart those of which the same is left.
-fn label(name: &str) -> String {
-    /// Longest part that is taken from the name, so that the number fits into a DNS label.
-    const KEPT_MAX: usize = 46;
-    let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let lower = name.to_lowercase();
-    let words = lower.split(|c| !plain(c)).filter(|word| !word.is_empty());
-    let mut kept = words.collect::<Vec<_>>().join("-");
-    kept.truncate(KEPT_MAX);
-    let hash = name.bytes().fold(FNV_OFFSET, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME)
-    });
-    let kept = kept.trim_end_matches('-');
-    let dash = if kept.is_empty() { "" } else { "-" };
-    format!("{kept}{dash}{hash:016x}")
-}
-
-/// The fields of a spec that differ from their defaults.
-fn set_fields<T: Serialize + DeserializeOwned>(spec: &T) -> Value {
-    let empty: Result<T, _> = serde_json::from_value(json!({}));
-    let defaults = empty.map_or(Value::Null, |empty| json!(empty));
-    difference(json!(spec), &defaults).unwrap_or_else(|| json!({}))
-}
-
-/// What is left of a value without the parts that equal the defaults; `None` if that is nothing.
-fn difference(value: Value, defaults: &Value) -> Option<Value> {
-    if value == *defaults {
-        return None;
-    }
-    let Value::Object(fields) = value else {
-        return Some(value);
-    };
-    let fields = fields.into_iter().filter_map(|(name, value)| {
-        let value = difference(value, defaults.get(&name).unwrap_or(&Value::Null))?;
-        Some((name, value))
-    });
-    Some(Value::Object(fields.collect()))
 }
 
 #[cfg(test)]
 mod tests {
+    use millrace_proto::v1;
+    use millrace_proto::v1::topology_object::Spec;
+
     use super::*;
 
     fn exported(spec: Spec, by: DeclaredBy) -> Option<String> {

@@ -20,6 +20,7 @@ mod rules;
 mod schema;
 pub mod scram;
 mod span;
+pub mod spec;
 mod status;
 mod topic;
 pub mod topology;

@@ -18,3 +18,4 @@ pub use link::{Link, Purpose};
 pub use listener::{Front, Listener, ListenerSettings, Mount, Services};
 pub use memory::{Backlog, Budget, Charge, Portion, Reservation, Share, Shares, Unread};
 pub use millrace_crds::listeners::{Addressing, ListenerKind, TlsMode};
+pub use millrace_crds::spec::resource_yaml;

@@ -1,9 +1,11 @@
 //! Converts a declaration of the protocol back to the spec of a Kubernetes resource, with the same
 //! fields, durations and sizes, so that it can be compared with a YAML file or copied into one.
 
+mod resource;
+
 use std::time::Duration;
 
-use millrace_crds::{
+use crate::{
     Backoff, Binding, Compaction, DeadLetter, DeadLetterLimits, Dedup, DeletionPolicy, Delivery,
     Durability, Expiry, ExpiryAction, HeaderMatch, Match, OnFailure, Ordering, Overflow,
     Partitioner, Paused, QueueLimits, QueueRef, QueueSpec, Retention, Size, SourceRef, Span,
@@ -13,8 +15,10 @@ use millrace_proto::v1;
 use millrace_proto::v1::{queue_rules, queue_spec};
 use millrace_types::Address;
 
+pub use resource::resource_yaml;
+
 /// Converts the declaration of the queue at an address.
-pub(crate) fn queue_at(address: &str, wire: &v1::QueueSpec) -> QueueSpec {
+pub fn queue_at(address: &str, wire: &v1::QueueSpec) -> QueueSpec {
     let mut spec = queue(wire);
     let own = namespace(address);
     for binding in &mut spec.bindings {
@@ -24,7 +28,7 @@ pub(crate) fn queue_at(address: &str, wire: &v1::QueueSpec) -> QueueSpec {
 }
 
 /// Converts the declaration of a queue. Each binding names the namespace of its topic.
-pub(super) fn queue(wire: &v1::QueueSpec) -> QueueSpec {
+pub fn queue(wire: &v1::QueueSpec) -> QueueSpec {
     let limits = wire.limits.unwrap_or_default();
     let rules = wire.rules.unwrap_or_default();
     let delivery = wire.delivery.map(delivery).unwrap_or_default();
@@ -83,7 +87,7 @@ pub(super) fn queue(wire: &v1::QueueSpec) -> QueueSpec {
 }
 
 /// Converts what is stopped in a queue.
-pub(super) const fn paused(wire: v1::Paused) -> Paused {
+pub const fn paused(wire: v1::Paused) -> Paused {
     match wire {
         v1::Paused::NothingPaused => Paused::Nothing,
         v1::Paused::PublishingPaused => Paused::Publishing,
@@ -93,7 +97,7 @@ pub(super) const fn paused(wire: v1::Paused) -> Paused {
 }
 
 /// Converts the declaration of a topic.
-pub(crate) fn topic(wire: &v1::TopicSpec) -> TopicSpec {
+pub fn topic(wire: &v1::TopicSpec) -> TopicSpec {
     let retention = wire.retention.unwrap_or_default();
     let exchange = wire.exchange.as_ref();
     TopicSpec {
@@ -135,7 +139,7 @@ pub(crate) fn topic(wire: &v1::TopicSpec) -> TopicSpec {
 }
 
 /// Writes a duration exactly, in the form of the Kubernetes resources: `1h30m`, `250ms`.
-pub(super) fn exact(duration: Duration) -> String {
+pub fn exact(duration: Duration) -> String {
     let millis = duration.as_millis();
     let units = [("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
     let mut text = String::new();
@@ -343,7 +347,7 @@ spec: {subscriberNamespaces: [b], bindings: [{topic: {name: x}, subject: a}]}
 
     #[test]
     fn a_spec_is_shown_as_it_can_be_declared() {
-        let declared = millrace_crds::load(YAML).unwrap();
+        let declared = crate::load(YAML).unwrap();
         let mut shown = Vec::new();
         for object in &declared {
             let (kind, spec) = match object.spec.as_ref().unwrap() {
@@ -359,7 +363,7 @@ spec: {subscriberNamespaces: [b], bindings: [{topic: {name: x}, subject: a}]}
             });
             shown.push(resource.to_string());
         }
-        let again = millrace_crds::load(&shown.join("\n---\n")).unwrap();
+        let again = crate::load(&shown.join("\n---\n")).unwrap();
         assert_eq!(again, declared, "{shown:#?}");
     }
 
