@@ -110,3 +110,4 @@ pub use millrace_node::{
 pub use millrace_node::{ConsumerOptions, QueueCounts};
 pub use millrace_node::{Exit, ExitCounts, PurgeOptions};
 pub use millrace_node::{Guarantee, Routed};
+pub use millrace_node::{Times, TimesSeen};

@@ -56,6 +56,7 @@ pub use broker::manage::PurgeOptions;
 pub use broker::partition::partition_for;
 pub use broker::pipeline::Pipeline;
 pub use broker::seek::produced_time;
+pub use broker::shown::SeriesClaim;
 pub use broker::tag_queues::TagGroup;
 pub use broker::{
     Broker, Compare, Deletion, Failure, Map, MapChanges, NodeFacts, NodePlace, NodeState, Peer,

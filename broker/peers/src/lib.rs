@@ -49,6 +49,6 @@ pub use service::{PLAIN_REFUSED, Service, limited};
 pub use status::{Failure, IncomingStatus, LaneStatus, Link, OpenStream, PeerStatus};
 pub use tls::{
     CertificateRefused, Connector, NodeCertificate, NodeName, NodeTls, ProvenNode, Untrusted,
-    handshake_error,
+    expires_at, handshake_error,
 };
 pub use transport::server;

@@ -21,7 +21,7 @@ use millrace_types::NodeId;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
-pub use authorities::Untrusted;
+pub use authorities::{Untrusted, expires_at};
 pub use certificate::{CertificateRefused, NodeCertificate};
 pub use connector::Connector;
 pub(crate) use connector::is_unproven;

@@ -131,7 +131,7 @@ impl Server {
         let (addresses, ports) = (listeners.addresses.clone(), (&listeners.addresses).into());
 
         let (mesh, state) = (Mesh::new(Arc::clone(&guard)), StateCell::new());
-        let metrics = Metrics::new(state.clone(), mesh.clone(), access.clone());
+        let metrics = Metrics::new(state.clone(), mesh.clone(), access.clone(), &config);
         let pages = Tasks::new(Stop::default());
         serve_pages(&pages, (&state, &metrics, &mesh), listeners.metrics);
 

@@ -9,10 +9,12 @@ mod access;
 mod fronts;
 mod groups;
 mod peers;
+mod process;
 mod quotas;
 mod tables;
 
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -22,17 +24,20 @@ use millrace_front::Services;
 use millrace_peers::PeerStatus;
 use millrace_types::Address;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::text::encode;
+use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
+use tokio::task::spawn_blocking;
 
+use crate::config::Config;
 use crate::mesh::Mesh;
 use crate::state::{State, StateCell};
-use millrace_node::{Area, Broker, Exit, Stats, TimesSeen};
+use millrace_node::{Area, Broker, Exit, SeriesClaim, Stats, TimesSeen};
 
 use fronts::FrontCounts;
 use groups::GroupFigures;
+use process::ProcessFigures;
 use tables::{Kind, Metric, NODE, QUEUE, SHARD, TIMES, TOPIC, count};
 
 /// Upper bound for the queues, and for the topics, with series of their own. Each has fewer than
@@ -50,16 +55,19 @@ pub(crate) struct Metrics {
     access: Access,
     /// Knows the quotas and the traffic of clients; empty until the broker runs.
     services: Arc<OnceLock<Services>>,
+    /// The file with the certificate of the ports for clients, if they have one of their own.
+    certificate: Option<PathBuf>,
 }
 
 impl Metrics {
-    pub(crate) fn new(state: StateCell, mesh: Mesh, access: Access) -> Self {
+    pub(crate) fn new(state: StateCell, mesh: Mesh, access: Access, config: &Config) -> Self {
         Self {
             state,
             mesh,
             broker: Arc::default(),
             access,
             services: Arc::default(),
+            certificate: config.tls.as_ref().map(|it| it.certificate.clone()),
         }
     }
 
@@ -79,7 +87,7 @@ impl Metrics {
     /// If the text cannot be written, which is a bug.
     pub(crate) async fn text(&self) -> Result<String, fmt::Error> {
         let stats = match self.broker.get() {
-            Some(broker) => Some(broker.stats(OBJECTS_MAX).await),
+            Some(broker) => Some(broker.scrape(OBJECTS_MAX, &|_| SeriesClaim::Ordinary).await),
             None => None,
         };
         let services = self.services.get();
@@ -87,8 +95,15 @@ impl Metrics {
             Some(services) => GroupFigures::of(&services.cluster).await,
             None => GroupFigures::default(),
         };
-        let mut registry = Registry::with_prefix(PREFIX);
-        registry.register_collector(Box::new(Scrape {
+        let certificate = self.certificate.clone();
+        let process = spawn_blocking(move || ProcessFigures::read(certificate.as_deref()));
+        let mut text = String::new();
+        write(
+            &mut text,
+            Registry::default(),
+            process.await.unwrap_or_default(),
+        )?;
+        let scrape = Scrape {
             state: self.state.now(),
             node: self.broker.get().map(node).unwrap_or_default(),
             peers: self.mesh.status(),
@@ -100,11 +115,17 @@ impl Metrics {
                 .unwrap_or_default(),
             groups,
             stats,
-        }));
-        let mut text = String::new();
-        encode(&mut text, &registry)?;
+        };
+        write(&mut text, Registry::with_prefix(PREFIX), scrape)?;
+        encode_eof(&mut text)?;
         Ok(text)
     }
+}
+
+/// Appends the metrics of a collector. `registry` is empty, and has the prefix of their names.
+fn write(text: &mut String, mut registry: Registry, collector: impl Collector) -> fmt::Result {
+    registry.register_collector(Box::new(collector));
+    encode_registry(text, &registry)
 }
 
 /// The state of the node at the time of a scrape.
@@ -146,16 +167,11 @@ impl Collector for Scrape {
         let help = "Always 1; its labels say which node this is";
         single(&mut encoder, "node_info", help, &self.node, 1.0)?;
         peers::figures(&mut encoder, &self.peers)?;
+        let help = "Time until the node's certificate expires; negative afterwards";
+        let name = "certificate_expires_seconds";
+        let mut left = describe(&mut encoder, name, help, Kind::Gauge)?;
         if let Some(expires_at) = self.expires_at {
-            let help = "Time until the node's certificate expires; negative afterwards";
-            let left = seconds_until(expires_at);
-            single(
-                &mut encoder,
-                "certificate_expires_seconds",
-                help,
-                &Labels::new(),
-                left,
-            )?;
+            plain(&mut left, Kind::Gauge, seconds_until(expires_at))?;
         }
         access::figures(&mut encoder, &self.access)?;
         quotas::figures(&mut encoder, &self.quotas)?;
@@ -369,6 +385,7 @@ fn plain(metric: &mut MetricEncoder<'_>, kind: Kind, number: f64) -> fmt::Result
 mod tests {
     use millrace_engine::outcome::QueueStats;
     use millrace_node::Times;
+    use prometheus_client::encoding::text::encode;
 
     use super::*;
     use crate::token::Guard;
@@ -474,6 +491,7 @@ mod tests {
             StateCell::new(),
             Mesh::new(Arc::new(Guard::default())),
             access,
+            &Config::local(PathBuf::new()),
         );
         let text = metrics.text().await.unwrap();
         assert!(text.contains("millrace_node_serving 0.0"));

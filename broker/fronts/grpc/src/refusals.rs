@@ -61,6 +61,15 @@ impl Weights {
     pub(crate) fn of(entries: &Entries) -> Self {
         Self(entries.batches().iter().map(|batch| batch.count).collect())
     }
+
+    /// The number of messages in the entries that were not refused.
+    pub(crate) fn acknowledged(&self, results: &[v1::PublishResult]) -> u64 {
+        let weight = |(n, result): (usize, &v1::PublishResult)| match result.outcome {
+            Some(v1::publish_result::Outcome::Refused(_)) => 0,
+            _ => u64::from(self.0.get(n).copied().unwrap_or(1)),
+        };
+        results.iter().enumerate().map(weight).sum()
+    }
 }
 
 #[cfg(test)]

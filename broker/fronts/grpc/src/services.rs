@@ -18,7 +18,7 @@ use std::time::Duration;
 use axum::extract::Request as HttpRequest;
 use axum::middleware::{Next, from_fn};
 use millrace_cluster::{Caller, Cluster, Stop, draining, headers, refusal_in};
-use millrace_front::{Link, Services};
+use millrace_front::{Link, Meter, Services};
 use millrace_proto::encoded::answers_server::AnswersServer;
 use millrace_proto::encoded::consumer_server::ConsumerServer;
 use millrace_proto::encoded::stream_reader_server::StreamReaderServer;
@@ -47,6 +47,8 @@ pub struct Front {
     pub(crate) traffic: Traffic,
     /// Counts refusals.
     pub(crate) refusals: RefusalCounter,
+    /// Counts the messages of this node's own clients.
+    pub(crate) meter: Meter,
 }
 
 /// Builds the services of the client port.
@@ -109,6 +111,7 @@ impl Front {
             cluster: services.cluster.clone(),
             traffic: Traffic::new(services),
             refusals: RefusalCounter(services.counters.refusals("grpc")),
+            meter: services.counters.meter("grpc"),
         }
     }
 

@@ -7,6 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use millrace_types::ErrorCode;
 
+use crate::meter::{Meter, MeterReading};
+
 /// The counters of all protocols. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Counters(Arc<Mutex<BTreeMap<&'static str, Arc<ProtocolCounters>>>>);
@@ -31,6 +33,8 @@ pub struct ProtocolCounts {
     /// Refused messages and calls, by reason. Reasons without refusals are included, so that rates
     /// can be computed from the first refusal on.
     pub refusals: Vec<(&'static str, u64)>,
+    /// What the clients have published and got.
+    pub messages: MeterReading,
 }
 
 #[derive(Debug, Default)]
@@ -39,6 +43,7 @@ pub(crate) struct ProtocolCounters {
     pub(crate) ended: AtomicU64,
     pub(crate) requests: AtomicU64,
     pub(crate) refusals: Refusals,
+    pub(crate) meter: Meter,
     dropped: [AtomicU64; Dropped::ALL.len()],
 }
 
@@ -83,6 +88,12 @@ impl Counters {
         self.of(protocol).refusals.clone()
     }
 
+    /// The meter of a protocol, for its front to add to.
+    #[must_use]
+    pub fn meter(&self, protocol: &'static str) -> Meter {
+        self.of(protocol).meter.clone()
+    }
+
     /// Reads the counters of all protocols that have a listener, in the order of their names.
     #[must_use]
     pub fn counts(&self) -> Vec<ProtocolCounts> {
@@ -115,6 +126,7 @@ impl ProtocolCounters {
             dropped: dropped.into(),
             requests: read(&self.requests),
             refusals: refusals.into(),
+            messages: self.meter.read(),
         }
     }
 }

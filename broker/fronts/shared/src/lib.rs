@@ -10,6 +10,7 @@ mod counters;
 mod link;
 mod listener;
 mod memory;
+mod meter;
 
 pub use acceptor::{Acceptor, CONNECTIONS_DEFAULT, Encryption, Recognition, listen};
 pub use connection::Connection;
@@ -17,5 +18,6 @@ pub use counters::{Counters, ProtocolCounts, Refusals};
 pub use link::{Link, Purpose};
 pub use listener::{Front, Listener, ListenerSettings, Mount, Services};
 pub use memory::{Backlog, Budget, Charge, Portion, Reservation, Share, Shares, Unread};
+pub use meter::{Meter, MeterReading};
 pub use millrace_crds::listeners::{Addressing, ListenerKind, TlsMode};
 pub use millrace_crds::spec::resource_yaml;

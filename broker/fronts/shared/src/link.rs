@@ -129,6 +129,20 @@ impl Link {
         }
     }
 
+    /// Counts the acknowledged messages of a publish that the front read at `since`.
+    pub fn count_published(&self, messages: u64, since: Instant) {
+        if let Some(account) = self.account() {
+            account.counters.meter.published(messages, since);
+        }
+    }
+
+    /// Counts messages that are sent to the client.
+    pub fn count_delivered(&self, messages: usize) {
+        if let Some(account) = self.account() {
+            account.counters.meter.delivered(messages);
+        }
+    }
+
     /// Reports that bytes from the socket have left the buffers, or count in a [`Reservation`] now.
     pub fn consumed(&self, bytes: usize) {
         if let Some(account) = self.account() {

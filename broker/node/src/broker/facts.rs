@@ -300,6 +300,16 @@ pub struct Stats {
     /// Number of busy queues and topics that this node leads and that `queues` and `topics` leave
     /// out, because there are too many. Busy objects hold messages or have consumers.
     pub omitted_objects: u64,
+    /// Number of all queues that this node leads, by shard and namespace.
+    pub led_queues: BTreeMap<ShardId, BTreeMap<String, u64>>,
+    /// Number of the queues whose shard has no leader that this node knows, by namespace.
+    pub leaderless_queues: BTreeMap<String, u64>,
+    /// The first of those queues.
+    pub first_leaderless: Vec<Address>,
+    /// The first of the declared exchanges.
+    pub first_exchanges: Vec<Address>,
+    /// Size of the data directory's file system; `None` if it is not known.
+    pub disk_size_bytes: Option<u64>,
     /// Figures of the journal that all shards share.
     pub journal: JournalFacts,
     /// Free bytes in the data directory's file system.

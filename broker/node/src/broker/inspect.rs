@@ -1,5 +1,7 @@
 //! Lists and describes queues and topics, and collects figures for metrics.
 
+mod series;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -14,7 +16,7 @@ use super::facts::{
     QueueCondition, QueueFacts, ShardFacts, Stats, Summary, SummaryKind, TopicFacts,
 };
 use super::log_facts::{self, LOGS_SLICE, LogFacts};
-use super::shown::Activity;
+use super::shown::SeriesClaim;
 use crate::catalogue::view::{CatalogueView, Object, ObjectKind};
 use crate::node::options::{MESSAGES_MAX, RETRY_AFTER_MS};
 use crate::peers::leaders::Led;
@@ -24,6 +26,8 @@ use crate::worker::reply::Reply;
 
 /// Figures of queues and partitions, by log id.
 type ByLog = BTreeMap<LogId, LogFacts>;
+
+type Claims<'a> = dyn Fn(&Address) -> SeriesClaim + Sync + 'a;
 
 /// How current figures must be.
 #[derive(Clone, Copy)]
@@ -358,6 +362,18 @@ impl Broker {
     /// Figures for metrics. Includes at most `objects_max` queues (dead-letter queues count) and as
     /// many topics that this node leads, busy ones first.
     pub async fn stats(&self, objects_max: usize) -> Stats {
+        let claim = |_: &Address| SeriesClaim::Ordinary;
+        self.collect_stats(objects_max, &claim).await
+    }
+
+    /// Like [`Broker::stats`], with a say in which queues are included, and with the disk's size.
+    pub async fn scrape(&self, objects_max: usize, claim: &Claims<'_>) -> Stats {
+        let mut stats = self.collect_stats(objects_max, claim).await;
+        stats.disk_size_bytes = self.node.disk.data_dir.capacity_bytes().ok();
+        stats
+    }
+
+    async fn collect_stats(&self, objects_max: usize, claim: &Claims<'_>) -> Stats {
         let figures = &self.node.figures;
         let mut stats = Stats {
             journal: self.journal_facts(),
@@ -388,7 +404,7 @@ impl Broker {
         };
         (stats.shards, stats.waiting_receives) = self.figures_of_workers().await;
         stats.knows_leaders = self.knows_leaders();
-        self.add_objects(objects_max, &mut stats).await;
+        self.add_objects(objects_max, claim, &mut stats).await;
         stats
     }
 
@@ -428,63 +444,6 @@ impl Broker {
         (shards, waiting)
     }
 
-    /// Adds figures of the queues and partitions that this node leads. Followers report none, so
-    /// that a sum over all nodes counts each object once.
-    async fn add_objects(&self, objects_max: usize, stats: &mut Stats) {
-        if objects_max == 0 {
-            return;
-        }
-        let (view, now) = (
-            self.node.catalogue.view.borrow().clone(),
-            self.node.host.now(),
-        );
-        let mut queues = self.node.figures.shown.choose(objects_max / 2, now);
-        let mut topics = self.node.figures.shown.choose(objects_max, now);
-        let mut objects = view.iter();
-        loop {
-            let some: Vec<_> = objects.by_ref().take(LOGS_SLICE).collect();
-            if some.is_empty() {
-                break;
-            }
-            let dead = |address: &Address| {
-                let dead = address.dead_letter()?;
-                let object = view.lookup(&dead)?;
-                Some((dead, object))
-            };
-            let logs = some.iter().flat_map(|(address, object)| {
-                let dead = dead(address).map(|(_, object)| places(&object));
-                places(object).into_iter().chain(dead.unwrap_or_default())
-            });
-            let here = logs.filter(|(shard, _)| self.node.led(*shard) == Led::Here);
-            let facts = self.log_facts(here.collect(), AsOf::Applied).await;
-            for (address, object) in some {
-                if let ObjectKind::Topic { partitions } = object.kind {
-                    if let Some(topic) = topic_facts(partitions, &facts) {
-                        let load = load(topic.messages > 0);
-                        topics.offer(address, load, (address.clone(), topic));
-                    }
-                    continue;
-                }
-                let both = [Some((address.clone(), object)), dead(address)];
-                let both = both.into_iter().flatten().filter_map(|(address, object)| {
-                    let (_, log) = object.queue()?;
-                    let stats = facts.get(&log)?.queue()?;
-                    Some((address, stats))
-                });
-                let both: Vec<(Address, QueueStats)> = both.collect();
-                if !both.is_empty() {
-                    let is_busy = |q: &QueueStats| unsettled(*q) > 0 || q.consumers > 0;
-                    let load = load(both.iter().any(|(_, stats)| is_busy(stats)));
-                    queues.offer(address, load, both);
-                }
-            }
-        }
-        let ((queues, queues_omitted), (topics, topics_omitted)) = (queues.done(), topics.done());
-        stats.queues = queues.into_iter().flatten().collect();
-        stats.topics = topics.into_iter().collect();
-        stats.omitted_objects = queues_omitted + topics_omitted;
-    }
-
     fn journal_facts(&self) -> JournalFacts {
         let stats = self.node.disk.journal.stats();
         JournalFacts {
@@ -500,14 +459,6 @@ impl Broker {
     fn traffic(&self) -> Vec<(Area, u64, TimesSeen)> {
         let traffic = self.node.disk.data_dir.disk().traffic();
         traffic.map(Traffic::seen).unwrap_or_default()
-    }
-}
-
-const fn load(is_busy: bool) -> Activity {
-    if is_busy {
-        Activity::Busy
-    } else {
-        Activity::Idle
     }
 }
 

@@ -1,7 +1,7 @@
 //! Chooses the queues and topics that have metrics of their own if there are too many for one
-//! scrape: first those that were shown as busy within the last hour, then other busy ones, then
-//! idle ones. So a time series stays for at least an hour, and whether a queue is shown does not
-//! depend on its name.
+//! scrape: first those that ask for it, then those that were shown as busy within the last hour,
+//! then other busy ones, then idle ones. So a time series stays for at least an hour, and whether a
+//! queue is shown does not depend on its name.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -24,11 +24,25 @@ pub(crate) enum Activity {
     Idle,
 }
 
+/// What the caller of a scrape knows about the claim of a queue to series of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SeriesClaim {
+    /// The queue comes before all others.
+    Always,
+    /// The queue was used a short time ago, and counts as busy even if it is empty.
+    Recent,
+    /// The queue counts as busy while it holds messages or has consumers.
+    Ordinary,
+    /// The queue has no series.
+    Never,
+}
+
 /// A choice among objects of one kind. Keeps no more of them in memory than may be chosen.
 pub(crate) struct Choice<'a, T> {
     shown: &'a Shown,
     max: usize,
     now: Instant,
+    first: Vec<(Address, Activity, T)>,
     before: Vec<(Address, Activity, T)>,
     busy: Vec<(Address, Activity, T)>,
     idle: Vec<(Address, Activity, T)>,
@@ -45,6 +59,7 @@ impl Shown {
             shown: self,
             max,
             now,
+            first: Vec::new(),
             before: Vec::new(),
             busy: Vec::new(),
             idle: Vec::new(),
@@ -75,9 +90,18 @@ impl<T> Choice<'_, T> {
         }
     }
 
+    /// Adds a candidate that comes before all others, and counts as busy.
+    pub(crate) fn offer_first(&mut self, address: &Address, figures: T) {
+        self.busy_total += 1;
+        if self.first.len() < self.max {
+            self.first.push((address.clone(), Activity::Busy, figures));
+        }
+    }
+
     /// The figures of the chosen objects, and the number of busy objects that were left out.
     pub(crate) fn done(self) -> (Vec<T>, u64) {
-        let all = self.before.into_iter().chain(self.busy).chain(self.idle);
+        let all = [self.first, self.before, self.busy, self.idle];
+        let all = all.into_iter().flatten();
         let (mut chosen, mut omitted) = (Vec::new(), self.busy_total);
         let mut known = self.shown.lock();
         for (address, load, figures) in all.take(self.max) {
@@ -102,6 +126,16 @@ mod tests {
             choice.offer(&address, *load, (*name).to_owned());
         }
         choice.done()
+    }
+
+    #[test]
+    fn an_object_that_asks_for_series_comes_before_busy_ones() {
+        let shown = Shown::default();
+        let address = |it: &str| it.parse::<Address>().unwrap();
+        let mut choice = shown.choose(1, Instant::now());
+        choice.offer(&address("queue/a/busy"), Activity::Busy, "busy");
+        choice.offer_first(&address("queue/a/wanted"), "wanted");
+        assert_eq!(choice.done(), (vec!["wanted"], 1));
     }
 
     #[test]

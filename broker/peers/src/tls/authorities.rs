@@ -95,7 +95,7 @@ impl Authorities {
 ///
 /// # Errors
 /// If the certificate cannot be read.
-pub(crate) fn expires_at(certificate: &CertificateDer<'_>) -> Result<SystemTime, Untrusted> {
+pub fn expires_at(certificate: &CertificateDer<'_>) -> Result<SystemTime, Untrusted> {
     let read = EndEntityCert::try_from(certificate).map_err(Untrusted::Unreadable)?;
     // `webpki` tells the date only in this error. It checks it before it looks for an authority.
     let never = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));

@@ -6,9 +6,10 @@ use std::fmt;
 use millrace_front::{ProtocolCounts, Services};
 use millrace_types::ErrorCode;
 use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::MetricType;
 
 use super::tables::{Kind, count};
-use super::{counters, describe, value};
+use super::{counters, describe, durations, value};
 
 /// The figures of the fronts at the time of a scrape.
 #[derive(Debug, Default)]
@@ -48,6 +49,7 @@ impl FrontCounts {
         counters(encoder, ("refusals", help), "reason", &Vec::from_iter(sums))?;
         let help = "Messages and calls that clients were refused, by protocol and reason";
         self.by_reason(encoder, ("protocol_refusals", help), |it| &it.refusals)?;
+        self.messages(encoder)?;
         let help = "Calls and requests of clients; a stream counts once";
         self.by_protocol(encoder, ("requests", help), Kind::Counter, |it| it.requests)?;
         let help = "Open connections of clients";
@@ -63,6 +65,23 @@ impl FrontCounts {
         self.by_share(encoder, ("traffic_memory_bytes", help), |it| it.taken)?;
         let help = "Size of each share of the memory for the traffic of clients";
         self.by_share(encoder, ("traffic_memory_limit_bytes", help), |it| it.limit)
+    }
+
+    fn messages(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "Acknowledged messages of the clients that are connected to this node";
+        let named = ("protocol_published_messages", help);
+        self.by_protocol(encoder, named, Kind::Counter, |it| it.messages.published)?;
+        let help = "Messages of queues and topics for the clients that are connected to this node";
+        let named = ("protocol_delivered_messages", help);
+        self.by_protocol(encoder, named, Kind::Counter, |it| it.messages.delivered)?;
+        let help = "Time from reading a publish to its acknowledgement; a batch counts once";
+        let histogram = MetricType::Histogram;
+        let mut metric = encoder.encode_descriptor("publish_seconds", help, None, histogram)?;
+        for counts in &self.protocols {
+            let labels = vec![("protocol", counts.protocol.to_owned())];
+            durations(metric.encode_family(&labels)?, &counts.messages.publishes)?;
+        }
+        Ok(())
     }
 
     fn by_protocol(

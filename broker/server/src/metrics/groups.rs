@@ -29,11 +29,7 @@ impl GroupFigures {
         Self { groups, omitted }
     }
 
-    /// Writes nothing on a node that coordinates no group.
     pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        if self.groups.is_empty() {
-            return Ok(());
-        }
         let help = "Members of the consumer group";
         let mut metric = describe(encoder, "group_members", help, Kind::Gauge)?;
         for group in &self.groups {

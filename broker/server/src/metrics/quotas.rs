@@ -11,12 +11,8 @@ use super::{describe, value};
 /// Upper bound for the namespaces with series of their own. The fullest come first.
 const NAMESPACES_MAX: usize = 500;
 
-/// Writes the part of each quota that is used, labelled `tenant` and `what`. Writes nothing without
-/// quotas.
+/// Writes the part of each quota that is used, labelled `tenant` and `what`.
 pub(super) fn figures(encoder: &mut DescriptorEncoder<'_>, uses: &[NamespaceUse]) -> fmt::Result {
-    if uses.is_empty() {
-        return Ok(());
-    }
     let help =
         "Part of its quota that a namespace uses in the whole cluster: the same at all nodes";
     let mut metric = describe(encoder, "quota_used_ratio", help, Kind::Gauge)?;

@@ -25,7 +25,7 @@ pub(super) enum Kind {
     Gauge,
 }
 
-const fn counter<T>(
+pub(super) const fn counter<T>(
     name: &'static str,
     help: &'static str,
     value: fn(&T) -> Option<f64>,
@@ -38,7 +38,7 @@ const fn counter<T>(
     }
 }
 
-const fn gauge<T>(
+pub(super) const fn gauge<T>(
     name: &'static str,
     help: &'static str,
     value: fn(&T) -> Option<f64>,
@@ -52,7 +52,7 @@ const fn gauge<T>(
 }
 
 /// Metrics of the whole node. The name of a counter gets the suffix `_total`.
-pub(super) const NODE: [Metric<Stats>; 27] = [
+pub(super) const NODE: [Metric<Stats>; 28] = [
     counter(
         "published_messages",
         "Messages that publishers sent and this node acknowledged",
@@ -133,6 +133,11 @@ pub(super) const NODE: [Metric<Stats>; 27] = [
         "disk_free_bytes",
         "Bytes that are free on the data directory's file system",
         |s| count(s.disk_free_bytes),
+    ),
+    gauge(
+        "disk_size_bytes",
+        "Size of the data directory's file system",
+        |s| s.disk_size_bytes.and_then(count),
     ),
     gauge(
         "disk_reserve_bytes",

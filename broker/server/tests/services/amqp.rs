@@ -270,3 +270,16 @@ async fn a_drain_frees_the_names_of_exclusive_queues_for_the_clients_that_return
     };
     tokio::join!(nodes[0].stop(), returning);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn publishes_and_deliveries_are_metered() {
+    let (node, address) = node().await;
+    let mut wire = guest(address).await;
+    wire.consume("orders").await;
+    wire.send(&publish("orders", b"a")).await;
+    wire.send(&publish("results", b"b")).await;
+    eventually("the messages are counted", || async {
+        crate::listeners::metered(&node, "amqp").await == [2.0, 1.0]
+    })
+    .await;
+}

@@ -41,6 +41,13 @@ pub(crate) async fn metric(node: &Node, series: &str) -> f64 {
     value.parse().unwrap()
 }
 
+/// The numbers of messages that the clients of a protocol have published and got.
+pub(crate) async fn metered(node: &Node, protocol: &str) -> [f64; 2] {
+    let series = |way| format!(r#"protocol_{way}_messages_total{{protocol="{protocol}"}}"#);
+    let published = metric(node, &series("published")).await;
+    [published, metric(node, &series("delivered")).await]
+}
+
 pub(crate) async fn dropped(node: &Node, protocol: &str, reason: &str) -> f64 {
     let series = format!(r#"connections_dropped_total{{protocol="{protocol}",reason="{reason}"}}"#);
     metric(node, &series).await

@@ -146,6 +146,10 @@ async fn messages_go_between_sqs_and_other_clients_with_their_attributes() {
         sent["MD5OfMessageAttributes"]
     );
 
+    for protocol in ["sqs", "grpc"] {
+        assert_eq!(crate::listeners::metered(&node, protocol).await, [1.0, 1.0]);
+    }
+
     let handle = &found[0]["ReceiptHandle"];
     done(
         &node,

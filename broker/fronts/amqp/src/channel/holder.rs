@@ -258,6 +258,7 @@ impl Outlet {
         deliveries: &'a [Delivery],
         method: impl Fn(Envelope<'a>) -> Reply<'a>,
     ) -> bool {
+        self.client.link.count_delivered(deliveries.len());
         let (tags, since) = (&mut *lock(&self.tags), Instant::now());
         self.client.outbox.put(Traffic::Deliveries, |out| {
             for one in deliveries {

@@ -9,6 +9,7 @@ use millrace_cluster::argument::{Destination, destination, invalid};
 use millrace_cluster::{AnswerAddress, Entries};
 use millrace_proto::v1;
 use millrace_types::{Address, Refusal};
+use tokio::time::Instant;
 
 use super::Incoming;
 use crate::client::Client;
@@ -27,6 +28,8 @@ pub(super) struct Outgoing {
     pub(super) target: Target,
     /// Position among the publishes of the channel; the delivery tag of its confirm.
     pub(super) number: u64,
+    /// When the channel took the publish; in a transaction, when that was committed.
+    pub(super) since: Instant,
     /// `None` after the first attempt.
     message: Option<Box<v1::Message>>,
 }
@@ -74,6 +77,7 @@ impl Outgoing {
             incoming,
             target,
             number: 0,
+            since: Instant::now(),
             message: Some(Box::new(message)),
         })
     }

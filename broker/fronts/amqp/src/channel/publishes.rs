@@ -208,6 +208,7 @@ impl Publishes {
     fn decide(&mut self, (outgoing, copies): Decided, stage: Stage) -> Result<(), Fault> {
         match copies {
             Ok(copies) => {
+                self.client.link.count_published(1, outgoing.since);
                 if copies == 0 && outgoing.incoming.publish.mandatory {
                     self.give_back(&outgoing);
                 }

@@ -77,7 +77,8 @@ impl Channel {
 
     pub(super) async fn commit(&mut self) -> Result<(), Fault> {
         let transaction = self.transaction.as_mut().ok_or_else(not_transactional)?;
-        for outgoing in transaction.take_publishes() {
+        for mut outgoing in transaction.take_publishes() {
+            outgoing.since = tokio::time::Instant::now();
             self.publishes.push(outgoing);
         }
         // After a failure the acks stay in the transaction, so that their messages count as failed.

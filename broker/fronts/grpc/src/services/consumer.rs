@@ -17,7 +17,7 @@ use millrace_cluster::{
     ANSWER_BYTES_MAX, Caller, FailurePolicy, Inbound, Kind, MESSAGES_MAX, Peek, Receive, SettleTag,
     WAIT_MAX, check_settle,
 };
-use millrace_front::Unread;
+use millrace_front::{Meter, Unread};
 use millrace_proto::encoded::consumer_server::Consumer;
 use millrace_proto::{encoded, v1};
 use millrace_types::{Address, Offset, Refusal};
@@ -44,6 +44,16 @@ pub(super) struct Client {
     pub(super) caller: Caller,
     /// Memory of the answers that the client has not read.
     pub(super) unread: Arc<Unread>,
+    /// `None` if another node forwards the call. That node counts the messages.
+    pub(super) meter: Option<Meter>,
+}
+
+impl Client {
+    pub(super) fn count_delivered(&self, messages: usize) {
+        if let Some(meter) = &self.meter {
+            meter.delivered(messages);
+        }
+    }
 }
 
 #[tonic::async_trait]
@@ -65,7 +75,8 @@ impl Consumer for ConsumerService {
         request: Request<v1::ReceiveRequest>,
     ) -> Result<Response<encoded::ReceiveResponse>, Status> {
         self.0.admit()?;
-        let Client { caller, unread } = self.0.client(&request);
+        let client = self.0.client(&request);
+        let Client { caller, unread, .. } = &client;
         let request = request.into_inner();
         let mut wanted = receive(&request).map_err(status)?;
         if request.wait.is_none() {
@@ -77,18 +88,19 @@ impl Consumer for ConsumerService {
         let take = |bytes| room.insert(unread.take_some(bytes)).bytes();
         let cluster = &self.0.cluster;
         let (mut delivered, ready) = if request.count_ready {
-            let received = Box::pin(cluster.receive_counting(&caller, wanted, take)).await;
+            let received = Box::pin(cluster.receive_counting(caller, wanted, take)).await;
             received.map(|it| (it.messages, it.ready)).map_err(status)?
         } else {
             (
                 cluster
-                    .receive(&caller, wanted, take)
+                    .receive(caller, wanted, take)
                     .await
                     .map_err(status)?,
                 0,
             )
         };
-        let handover = Arc::new(self.0.cluster.handover(&caller, &delivered));
+        client.count_delivered(delivered.len());
+        let handover = Arc::new(self.0.cluster.handover(caller, &delivered));
         convert::detach(delivered.iter_mut().map(|one| &mut one.message));
         let answer = encoded::ReceiveResponse {
             deliveries: delivered.into_iter().map(convert::delivery).collect(),
@@ -129,7 +141,7 @@ impl Consumer for ConsumerService {
         request: Request<v1::PeekRequest>,
     ) -> Result<Response<encoded::PeekResponse>, Status> {
         self.0.admit()?;
-        let Client { caller, unread } = self.0.client(&request);
+        let Client { caller, unread, .. } = self.0.client(&request);
         let room = unread.take(ANSWER_BYTES_MAX).await.map_err(status)?;
         let wanted = peek(&request.into_inner(), room.bytes()).map_err(status)?;
         let peeked = self.0.cluster.peek(&caller, wanted).await;
@@ -163,8 +175,10 @@ pub(super) fn start(
 impl Front {
     /// Returns the client of a call whose answer contains messages.
     pub(super) fn client<T>(&self, request: &Request<T>) -> Client {
+        let caller = caller(request);
         Client {
-            caller: caller(request),
+            meter: (!caller.is_passed_on()).then(|| self.meter.clone()),
+            caller,
             unread: self.traffic.unread(request.extensions()),
         }
     }

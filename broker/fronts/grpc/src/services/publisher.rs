@@ -64,7 +64,7 @@ impl Publisher for PublisherService {
             entries.require_route();
         }
         let destination = destination.map_err(status)?;
-        let weights = Weights::of(&entries);
+        let (weights, since) = (Weights::of(&entries), Instant::now());
         let count = entries.len();
         let partitioning = partitioning(partition, ignore_keys).map_err(status)?;
         let cluster = &self.0.cluster;
@@ -81,6 +81,9 @@ impl Publisher for PublisherService {
         let results = convert::bounded::results(results);
         if !caller.is_passed_on() {
             self.0.refusals.published(&weights, &results);
+            self.0
+                .meter
+                .published(weights.acknowledged(&results), since);
         }
         Ok(Response::new(v1::PublishResponse { results }))
     }
@@ -206,6 +209,7 @@ struct Frame {
     sequence: u64,
     weights: Weights,
     cost: Amount,
+    read_at: Instant,
 }
 
 /// A frame that was sent, and its future results.
@@ -301,6 +305,7 @@ impl PublishStream {
             sequence,
             weights: Weights::of(&entries),
             cost: entries.amount(),
+            read_at: Instant::now(),
         };
         let count = entries.len();
         let destination = partitioning(partition, ignore_keys)
@@ -361,6 +366,8 @@ impl PublishStream {
         }
         if !self.is_passed_on {
             self.front.refusals.published(&frame.weights, &results);
+            let messages = frame.weights.acknowledged(&results);
+            self.front.meter.published(messages, frame.read_at);
         }
         let sequence = frame.sequence;
         let decision = v1::PublishDecision { sequence, results };

@@ -66,7 +66,12 @@ fn accept(front: &Front, call: SubstreamCall) -> Result<SubstreamSource, Status>
         CONSUME_METHOD => {
             let unread = Unread::new(&budget.replies);
             let frames = Inbound::shared(counted(call.requests, &budget.requests));
-            Ok(consumer::start(front, Client { caller, unread }, frames).into_source())
+            let client = Client {
+                caller,
+                unread,
+                meter: None,
+            };
+            Ok(consumer::start(front, client, frames).into_source())
         }
         PUBLISH_METHOD => {
             let frames = Inbound::shared(counted(call.requests, &budget.publishes));

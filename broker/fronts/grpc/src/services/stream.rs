@@ -37,13 +37,15 @@ impl StreamReader for StreamReaderService {
         request: Request<v1::ReadRequest>,
     ) -> Result<Response<encoded::ReadResponse>, Status> {
         self.0.admit()?;
-        let Client { caller, unread } = self.0.client(&request);
+        let client = self.0.client(&request);
+        let Client { caller, unread, .. } = &client;
         let mut wanted = read(request.into_inner()).map_err(status)?;
         let partition = wanted.partition;
         let room = unread.take(wanted.bytes_max).await.map_err(status)?;
         wanted.bytes_max = room.bytes();
-        let answer = self.0.cluster.read(&caller, wanted).await;
+        let answer = self.0.cluster.read(caller, wanted).await;
         let mut answer = answer.map_err(status)?;
+        client.count_delivered(answer.records.len());
         convert::detach(answer.records.iter_mut().map(|one| &mut one.message));
         let records = answer.records.into_iter();
         let messages = records.map(|record| convert::stream_message(partition, record));

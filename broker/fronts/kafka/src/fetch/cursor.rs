@@ -32,6 +32,8 @@ pub(super) struct PartitionCursor {
     next: Offset,
     available: Range<Offset>,
     batches: Slices,
+    /// Number of records in the batches, from the wanted offset on.
+    records: usize,
     /// True if the next record did not fit.
     is_full: bool,
     has_append_time: bool,
@@ -56,6 +58,7 @@ impl PartitionCursor {
             next: Offset::new(wanted.offset.cast_unsigned()),
             available: Offset::default()..Offset::default(),
             batches: Slices::default(),
+            records: 0,
             is_full: false,
             has_append_time: layout.is_ok_and(has_append_time),
         }
@@ -162,6 +165,7 @@ impl PartitionCursor {
                 break;
             }
             self.next = record.offset.plus(1);
+            self.records += 1;
         }
         let batch = writer.finish();
         let added = batch.len();
@@ -180,6 +184,7 @@ impl PartitionCursor {
                 self.batches,
             );
         }
+        call.link.count_delivered(self.records);
         // A consumer inside the offsets that a restore has skipped is at the end, too.
         let end = self.available.end.max(self.next).get().cast_signed();
         let data = data

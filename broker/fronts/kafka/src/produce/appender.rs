@@ -13,7 +13,7 @@ use futures::FutureExt as _;
 use millrace_cluster::{
     Acknowledge, Decided, Decision, Kind, Layout, Partitioning, Publish, Publisher,
 };
-use millrace_front::{Budget, Reservation, Share};
+use millrace_front::{Budget, Link, Reservation, Share};
 use millrace_records::{KafkaBatch, ProducerSequence};
 use millrace_types::{ErrorCode, NAME_BYTES_MAX, NAMESPACE_BYTES_MAX, Offset, Refusal};
 use tokio::sync::{oneshot, watch};
@@ -148,6 +148,7 @@ impl Appender {
             true => call.served_partition(layout, to.index)?,
             false => partition(layout, to.index)?.0,
         };
+        let since = Instant::now();
         let parts = parts(request, &self.share, batch, layout).await?;
         if self.flight.is_broken.load(Ordering::Relaxed) {
             self.renew().await;
@@ -163,6 +164,7 @@ impl Appender {
             // A refusal between two parts would make each retry pay for the first one again.
             let until = request.quota_until.filter(|_| results.is_empty());
             let decision = self.publish(request, publish, until).await?;
+            let decision = counted(decision, call.link.clone(), since);
             results.push(self.follow(call, decision, part.memory, numbered.take()));
         }
         Ok(Appended(results))
@@ -212,7 +214,7 @@ impl Appender {
     fn follow(
         &self,
         call: &Call,
-        decision: Decision,
+        decision: impl Future<Output = Decided> + Send + 'static,
         memory: Reservation,
         numbered: Option<Numbered>,
     ) -> oneshot::Receiver<Result<Offset, Refusal>> {
@@ -271,6 +273,15 @@ impl Flight {
         // No code panics while it holds this lock.
         self.orders.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Counts the messages of a publish when they are acknowledged.
+async fn counted(decision: Decision, link: Link, since: Instant) -> Decided {
+    let decided = decision.await;
+    let stored = decided.results.iter().flatten();
+    let offsets = stored.filter_map(|it| it.offsets());
+    link.count_published(offsets.map(|it| it.start.until(it.end)).sum(), since);
+    decided
 }
 
 /// The refusal by a quota of messages, and the pause before the next attempt.

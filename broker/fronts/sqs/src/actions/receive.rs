@@ -81,6 +81,7 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
         // The node stops, so the answer is empty, and the client asks again at another node.
         () = stop.draining() => Vec::new(),
     };
+    call.link.count_delivered(delivered.len());
     let handover = cluster.handover(&call.caller, &delivered);
     if visibility == Some(0) {
         show_again(call, &queue.address, &delivered).await?;

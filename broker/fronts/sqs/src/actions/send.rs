@@ -11,6 +11,7 @@ use millrace_types::{MESSAGE_LEVEL, Offset};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use tokio::time::Instant;
 
 use super::properties::message_bytes_max;
 use super::{batch, extras};
@@ -122,7 +123,7 @@ async fn send(
 ) -> Vec<Result<Value, Fault>> {
     let messages = prepared.iter().flatten().map(|it| it.message.clone());
     let messages: Vec<v1::Message> = messages.collect();
-    let count = messages.len();
+    let (count, since) = (messages.len(), Instant::now());
     let published = match Entries::new(messages, Vec::new()) {
         _ if count == 0 => Vec::new(),
         Ok(entries) => {
@@ -136,6 +137,8 @@ async fn send(
         }
         Err(refusal) => vec![Err(refusal); count],
     };
+    let acknowledged = published.iter().flatten().count();
+    call.link.count_published(acknowledged as u64, since);
     let mut published = published.into_iter();
     let mut results = Vec::with_capacity(prepared.len());
     for entry in prepared {

@@ -166,3 +166,13 @@ async fn consumers_reach_the_end_after_a_restore_and_follow_its_jump() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_are_metered_from_the_offset_that_is_fetched() {
+    let node = node(vec![topic("events", 1)]).await;
+    let mut wire = connect(&node).await;
+    let three = batch(&["a", "b", "c"]);
+    assert_eq!(wire.produce("events", 0, three).await.0, 0);
+    wire.fetch("events", 0, 1).await;
+    assert_eq!(crate::listeners::metered(&node, "kafka").await, [3.0, 2.0]);
+}

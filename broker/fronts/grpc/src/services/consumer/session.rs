@@ -56,7 +56,7 @@ pub(super) async fn serve(
     };
     let ended = match opened {
         Ok(consumer) => {
-            let session = Session::new(cluster, consumer, &outbox, &client.unread);
+            let session = Session::new(cluster, consumer, &outbox, &client);
             session.run(frames).await
         }
         Err(refusal) => Ok(Err(refusal)),
@@ -159,6 +159,7 @@ struct Session<'a> {
     cluster: Cluster,
     consumer: Consumer,
     outbox: &'a Outbox<encoded::ConsumeReply>,
+    client: &'a Client,
     room: DeliveryRoom<'a>,
     /// Undecided settlement frames, by a number that this stream assigns: the numbers of the client
     /// may repeat.
@@ -235,14 +236,15 @@ impl<'a> Session<'a> {
         cluster: Cluster,
         consumer: Consumer,
         outbox: &'a Outbox<encoded::ConsumeReply>,
-        unread: &'a Arc<Unread>,
+        client: &'a Client,
     ) -> Self {
         Self {
             cluster,
             consumer,
             outbox,
+            client,
             room: DeliveryRoom {
-                unread,
+                unread: &client.unread,
                 taken: Mutex::new(None),
                 blocked: Notify::new(),
             },
@@ -426,6 +428,7 @@ impl<'a> Session<'a> {
 
     /// Sends the deliveries of one event. They always fit into one frame.
     async fn deliver(&mut self, mut delivered: Vec<Delivered>) -> Result<(), Gone> {
+        self.client.count_delivered(delivered.len());
         convert::detach(delivered.iter_mut().map(|one| &mut one.message));
         let bytes: usize = delivered.iter().map(|one| one.message.len()).sum();
         let deliveries = delivered.into_iter().map(convert::delivery).collect();

@@ -84,7 +84,10 @@ impl MemberStream<'_> {
                 () = std::future::ready(()), if is_due && has_room => {
                     let room = self.client.unread.take_some(ANSWER_BYTES_MAX);
                     match reader.read(room.bytes()).await {
-                        Ok(Some(found)) => send_records(self.outbox, found, room).await?,
+                        Ok(Some(found)) => {
+                            self.client.count_delivered(found.records.len());
+                            send_records(self.outbox, found, room).await?;
+                        }
                         Ok(None) => {}
                         Err(refusal) => return Ok(Err(refusal)),
                     }

@@ -246,6 +246,7 @@ impl TopicStream<'_> {
         };
         let bytes = found.records.iter().map(|it| it.message.len()).sum();
         self.credit.spend(found.records.len(), bytes);
+        self.client.count_delivered(found.records.len());
         send_records(self.outbox, found, room).await.map(Ok)
     }
 }

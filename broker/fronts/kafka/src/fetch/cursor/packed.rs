@@ -47,6 +47,8 @@ impl PartitionCursor {
             let header = batch.header(stored.offsets.start, appended_at);
             self.batches.tail().extend_from_slice(&header);
             self.batches.push(batch.records());
+            let wanted = self.next.until(stored.offsets.end).min(batch.count.into());
+            self.records += usize::try_from(wanted).unwrap_or(0);
             self.next = stored.offsets.end;
         }
         self.is_full = answer.is_full;
