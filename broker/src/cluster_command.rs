@@ -8,8 +8,9 @@ use clap::{ArgMatches, Command, FromArgMatches, Subcommand};
 use crate::connection::{Connection, ControlPort};
 use crate::exit::{EXIT_CODES, Failure};
 use crate::{
-    bind, change, connections, consume, declare, delete, describe, export, groups, list, manage,
-    nodes, peek, publish, quotas, read, redrive, request, restore, route, trim,
+    bind, change, connections, consume, dead_letters, declare, delete, describe, export, groups,
+    list, manage, nodes, peek, publish, quotas, read, redrive, request, restore, route, search,
+    trim,
 };
 
 /// One of these commands, with its options.
@@ -33,6 +34,12 @@ enum ClusterVerb {
     /// Print the messages of a queue without taking them
     #[command(after_help = EXIT_CODES)]
     Peek(peek::Args),
+    /// Find messages in a queue or topic by text, subject, key, header or time; takes none
+    #[command(after_help = EXIT_CODES)]
+    Search(search::Args),
+    /// Count the dead letters of a queue by their cause
+    #[command(after_help = EXIT_CODES)]
+    DeadLetters(dead_letters::Args),
     /// Send dead letters back to where they died, or to another queue
     #[command(after_help = EXIT_CODES)]
     Redrive(redrive::Args),
@@ -84,7 +91,7 @@ enum ClusterVerb {
     /// Undo `bind`
     #[command(after_help = EXIT_CODES)]
     Unbind(bind::Args),
-    /// Show which queues would get a message that is published to an exchange
+    /// Show which queues would get a message that is published to an exchange or topic, and why
     #[command(after_help = EXIT_CODES)]
     Route(route::Args),
     /// Print the queues and topics that were created with `declare`, as YAML
@@ -227,6 +234,8 @@ impl ClusterCommand {
             ClusterVerb::Consume(args) => consume::run(args).await,
             ClusterVerb::Read(args) => read::run(args).await,
             ClusterVerb::Peek(args) => peek::run(args).await,
+            ClusterVerb::Search(args) => search::run(args).await,
+            ClusterVerb::DeadLetters(args) => dead_letters::run(args).await,
             ClusterVerb::Redrive(args) => redrive::run(args).await,
             ClusterVerb::Purge(args) => manage::purge(args).await,
             ClusterVerb::Pause(args) => manage::pause(args).await,
@@ -272,6 +281,10 @@ impl ClusterCommand {
             ClusterVerb::Read(args) => clients(&mut args.connection, &mut args.target.namespace),
             ClusterVerb::Route(args) => clients(&mut args.connection, &mut args.target.namespace),
             ClusterVerb::Peek(args) => clients(&mut args.connection, &mut args.target.namespace),
+            ClusterVerb::Search(args) => clients(&mut args.connection, &mut args.target.namespace),
+            ClusterVerb::DeadLetters(args) => {
+                clients(&mut args.connection, &mut args.target.namespace)
+            }
             ClusterVerb::Redrive(args) => clients(&mut args.connection, &mut args.target.namespace),
             ClusterVerb::Purge(args) => {
                 clients(&mut args.queue.connection, &mut args.queue.target.namespace)

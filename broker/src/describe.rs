@@ -1,6 +1,6 @@
 //! `millrace describe`: shows the declaration and state of one queue or topic.
 
-mod bindings;
+pub(crate) mod bindings;
 mod compaction;
 mod exchange;
 

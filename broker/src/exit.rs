@@ -17,8 +17,8 @@ Exit codes:
   2  wrong usage
   3  the server cannot be reached
   4  no such queue, topic, partition or node
-  5  --wait ran out before the count was reached or the node could be stopped, or a request got no
-     answer";
+  5  --wait ran out before the count was reached or the node could be stopped, a request got no
+     answer, or a search reached --max-time";
 
 /// A message was refused or not settled, a document is invalid, or a node cannot be stopped.
 const REFUSED: u8 = 1;

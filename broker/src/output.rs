@@ -7,6 +7,7 @@ use clap::ValueEnum;
 use serde_json::Value;
 
 use crate::exit::Failure;
+use crate::list::ListFormat;
 use crate::terminal;
 
 /// How messages are written.
@@ -17,6 +18,30 @@ pub(crate) enum MessageFormat {
     Json,
     /// The payload alone, followed by a line end
     Raw,
+}
+
+/// Options that choose between a table and JSON.
+#[derive(Debug, clap::Args)]
+pub(crate) struct TableOrJson {
+    /// Output format
+    #[arg(
+        short,
+        long,
+        value_enum,
+        default_value = "table",
+        hide_possible_values = true
+    )]
+    #[arg(value_name = "table|json")]
+    output: ListFormat,
+    /// The same as -o json
+    #[arg(long, conflicts_with = "output")]
+    json: bool,
+}
+
+impl TableOrJson {
+    pub(crate) const fn is_json(&self) -> bool {
+        self.json || matches!(self.output, ListFormat::Json)
+    }
 }
 
 /// Whether the reader of stdout still exists.

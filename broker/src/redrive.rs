@@ -66,6 +66,17 @@ pub(crate) struct Args {
     /// Only letters whose last consumer left a note that contains this text
     #[arg(long, value_name = "TEXT")]
     note: Option<String>,
+    /// Only letters with exactly this note; "" for those without one
+    #[arg(
+        long,
+        value_name = "TEXT",
+        conflicts_with = "note",
+        allow_hyphen_values = true
+    )]
+    whole_note: Option<String>,
+    /// Only letters below this offset, such as those that `dead-letters` has counted
+    #[arg(long, value_name = "OFFSET")]
+    before: Option<u64>,
     /// Start the task on the broker, print its id, and do not wait for its end
     #[arg(long, conflicts_with = "dry_run")]
     detach: bool,
@@ -78,13 +89,23 @@ pub(crate) struct Args {
 }
 
 /// The options that start a redrive.
-const SENDING: [&str; 9] = [
-    "to", "count", "rate", "dry_run", "died_in", "reason", "subject", "note", "detach",
+const SENDING: [&str; 11] = [
+    "to",
+    "count",
+    "rate",
+    "dry_run",
+    "died_in",
+    "reason",
+    "subject",
+    "note",
+    "whole_note",
+    "before",
+    "detach",
 ];
 
 /// Why a message died.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Why {
+pub(crate) enum Why {
     /// Its deliveries failed too often
     Failed,
     /// A consumer rejected it
@@ -128,6 +149,11 @@ impl Args {
         let death = letter.message.death.as_ref();
         let known = death.unwrap_or(&default);
         let wanted = is_free
+            && self.before.is_none_or(|before| letter.offset < before)
+            && self
+                .whole_note
+                .as_ref()
+                .is_none_or(|note| known.note == *note)
             && self
                 .died_in
                 .as_ref()
@@ -227,7 +253,7 @@ impl Args {
             for (to, offsets) in &routes {
                 self.send(client, from, (to, offsets), progress).await;
             }
-            page = next.filter(|&next| next > first);
+            page = next.filter(|&next| next > first && self.before.is_none_or(|it| next < it));
         }
         Ok(())
     }
@@ -438,6 +464,7 @@ mod tests {
             "--reason rejected",
             "--subject a.b",
             "--note customer",
+            "--before 4",
         ] {
             assert_eq!(args(wanted).route(&dead), back, "{wanted}");
         }
@@ -446,6 +473,8 @@ mod tests {
             "--reason failed",
             "--subject a",
             "--note timeout",
+            "--whole-note customer",
+            "--before 3",
         ] {
             assert_eq!(args(other).route(&dead), None, "{other}");
         }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use millrace_proto::v1::{
     BindRequest, BindResponse, ChangeTopicRequest, DeclareRequest, DeclareResponse, DeleteRequest,
     DescribeRequest, DescribeResponse, GroupSummary, ListGroupsRequest, ListRequest, ListResponse,
-    LocateRequest, NamespaceQuotas, QuotasRequest, RouteRequest, Summary, TrimRequest,
-    list_request::Kind,
+    LocateRequest, NamespaceQuotas, QuotasRequest, RouteRequest, RouteResponse, Summary,
+    TrimRequest, list_request::Kind,
 };
 
 use tonic::Request;
@@ -243,17 +243,16 @@ impl Admin {
     }
 
     /// The addresses of the queues and stored topics that would get a message which is published to
-    /// an exchange. Stores nothing.
+    /// an exchange or stored topic, and with `explain` the bindings on its way. Stores nothing.
     ///
     /// # Errors
-    /// `NO_SUCH_TOPIC`, `WRONG_KIND`, or another refusal of the server; when no server can be
-    /// reached.
-    pub async fn route(&self, request: RouteRequest) -> Result<Vec<String>, Error> {
+    /// `NO_SUCH_TOPIC`, or another refusal of the server; when no server can be reached.
+    pub async fn route(&self, request: RouteRequest) -> Result<RouteResponse, Error> {
         let ask = |route: Route| {
             let request = self.request(request.clone());
             async move { route.admin().route(request).await }
         };
-        Ok(self.client.call(None, Duration::ZERO, ask).await?.targets)
+        self.client.call(None, Duration::ZERO, ask).await
     }
 
     /// Shows the quotas of a namespace, or of all namespaces if `namespace` is empty, and what is

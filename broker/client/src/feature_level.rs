@@ -19,6 +19,8 @@ pub(crate) const MESSAGES: u32 = 3;
 pub(crate) const PURGE_OPTIONS: u32 = 4;
 /// Feature level from which on any broker reports and cancels the redrives of all brokers.
 pub(crate) const REDRIVES: u32 = 4;
+/// Feature level from which on brokers search messages and count dead letters.
+pub(crate) const SEARCH: u32 = 4;
 /// Feature level from which on any broker lists and closes the connections of all brokers.
 pub(crate) const CONNECTIONS: u32 = 4;
 /// Feature level from which on brokers keep consumer groups.

@@ -42,6 +42,7 @@ mod reader;
 mod redrive;
 mod requests;
 mod routing;
+mod search;
 mod stream;
 mod task;
 mod token;

@@ -126,6 +126,20 @@ pub struct Peeked {
     pub note: String,
 }
 
+impl From<v1::PeekedMessage> for Peeked {
+    fn from(wire: v1::PeekedMessage) -> Self {
+        Self {
+            state: wire.state(),
+            message: wire.message.unwrap_or_default(),
+            offset: wire.offset,
+            attempts: wire.attempts,
+            acquired: wire.acquired,
+            enqueued_at: timestamp(wire.enqueued_at),
+            note: wire.note,
+        }
+    }
+}
+
 impl Client {
     /// Receives up to `messages_max` messages. Waits for the first one; the result is empty if none
     /// arrives.
@@ -202,15 +216,7 @@ impl Client {
             async move { route.consumer().peek(request).await }
         };
         let answer = self.call(Some((address, 0)), Duration::ZERO, ask).await?;
-        let peeked = answer.messages.into_iter().map(|wire| Peeked {
-            state: wire.state(),
-            message: wire.message.unwrap_or_default(),
-            offset: wire.offset,
-            attempts: wire.attempts,
-            acquired: wire.acquired,
-            enqueued_at: timestamp(wire.enqueued_at),
-            note: wire.note,
-        });
+        let peeked = answer.messages.into_iter().map(Peeked::from);
         Ok((peeked.collect(), answer.next))
     }
 }

@@ -19,6 +19,7 @@ use crate::pool::Pool;
 use crate::quotas::Quotas;
 use crate::redrive::Redrives;
 use crate::repeating::Gathering;
+use crate::search::SearchLimits;
 use crate::tasks::Tasks;
 
 /// The whole cluster as one broker. It accepts every call and forwards it to another node if
@@ -43,6 +44,7 @@ struct ClusterParts {
     access: Access,
     quotas: Quotas,
     redrives: Redrives,
+    search_limits: SearchLimits,
     pending_audits: PendingAudits,
 }
 
@@ -85,6 +87,7 @@ impl Cluster {
             access,
             quotas: Quotas::default(),
             redrives: Redrives::default(),
+            search_limits: SearchLimits::default(),
             pending_audits: PendingAudits::default(),
         }))
     }
@@ -162,6 +165,10 @@ impl Cluster {
 
     pub(crate) fn pool(&self) -> &Pool {
         &self.0.pool
+    }
+
+    pub(crate) fn search_limits(&self) -> &SearchLimits {
+        &self.0.search_limits
     }
 
     /// The redrives that this node runs or remembers.

@@ -16,7 +16,6 @@ use crate::argument::invalid;
 use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::door::VERBS;
-use crate::read::READING;
 use crate::topology::exchanges::builtin_exchange;
 
 pub use bindings::{ExchangeBind, ExchangeBindings};
@@ -120,36 +119,8 @@ impl Cluster {
         self.awaiting_catalogue(caller, delete).await
     }
 
-    /// The queues and stored topics that would get a message which is published to an exchange.
-    /// Stores nothing, and needs the right to read the exchange.
-    ///
-    /// # Errors
-    /// `NO_SUCH_TOPIC`, `WRONG_KIND`, `INVALID_ARGUMENT`; a retryable refusal if the catalogue
-    /// cannot be read now.
-    pub async fn route(
-        &self,
-        caller: &Caller,
-        exchange: &Address,
-        message: &v1::Message,
-    ) -> Result<Vec<Address>, Refusal> {
-        self.admit_by(caller, &READING, exchange).await?;
-        crate::check_message(message)?;
-        if self
-            .find_exchange(caller, exchange)
-            .await?
-            .exchange
-            .is_none()
-        {
-            return Err(entrance::not_exchange(exchange));
-        }
-        let leased = || self.broker().routing_view();
-        let view = self.awaiting_catalogue(caller, leased).await?;
-        let targets = view.route(exchange, &[&message.subject], &message.headers)?;
-        Ok(targets.into_iter().cloned().collect())
-    }
-
     /// As `exchange`, without a check of rights.
-    async fn find_exchange(
+    pub(crate) async fn find_exchange(
         &self,
         caller: &Caller,
         address: &Address,

@@ -25,7 +25,7 @@ use crate::cluster::Cluster;
 use crate::door::OBSERVING;
 use crate::manage::SENDING;
 use crate::operation::{Operation, Place};
-pub(crate) use choose::ChooseLetters;
+pub(crate) use choose::{ChooseLetters, is_movable};
 use run::Run;
 pub(crate) use table::Redrives;
 use table::{PER_QUEUE_MAX, is_running};

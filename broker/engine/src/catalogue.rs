@@ -70,7 +70,7 @@ pub use roster::{
     RosterCommand, Target, WantedReplica,
 };
 pub use snapshot::FrozenCatalogue;
-pub use subscriptions::{ALL_NAMESPACES, SUBSCRIBER_NAMESPACES_MAX};
+pub use subscriptions::{ALL_NAMESPACES, SUBSCRIBER_NAMESPACES_MAX, TopicBinding};
 pub use topology::{FileDigest, Topology};
 pub use untold::Untold;
 

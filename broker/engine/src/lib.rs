@@ -58,4 +58,4 @@ pub use refusal::{QUEUE_FULL_RETRY_MS, abandoned, priority_in_order};
 pub use removed::{Exit, ExitCounts};
 pub use semantics::Semantics;
 pub use shard::{FrozenShard, Shard};
-pub use spans::SIZE_FACTOR_MAX;
+pub use spans::{BrowseCursor, PageSize, ReadOrder, SIZE_FACTOR_MAX};

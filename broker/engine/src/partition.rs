@@ -24,7 +24,7 @@ use crate::log::{self, Log, check_batch};
 use crate::outcome::{BodyChange, Outcome};
 use crate::refusal;
 use crate::shard::Changes;
-use crate::spans::Spans;
+use crate::spans::{PageSize, Spans};
 use crate::spec::PartitionSpec;
 use compacted::Compacted;
 use skips::Skips;
@@ -292,6 +292,13 @@ impl Partition {
         spans
             .find(|(_, span)| span.wall_last >= wall)
             .map_or(self.end, |(first, _)| first)
+    }
+
+    /// The offset from which on a range has about one page of messages, whatever gaps compaction
+    /// and restores have left in it.
+    #[must_use]
+    pub fn last_page(&self, offsets: Range<Offset>, size: PageSize) -> Offset {
+        self.spans.last_page(offsets, size)
     }
 
     /// The offset below which retention no longer keeps messages at the time `wall`; `None` if all

@@ -12,6 +12,7 @@ mod arrivals;
 mod aside;
 mod backoff;
 mod bindings;
+mod browsing;
 mod calendar;
 mod calls;
 mod consume;

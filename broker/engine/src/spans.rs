@@ -6,6 +6,7 @@
 //! In a queue that orders messages by key, spans also have the hash of each message's key: 4 bytes
 //! for a message. Where sizes matter or differ much, they have each size, for another 4 bytes.
 
+mod browsing;
 mod gaps;
 
 use alloc::sync::Arc;
@@ -21,6 +22,7 @@ use crate::codec::fields::numbered;
 use crate::command::BatchHeader;
 use crate::marks::OrderKey;
 
+pub use browsing::{BrowseCursor, PageSize, ReadOrder};
 pub(crate) use gaps::JoinBounds;
 
 /// Upper bound of messages in one span. At this length, the 50 bytes of a span are negligible.

@@ -2,6 +2,7 @@
 //! clients and operators are in the folder `broker`.
 
 pub(crate) mod api;
+pub(crate) mod browse;
 pub(crate) mod bundle;
 pub(crate) mod clients;
 mod consume;

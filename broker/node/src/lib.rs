@@ -46,6 +46,7 @@ pub use broker::api::{
     Routed, SettleTag, Taken,
 };
 pub use broker::api::{ConsumerOptions, QueueCounts};
+pub use broker::browse::{Browse, Browser};
 pub use broker::facts::{
     Admission, BindingFacts, ConsumerFacts, DeclaredBy, Description, DiskFacts, JournalFacts, List,
     Listed, Metadata, ObjectState, PartitionFacts, Paused, Problem, QueueCondition, QueueFacts,
@@ -78,6 +79,7 @@ pub use groups::subscription::assigned_partitions;
 pub use host::{Host, Join, SystemHost};
 pub use millrace_engine::catalogue::{Hosting, Leading, NODE_ADDRESSES_MAX, NodeAddress};
 pub use millrace_engine::command::Change;
+pub use millrace_engine::{BrowseCursor, PageSize, ReadOrder};
 pub use millrace_engine::{Exit, ExitCounts, FailurePolicy, RETRY_DELAY_MS_MAX};
 pub use millrace_replica::{Lane, Role, ShardMessage};
 pub use millrace_storage::{Area, Cluster, PackedBatch, Times, TimesSeen};
@@ -89,4 +91,5 @@ pub use node::options::{
 };
 pub use peers::calls::usage::{ClientUsage, NodeUsage};
 pub use peers::network::{Alone, Network, Unreachable};
+pub use pumps::has_header;
 pub use worker::bereft::{RecoveredShard, Recovery};

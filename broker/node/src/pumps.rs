@@ -24,7 +24,7 @@ use crate::broker::facts::Problem;
 use crate::catalogue::logs::BoundShard;
 use crate::node::Node;
 
-pub(super) use message::has_header;
+pub use message::has_header;
 pub(super) use transfer::SKIPPED_MIN;
 
 /// Upper bound of the pumps that run at a time: each keeps a batch in memory.

@@ -40,7 +40,7 @@ fn by_clients(described: &DescribeResponse) -> &[Binding] {
 }
 
 /// The conditions of a binding on headers, in one line.
-pub(super) fn conditions(binding: &Binding) -> String {
+pub(crate) fn conditions(binding: &Binding) -> String {
     let conditions = binding.headers.iter().map(|header| {
         let typed = header.typed.as_ref().and_then(|it| it.value.as_ref());
         match (&header.value, typed) {

@@ -28,8 +28,10 @@ impl Args {
             died_in: self.died_in.clone(),
             reason: self.reason.map(|why| Reason::from(why).into()),
             subject: self.subject.clone(),
-            note: self.note.clone(),
-            ..StartRedriveRequest::default()
+            note: self.whole_note.clone().or_else(|| self.note.clone()),
+            whole_note: self.whole_note.is_some(),
+            before: self.before,
+            exclusive: false,
         }
     }
 }

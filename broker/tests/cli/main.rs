@@ -14,5 +14,6 @@ mod node;
 mod ports;
 mod publish;
 mod request;
+mod search;
 mod serve;
 mod topics;

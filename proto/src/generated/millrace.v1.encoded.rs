@@ -1462,7 +1462,7 @@ pub struct SearchResponse {
     pub scanned_messages: u64,
     #[prost(uint64, tag = "4")]
     pub scanned_bytes: u64,
-    /// When the last message that it has read was stored.
+    /// The search has come as far as the message that was stored at this time. Unset if it read none.
     #[prost(message, optional, tag = "5")]
     pub reached: ::core::option::Option<::prost_types::Timestamp>,
 }

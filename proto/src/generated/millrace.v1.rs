@@ -2314,7 +2314,8 @@ pub struct RouteRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RouteResponse {
-    /// In order of their addresses.
+    /// In order of their addresses, as far as the caller may browse them. A stored topic is one of its
+    /// own targets.
     #[prost(string, repeated, tag = "1")]
     pub targets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Those that fit first; at most 200. Bindings of targets that the caller may not browse are left out.
@@ -11241,7 +11242,7 @@ pub struct SearchRequest {
     /// Only the message at this offset. A topic needs `partition`.
     #[prost(uint64, optional, tag = "11")]
     pub offset: ::core::option::Option<u64>,
-    /// Only dead letters with exactly this cause.
+    /// Only dead letters with exactly this cause. Without a queue or a reason, any will do.
     #[prost(message, optional, tag = "12")]
     pub cause: ::core::option::Option<Cause>,
     /// 1..=100; 0 means 20.
@@ -11266,7 +11267,7 @@ pub struct SearchResponse {
     pub scanned_messages: u64,
     #[prost(uint64, tag = "4")]
     pub scanned_bytes: u64,
-    /// When the last message that it has read was stored.
+    /// The search has come as far as the message that was stored at this time. Unset if it read none.
     #[prost(message, optional, tag = "5")]
     pub reached: ::core::option::Option<::prost_types::Timestamp>,
 }
@@ -11297,13 +11298,17 @@ pub struct CausesRequest {
     /// The queue that has the dead letters, such as `queue/NAMESPACE/NAME/dead`.
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
+    /// The first offset to count, such as `before` of a reply that has not read all messages.
+    #[prost(uint64, tag = "2")]
+    pub from: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CausesResponse {
     /// The most frequent first; at most 50.
     #[prost(message, repeated, tag = "1")]
     pub causes: ::prost::alloc::vec::Vec<CauseCount>,
-    /// Messages that were read and have another cause, or none.
+    /// Messages that were read and have another cause or none, or that a redrive would not take because
+    /// they are in flight, parked or on their way to another queue.
     #[prost(uint64, tag = "2")]
     pub others: u64,
     /// Messages that were read, the oldest first, and messages in the queue.

@@ -7,6 +7,7 @@ use millrace_proto::v1::admin_client::AdminClient;
 use millrace_proto::v1::answers_client::AnswersClient;
 use millrace_proto::v1::consumer_client::ConsumerClient;
 use millrace_proto::v1::groups_client::GroupsClient;
+use millrace_proto::v1::messages_client::MessagesClient;
 use millrace_proto::v1::publisher_client::PublisherClient;
 use millrace_proto::v1::queues_client::QueuesClient;
 use millrace_proto::v1::routing_client::RoutingClient;
@@ -147,6 +148,10 @@ impl Route {
 
     pub(crate) fn reader(&self) -> StreamReaderClient<Line> {
         StreamReaderClient::new(self.line()).max_decoding_message_size(REPLY_BYTES_MAX)
+    }
+
+    pub(crate) fn messages(&self) -> MessagesClient<Line> {
+        MessagesClient::new(self.line()).max_decoding_message_size(REPLY_BYTES_MAX)
     }
 
     pub(crate) fn queues(&self) -> QueuesClient<Line> {

@@ -68,7 +68,7 @@ fn delay(message: &v1::Message) -> Option<Duration> {
     (millis > 0).then(|| Duration::from_millis(millis.into()))
 }
 
-pub(crate) fn not_exchange(address: &Address) -> Refusal {
+fn not_exchange(address: &Address) -> Refusal {
     let text = format!("{address} keeps its messages, and is no exchange");
     Refusal::new(ErrorCode::WrongKind, text).with("address", address.to_string())
 }

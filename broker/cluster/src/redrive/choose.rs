@@ -63,29 +63,44 @@ impl Operation for ChooseLetters {
             bytes_max: PAGE_BYTES,
         };
         let page = cluster.peek(caller, peek).await?;
+        let is_covered =
+            |offset: &Offset| request.redrive.before.is_none_or(|it| offset.get() < it);
+        let covered = page
+            .messages
+            .into_iter()
+            .filter(|it| is_covered(&it.offset));
         let letter = |peeked: Peeked| Letter {
             offset: peeked.offset.get(),
             to: target(&request.redrive, peeked),
         };
         Ok(Page {
-            letters: page.messages.into_iter().map(letter).collect(),
-            next: page.next.map(Offset::get),
+            letters: covered.map(letter).collect(),
+            next: page.next.filter(is_covered).map(Offset::get),
         })
     }
 }
 
+/// True if a redrive can take a message in this state.
+pub(crate) const fn is_movable(state: PeekedState) -> bool {
+    use PeekedState::{Blocked, Delayed, Ready};
+    matches!(state, Ready | Delayed | Blocked)
+}
+
 /// The queue that gets a message; `None` if it stays.
 fn target(wanted: &v1::StartRedriveRequest, peeked: Peeked) -> Option<String> {
-    use PeekedState::{Blocked, Delayed, Ready};
     let message = v1::Message::decode(peeked.message).ok()?;
     let death = message.death.unwrap_or_default();
     let is_any_or =
         |filter: &Option<String>, text: &str| filter.as_ref().is_none_or(|it| it == text);
-    let is_chosen = matches!(peeked.state, Ready | Delayed | Blocked)
+    let has_note = match wanted.whole_note {
+        true => death.note == wanted.note(),
+        false => death.note.contains(wanted.note()),
+    };
+    let is_chosen = is_movable(peeked.state)
         && is_any_or(&wanted.died_in, &death.queue)
         && is_any_or(&wanted.subject, &message.subject)
         && wanted.reason.is_none_or(|reason| reason == death.reason)
-        && death.note.contains(wanted.note());
+        && has_note;
     let to = match wanted.to.is_empty() {
         true => death.queue,
         false => wanted.to.clone(),

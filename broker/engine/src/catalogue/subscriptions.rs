@@ -17,7 +17,7 @@ use super::Catalogue;
 use super::check::wrong;
 use super::declared::{BindingStart, DeclaredBinding, DeclaredSpec, DeclaredTopic};
 use super::history::History;
-use super::placed::Placed;
+use super::placed::{Placed, PlacedState};
 use super::problem::{Problem, ProblemKind};
 use super::starts::{Starts, times};
 use super::topology::Topology;
@@ -47,7 +47,40 @@ pub(super) struct Permitted {
     pub(super) history: History,
 }
 
+/// A binding of a queue to a stored topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicBinding<'a> {
+    /// The queue that gets the copies.
+    pub queue: &'a Address,
+    /// The binding, with the start that counts for it.
+    pub binding: DeclaredBinding,
+    /// True if the topic does not allow the queue's namespace.
+    pub is_barred: bool,
+    /// True if the queue is frozen.
+    pub is_orphan: bool,
+}
+
 impl Topology {
+    /// The bindings of all queues to a stored topic, in order of the queues. Searches all objects.
+    #[must_use]
+    pub fn bindings_to(&self, topic: &Address) -> Vec<TopicBinding<'_>> {
+        let mut found = Vec::new();
+        for placed in self.objects.iter().filter(|it| it.address.is_queue()) {
+            let declared = placed.spec.bindings();
+            let is_own = |own: &&DeclaredBinding| !declared.iter().any(|it| it.is_like(own));
+            let all = declared.iter().chain(placed.bindings.iter().filter(is_own));
+            for binding in all.filter(|binding| binding.topic == *topic) {
+                found.push(TopicBinding {
+                    queue: &placed.address,
+                    binding: placed.started(binding),
+                    is_barred: placed.barred.contains_key(topic),
+                    is_orphan: placed.state != PlacedState::Active,
+                });
+            }
+        }
+        found
+    }
+
     /// True if a stored topic lets the queues of another namespace subscribe to it.
     #[must_use]
     pub fn is_shared_with(&self, topic: &Address, namespace: &str) -> bool {

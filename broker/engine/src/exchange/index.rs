@@ -100,6 +100,18 @@ impl BindingIndex {
         kind: ExchangeType,
         message: Envelope<'_>,
     ) -> Vec<&'a Address> {
+        let found = self.matching(exchange, kind, message);
+        found.into_iter().map(|it| &it.destination).collect()
+    }
+
+    /// The bindings of one exchange that match a message.
+    #[must_use]
+    pub fn matching<'a>(
+        &'a self,
+        exchange: &Address,
+        kind: ExchangeType,
+        message: Envelope<'_>,
+    ) -> Vec<&'a ExchangeBinding> {
         let keys = message.keys.iter();
         let mut found: Vec<&'a ExchangeBinding> = Vec::new();
         match kind {
@@ -115,7 +127,7 @@ impl BindingIndex {
         if kind == ExchangeType::ConsistentHash {
             found = Vec::from_iter(chosen(found, message.keys.first().unwrap_or(&"")));
         }
-        found.into_iter().map(|it| &it.destination).collect()
+        found
     }
 }
 

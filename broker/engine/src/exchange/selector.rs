@@ -103,7 +103,7 @@ impl Selector {
     }
 
     /// Whether the headers of a message fit. `values` returns those of all headers with a name.
-    pub(super) fn accepts(&self, values: &dyn Fn(&str) -> Vec<HeaderValue>) -> bool {
+    pub fn accepts(&self, values: &dyn Fn(&str) -> Vec<HeaderValue>) -> bool {
         let holds = |it: &Condition| values(&it.name).iter().any(|one| it.expected.is(one));
         let all = self.conditions.iter();
         let mut with_x = all.clone().filter(|it| it.name != MATCH_ARGUMENT);

@@ -6,6 +6,7 @@
 mod ahead;
 mod assignments;
 mod bindings;
+mod browsing;
 mod catalogue;
 mod catalogue_scale;
 mod classes;

@@ -5,6 +5,7 @@ mod answers;
 mod consumer;
 mod credit;
 mod groups;
+mod messages;
 mod operations;
 mod outbox;
 mod publisher;
@@ -24,6 +25,7 @@ use millrace_proto::encoded::consumer_server::ConsumerServer;
 use millrace_proto::encoded::stream_reader_server::StreamReaderServer;
 use millrace_proto::v1::admin_server::AdminServer;
 use millrace_proto::v1::groups_server::GroupsServer;
+use millrace_proto::v1::messages_server::MessagesServer;
 use millrace_proto::v1::publisher_server::PublisherServer;
 use millrace_proto::v1::queues_server::QueuesServer;
 use millrace_proto::v1::routing_server::RoutingServer;
@@ -64,6 +66,9 @@ pub fn client_routes(front: &Front) -> Routes {
         .add_service(AnswersServer::new(answers::AnswersService(front.clone())))
         .add_service(AdminServer::new(admin::AdminService(front.clone())))
         .add_service(GroupsServer::new(groups::GroupsService(front.clone())))
+        .add_service(MessagesServer::new(messages::MessagesService(
+            front.clone(),
+        )))
         .add_service(QueuesServer::new(queues::QueuesService(front.clone())))
         .add_service(RoutingServer::new(routing::RoutingService(front.clone())))
 }

@@ -30,9 +30,10 @@ use schema::Schema;
 /// time and must not delay settlements.
 const PUBLISHES: &str = "/millrace.v1.Publisher/";
 /// Path prefixes of calls that are answered with messages.
-const READS: [&str; 3] = [
+const READS: [&str; 4] = [
     "/millrace.v1.Answers/",
     "/millrace.v1.Consumer/",
+    "/millrace.v1.Messages/Search",
     "/millrace.v1.StreamReader/",
 ];
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millrace_engine::command::{Command, LeaseId, Settle, Settlement, Sharing, Window};
-use millrace_engine::outcome::{Delivery, MessageState};
+use millrace_engine::outcome::Delivery;
 use millrace_storage::ReadError;
 use millrace_types::{
     Address, Count, ErrorCode, IN_FLIGHT_MAX, LogId, Offset, RULES_LEVEL, Refusal, SessionId,
@@ -14,9 +14,7 @@ use millrace_types::{
 use tokio::sync::oneshot;
 
 use super::Broker;
-use super::api::{
-    Delivered, OpenConsumer, Peek, PeekAnswer, Peeked, PeekedState, Receive, Resume, SettleTag,
-};
+use super::api::{Delivered, OpenConsumer, Peek, PeekAnswer, Receive, Resume, SettleTag};
 use crate::catalogue::view::{CatalogueView, ObjectKind};
 use crate::consumer::connection::Connection;
 use crate::consumer::handover::Handover;
@@ -388,22 +386,7 @@ impl Broker {
                 Err(ReadError::Discarded { .. }) => continue,
                 Err(error) => return Err(bodies.unreadable(&error)),
             };
-            messages.push(Peeked {
-                message: record.message,
-                offset: view.offset,
-                state: match view.state {
-                    MessageState::Ready => PeekedState::Ready,
-                    MessageState::InFlight => PeekedState::InFlight,
-                    MessageState::Delayed => PeekedState::Delayed,
-                    MessageState::Dying => PeekedState::Dying,
-                    MessageState::Blocked => PeekedState::Blocked,
-                    MessageState::Parked => PeekedState::Parked,
-                },
-                attempts: view.attempts,
-                acquired: view.acquired,
-                stored_at: record.stored_at,
-                note,
-            });
+            messages.push(super::browse::peeked(view, note, record));
         }
         Ok(PeekAnswer { messages, next })
     }

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use millrace_storage::{Action, Limits, ReadError, Store, StoredRecord};
-use millrace_types::{ErrorCode, LogId, Offset, Refusal, ShardId};
+use millrace_types::{ErrorCode, LogId, Offset, Refusal, ShardId, Wall};
 
 use super::readers::Readers;
 use crate::host::{self, Host};
@@ -103,6 +103,19 @@ impl Bodies {
         records.retain(|record| record.offset < end);
         records.truncate(fitting(records.iter().map(bytes)));
         Ok(records)
+    }
+
+    /// The offset of the first message of a partition that was stored at `wall` or later.
+    ///
+    /// # Errors
+    /// When the messages cannot be read.
+    pub(crate) async fn offset_at(
+        &self,
+        log: LogId,
+        wall: Wall,
+    ) -> Result<Option<Offset>, ReadError> {
+        let found = self.on_disk(move |store| store.offset_at(log, wall)).await;
+        found.flatten().inspect_err(|error| self.note(error))
     }
 
     /// Runs a read on a blocking thread, within the limit of concurrent reads. If the disk is too

@@ -99,7 +99,8 @@ impl RoutingFields {
 }
 
 /// Whether a header has a name and, unless that is `None`, a value.
-pub(crate) fn has_header(headers: &[Header], name: &str, value: Option<&str>) -> bool {
+#[must_use]
+pub fn has_header(headers: &[Header], name: &str, value: Option<&str>) -> bool {
     let mut named = headers.iter().filter(|header| header.name == name);
     named.any(|header| value.is_none_or(|value| text_is(header, value)))
 }

@@ -29,7 +29,10 @@ pub(crate) fn exchange(name: &str, kind: Type) -> v1::TopologyObject {
     exchange_with(name, |exchange| exchange.set_type(kind))
 }
 
-fn exchange_with(name: &str, change: impl FnOnce(&mut v1::Exchange)) -> v1::TopologyObject {
+pub(crate) fn exchange_with(
+    name: &str,
+    change: impl FnOnce(&mut v1::Exchange),
+) -> v1::TopologyObject {
     let mut object = topic(name, 0);
     if let Some(Spec::Topic(spec)) = &mut object.spec {
         change(spec.exchange.insert(v1::Exchange::default()));
@@ -61,7 +64,7 @@ fn at(text: &str) -> Address {
     text.parse().unwrap()
 }
 
-fn bind(source: &str, key: &str, destination: &str) -> ExchangeBind {
+pub(crate) fn bind(source: &str, key: &str, destination: &str) -> ExchangeBind {
     ExchangeBind {
         source: at(source),
         destination: at(destination),
@@ -70,7 +73,7 @@ fn bind(source: &str, key: &str, destination: &str) -> ExchangeBind {
     }
 }
 
-fn header(name: &str, value: Value) -> v1::Header {
+pub(crate) fn header(name: &str, value: Value) -> v1::Header {
     let (name, value) = (name.to_owned(), Some(value));
     v1::Header { name, value }
 }

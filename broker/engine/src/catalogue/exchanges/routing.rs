@@ -18,6 +18,16 @@ impl Topology {
     /// exchange, it is the only target.
     #[must_use]
     pub fn route<'a>(&'a self, start: &'a Address, message: Envelope<'_>) -> Vec<&'a Address> {
+        self.trace(start, message).0
+    }
+
+    /// The targets as `route` has them, and the exchanges that the message passes.
+    #[must_use]
+    pub fn trace<'a>(
+        &'a self,
+        start: &'a Address,
+        message: Envelope<'_>,
+    ) -> (Vec<&'a Address>, BTreeSet<&'a Address>) {
         let (mut targets, mut passed) = (Vec::new(), BTreeSet::new());
         let mut next = Vec::from([start]);
         while let Some(address) = next.pop() {
@@ -38,7 +48,7 @@ impl Topology {
         }
         targets.sort_unstable();
         targets.dedup();
-        targets
+        (targets, passed)
     }
 
     /// Where a queue routes its dead letters; `None` if they go to a dead-letter queue.
@@ -67,7 +77,8 @@ impl Topology {
 
     /// Whether an object is an orphan of a resource. The frozen object of a client stays a target,
     /// because it is used again if its deletion fails.
-    fn has_lost_resource(&self, address: &Address) -> bool {
+    #[must_use]
+    pub fn has_lost_resource(&self, address: &Address) -> bool {
         let placed = self.objects.get(address);
         placed.is_some_and(|it| it.state != PlacedState::Active && it.origin != Origin::Client)
     }

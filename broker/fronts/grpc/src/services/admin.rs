@@ -64,18 +64,8 @@ impl Admin for AdminService {
         request: Request<v1::RouteRequest>,
     ) -> Result<Response<v1::RouteResponse>, Status> {
         let caller = caller(&request);
-        let v1::RouteRequest {
-            address, message, ..
-        } = request.into_inner();
-        let address = argument::address(&address).map_err(status)?;
-        let message = message.unwrap_or_default();
-        let targets = self.0.cluster.route(&caller, &address, &message).await;
-        let targets = targets.map_err(status)?;
-        let targets = targets.iter().map(ToString::to_string).collect();
-        Ok(Response::new(v1::RouteResponse {
-            targets,
-            ..Default::default()
-        }))
+        let tested = self.0.cluster.test_route(&caller, request.into_inner());
+        tested.await.map(Response::new).map_err(status)
     }
 
     async fn declare(

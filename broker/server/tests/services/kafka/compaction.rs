@@ -8,6 +8,7 @@ use kafka_protocol::records::Record;
 use super::admin::{create, new_topic, open};
 use super::settings::altering;
 use super::wire::{Wire, batch, batch_of, record, records};
+use crate::search;
 
 /// A batch of keys with values; an empty value stands for null.
 fn keyed(pairs: &[(&'static str, &str)]) -> Bytes {
@@ -36,7 +37,7 @@ async fn offsets(wire: &mut Wire, mut from: i64) -> Vec<i64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn consumers_pass_the_gaps_of_compaction_and_a_record_needs_a_key() {
-    let (_node, mut wire) = open().await;
+    let (node, mut wire) = open().await;
     let settings = [("max.compaction.lag.ms", "2"), ("delete.retention.ms", "0")];
     assert_eq!(
         create(&mut wire, new_topic("t", &settings))
@@ -60,4 +61,12 @@ async fn consumers_pass_the_gaps_of_compaction_and_a_record_needs_a_key() {
         tokio::time::sleep(Duration::from_millis(20)).await; // polls
     }
     assert_eq!(offsets(&mut wire, 5).await, [7]);
+
+    let mut found = Vec::new();
+    for (oldest_first, messages_max) in [(false, 1), (true, 3)] {
+        let mut request = search::of("topic/test/t", messages_max);
+        request.oldest_first = oldest_first;
+        found.extend(search::offsets(&search::all(&node, request).await));
+    }
+    assert_eq!(found, [7, 4, 3, 1, 1, 3, 4, 7]);
 }

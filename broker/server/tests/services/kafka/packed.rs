@@ -6,6 +6,7 @@ use millrace_proto::v1;
 use super::nodes::three;
 use super::wire::{Wire, batch, batch_of, fetch, record, values};
 use super::{connect, node};
+use crate::search;
 use crate::support::{
     Node, acknowledged, eventually, message, payload, payloads, publish_request, queue_with,
     refused, topic,
@@ -93,6 +94,9 @@ async fn a_compressed_batch_comes_back_as_it_was_sent_and_as_messages() {
         assert_eq!(read(&node, 24_999, 10).await, expected);
         assert_eq!(read(&node, 24_999, 3).await, expected[..3]);
         assert_eq!(read(&node, 7, 1).await, [(7, "7".to_owned())]);
+        let newest = search::page(&node, search::of(EVENTS, 5)).await;
+        let expected = ["last", "native", "last", "24999", "24998"];
+        assert_eq!(search::texts(&newest.messages), expected);
         drop(wire);
         if restarts {
             node.restart().await;
