@@ -11,6 +11,7 @@ use crate::answers::Mailboxes;
 use crate::caller::Recipient;
 use crate::connections::ConnectionTable;
 use crate::declare::ClientQuotas;
+use crate::demand::DemandPolls;
 use crate::door::PendingAudits;
 use crate::leader::CatalogueTurns;
 use crate::memory_queue::MemoryQueues;
@@ -35,6 +36,7 @@ struct ClusterParts {
     pool: Pool,
     gathering: Gathering,
     catalogue_turns: CatalogueTurns,
+    demand_polls: DemandPolls,
     owners: Owners,
     memory_queues: MemoryQueues,
     connections: ConnectionTable,
@@ -78,6 +80,7 @@ impl Cluster {
             pool,
             gathering: Gathering::default(),
             catalogue_turns: CatalogueTurns::default(),
+            demand_polls: DemandPolls::default(),
             owners: Owners::default(),
             memory_queues: MemoryQueues::default(),
             connections: ConnectionTable::default(),
@@ -153,6 +156,10 @@ impl Cluster {
 
     pub(crate) fn memory_queues(&self) -> &MemoryQueues {
         &self.0.memory_queues
+    }
+
+    pub(crate) fn demand_polls(&self) -> &DemandPolls {
+        &self.0.demand_polls
     }
 
     pub(crate) fn owners(&self) -> &Owners {

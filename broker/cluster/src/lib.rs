@@ -13,6 +13,7 @@ mod connections;
 mod consumer;
 mod content;
 mod declare;
+mod demand;
 mod describe;
 mod door;
 mod exchanges;
@@ -60,6 +61,7 @@ pub use consumer::{Consumer, LeaderChange};
 pub use content::check_message;
 pub use declare::queue::DeclareQueue;
 pub use declare::{BindReport, ClientQuotas, QuotasError};
+pub use demand::{Activations, DemandMetric, DemandSource, GroupStart, ScaleTrigger};
 pub use door::Lapse;
 pub use exchanges::{
     ExchangeBind, ExchangeBindings, ExchangeDeclaration, ExchangeDeletion, ExchangeOwner,

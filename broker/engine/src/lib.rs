@@ -53,7 +53,7 @@ pub use limits::{
 pub use partition::{CompactionWork, Milestones, Partition, Pass, ProducedSpan, Uncounted};
 pub use partitioner::Partitioner;
 pub use policy::{FailurePolicy, Gone};
-pub use queue::{Queue, Way};
+pub use queue::{Queue, QueueWork, Way};
 pub use refusal::{QUEUE_FULL_RETRY_MS, abandoned, priority_in_order};
 pub use removed::{Exit, ExitCounts};
 pub use semantics::Semantics;

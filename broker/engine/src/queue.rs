@@ -31,6 +31,7 @@ mod settle;
 mod suspects;
 mod usage;
 mod views;
+mod work;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -67,6 +68,7 @@ pub(crate) use arrivals::Arrivals;
 pub(crate) use calls::AcquireLimits;
 pub(crate) use consume::SessionOwner;
 pub(crate) use first::QueueV1;
+pub use work::QueueWork;
 
 /// The state of a queue.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

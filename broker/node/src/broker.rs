@@ -32,6 +32,7 @@ mod trim;
 mod unlisted;
 mod unused;
 mod usage;
+pub(crate) mod work;
 
 use std::fmt;
 use std::sync::atomic::Ordering;

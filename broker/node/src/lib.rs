@@ -59,6 +59,9 @@ pub use broker::pipeline::Pipeline;
 pub use broker::seek::produced_time;
 pub use broker::shown::SeriesClaim;
 pub use broker::tag_queues::TagGroup;
+pub use broker::work::{
+    GroupProbe, PartitionProbe, WorkCursors, WorkFound, WorkProbe, WorkSubject,
+};
 pub use broker::{
     Broker, Compare, Deletion, Failure, Map, MapChanges, NodeFacts, NodePlace, NodeState, Peer,
     PublishFuture, Registered, Registration, Route, ShardLeader, TopologyDelta, Wanted,

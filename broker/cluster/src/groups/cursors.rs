@@ -223,7 +223,7 @@ impl Cluster {
     }
 
     /// The cursors of a group by topic and partition, for a caller that was admitted.
-    pub(super) async fn cursors_of(
+    pub(crate) async fn cursors_of(
         &self,
         caller: &Caller,
         group: &GroupName,

@@ -167,6 +167,14 @@ impl Calendar {
         (at <= now).then_some((first, (*run).into()))
     }
 
+    /// Number of messages whose time is not after `end`, in at most `entries_max` entries.
+    pub(crate) fn count_until(&self, end: Wall, entries_max: usize) -> u64 {
+        let entries = self.by_time.keys().take(entries_max);
+        let due = entries.take_while(|(at, _)| *at <= end);
+        let runs = due.filter_map(|(_, first)| self.by_first.get(first));
+        runs.map(|run| Appointment::from(*run).count).sum()
+    }
+
     /// The earliest time in the calendar.
     pub(crate) fn next(&self) -> Option<Wall> {
         self.by_time.first_key().map(|(at, _)| at)

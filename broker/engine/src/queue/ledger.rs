@@ -18,6 +18,7 @@ mod purge;
 mod returns;
 mod times;
 mod waiting;
+mod work;
 
 use alloc::boxed::Box;
 use alloc::string::String;

@@ -2,14 +2,14 @@
 
 use alloc::vec::Vec;
 
-use millrace_types::{Address, Elapsed, LogId, LogIndex, SessionId, ShardId};
+use millrace_types::{Address, Elapsed, LogId, LogIndex, SessionId, ShardId, Stamp, Wall};
 
 use super::{FrozenShard, Shard};
 use crate::codec::DecodeError;
 use crate::group::GroupTable;
 use crate::outcome::DueLease;
 use crate::partition::Partition;
-use crate::queue::Queue;
+use crate::queue::{Queue, QueueWork};
 
 impl Shard {
     /// Id of the shard.
@@ -40,6 +40,15 @@ impl Shard {
     #[must_use]
     pub fn queue(&self, log: LogId) -> Option<&Queue> {
         self.queues.get(&log).map(|queue| &**queue)
+    }
+
+    /// The work that a queue has for consumers at this time of day.
+    #[must_use]
+    pub fn queue_work(&self, log: LogId, wall: Wall) -> Option<QueueWork> {
+        // The time of an idle shard is that of its last entry.
+        let idle_ms = wall.millis_since(self.stamp.wall);
+        let elapsed = self.stamp.elapsed.plus_millis(idle_ms);
+        Some(self.queue(log)?.work(Stamp { wall, elapsed }))
     }
 
     /// The partition with a log id, unless it was removed.

@@ -102,6 +102,7 @@ fn where_is(service: &str, ports: Ports) -> String {
         v1::messages_server::SERVICE_NAME,
         v1::queues_server::SERVICE_NAME,
         v1::routing_server::SERVICE_NAME,
+        crate::services::scaler::SERVICE_NAME,
     ];
     let control = [
         v1::access_server::SERVICE_NAME,

@@ -11,6 +11,7 @@ mod outbox;
 mod publisher;
 mod queues;
 mod routing;
+pub(crate) mod scaler;
 mod shared_stream;
 mod stream;
 
@@ -58,7 +59,7 @@ pub struct Front {
 pub fn client_routes(front: &Front) -> Routes {
     let publisher = PublisherServer::new(publisher::PublisherService(front.clone()));
     let consumer = ConsumerServer::new(consumer::ConsumerService(front.clone()));
-    Routes::new(publisher.max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX))
+    let routes = Routes::new(publisher.max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX))
         .add_service(consumer.max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX))
         .add_service(StreamReaderServer::new(stream::StreamReaderService(
             front.clone(),
@@ -70,7 +71,8 @@ pub fn client_routes(front: &Front) -> Routes {
             front.clone(),
         )))
         .add_service(QueuesServer::new(queues::QueuesService(front.clone())))
-        .add_service(RoutingServer::new(routing::RoutingService(front.clone())))
+        .add_service(RoutingServer::new(routing::RoutingService(front.clone())));
+    scaler::add(routes, front)
 }
 
 /// Builds the same services for calls that other nodes forward. These routes trust the forwarded

@@ -63,7 +63,7 @@ pub(crate) async fn open(
     within(connector.connect(name, socket)).await.unwrap()
 }
 
-async fn encrypted(
+pub(crate) async fn encrypted(
     address: std::net::SocketAddr,
     trusted: &Authority,
     identity: Option<Identity>,

@@ -46,6 +46,7 @@ mod repeating;
 mod requests;
 mod route_test;
 mod routed_dead_letters;
+mod scaler;
 mod search;
 mod shared_streams;
 mod sqs;
