@@ -25,6 +25,7 @@ mod status;
 mod topic;
 pub mod topology;
 mod values;
+mod verdict;
 
 pub use amount::{Cpu, ParseSizeError, Size};
 pub use check::{Checker, DEFAULT_NAMESPACE, Problem, Report, check};
@@ -60,6 +61,7 @@ pub use topic::{
 };
 pub use topology::{compiled, load};
 pub use values::values_schema;
+pub use verdict::VerdictStatus;
 
 // The derives name paths of the crate `kube`, and this crate stands in for it: `kube` itself would
 // bring the client for Kubernetes into every broker that is built with the whole workspace.

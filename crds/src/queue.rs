@@ -64,6 +64,7 @@ const START_MESSAGE: &str = "must be Earliest, Now, or a time like 2030-01-31T09
     printcolumn(name = "Dead", type_ = "string", json_path = ".status.backlog.deadLettered"),
     printcolumn(name = "Oldest", type_ = "string", json_path = ".status.backlog.oldest"),
     printcolumn(name = "Consumers", type_ = "string", json_path = ".status.backlog.consumers"),
+    printcolumn(name = "Verdict", type_ = "string", json_path = ".status.verdict.name"),
     printcolumn(
         name = "Delayed",
         type_ = "string",
@@ -454,6 +455,9 @@ pub struct QueueStatus {
     /// Number, size and age of the queue's messages.
     #[serde(default)]
     pub backlog: QueueBacklog,
+    /// The brokers' verdict, with its evidence.
+    #[serde(default)]
+    pub verdict: crate::VerdictStatus,
 }
 
 pub(crate) fn every_subject() -> String {
@@ -532,6 +536,7 @@ impl Default for QueueStatus {
             address: None,
             cluster: unknown(),
             backlog: QueueBacklog::default(),
+            verdict: crate::VerdictStatus::default(),
         }
     }
 }

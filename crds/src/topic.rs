@@ -59,6 +59,7 @@ const SUBSCRIBER_PATTERN: &str = "^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$";
     ),
     printcolumn(name = "Bytes", type_ = "string", json_path = ".status.content.bytes"),
     printcolumn(name = "Lag", type_ = "string", json_path = ".status.content.lag"),
+    printcolumn(name = "Verdict", type_ = "string", json_path = ".status.verdict.name"),
     printcolumn(
         name = "Age",
         type_ = "date",
@@ -237,6 +238,9 @@ pub struct TopicStatus {
     /// Number and size of the topic's messages.
     #[serde(default)]
     pub content: TopicContent,
+    /// The brokers' verdict, with its evidence.
+    #[serde(default)]
+    pub verdict: crate::VerdictStatus,
 }
 
 fn one() -> u32 {
@@ -264,6 +268,7 @@ impl Default for TopicStatus {
             address: None,
             cluster: unknown(),
             content: TopicContent::default(),
+            verdict: crate::VerdictStatus::default(),
         }
     }
 }

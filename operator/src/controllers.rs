@@ -102,6 +102,7 @@ pub(crate) async fn run(
             () = stop.cancelled() => return,
             () = ctx.stores.ready() => {}
         }
+        ctx.metrics.count_conditions_in(ctx.stores.clone());
         started();
         futures::future::join_all(start(&ctx, listeners, &stop)).await;
     };

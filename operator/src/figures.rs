@@ -1,12 +1,13 @@
-//! Copies the backlog of queues and the size of topics from the brokers to the status of their
-//! resources.
+//! Copies the backlog of queues, the size of topics and the verdicts on both from the brokers to
+//! the status of their resources.
 //!
 //! Promises: the figures of a resource are written at most once in [`EVERY`] and only if they have
 //! changed noticeably. [`Allowance`] limits the writes for all resources together. While the
-//! brokers do not answer, the figures stay as they are.
+//! brokers do not answer, the figures stay as they are, and the verdict becomes unknown.
 
 mod allowance;
 mod door;
+mod findings;
 mod lags;
 mod rounded;
 mod samples;
@@ -24,6 +25,9 @@ use millrace_crds::{Backlog, BrokerCluster};
 
 pub(crate) use allowance::Allowance;
 pub(crate) use door::Door;
+#[cfg(test)]
+pub(crate) use findings::named;
+pub(crate) use findings::{Findings, kind_of};
 pub(crate) use rounded::Figures;
 pub(crate) use samples::Samples;
 
@@ -66,35 +70,39 @@ pub(crate) async fn reconcile(
         // `Bells::opened` triggers a reconciliation once a broker is known to answer.
         return Ok(Action::await_change());
     };
-    match door.ask().await {
+    let told = match door.ask().await {
         Ok((told, lags)) => {
-            let told = told.into_iter();
-            let told = told.filter_map(|summary| Figures::of(summary, &lags, Timestamp::now()));
-            let shown = shown(&ctx);
-            let shown = |address: &str| shown.get(address).cloned();
-            let allow = |wanted| ctx.allowance.take(wanted, now);
-            let due = ctx.samples.look(&key, now, told.collect(), shown, allow);
-            let due = due.into_iter().collect();
-            ctx.bells.resources_at(&due, &ctx.stores);
+            let (told, asked) = (told.into_iter(), Timestamp::now());
+            told.filter_map(|summary| Findings::of(summary, &lags, asked))
+                .collect()
         }
         // The topology controller reports brokers that do not answer.
-        Err(error) => tracing::debug!(cluster = %key, %error, "no broker reports figures"),
-    }
+        Err(error) => {
+            tracing::debug!(cluster = %key, %error, "no broker reports figures");
+            ctx.samples.without_verdicts(&key)
+        }
+    };
+    let shown = shown(&ctx);
+    let shown = |address: &str| shown.get(address).cloned();
+    let allow = |wanted| ctx.allowance.take(wanted, now);
+    let due = ctx.samples.look(&key, now, told, shown, allow);
+    ctx.bells
+        .resources_at(&due.into_iter().collect(), &ctx.stores);
     Ok(Action::requeue(EVERY))
 }
 
-/// The figures in the status of all resources, by address.
-fn shown(ctx: &Context) -> BTreeMap<String, Figures> {
+/// The findings in the status of all resources, by address.
+fn shown(ctx: &Context) -> BTreeMap<String, Findings> {
     let queues = ctx.stores.queues.state();
     let topics = ctx.stores.topics.state();
-    let queues = queues.iter().filter_map(|queue| figures_of(queue));
-    let topics = topics.iter().filter_map(|topic| figures_of(topic));
+    let queues = queues.iter().filter_map(|queue| findings_of(queue));
+    let topics = topics.iter().filter_map(|topic| findings_of(topic));
     queues.chain(topics).collect()
 }
 
-fn figures_of<K: HasStanding>(resource: &Guarded<K>) -> Option<(String, Figures)> {
+fn findings_of<K: HasStanding>(resource: &Guarded<K>) -> Option<(String, Findings)> {
     let readable = resource.0.as_ref().ok()?;
-    Some((address_of(resource), readable.figures()))
+    Some((address_of(resource), readable.findings()))
 }
 
 #[cfg(test)]

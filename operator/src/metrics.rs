@@ -1,5 +1,8 @@
-//! All metrics of the operator, with their help texts. Every label has few, known values.
+//! All metrics of the operator, with their help texts. The number of series is bounded.
 
+mod conditions;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use prometheus_client::encoding::EncodeLabelSet;
@@ -9,6 +12,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
+
+use crate::context::Stores;
+use conditions::ConditionGauges;
 
 /// Buckets from a reconciliation that only reads the cache to one that waits for a silent broker.
 const SECONDS_BUCKETS: [f64; 8] = [0.005, 0.02, 0.1, 0.5, 1.0, 5.0, 15.0, 60.0];
@@ -33,6 +39,9 @@ pub(crate) struct Metrics {
     writes: Counter,
     leader: Gauge,
     definitions_missing: Gauge,
+    conditions: ConditionGauges,
+    /// The complete watch caches of the acting operator.
+    stores: Mutex<Option<Stores>>,
 }
 
 impl Metrics {
@@ -75,6 +84,8 @@ impl Metrics {
             "Custom resource definitions that are waited for",
             definitions_missing.clone(),
         );
+        let conditions = ConditionGauges::default();
+        conditions.register(&mut registry);
         Self {
             registry,
             reconciles,
@@ -83,7 +94,18 @@ impl Metrics {
             writes,
             leader,
             definitions_missing,
+            conditions,
+            stores: Mutex::default(),
         }
+    }
+
+    /// Reports the conditions of the resources in these caches, while this operator acts.
+    pub(crate) fn count_conditions_in(&self, stores: Stores) {
+        *self.stores() = Some(stores);
+    }
+
+    fn stores(&self) -> MutexGuard<'_, Option<Stores>> {
+        self.stores.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts a reconciliation and records how long it took.
@@ -110,6 +132,9 @@ impl Metrics {
     }
 
     pub(crate) fn leads(&self, leads: Leads) {
+        if leads == Leads::Standby {
+            *self.stores() = None;
+        }
         self.leader.set(match leads {
             Leads::Acting => 1,
             Leads::Standby => 0,
@@ -123,6 +148,9 @@ impl Metrics {
 
     /// Formats all metrics as OpenMetrics text.
     pub(crate) fn text(&self) -> String {
+        // The lock also keeps a second scrape from clearing the gauges during this one.
+        let stores = self.stores();
+        self.conditions.measure(stores.as_ref());
         let mut text = String::new();
         match encode(&mut text, &self.registry) {
             Ok(()) => text,

@@ -4,6 +4,7 @@
 mod drained;
 mod place;
 mod standing;
+mod verdict_event;
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -21,13 +22,13 @@ use serde_json::json;
 use crate::condition::{Truth, find};
 use crate::context::{Context, Guarded};
 use crate::events::Note;
-use crate::figures::Figures;
+use crate::figures::Findings;
 use crate::names::STATUS_MANAGER;
 use crate::reasons::{self, condition};
 use crate::topology::declared::{Declares, address_of};
 
 pub(crate) use place::ClusterLookup;
-use place::{figures, place};
+use place::{findings, place};
 pub(crate) use standing::{NO_CLUSTER, Previous, Standing, standing};
 
 /// Longest time between two reconciliations, in case an event was missed.
@@ -43,8 +44,8 @@ pub(crate) trait HasStanding: Declares {
     /// The whole status, as last written.
     fn previous(&self) -> Previous;
 
-    /// The figures in the status.
-    fn figures(&self) -> Figures;
+    /// The figures and the verdict in the status.
+    fn findings(&self) -> Findings;
 }
 
 /// Writes the status of a resource if it has changed.
@@ -72,9 +73,8 @@ where
         return Ok(Action::requeue(RESYNC));
     };
     let address = address_of(&resource);
-    let (due, latest) = figures::<K>(&ctx, &address, &place);
-    let stands =
-        |figures| standing::<K>(meta, &address, &place, figures, &previous, Timestamp::now());
+    let (due, latest) = findings::<K>(&ctx, &address, &place);
+    let stands = |found| standing::<K>(meta, &address, &place, found, &previous, Timestamp::now());
     let mut after = stands(due);
     if previous.standing.as_ref() != Some(&after) {
         // Status is written anyway, so it can include the latest figures.
@@ -84,6 +84,7 @@ where
         write(&ctx, &*resource, &namespace, &after).await?;
         ctx.metrics.wrote();
         announce(&ctx, &*resource, &previous, &after).await;
+        announce_verdict(&ctx, &*resource, &previous, &after).await;
     }
     Ok(Action::requeue(RESYNC))
 }
@@ -149,6 +150,33 @@ async fn announce<K: Resource<DynamicType = ()>>(
         reason: &is.reason,
         action: "Reconcile",
         message: is.message.clone(),
+        related: None,
+    };
+    match tone {
+        Tone::Normal => ctx.events.normal(resource, note).await,
+        Tone::Warning => ctx.events.warn(resource, note).await,
+    }
+}
+
+/// Publishes an event when a verdict says that a problem begins or ends.
+async fn announce_verdict<K: Resource<DynamicType = ()>>(
+    ctx: &Context,
+    resource: &K,
+    previous: &Previous,
+    after: &Standing,
+) {
+    let was = previous.standing.as_ref();
+    let was = was
+        .map(|it| it.findings.verdict.clone())
+        .unwrap_or_default();
+    let is = &after.findings.verdict;
+    let Some((tone, message)) = verdict_event::verdict_event(&was, is) else {
+        return;
+    };
+    let note = Note {
+        reason: &is.name,
+        action: "Observe",
+        message,
         related: None,
     };
     match tone {

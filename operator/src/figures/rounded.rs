@@ -51,15 +51,19 @@ impl Figures {
         }
     }
 
-    /// Rounds a broker's figures; returns them with the address. `None` for an orphan, and if the
-    /// broker cannot tell at the moment.
-    pub(super) fn of(summary: Summary, lags: &GroupLags, now: Timestamp) -> Option<(String, Self)> {
-        let figures = match summary.stats? {
-            _ if summary.orphaned => return None,
-            Stats::Queue(stats) => backlog(&stats, now),
-            Stats::Topic(stats) => content(&stats, lags.in_topic(&summary.address)),
-        };
-        Some((summary.address, figures))
+    /// Rounds a broker's figures; `None` if the broker cannot tell at the moment.
+    pub(super) fn of(summary: &Summary, lags: &GroupLags, now: Timestamp) -> Option<Self> {
+        Some(match summary.stats.as_ref()? {
+            Stats::Queue(stats) => backlog(stats, now),
+            Stats::Topic(stats) => content(stats, lags.in_topic(&summary.address)),
+        })
+    }
+
+    pub(super) fn is_unknown(&self) -> bool {
+        match self {
+            Self::Backlog(backlog) => *backlog == QueueBacklog::default(),
+            Self::Content(content) => *content == TopicContent::default(),
+        }
     }
 
     /// Whether a queue is empty, apart from dead letters; `None` if unknown.

@@ -1,20 +1,24 @@
 //! Remembers the figures that each cluster reported last, and chooses the resources whose status is
 //! updated.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use millrace_crds::VerdictStatus;
+
 use super::door::Door;
-use super::rounded::Figures;
-use super::worth::is_worth;
+use super::findings::Findings;
+use super::worth::{is_verdict_worth, is_worth};
 use crate::names::ClusterKey;
 
 /// The last figures of one queue or topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Sample {
-    /// The figures as the cluster reported them.
-    pub(crate) figures: Figures,
+    /// The findings as the cluster reported them, unless it was in doubt for the first time.
+    pub(crate) findings: Findings,
+    /// Whether the cluster could not tell.
+    is_doubtful: bool,
     /// Whether these figures are to be written to status.
     pub(crate) is_due: bool,
 }
@@ -73,49 +77,80 @@ impl Samples {
     }
 
     /// Records queues or topics that a cluster has just created, and that are therefore empty.
-    pub(crate) fn made(&self, key: &ClusterKey, objects: impl Iterator<Item = (String, Figures)>) {
+    pub(crate) fn made(&self, key: &ClusterKey, objects: impl Iterator<Item = (String, Findings)>) {
         let mut samples = self.lock();
         let sampled = samples.entry(key.clone()).or_default();
-        let sample = |figures| Sample {
-            figures,
+        let sample = |findings| Sample {
+            findings,
+            is_doubtful: false,
             is_due: false,
         };
-        let objects = objects.map(|(address, figures)| (address, sample(figures)));
+        let objects = objects.map(|(address, findings)| (address, sample(findings)));
         sampled.objects.extend(objects);
     }
 
-    /// Stores the figures that a cluster reports now, and returns the addresses whose status is to
-    /// be written. `shown` returns the figures in a status, `allow` the number of writes that are
-    /// granted. Resources that get none come first the next time.
+    /// The last figures of a cluster with unknown verdicts, for a look that has got no answer.
+    pub(super) fn without_verdicts(&self, key: &ClusterKey) -> BTreeMap<String, Findings> {
+        let samples = self.lock();
+        let objects = samples.get(key).into_iter().flat_map(|it| &it.objects);
+        let unknown = objects.map(|(address, sample)| {
+            let figures = sample.findings.figures.clone();
+            let verdict = VerdictStatus::default();
+            (address.clone(), Findings { figures, verdict })
+        });
+        unknown.collect()
+    }
+
+    /// Stores the findings that a cluster reports now, and returns the addresses whose status is to
+    /// be written. `shown` returns the findings in a status, `allow` the number of writes that are
+    /// granted. Changes of severity come first, and then the resources that got no write before.
     pub(super) fn look(
         &self,
         key: &ClusterKey,
         now: Instant,
-        said: BTreeMap<String, Figures>,
-        shown: impl Fn(&str) -> Option<Figures>,
+        said: BTreeMap<String, Findings>,
+        shown: impl Fn(&str) -> Option<Findings>,
         allow: impl FnOnce(usize) -> usize,
     ) -> Vec<String> {
         let mut samples = self.lock();
         let sampled = samples.entry(key.clone()).or_default();
-        let worth = said.iter().filter(|(address, figures)| {
-            let before = sampled.objects.get(*address);
-            let before = before.map(|sample| &sample.figures);
-            shown(address).is_some_and(|shown| is_worth(&shown, before, figures))
-        });
-        let worth = worth.map(|(address, _)| address.clone());
-        let (waited, others): (Vec<_>, Vec<_>) = worth.partition(|it| *it > sampled.turn);
-        let mut due: Vec<String> = waited.into_iter().chain(others).collect();
-        due.truncate(allow(due.len()));
+        let (mut objects, mut worth) = (BTreeMap::<String, Sample>::new(), Vec::new());
+        for (address, mut findings) in said {
+            let (before, is_doubtful) = (sampled.objects.get(&address), findings.is_doubtful());
+            if let Some(shown) = shown(&address) {
+                // A doubt counts at the second look, so that an election changes no status.
+                if is_doubtful && !before.is_some_and(|it| it.is_doubtful) {
+                    findings = findings.or_earlier(shown.clone());
+                }
+                let before = before.map(|sample| &sample.findings);
+                let (figures, verdict) =
+                    (before.map(|it| &it.figures), before.map(|it| &it.verdict));
+                if is_worth(&shown.figures, figures, &findings.figures)
+                    || is_verdict_worth(&shown.verdict, verdict, &findings.verdict)
+                {
+                    let can_wait = shown.verdict.severity == findings.verdict.severity;
+                    worth.push((can_wait, address <= sampled.turn, address.clone()));
+                }
+            }
+            let sample = Sample {
+                findings,
+                is_doubtful,
+                is_due: false,
+            };
+            objects.insert(address, sample);
+        }
+        worth.sort_unstable();
+        worth.truncate(allow(worth.len()));
+        let due: Vec<String> = worth.into_iter().map(|(_, _, address)| address).collect();
         if let Some(last) = due.last() {
             sampled.turn.clone_from(last);
         }
-        sampled.looked = Some(now);
-        let written: BTreeSet<&String> = due.iter().collect();
-        let sample = |(address, figures)| {
-            let is_due = written.contains(&address);
-            (address, Sample { figures, is_due })
-        };
-        sampled.objects = said.into_iter().map(sample).collect();
+        for address in &due {
+            objects
+                .entry(address.clone())
+                .and_modify(|it| it.is_due = true);
+        }
+        (sampled.looked, sampled.objects) = (Some(now), objects);
         due
     }
 
@@ -127,11 +162,14 @@ impl Samples {
 
 #[cfg(test)]
 mod tests {
+    use millrace_proto::v1::verdict::Kind;
+
     use super::*;
+    use crate::figures::named;
     use crate::topology::declared::ResourceKind;
 
-    fn said(addresses: &[&str]) -> BTreeMap<String, Figures> {
-        let nothing = || Figures::nothing(ResourceKind::Queue);
+    fn said(addresses: &[&str]) -> BTreeMap<String, Findings> {
+        let nothing = || Findings::nothing(ResourceKind::Queue);
         let said = addresses.iter().map(|it| ((*it).to_owned(), nothing()));
         said.collect()
     }
@@ -140,7 +178,7 @@ mod tests {
     fn who_has_to_wait_for_a_write_comes_first_the_next_time() {
         let samples = Samples::default();
         let key = ClusterKey::new("shop", "main");
-        let unknown = |_: &str| Some(Figures::unknown(ResourceKind::Queue));
+        let unknown = |_: &str| Some(Findings::unknown(ResourceKind::Queue));
         let look = |allowed: usize| {
             let said = said(&["a", "b", "c"]);
             samples.look(&key, Instant::now(), said, unknown, |wanted| {
@@ -154,6 +192,36 @@ mod tests {
         assert_eq!(look(2), ["c", "a"]);
         assert_eq!(look(0), [""; 0]);
         assert_eq!(look(9), ["b", "c", "a"]);
+    }
+
+    #[test]
+    fn a_missing_leader_is_written_at_the_second_look_and_before_mere_figures() {
+        let samples = Samples::default();
+        let key = ClusterKey::new("shop", "main");
+        let (idle, unknown) = (Findings::nothing, Findings::unknown);
+        let look = || {
+            let mut said = said(&["a", "b"]);
+            let mut leaderless = unknown(ResourceKind::Queue);
+            leaderless.verdict = named(Kind::NoLeader);
+            said.insert("b".to_owned(), leaderless);
+            let shown = |address: &str| {
+                let mut shown = idle(ResourceKind::Queue);
+                if address == "a" {
+                    shown.figures = unknown(ResourceKind::Queue).figures;
+                }
+                Some(shown)
+            };
+            samples.look(&key, Instant::now(), said, shown, |wanted| wanted)
+        };
+
+        assert_eq!(look(), ["a"]);
+        let kept = samples.of(&key, "b").unwrap().findings;
+        assert_eq!(kept, idle(ResourceKind::Queue));
+        assert_eq!(look(), ["b", "a"]);
+        let written = samples.of(&key, "b").unwrap().findings;
+        assert!(written.figures.is_unknown());
+        assert_eq!(written.verdict.name, "NoLeader");
+        assert!(samples.without_verdicts(&key)["a"].is_doubtful());
     }
 
     #[test]

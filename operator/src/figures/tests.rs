@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status};
 use super::*;
 use crate::bells::Listeners;
 use crate::fakes::{Api, context, queue};
+use crate::topology::report::{BrokerContact, BrokerTopology, Report};
 
 const QUEUES: &str = "/apis/millrace.dev/v1alpha1/namespaces/shop/queues";
 
@@ -38,7 +39,16 @@ impl Admin for Holding {
             oldest: (ready > 0).then(Default::default),
             ..QueueStats::default()
         };
+        let verdict = millrace_proto::v1::Verdict {
+            kind: millrace_proto::v1::verdict::Kind::NobodyConsumes.into(),
+            evidence: format!("{ready} messages wait."),
+            ..Default::default()
+        };
         let summary = Summary {
+            activity: Some(millrace_proto::v1::Activity {
+                verdict: Some(verdict),
+                ..Default::default()
+            }),
             address: "queue/shop/orders".to_owned(),
             orphaned: false,
             stats: Some(Stats::Queue(stats)),
@@ -149,6 +159,12 @@ async fn a_backlog_reaches_status_and_is_asked_for_no_sooner_than_agreed() {
     let (api, broker) = (Api::default(), Holding::default());
     *broker.0.lock().unwrap() = 1234;
     let (ctx, mut listeners) = context(&api, 1, &[queue("orders")]);
+    let answered = Report {
+        broker: BrokerContact::Answered(BrokerTopology::default()),
+        ..Report::unavailable(crate::reasons::BROKER_UNAVAILABLE, "")
+    };
+    let main = ClusterKey::new("shop", "main");
+    ctx.reports.put(main, Arc::new(answered));
     let ctx = Arc::new(ctx);
     let key = ClusterKey::new("shop", "main");
 
@@ -161,10 +177,17 @@ async fn a_backlog_reaches_status_and_is_asked_for_no_sooner_than_agreed() {
     assert_eq!(written.len(), 1);
     assert_eq!(written[0]["ready"], "1.2k");
     assert_eq!(written[0]["oldest"], "720h");
+    let verdict = &api.asked(&Method::PATCH)[0].body["status"]["verdict"];
+    assert_eq!(verdict["name"], "NobodyConsumes");
+    assert_eq!(verdict["severity"], "Bad");
+    assert_eq!(verdict["evidence"], "1234 messages wait.");
+    let events = api.asked(&Method::POST).into_iter();
+    let reasons: Vec<Value> = events.map(|it| it.body["reason"].clone()).collect();
+    assert_eq!(reasons, ["NobodyConsumes"]);
     *broker.0.lock().unwrap() = 0;
     assert_ne!(look(&ctx).await, Action::requeue(EVERY));
     let sample = ctx.samples.of(&key, "queue/shop/orders").unwrap();
-    assert_eq!(sample.figures.is_drained(), Some(false));
+    assert_eq!(sample.findings.figures.is_drained(), Some(false));
 }
 
 #[tokio::test]

@@ -1,7 +1,9 @@
-//! Decides whether new figures justify a write. Pure.
+//! Decides whether new figures or a new verdict justify a write. Pure.
 
-use millrace_crds::Quantity;
+use millrace_crds::{Quantity, VerdictStatus};
+use millrace_proto::v1::verdict::Severity;
 
+use super::findings::kind_of;
 use super::rounded::Figures;
 
 /// A figure that keeps changing is written when it differs by more than one part in this many.
@@ -18,6 +20,25 @@ pub(super) fn is_worth(shown: &Figures, before: Option<&Figures>, now: &Figures)
     rests || texts.into_iter().any(|(shown, now)| is_far(shown, now))
 }
 
+/// Whether the verdict in status is to be replaced. A problem is written when it begins or ends. A
+/// change from one good verdict to the other, or of the words of the evidence, is written when it
+/// has lasted for two looks, and a change of the numbers in the evidence never.
+pub(super) fn is_verdict_worth(
+    shown: &VerdictStatus,
+    before: Option<&VerdictStatus>,
+    now: &VerdictStatus,
+) -> bool {
+    let is_good = |it: &VerdictStatus| kind_of(it).severity() == Severity::Good;
+    let words = |it: &VerdictStatus| -> String {
+        let evidence = it.evidence.as_deref().filter(|_| !is_good(it));
+        let letters = evidence.unwrap_or_default().chars();
+        letters.filter(|it| it.is_alphabetic()).collect()
+    };
+    let is_same = |other: &VerdictStatus| other.name == now.name && words(other) == words(now);
+    let is_urgent = shown.name != now.name && !(is_good(shown) && is_good(now));
+    is_urgent || (!is_same(shown) && before.is_some_and(is_same))
+}
+
 fn is_far(shown: &str, now: &str) -> bool {
     let number = |text| Quantity::parse(text).and_then(Quantity::whole);
     let (Some(a), Some(b)) = (number(shown), number(now)) else {
@@ -31,7 +52,36 @@ fn is_far(shown: &str, now: &str) -> bool {
 mod tests {
     use millrace_crds::TopicContent;
 
+    use millrace_proto::v1::verdict::Kind;
+
     use super::*;
+    use crate::figures::named;
+
+    #[test]
+    fn a_verdict_is_written_when_it_changes_and_not_when_its_numbers_do() {
+        let said = |kind, evidence: &str| VerdictStatus {
+            evidence: Some(evidence.to_owned()),
+            ..named(kind)
+        };
+        let (idle, busy) = (named(Kind::Idle), said(Kind::KeepsUp, "5 a second."));
+        let (few, many) = (said(Kind::Full, "9 wait."), said(Kind::Full, "1,200 wait."));
+        let (quota, unknown) = (said(Kind::Full, "The quota."), VerdictStatus::default());
+        for (shown, before, now, expected) in [
+            (&idle, &idle, &few, true),
+            (&few, &few, &busy, true),
+            (&few, &many, &many, false),
+            (&few, &few, &quota, false),
+            (&few, &quota, &quota, true),
+            (&idle, &idle, &busy, false),
+            (&idle, &busy, &busy, true),
+            (&idle, &idle, &said(Kind::Idle, "No messages."), false),
+            (&idle, &unknown, &unknown, true),
+            (&unknown, &unknown, &unknown, false),
+        ] {
+            let is_worth = is_verdict_worth(shown, Some(before), now);
+            assert_eq!(is_worth, expected, "{shown:?}, then {now:?}");
+        }
+    }
 
     fn holding(messages: &str) -> Figures {
         Figures::Content(TopicContent {

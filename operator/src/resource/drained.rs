@@ -33,7 +33,7 @@ pub(super) fn drained(figures: &Figures, place: &ClusterLookup) -> Option<Verdic
 }
 
 /// Why no broker can be asked about a resource; `None` if one has answered.
-fn unanswered(place: &ClusterLookup) -> Option<&'static str> {
+pub(super) fn unanswered(place: &ClusterLookup) -> Option<&'static str> {
     match place {
         ClusterLookup::Invalid(_) => Some(reasons::INVALID),
         ClusterLookup::Nowhere(unresolved) => Some(unresolved.reason),

@@ -6,7 +6,7 @@ use kube::Resource as _;
 
 use super::standing::{NO_CLUSTER, Previous};
 use crate::context::{Context, Guarded};
-use crate::figures::{Figures, are_told};
+use crate::figures::{Findings, are_told};
 use crate::names::ClusterKey;
 use crate::owner::is_foreign;
 use crate::reasons;
@@ -76,24 +76,24 @@ fn unseen(namespace: &str, previous: &Previous) -> Option<ClusterLookup> {
     (!is_known).then_some(ClusterLookup::Nowhere(unresolved))
 }
 
-/// The figures for a resource's status: first those that are due to be written, then the latest
+/// The findings for a resource's status: first those that are due to be written, then the latest
 /// known ones, for a write that happens for another reason.
-pub(super) fn figures<K: Declares>(
+pub(super) fn findings<K: Declares>(
     ctx: &Context,
     address: &str,
     place: &ClusterLookup,
-) -> (Option<Figures>, Option<Figures>) {
+) -> (Option<Findings>, Option<Findings>) {
     let ClusterLookup::In { cluster: key, .. } = place else {
         return (None, None);
     };
     let cluster = ctx.stores.clusters.get(&key.object_ref());
     let is_told = |cluster: &Arc<Guarded<_>>| cluster.0.as_ref().is_ok_and(are_told);
     if !cluster.as_ref().is_some_and(is_told) {
-        return (Some(Figures::unknown(K::KIND)), None);
+        return (Some(Findings::unknown(K::KIND)), None);
     }
     match ctx.samples.of(key, address) {
-        Some(sample) if sample.is_due => (Some(sample.figures), None),
-        Some(sample) => (None, Some(sample.figures)),
+        Some(sample) if sample.is_due => (Some(sample.findings), None),
+        Some(sample) => (None, Some(sample.findings)),
         None => (None, None),
     }
 }

@@ -2,13 +2,13 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
 use k8s_openapi::jiff::Timestamp;
-use millrace_crds::{Queue, Topic};
+use millrace_crds::{Queue, Topic, VerdictStatus};
 use serde::Serialize;
 
-use super::drained::drained;
+use super::drained::{drained, unanswered};
 use super::{ClusterLookup, HasStanding};
 use crate::condition::{Truth, Verdict, conditions};
-use crate::figures::Figures;
+use crate::figures::{Figures, Findings};
 use crate::names::ClusterKey;
 use crate::reasons::{self, condition};
 use crate::topology::declared::{Declares, Duplicate};
@@ -34,9 +34,9 @@ pub(crate) struct Standing {
     pub address: Option<String>,
     /// The cluster that the resource belongs to, or [`NO_CLUSTER`].
     pub cluster: String,
-    /// The rounded figures: backlog of a queue, contents of a topic.
+    /// The verdict, and the rounded figures: backlog of a queue, contents of a topic.
     #[serde(flatten)]
-    pub figures: Figures,
+    pub findings: Findings,
 }
 
 /// The status as last written.
@@ -54,14 +54,17 @@ impl HasStanding for Queue {
             applied_generation: status.applied_generation,
             address: status.address,
             cluster: status.cluster,
-            figures: Figures::Backlog(status.backlog),
+            findings: self.findings(),
         });
         Previous { standing }
     }
 
-    fn figures(&self) -> Figures {
+    fn findings(&self) -> Findings {
         let status = self.status.as_ref();
-        Figures::Backlog(status.map(|it| it.backlog.clone()).unwrap_or_default())
+        Findings {
+            figures: Figures::Backlog(status.map(|it| it.backlog.clone()).unwrap_or_default()),
+            verdict: status.map(|it| it.verdict.clone()).unwrap_or_default(),
+        }
     }
 }
 
@@ -73,34 +76,40 @@ impl HasStanding for Topic {
             applied_generation: status.applied_generation,
             address: status.address,
             cluster: status.cluster,
-            figures: Figures::Content(status.content),
+            findings: self.findings(),
         });
         Previous { standing }
     }
 
-    fn figures(&self) -> Figures {
+    fn findings(&self) -> Findings {
         let status = self.status.as_ref();
-        Figures::Content(status.map(|it| it.content.clone()).unwrap_or_default())
+        Findings {
+            figures: Figures::Content(status.map(|it| it.content.clone()).unwrap_or_default()),
+            verdict: status.map(|it| it.verdict.clone()).unwrap_or_default(),
+        }
     }
 }
 
 /// Derives the status of the resource that declares the queue or topic at `address`. `None` for
-/// `figures` keeps those in the previous status.
+/// `findings` keeps those in the previous status.
 #[must_use]
 pub(crate) fn standing<K: Declares>(
     meta: &ObjectMeta,
     address: &str,
     place: &ClusterLookup,
-    figures: Option<Figures>,
+    findings: Option<Findings>,
     previous: &Previous,
     now: Timestamp,
 ) -> Standing {
     let before = previous.standing.as_ref();
     let (ClusterLookup::In { report: None, .. }, Some(before)) = (place, before) else {
-        let said = || before.map(|before| before.figures.clone());
-        let figures = figures.or_else(said);
-        let figures = figures.unwrap_or_else(|| Figures::unknown(K::KIND));
-        return decided(meta, address, place, figures, before, now);
+        let said = || before.map(|before| before.findings.clone());
+        let findings = findings.or_else(said);
+        let mut findings = findings.unwrap_or_else(|| Findings::unknown(K::KIND));
+        if unanswered(place).is_some() {
+            findings.verdict = VerdictStatus::default();
+        }
+        return decided(meta, address, place, findings, before, now);
     };
     // An operator that has just started has no report yet, and keeps the status as it was.
     before.clone()
@@ -110,7 +119,7 @@ fn decided(
     meta: &ObjectMeta,
     address: &str,
     place: &ClusterLookup,
-    figures: Figures,
+    findings: Findings,
     before: Option<&Standing>,
     now: Timestamp,
 ) -> Standing {
@@ -147,7 +156,7 @@ fn decided(
             }
         },
     };
-    verdicts.extend(drained(&figures, place));
+    verdicts.extend(drained(&findings.figures, place));
     let applied = held.filter(|held| held.applied && !held.orphaned);
     let applied = applied.map(|held| held.generation);
     Standing {
@@ -166,7 +175,7 @@ fn decided(
             ClusterLookup::Invalid(_) => before.map_or(NO_CLUSTER, |it| &it.cluster).to_owned(),
             ClusterLookup::Nowhere(_) => NO_CLUSTER.to_owned(),
         },
-        figures,
+        findings,
     }
 }
 
@@ -454,8 +463,10 @@ mod tests {
 
     #[test]
     fn what_was_applied_stays_known_while_the_broker_is_away() {
+        let mut standing_before = within(holding(held()));
+        standing_before.findings = Findings::nothing(Queue::KIND);
         let previous = Previous {
-            standing: Some(within(holding(held()))),
+            standing: Some(standing_before),
         };
         let gone = Report::unavailable(reasons::BROKER_UNAVAILABLE, "gone");
         let place = ClusterLookup::In {
@@ -477,6 +488,7 @@ mod tests {
             ("False", reasons::BROKER_UNAVAILABLE)
         );
         assert_eq!(after.applied_generation, Some(3));
+        assert_eq!(after.findings.verdict.name, "Unknown");
     }
 
     #[test]

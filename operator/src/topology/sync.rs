@@ -28,7 +28,7 @@ use crate::brokers::addresses;
 use crate::cluster::desired::ClusterId;
 use crate::cluster::observe::{pods, token};
 use crate::context::{Context, Guarded, Stores, aims_at};
-use crate::figures::{Door, Figures};
+use crate::figures::{Door, Findings};
 use crate::names::{self, ClusterKey};
 use crate::owner::is_foreign;
 use crate::{labels, reasons};
@@ -321,7 +321,7 @@ fn made_empty(ctx: &Context, key: &ClusterKey, before: &BrokerTopology, after: &
     let made = made.filter(|address| !before.objects.contains_key(*address));
     let nothing = |address: &String| {
         let kind = resource_of(address)?.kind;
-        Some((address.clone(), Figures::nothing(kind)))
+        Some((address.clone(), Findings::nothing(kind)))
     };
     ctx.samples.made(key, made.filter_map(nothing));
 }

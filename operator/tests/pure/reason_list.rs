@@ -28,6 +28,16 @@ A Queue or Topic also shows the problems that its brokers report: `TopicNotFound
 `TargetFull`, `Stalled`, `ShardUnavailable`, and `ReplicationUnchanged` if it has another number of
 replicas than it asks for. The message says more.
 
+## Verdicts
+
+`status.verdict` of a Queue or Topic says whether its messages move, in the words of
+`millrace list`, and `kubectl get` shows it as VERDICT. It does not affect `Ready`: a queue that
+nobody consumes works as declared. A verdict of the severity `Warning` or `Bad` is also an event
+with the verdict as its reason, and so is the good verdict that ends it.
+[The runbooks](runbooks.md) say what to do about each, and
+[the operator's page](operator.md#verdicts-in-status)
+when status is written.
+
 ## Events
 
 | event | meaning |
