@@ -102,7 +102,7 @@ impl Cluster {
         let caller = self.admit_known(caller).await?;
         let (mut search, mut visible) = (search.clone(), Vec::new());
         loop {
-            let page = || std::future::ready(self.search(&search, &is_wanted));
+            let page = || std::future::ready(self.declared_page(&search, &is_wanted));
             let found = self.awaiting_catalogue(&caller, page).await?;
             let is_last = found.len() < search.queues_max;
             if let Some(last) = found.last() {
@@ -120,7 +120,7 @@ impl Cluster {
         }
     }
 
-    fn search(
+    fn declared_page(
         &self,
         search: &QueueSearch,
         is_wanted: impl Fn(&QueueDeclaration) -> bool,
