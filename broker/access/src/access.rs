@@ -3,6 +3,7 @@
 mod account_checks;
 mod control_calls;
 mod kept;
+mod named_rights;
 mod namespaces;
 mod passwords;
 mod records;
@@ -38,6 +39,7 @@ use crate::verifier::{TOLERANCE, Unproven};
 
 pub use account_checks::CheckedAccounts;
 pub use kept::KeptDecisions;
+pub use named_rights::NamedRights;
 pub use scram_logins::ScramLogin;
 pub use signers::{AccountKey, DayKey, Signer, SigningSecret};
 

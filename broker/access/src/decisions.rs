@@ -222,6 +222,19 @@ impl DecisionMemory {
         decided.is_some_and(|decided| decided.allowed)
     }
 
+    /// The single objects within a question about a whole namespace, for which the last decision
+    /// granted the right.
+    pub(crate) fn granted_names(&self, all: &Question) -> Vec<String> {
+        let known = self.subjects.get(&all.subject).into_iter();
+        let granted = known.flat_map(|known| &known.decisions);
+        let granted = granted.filter(|(one, decided)| {
+            decided.allowed
+                && (one.verb, one.resource) == (all.verb, all.resource)
+                && one.namespace == all.namespace
+        });
+        granted.filter_map(|(one, _)| one.name.clone()).collect()
+    }
+
     /// Notes the use of a principal's decisions.
     fn known(&mut self, question: &Question, now: Instant) -> Option<Decided> {
         let known = self.subjects.get_mut(&question.subject)?;

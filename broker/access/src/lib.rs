@@ -30,8 +30,8 @@ mod tokens;
 mod verifier;
 
 pub use access::{
-    Access, AccountKey, Answered, CheckedAccounts, DayKey, KeptDecisions, Look, Moment, Names,
-    ScramLogin, Signer, SigningSecret,
+    Access, AccountKey, Answered, CheckedAccounts, DayKey, KeptDecisions, Look, Moment,
+    NamedRights, Names, ScramLogin, Signer, SigningSecret,
 };
 pub use accounts::AccountId;
 pub use audit::{ClosedConnection, ControlCall, Source};
@@ -43,6 +43,7 @@ pub use principal::{Principal, Proof, Subject};
 pub use protected::{ConsumerGroup, Protected, Resource};
 pub use refusals::{expired, forbidden, hidden, not_admitted, unavailable, unproven, unreviewed};
 pub use reviews::Review;
+pub use rights::fits;
 pub use scram::{ScramError, ScramExchange};
 pub use verifier::{TOLERANCE, Unproven};
 

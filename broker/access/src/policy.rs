@@ -304,6 +304,17 @@ impl Policy {
         let covers = |grant: &Grant| grant.covers(&principal.subject, verb, object);
         self.rights.iter().any(covers).then_some(Grounds::File)
     }
+
+    /// The patterns of names that the rights cover in the namespace of an object.
+    pub(crate) fn name_patterns(
+        &self,
+        principal: &Principal,
+        verb: Verb,
+        object: &impl Protected,
+    ) -> Vec<String> {
+        let of = |grant: &Grant| grant.name_patterns(&principal.subject, verb, object);
+        self.rights.iter().flat_map(of).collect()
+    }
 }
 
 /// A serial number without the capitals, colons and leading zeros with which tools print it.

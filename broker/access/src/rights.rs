@@ -37,19 +37,35 @@ impl Grant {
     }
 
     pub(crate) fn covers(&self, subject: &Subject, verb: Verb, object: &impl Protected) -> bool {
-        let patterns = match object.resource() {
-            Resource::Queues => &self.queues,
-            Resource::Topics => &self.topics,
-            Resource::Groups => &self.consumer_groups,
-        };
+        let patterns = self.given(subject, verb, object.resource());
+        patterns.iter().any(|pattern| pattern.fits(object))
+    }
+
+    /// The patterns of names that this right covers in the namespace of an object.
+    pub(crate) fn name_patterns(
+        &self,
+        subject: &Subject,
+        verb: Verb,
+        object: &impl Protected,
+    ) -> Vec<String> {
+        let patterns = self.given(subject, verb, object.resource()).iter();
+        let patterns = patterns.filter(|pattern| fits(&pattern.namespace, object.namespace()));
+        patterns.map(|pattern| pattern.name.clone()).collect()
+    }
+
+    /// The patterns for one kind of objects; none if the right is for other users or verbs.
+    fn given(&self, subject: &Subject, verb: Verb, resource: Resource) -> &[Pattern] {
         let is_named = self.users.contains(&subject.user)
             || subject
                 .groups
                 .iter()
                 .any(|group| self.groups.contains(group));
-        is_named
-            && self.verbs.contains(&verb)
-            && patterns.iter().any(|pattern| pattern.fits(object))
+        match resource {
+            _ if !is_named || !self.verbs.contains(&verb) => &[],
+            Resource::Queues => &self.queues,
+            Resource::Topics => &self.topics,
+            Resource::Groups => &self.consumer_groups,
+        }
     }
 }
 
@@ -83,8 +99,9 @@ impl Pattern {
     }
 }
 
-/// Whether a text matches a pattern.
-fn fits(pattern: &str, text: &str) -> bool {
+/// Whether a text matches a pattern, in which `*` stands for any number of characters.
+#[must_use]
+pub fn fits(pattern: &str, text: &str) -> bool {
     let mut parts = pattern.split('*');
     let first = parts.next().unwrap_or_default();
     let Some(mut rest) = text.strip_prefix(first) else {

@@ -26,9 +26,9 @@ const CHANGE_WAIT: Duration = Duration::from_secs(15);
 /// Lists, describes and declares queues and topics. Created by [`Client::admin`].
 #[derive(Clone, Debug)]
 pub struct Admin {
-    client: Client,
+    pub(crate) client: Client,
     /// Control token; `None` on the port for clients.
-    authorization: Option<MetadataValue<Ascii>>,
+    pub(crate) authorization: Option<MetadataValue<Ascii>>,
 }
 
 impl Admin {
@@ -84,7 +84,7 @@ impl Admin {
         .map(|all| all.items)
     }
 
-    async fn pages(&self, list: ListRequest) -> Result<ListResponse, Error> {
+    pub(crate) async fn pages(&self, list: ListRequest) -> Result<ListResponse, Error> {
         let mut items = Vec::new();
         let mut page_token = String::new();
         loop {
@@ -272,7 +272,7 @@ impl Admin {
         Ok(answer.namespaces)
     }
 
-    fn request<T>(&self, body: T) -> Request<T> {
+    pub(crate) fn request<T>(&self, body: T) -> Request<T> {
         let mut request = Request::new(body);
         if let Some(authorization) = &self.authorization {
             let metadata = request.metadata_mut();

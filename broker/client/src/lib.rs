@@ -35,6 +35,7 @@ mod health;
 mod identity;
 mod manage;
 mod message;
+mod monitor;
 mod proxy;
 mod publisher;
 mod queue;

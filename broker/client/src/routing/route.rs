@@ -8,6 +8,7 @@ use millrace_proto::v1::answers_client::AnswersClient;
 use millrace_proto::v1::consumer_client::ConsumerClient;
 use millrace_proto::v1::groups_client::GroupsClient;
 use millrace_proto::v1::messages_client::MessagesClient;
+use millrace_proto::v1::monitor_client::MonitorClient;
 use millrace_proto::v1::publisher_client::PublisherClient;
 use millrace_proto::v1::queues_client::QueuesClient;
 use millrace_proto::v1::routing_client::RoutingClient;
@@ -160,6 +161,10 @@ impl Route {
 
     pub(crate) fn groups(&self) -> GroupsClient<Line> {
         GroupsClient::new(self.line()).max_decoding_message_size(REPLY_BYTES_MAX)
+    }
+
+    pub(crate) fn monitor(&self) -> MonitorClient<Line> {
+        MonitorClient::new(self.line()).max_decoding_message_size(REPLY_BYTES_MAX)
     }
 
     pub(crate) fn answers(&self) -> AnswersClient<Line> {

@@ -97,6 +97,15 @@ impl Broker {
         Listed { items, next }
     }
 
+    /// What the catalogue says about a queue or topic. Asks no shard, so only an exchange has
+    /// figures.
+    #[must_use]
+    pub fn declared_summary(&self, address: &Address) -> Option<Summary> {
+        let view = self.node.catalogue.view.borrow().clone();
+        let object = view.require(address).ok()?;
+        Some(summary(&view, address, &object, &ByLog::new()))
+    }
+
     async fn summaries(
         &self,
         view: &CatalogueView,
@@ -359,6 +368,12 @@ impl Broker {
         }
     }
 
+    /// Size of the file system with this node's data; 0 if the system does not tell it.
+    #[must_use]
+    pub fn disk_size_bytes(&self) -> u64 {
+        self.node.disk.data_dir.capacity_bytes().unwrap_or(0)
+    }
+
     /// Figures for metrics. Includes at most `objects_max` queues (dead-letter queues count) and as
     /// many topics that this node leads, busy ones first.
     pub async fn stats(&self, objects_max: usize) -> Stats {
@@ -444,7 +459,9 @@ impl Broker {
         (shards, waiting)
     }
 
-    fn journal_facts(&self) -> JournalFacts {
+    /// Figures of the journal, since this node's start.
+    #[must_use]
+    pub fn journal_facts(&self) -> JournalFacts {
         let stats = self.node.disk.journal.stats();
         JournalFacts {
             fsyncs: stats.fsyncs,
@@ -506,13 +523,10 @@ fn summary(
             })
         }),
         ObjectKind::Topic { partitions: [] } => Some(SummaryKind::Topic(TopicFacts::default())),
-        ObjectKind::Topic { partitions } => topic_facts(partitions, facts).map(|known| {
-            let partitions = u32::try_from(partitions.len()).unwrap_or(u32::MAX);
-            SummaryKind::Topic(TopicFacts {
-                partitions,
-                ..known
-            })
-        }),
+        // The sum of some partitions would pass for that of all.
+        ObjectKind::Topic { partitions } => topic_facts(partitions, facts)
+            .filter(|known| known.partitions as usize == partitions.len())
+            .map(SummaryKind::Topic),
     };
     let topology = view.topology();
     Summary {
