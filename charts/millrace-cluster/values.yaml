@@ -9,7 +9,7 @@ create: true
 # One exception: without `auth.mode`, a new cluster gets `Enforce`, and one that is there keeps what it has.
 cluster: {}
   # auth: {mode: Audit}
-  # listeners: {kafka: {port: 9092}, amqp: {port: 5672, tlsPort: 5671}}
+  # listeners: {kafka: {port: 9092}, amqp: {port: 5672, tlsPort: 5671}, ui: {port: 7074}}
   # replicas: 3
   # storage: {size: 20Gi}
 

@@ -94,6 +94,18 @@ pub const LISTENERS: &[ListenerKind] = &[
         clients_declare: false,
         since: "0.3.0",
     },
+    ListenerKind {
+        name: "ui",
+        protocol: "ui",
+        clients: "the web page",
+        port: 7074,
+        alpn: &["http/1.1"],
+        scheme: "http",
+        tls: TlsMode::RequiredInEnforce,
+        addressing: Addressing::AnyNode,
+        clients_declare: false,
+        since: "0.3.0",
+    },
 ];
 
 /// A row of the table. Its name and port are public, and never change after a release.
@@ -150,6 +162,15 @@ pub enum TlsMode {
     RequiredInEnforce,
 }
 
+/// What the web page offers to a visitor without a login, in the access modes `Open` and `Audit`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum AnonymousAccess {
+    /// Names and figures, but neither payloads nor actions.
+    ReadOnly,
+    /// Also payloads and actions.
+    Full,
+}
+
 /// A setting of a listener, which `millrace serve` reads from an option or a variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListenerOption {
@@ -165,6 +186,12 @@ pub enum ListenerOption {
     MaxConnections,
     /// Whether a topic is created at its first use.
     CreateTopics,
+    /// Whether the web page shows the content of messages.
+    Payloads,
+    /// The names under which the web page answers, separated by commas.
+    Hosts,
+    /// An [`AnonymousAccess`].
+    Anonymous,
 }
 
 impl ListenerKind {
@@ -180,6 +207,12 @@ impl ListenerKind {
         self.protocol == "kafka"
     }
 
+    /// True for the listener of the web page.
+    #[must_use]
+    pub fn is_for_page(&self) -> bool {
+        self.protocol == "ui"
+    }
+
     /// The option without its dashes, such as `sqs-listen`.
     #[must_use]
     pub fn flag(&self, option: ListenerOption) -> String {
@@ -190,6 +223,9 @@ impl ListenerKind {
             ListenerOption::Tls => "tls",
             ListenerOption::MaxConnections => "max-connections",
             ListenerOption::CreateTopics => "create-topics",
+            ListenerOption::Payloads => "payloads",
+            ListenerOption::Hosts => "hosts",
+            ListenerOption::Anonymous => "anonymous",
         };
         format!("{}-{word}", self.name)
     }
@@ -220,6 +256,20 @@ impl TlsMode {
             Self::Optional => "optional",
             Self::Required => "required",
             Self::RequiredInEnforce => "required-in-enforce",
+        }
+    }
+}
+
+impl AnonymousAccess {
+    /// All values, from the least to the most permissive.
+    pub const ALL: [Self; 2] = [Self::ReadOnly, Self::Full];
+
+    /// The value on the command line.
+    #[must_use]
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::ReadOnly => "read-only",
+            Self::Full => "full",
         }
     }
 }

@@ -1,13 +1,15 @@
 //! Options of `millrace serve` for the listeners of clients. They follow from the table in
 //! `millrace_crds::listeners`.
 
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 
 use clap::builder::{PossibleValuesParser, RangedU64ValueParser, TypedValueParser as _};
 use clap::{Arg, ArgMatches, Command, value_parser};
-use millrace_crds::listeners::{GRPC, LISTENERS, ListenerKind, ListenerOption, TlsMode};
+use millrace_crds::listeners::{
+    AnonymousAccess, GRPC, LISTENERS, ListenerKind, ListenerOption, TlsMode,
+};
 use millrace_server::config::{
-    CONNECTIONS_DEFAULT, ListenerConfig, ListenerSettings, memory_limit_default,
+    CONNECTIONS_DEFAULT, ListenerConfig, ListenerSettings, PageSettings, memory_limit_default,
 };
 
 use super::descriptors;
@@ -31,8 +33,9 @@ pub(super) struct ListenerOptions {
 impl clap::Args for ListenerOptions {
     fn augment_args(command: Command) -> Command {
         let others = LISTENERS.iter().flat_map(|kind| {
-            let own = addresses(kind).into_iter();
-            own.chain(limits(kind)).chain(create_topics(kind))
+            let own = addresses(kind).into_iter().chain(namespace(kind));
+            let own = own.chain(limits(kind)).chain(create_topics(kind));
+            own.chain(page_options(kind))
         });
         let all = limits(&GRPC).into_iter().chain(others);
         command.args(all.map(|arg| arg.help_heading("Listeners")))
@@ -64,7 +67,7 @@ impl clap::FromArgMatches for ListenerOptions {
     }
 }
 
-fn addresses(kind: &ListenerKind) -> [Arg; 3] {
+fn addresses(kind: &ListenerKind) -> [Arg; 2] {
     let (clients, listen) = (kind.clients, kind.flag(ListenerOption::Listen));
     [
         option(kind, ListenerOption::Listen, "ADDR")
@@ -76,12 +79,69 @@ fn addresses(kind: &ListenerKind) -> [Arg; 3] {
             "Address at which clients of {clients} reach this node [default: --{listen}, or its \
              port at the host of --peer-advertise]"
         )),
+    ]
+}
+
+fn namespace(kind: &ListenerKind) -> Option<Arg> {
+    let clients = kind.clients;
+    (!kind.is_for_page()).then(|| {
         option(kind, ListenerOption::Namespace, "NAMESPACE")
             .default_value(millrace_crds::DEFAULT_NAMESPACE)
             .help(format!(
                 "Namespace of clients of {clients}, unless their login or request names another one"
-            )),
+            ))
+    })
+}
+
+fn page_options(kind: &ListenerKind) -> Vec<Arg> {
+    if !kind.is_for_page() {
+        return Vec::new();
+    }
+    let all = AnonymousAccess::ALL;
+    let anonymous = PossibleValuesParser::new(all.map(AnonymousAccess::word)).map(move |word| {
+        let access = all.into_iter().find(|access| access.word() == word);
+        access.expect("the parser knows only these words")
+    });
+    vec![
+        option(kind, ListenerOption::Payloads, "BOOL")
+            .value_parser(value_parser!(bool))
+            .help("Whether the web page shows the content of messages [default: true]"),
+        option(kind, ListenerOption::Hosts, "HOST,...")
+            .value_parser(host)
+            .value_delimiter(',')
+            .action(clap::ArgAction::Append)
+            .help("Names under which the web page answers, besides loopback and its own address"),
+        option(kind, ListenerOption::Anonymous, "ACCESS")
+            .value_parser(anonymous)
+            .help(
+                "What the web page offers without a login, unless rights are enforced; `full` adds \
+                 payloads and actions [default: full on loopback, otherwise read-only]",
+            ),
     ]
+}
+
+fn host(text: &str) -> Result<String, &'static str> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+    let is_name = !text.is_empty() && text.bytes().all(is_plain);
+    match is_name || text.parse::<Ipv6Addr>().is_ok() {
+        true => Ok(text.to_ascii_lowercase()),
+        false => Err("must be a DNS name or an IP address, without scheme, port or wildcard"),
+    }
+}
+
+fn page_settings(matches: &ArgMatches, kind: &ListenerKind) -> PageSettings {
+    let hosts = matches.try_get_many::<String>(&kind.flag(ListenerOption::Hosts));
+    PageSettings {
+        hides_payloads: given(matches, kind, ListenerOption::Payloads) == Some(false),
+        hosts: hosts
+            .ok()
+            .flatten()
+            .into_iter()
+            .flatten()
+            .cloned()
+            .collect(),
+        anonymous: given(matches, kind, ListenerOption::Anonymous),
+    }
 }
 
 fn limits(kind: &ListenerKind) -> [Arg; 2] {
@@ -139,6 +199,7 @@ fn settings(matches: &ArgMatches, kind: &'static ListenerKind) -> ListenerSettin
         kind,
         creates_topics: creates_topics.unwrap_or(usual.creates_topics),
         advertised: None,
+        page: page_settings(matches, kind),
         namespace: given(matches, kind, ListenerOption::Namespace).unwrap_or(usual.namespace),
         tls: given(matches, kind, ListenerOption::Tls).unwrap_or(usual.tls),
         connections_max: connections_max.unwrap_or(usual.connections_max),
@@ -193,7 +254,7 @@ mod tests {
 
     #[test]
     fn each_row_of_the_table_has_its_options() {
-        for kind in LISTENERS {
+        for kind in LISTENERS.iter().filter(|kind| !kind.is_for_page()) {
             let line = "--X-listen=[::]:1 --X-advertise=a:2 --X-namespace=shop --X-tls=required \
                         --X-max-connections=7";
             let options = parse(&line.replace('X', kind.name)).unwrap();
@@ -209,6 +270,22 @@ mod tests {
             };
             assert_eq!(options.others, [expected]);
             assert_eq!(options.grpc, ListenerSettings::of(&GRPC));
+        }
+    }
+
+    #[test]
+    fn the_web_page_has_options_of_its_own() {
+        let page = |line: &str| parse(line).map(|it| it.others[0].settings.page.clone());
+        assert_eq!(page("--ui-listen=[::]:1").unwrap(), PageSettings::default());
+        let line = "--ui-listen=[::]:1 --ui-payloads=false --ui-hosts=A.b,::2 --ui-anonymous=full";
+        let expected = PageSettings {
+            hides_payloads: true,
+            hosts: vec!["a.b".to_owned(), "::2".to_owned()],
+            anonymous: Some(AnonymousAccess::Full),
+        };
+        assert_eq!(page(line).unwrap(), expected);
+        for wrong in ["--ui-hosts=a:80", "--ui-hosts=*", "--sqs-payloads=false"] {
+            assert!(parse(wrong).is_err(), "{wrong}");
         }
     }
 

@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use super::{ClientService, HOST_PATTERN, annotations};
-use crate::listeners::{Addressing, LISTENERS, ListenerKind, TlsMode};
+use crate::listeners::{Addressing, AnonymousAccess, LISTENERS, ListenerKind, TlsMode};
 
 /// The listeners that a cluster asks for, in the order of the table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,6 +64,19 @@ pub struct Listener {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 9))]
     pub brokers: Vec<BrokerOverride>,
+    /// Whether the page shows the content of messages to those who may browse them. The brokers
+    /// restart when it changes. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub payloads: Option<bool>,
+    /// DNS names and IP addresses under which the page answers, such as that of an Ingress, besides
+    /// loopback and the Service's name. The brokers restart when it changes. At most 16.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(min = 1, max = 253), regex(pattern = HOST_PATTERN)))]
+    pub hosts: Vec<String>,
+    /// What a visitor without a login gets unless `auth.mode` is `Enforce`: `Full` adds payloads
+    /// and actions. The brokers restart when it changes. Default: `ReadOnly`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub anonymous: Option<AnonymousAccess>,
 }
 
 /// Settings for the Service and the address of one broker.
@@ -167,6 +180,7 @@ fn narrowed(mut schema: Value, kind: &ListenerKind) -> Value {
             "createTopics" => kind.is_for_kafka(),
             "advertisedHost" | "advertisedPort" => is_single,
             "service" | "brokers" => has_services,
+            "payloads" | "hosts" | "anonymous" => kind.is_for_page(),
             "tlsPort" => !has_services,
             _ => true,
         });

@@ -159,7 +159,12 @@ fn of_certificates(desired: &Desired) -> Option<Warning> {
         return None;
     }
     let mut listeners = desired.listeners.0.iter();
-    let name = listeners.find(|it| requires_tls(desired, it))?.0.name;
+    // The web page works without a certificate through a forwarded port.
+    let is_forwarded = |(kind, it): &ListenerRow| {
+        kind.is_for_page() && it.hosts.is_empty() && it.tls != Some(TlsMode::Required)
+    };
+    let needs_certificate = |it: &&ListenerRow| requires_tls(desired, it) && !is_forwarded(it);
+    let name = listeners.find(needs_certificate)?.0.name;
     let message = format!(
         "spec.listeners.{name} requires TLS, and the operator gives the brokers no certificate: \
          set spec.tls.secretName, or spec.listeners.{name}.tls to Optional"

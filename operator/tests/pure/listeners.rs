@@ -90,6 +90,26 @@ fn status_of(desired: &Desired, version: &str) -> BrokerClusterStatus {
 }
 
 #[test]
+fn the_page_answers_under_the_name_of_its_service_and_the_listed_ones() {
+    let ui = json!({ "port": 80, "payloads": false, "hosts": ["a.example"], "anonymous": "Full" });
+    let spec = json!({ "listeners": { "ui": ui } });
+    let desired = validated(&with_spec(spec), claimless());
+    let objects = objects(&desired).into_iter();
+    let text: String = objects.map(|it| it.body.to_string()).collect();
+    let service = desired.key.client_host();
+    let hosts = format!("{service},{service}.cluster.local,a.example");
+    for (name, value) in [
+        ("LISTEN", "0.0.0.0:7074"),
+        ("PAYLOADS", "false"),
+        ("HOSTS", hosts.as_str()),
+        ("ANONYMOUS", "full"),
+    ] {
+        let variable = format!(r#""name":"MILLRACE_UI_{name}","value":"{value}""#);
+        assert!(text.contains(&variable), "{variable}");
+    }
+}
+
+#[test]
 fn a_row_of_the_table_is_all_that_pods_services_and_policy_need() {
     const LINE: ListenerKind = ListenerKind {
         name: "line",
@@ -115,6 +135,9 @@ fn a_row_of_the_table_is_all_that_pods_services_and_policy_need() {
         advertised_port: None,
         service: None,
         brokers: Vec::new(),
+        payloads: None,
+        hosts: Vec::new(),
+        anonymous: None,
     };
     desired.listeners.0.push((&LINE, listener));
 

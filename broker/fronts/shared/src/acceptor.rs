@@ -157,6 +157,11 @@ impl Acceptor {
         Self { clients, ..self }.with_places(places)
     }
 
+    pub(crate) fn is_on_loopback(&self) -> bool {
+        let address = self.listener.local_addr();
+        address.is_ok_and(|it| it.ip().to_canonical().is_loopback())
+    }
+
     /// Returns the next socket. After an error, accepting continues: at once if only one connection
     /// was lost, otherwise after a pause. A lasting problem is logged once.
     fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<(TcpStream, SocketAddr)> {
@@ -280,6 +285,8 @@ impl Clients {
 
     fn requires_tls(&self) -> bool {
         match self.settings.tls {
+            // The web page refuses each request instead, so that a browser can show the reason.
+            _ if self.settings.kind.is_for_page() => false,
             TlsMode::Optional => false,
             TlsMode::Required => true,
             TlsMode::RequiredInEnforce => self.must_log_in(),

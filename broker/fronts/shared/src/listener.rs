@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use millrace_cluster::{Cluster, Kind};
-use millrace_crds::listeners::{ListenerKind, TlsMode};
+use millrace_crds::listeners::{AnonymousAccess, ListenerKind, TlsMode};
 use tracing::debug;
 
 use crate::acceptor::Acceptor;
@@ -59,6 +59,19 @@ pub struct ListenerSettings {
     /// `HOST:PORT` at which clients reach the listener. The node sets it when it binds the port; it
     /// stays `None` for a port on all interfaces without an advertised address.
     pub advertised: Option<String>,
+    /// Only the listener of the web page reads these.
+    pub page: PageSettings,
+}
+
+/// What the web page shows, and under which names.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PageSettings {
+    /// True if no caller sees the content of messages.
+    pub hides_payloads: bool,
+    /// Names and IP addresses in lower case that `Host` may have, besides the listener's own.
+    pub hosts: Vec<String>,
+    /// `None`: `Full` on loopback, and otherwise `ReadOnly`.
+    pub anonymous: Option<AnonymousAccess>,
 }
 
 /// A port for clients.
@@ -80,6 +93,7 @@ impl ListenerSettings {
             connections_max: crate::CONNECTIONS_DEFAULT,
             creates_topics: true,
             advertised: None,
+            page: PageSettings::default(),
         }
     }
 }
@@ -100,6 +114,12 @@ impl Listener {
     #[must_use]
     pub const fn settings(&self) -> &Arc<ListenerSettings> {
         &self.settings
+    }
+
+    /// True if the port is bound to a loopback address, so that no other machine reaches it.
+    #[must_use]
+    pub fn is_on_loopback(&self) -> bool {
+        self.acceptor.is_on_loopback()
     }
 
     /// The connections as a stream, for a server that runs their tasks itself. The stream has no

@@ -82,6 +82,7 @@ metadata: { name: in-a-mesh }
 spec:
   listeners:
     sqs: { port: 80, tlsPort: 443, tls: RequiredInEnforce, maxConnections: 10000 }
+    ui: { port: 7074, payloads: false, hosts: [millrace.example], anonymous: Full }
   service: { type: NodePort, externalTrafficPolicy: Local, appProtocol: tcp }
   networkPolicy: { mode: Managed, operatorNamespace: OperatorPods, mesh: IstioAmbient }
 ---

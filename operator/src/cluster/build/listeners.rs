@@ -2,6 +2,7 @@
 //! gets only what it asks for, so that a new row restarts no broker.
 
 use k8s_openapi::api::core::v1::{ContainerPort, EnvVar, ServicePort};
+use millrace_crds::Listener;
 use millrace_crds::listeners::{Addressing, ListenerOption};
 
 use super::{pod, services};
@@ -24,6 +25,8 @@ pub(super) fn variables(desired: &Desired) -> Vec<EnvVar> {
             Addressing::Single => single_address(kind, listener),
         };
         let create_topics = listener.create_topics.map(|it| it.to_string());
+        let anonymous = listener.anonymous.map(|it| it.word().to_owned());
+        let hosts = kind.is_for_page().then(|| page_hosts(desired, listener));
         for (option, value) in [
             (
                 ListenerOption::Listen,
@@ -31,7 +34,7 @@ pub(super) fn variables(desired: &Desired) -> Vec<EnvVar> {
             ),
             (
                 ListenerOption::Namespace,
-                Some(desired.key.namespace.clone()),
+                (!kind.is_for_page()).then(|| desired.key.namespace.clone()),
             ),
             (
                 ListenerOption::Tls,
@@ -40,11 +43,28 @@ pub(super) fn variables(desired: &Desired) -> Vec<EnvVar> {
             (ListenerOption::MaxConnections, connections),
             (ListenerOption::Advertise, advertised),
             (ListenerOption::CreateTopics, create_topics),
+            (
+                ListenerOption::Payloads,
+                listener.payloads.map(|it| it.to_string()),
+            ),
+            (ListenerOption::Hosts, hosts),
+            (ListenerOption::Anonymous, anonymous),
         ] {
             variables.extend(value.map(|value| pod::variable(&kind.variable(option), value)));
         }
     }
     variables
+}
+
+/// The names under which the web page answers. `NAME.NAMESPACE` is left out, because it can be a
+/// public domain, such as `main.shop`, whose owner could point it at a forwarded port.
+fn page_hosts(desired: &Desired, listener: &Listener) -> String {
+    let service = desired.key.client_host();
+    let domain = desired.platform.domain.as_deref();
+    let full = format!("{service}.{}", domain.unwrap_or("cluster.local"));
+    let mut hosts = vec![service, full];
+    hosts.extend(listener.hosts.iter().cloned());
+    hosts.join(",")
 }
 
 /// Ports of a broker container. They do not depend on those of the Service, so that a change of the
