@@ -8,6 +8,7 @@ use millrace_peers::Credential;
 use tokio::sync::watch;
 
 use crate::answers::Mailboxes;
+use crate::browser::Browsers;
 use crate::caller::Recipient;
 use crate::connections::ConnectionTable;
 use crate::declare::ClientQuotas;
@@ -37,6 +38,7 @@ struct ClusterParts {
     gathering: Gathering,
     catalogue_turns: CatalogueTurns,
     demand_polls: DemandPolls,
+    browsers: Browsers,
     owners: Owners,
     memory_queues: MemoryQueues,
     connections: ConnectionTable,
@@ -81,6 +83,7 @@ impl Cluster {
             gathering: Gathering::default(),
             catalogue_turns: CatalogueTurns::default(),
             demand_polls: DemandPolls::default(),
+            browsers: Browsers::default(),
             owners: Owners::default(),
             memory_queues: MemoryQueues::default(),
             connections: ConnectionTable::default(),
@@ -160,6 +163,10 @@ impl Cluster {
 
     pub(crate) fn demand_polls(&self) -> &DemandPolls {
         &self.0.demand_polls
+    }
+
+    pub(crate) fn browsers(&self) -> &Browsers {
+        &self.0.browsers
     }
 
     pub(crate) fn owners(&self) -> &Owners {

@@ -6,6 +6,7 @@
 
 mod auditing;
 mod groups;
+mod offers;
 
 use std::borrow::Cow;
 use std::fmt;

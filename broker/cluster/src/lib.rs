@@ -7,6 +7,7 @@
 
 mod answers;
 pub mod argument;
+mod browser;
 mod caller;
 mod cluster;
 mod connections;
@@ -54,6 +55,7 @@ mod usage;
 mod wire;
 
 pub use answers::{AnswerAddress, AnswerEvent, AnswerStream};
+pub use browser::{BrowserLogin, LoginCode};
 pub use caller::{Caller, Recipient, Trace, headers, time_left};
 pub use cluster::Cluster;
 pub use connections::{Arrival, Direction, OpenConnection};

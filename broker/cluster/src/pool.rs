@@ -189,7 +189,12 @@ impl Pool {
         self.token().is_some() && self.credential.accepts(Some(token))
     }
 
-    fn token(&self) -> Option<Token> {
+    pub(crate) fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+
+    /// The cluster's token as the value of a header; `None` if the cluster has none.
+    pub(crate) fn token(&self) -> Option<Token> {
         // The value is only replaced as a whole, so a panic cannot damage it.
         let mut known = self.token.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((read, token)) = &*known

@@ -63,12 +63,62 @@ impl Cluster {
             }
         }
         if !request.dry_run {
-            let stored = self.broker().commit_cursors(group, None, new).await;
-            let mut stored = stored.map_err(|it| self.hinted(it))?.into_iter();
-            // Only a topic that was removed meanwhile fails here; the others are reset.
-            stored.try_for_each(|result| result.map_err(Refusal::unknown))?;
+            self.store_reset(group, new).await?;
         }
         Ok(v1::ResetGroupResponse { cursors })
+    }
+
+    /// Sets cursors to exactly the offsets that a dry run has reported, all in one command.
+    ///
+    /// # Errors
+    /// As [`Cluster::reset_group`]; `IN_USE` also if a cursor has moved since the dry run.
+    pub async fn reset_group_as_planned(
+        &self,
+        caller: &Caller,
+        group: &GroupName,
+        planned: &[v1::CursorReset],
+    ) -> Result<(), Refusal> {
+        let caller = &caller.doing("reset group");
+        let verbs = [Verb::Consume, Verb::Manage];
+        let admitted = &self.admit_at_group(caller, &verbs, group).await?;
+        let present = self.cursors_of(admitted, group, None).await?;
+        let mut new: Vec<NewCursor> = Vec::new();
+        for cursor in planned {
+            let (topic, partition) = (argument::address(&cursor.topic)?, cursor.partition);
+            match new.last().map(|last| (&last.topic, last.partition)) {
+                Some(last) if last >= (&topic, partition) => {
+                    return Err(invalid("cursors", "are not in the order of a dry run"));
+                }
+                Some((last, _)) if *last == topic => {}
+                _ => self.admit_cursors(caller, &topic).await??,
+            }
+            let old = present.get(&topic).and_then(|it| it.get(&partition));
+            if old.map(|old| old.offset) != cursor.before {
+                let text = format!(
+                    "the cursor in partition {partition} of {topic} has moved since the dry run; \
+                     nothing was reset"
+                );
+                return Err(Refusal::new(ErrorCode::InUse, text));
+            }
+            let offset = Offset::new(cursor.after);
+            // The read refuses an offset beyond the end.
+            let from = Position::Offset(offset);
+            self.offset_of(admitted, (&topic, partition), from).await?;
+            new.push(NewCursor {
+                topic,
+                partition,
+                offset: Some(offset),
+                text: String::new(),
+            });
+        }
+        self.store_reset(group, new).await
+    }
+
+    async fn store_reset(&self, group: &GroupName, new: Vec<NewCursor>) -> Result<(), Refusal> {
+        let stored = self.broker().commit_cursors(group, None, new).await;
+        let mut stored = stored.map_err(|it| self.hinted(it))?.into_iter();
+        // Only a topic that was removed meanwhile fails here; the others are reset.
+        stored.try_for_each(|result| result.map_err(Refusal::unknown))
     }
 
     /// The partitions that were named, in order and each once; all of them if none was.
