@@ -10,7 +10,7 @@ use crate::exit::{EXIT_CODES, Failure};
 use crate::{
     bind, change, connections, consume, dead_letters, declare, delete, describe, export, groups,
     list, manage, nodes, peek, publish, quotas, read, redrive, request, restore, route, search,
-    trim,
+    trim, ui,
 };
 
 /// One of these commands, with its options.
@@ -64,6 +64,9 @@ enum ClusterVerb {
     /// List queues and topics
     #[command(after_help = EXIT_CODES)]
     List(list::Args),
+    /// Open the web page of the cluster in a browser, logged in
+    #[command(after_help = EXIT_CODES)]
+    Ui(ui::Args),
     /// List and describe consumer groups, reset their cursors, or delete them
     #[command(after_help = EXIT_CODES)]
     Groups(groups::Args),
@@ -142,6 +145,10 @@ pub enum Port {
     Clients,
     /// The control port, which requires the control token.
     Control,
+    /// The port of the web page.
+    Page,
+    /// No port of a pod: the command's options name the URL.
+    Named,
 }
 
 /// The brokers that can answer a command.
@@ -183,6 +190,11 @@ impl ClusterCommand {
     /// The port that the command needs.
     #[must_use]
     pub fn port(&mut self) -> Port {
+        match &self.0 {
+            ClusterVerb::Ui(args) if args.has_url() => return Port::Named,
+            ClusterVerb::Ui(_) => return Port::Page,
+            _ => {}
+        }
         match self.endpoint_options() {
             (PortOptions::Clients(_), _) => Port::Clients,
             (PortOptions::Control(_), _) => Port::Control,
@@ -210,6 +222,9 @@ impl ClusterCommand {
 
     /// Sets the endpoint. A namespace in the command's own options takes precedence.
     pub fn use_endpoint(&mut self, endpoint: Endpoint) {
+        if let ClusterVerb::Ui(args) = &mut self.0 {
+            args.forwarded = (!args.has_url()).then(|| endpoint.url.clone());
+        }
         let (reach, namespace) = self.endpoint_options();
         if let Some(namespace) = namespace {
             namespace.get_or_insert(endpoint.namespace);
@@ -245,6 +260,7 @@ impl ClusterCommand {
             ClusterVerb::Describe(args) => describe::run(args).await,
             ClusterVerb::List(args) => list::run(args).await,
             ClusterVerb::Groups(args) => groups::run(args).await,
+            ClusterVerb::Ui(args) => ui::run(args).await,
             ClusterVerb::Quotas(args) => quotas::run(args).await,
             ClusterVerb::Connections(args) => connections::run(args).await,
             ClusterVerb::Declare(args) => declare::run(args).await,
@@ -304,6 +320,7 @@ impl ClusterCommand {
             }
             ClusterVerb::List(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Groups(args) => clients(&mut args.connection, &mut args.namespace),
+            ClusterVerb::Ui(args) => (PortOptions::Clients(&mut args.connection), None),
             ClusterVerb::Quotas(args) => (PortOptions::Clients(&mut args.connection), None),
             ClusterVerb::Connections(args) => (PortOptions::Clients(&mut args.connection), None),
             ClusterVerb::Declare(args) => clients(&mut args.connection, &mut args.namespace),

@@ -72,6 +72,23 @@ impl Connection {
         self.token_file.is_some()
     }
 
+    /// The token as its file has it now; `None` if there is no such file by option or default.
+    pub(crate) fn token(&self) -> Result<Option<String>, Failure> {
+        let usual = ClientOptions::new(&self.server).token_file;
+        let Some(file) = self.token_file.clone().or(usual) else {
+            return Ok(None);
+        };
+        let doing = format!("cannot read the token from {}", file.display());
+        let text =
+            std::fs::read_to_string(&file).map_err(|error| Failure::local(&doing, &error))?;
+        Ok(Some(text.trim().to_owned()))
+    }
+
+    /// The authorities to trust, in PEM; `None` for those that this machine trusts.
+    pub(crate) fn authorities(&self) -> Result<Option<Vec<u8>>, Failure> {
+        authorities(self.tls_authorities.as_ref())
+    }
+
     /// Environment variables with these options, for a `millrace` that this process starts. The
     /// options of that command take precedence.
     pub(crate) fn environment(&self) -> Vec<(&'static str, OsString)> {

@@ -41,6 +41,7 @@ mod tell;
 mod terminal;
 mod topology;
 mod trim;
+mod ui;
 
 pub use cli::main;
 pub use cluster_command::{ClusterCommand, Endpoint, Port, Respondent};

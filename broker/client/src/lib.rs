@@ -33,6 +33,7 @@ mod feature_level;
 mod groups;
 mod health;
 mod identity;
+mod listeners;
 mod manage;
 mod message;
 mod monitor;

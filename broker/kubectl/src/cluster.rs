@@ -11,6 +11,7 @@ use millrace_client::{Admin, Client as BrokerClient, ClientOptions, Control};
 use millrace_crds::BrokerCluster;
 
 use crate::forward::Forward;
+use crate::page;
 use crate::proxy::{self, ProxyVariables};
 use crate::search;
 use crate::token::{Account, TokenFile};
@@ -130,22 +131,33 @@ impl Cluster {
 
     /// Runs a command of `millrace` with this cluster.
     pub(crate) async fn run(&self, mut command: ClusterCommand) -> Result<(), Failure> {
-        let (port, token) = match command.port() {
-            Port::Clients => (CLIENT_PORT, String::new()),
-            Port::Control => (CONTROL_PORT, self.token().await?),
+        let needed = command.port();
+        let (port, token) = match needed {
+            Port::Clients => (Some(CLIENT_PORT), String::new()),
+            Port::Control => (Some(CONTROL_PORT), self.token().await?),
+            Port::Page => {
+                let listeners = &self.object.spec.listeners;
+                let port = page::port(listeners, &self.namespace, &self.name())?;
+                (Some(port), String::new())
+            }
+            Port::Named => (None, String::new()),
         };
-        let proof = match port {
-            CLIENT_PORT if !command.has_token() => TokenFile::of(self).await?,
-            _ => None,
+        let proof = match needed == Port::Control || command.has_token() {
+            true => None,
+            false => TokenFile::of(self).await?,
         };
         let pod = match command.respondent() {
             Respondent::Ready => None,
             Respondent::Any => self.brokers().await?.first().map(|pod| pod.name_any()),
             Respondent::Node(node) => Some(self.pod_of(node)),
         };
-        let forward = Forward::open(self.clone(), port, pod).await?;
+        let forward = match port {
+            Some(port) if needed == Port::Page => Some(Forward::to_any(self.clone(), port).await?),
+            Some(port) => Some(Forward::open(self.clone(), port, pod).await?),
+            None => None,
+        };
         command.use_endpoint(Endpoint {
-            url: forward.url(),
+            url: forward.as_ref().map(Forward::url).unwrap_or_default(),
             token,
             token_file: proof.as_ref().map(|proof| proof.path().to_owned()),
             namespace: self.home.clone(),

@@ -4,6 +4,7 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use millrace::{Failure, tell};
 use tokio::io::copy_bidirectional;
@@ -28,7 +29,28 @@ impl Forward {
         port: u16,
         pod: Option<String>,
     ) -> Result<Self, Failure> {
-        let target = Target { cluster, port, pod };
+        Self::to(Target {
+            cluster,
+            port,
+            pod,
+            needs_ready: true,
+        })
+        .await
+    }
+
+    /// Like `open` for any pod. While none is ready, connections go to one that runs, because the
+    /// web page is needed most when the cluster has no majority.
+    pub(crate) async fn to_any(cluster: Cluster, port: u16) -> Result<Self, Failure> {
+        Self::to(Target {
+            cluster,
+            port,
+            pod: None,
+            needs_ready: false,
+        })
+        .await
+    }
+
+    async fn to(target: Target) -> Result<Self, Failure> {
         // Try one connection, to report a problem now instead of as a broken connection later.
         drop(target.connect().await?);
         let local = |error: io::Error| Failure::local("cannot listen on loopback", &error);
@@ -61,6 +83,7 @@ struct Target {
     cluster: Cluster,
     port: u16,
     pod: Option<String>,
+    needs_ready: bool,
 }
 
 impl Target {
@@ -81,8 +104,11 @@ impl Target {
     async fn any_pod(&self) -> Result<String, Failure> {
         let (namespace, name) = (&self.cluster.namespace, self.cluster.name());
         let pods = self.cluster.brokers().await?;
+        let fits = |pod: &&Pod| is_ready(pod) || (!self.needs_ready && is_running(pod));
+        if let Some(pod) = pods.iter().find(fits) {
+            return Ok(pod.name_any());
+        }
         match pods.first() {
-            Some(pod) if is_ready(pod) => Ok(pod.name_any()),
             Some(_) => Err(Failure::unreachable(format_args!(
                 "no broker of {namespace}/{name} is ready; `kubectl millrace status` says why"
             ))),
@@ -91,6 +117,12 @@ impl Target {
             ))),
         }
     }
+}
+
+fn is_running(pod: &Pod) -> bool {
+    let containers = pod.status.iter().flat_map(|it| &it.container_statuses);
+    let mut states = containers.flatten().flat_map(|it| &it.state);
+    states.any(|state| state.running.is_some())
 }
 
 async fn serve(listener: TcpListener, target: Target) {

@@ -9,6 +9,7 @@ mod bundle;
 mod cluster;
 mod forward;
 mod operator;
+mod page;
 mod proxy;
 mod redact;
 mod report;
