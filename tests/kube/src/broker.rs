@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use millrace_client::{
-    Client, ConsumerOptions, Delivery, Error, Message, Position, PublisherOptions, ReadOptions,
-    Settle,
+    Client, ClientOptions, ConsumerOptions, Delivery, Error, Message, Position, PublisherOptions,
+    ReadOptions, Settle,
 };
 use millrace_cluster_tests::load::Books;
 use millrace_cluster_tests::patterns::Patterns;
 use millrace_proto::v1::summary::Stats;
 use millrace_test_kit::ledger::{Ledger, Verdict};
+use tempfile::NamedTempFile;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
@@ -32,6 +33,7 @@ pub(crate) struct Broker {
     runtime: Runtime,
     client: Client,
     _forward: Forward,
+    _token: Option<NamedTempFile>,
 }
 
 impl Broker {
@@ -49,15 +51,36 @@ impl Broker {
     /// When there is no broker pod.
     pub(crate) fn through(shell: &Shell, namespace: &str, object: &str) -> Result<Self> {
         let forward = Forward::to(shell, namespace, object, CLIENT_PORT)?;
+        Self::over(forward, None)
+    }
+
+    /// Like `connect`, for a client that shows a token.
+    ///
+    /// # Errors
+    /// When there is no broker pod.
+    pub(crate) fn with_token(shell: &Shell, namespace: &str, token: &str) -> Result<Self> {
+        let file = NamedTempFile::new()?;
+        std::fs::write(file.path(), token)?;
+        let forward = Forward::to(shell, namespace, &format!("service/{CLUSTER}"), CLIENT_PORT)?;
+        Self::over(forward, Some(file))
+    }
+
+    fn over(forward: Forward, token: Option<NamedTempFile>) -> Result<Self> {
+        let mut options = ClientOptions::new(forward.url());
+        if let Some(file) = &token {
+            options = options.no_direct();
+            options.token_file = Some(file.path().to_owned());
+        }
         let runtime = runtime()?;
         let client = {
             let _inside = runtime.enter();
-            Client::connect(forward.url())?
+            Client::connect(options)?
         };
         Ok(Self {
             runtime,
             client,
             _forward: forward,
+            _token: token,
         })
     }
 

@@ -76,6 +76,14 @@ pub(crate) trait Driver {
         Ok(false)
     }
 
+    /// Installs KEDA. Returns false if the driver cannot.
+    ///
+    /// # Errors
+    /// When it does not start.
+    fn add_keda(&self) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Path of the API server's audit log, which has one JSON object per line.
     fn audit_log(&self) -> Option<PathBuf> {
         None

@@ -51,6 +51,7 @@ fn run(options: Options) -> anyhow::Result<ExitCode> {
         Suite::Deletion => story::DELETION,
         Suite::Crash => story::CRASH,
         Suite::Scale => story::SCALE,
+        Suite::Keda => story::KEDA,
         Suite::Measure => story::MEASURE,
     };
     let mut world = World::start(options)?;

@@ -10,7 +10,8 @@ pub(crate) struct Options {
     /// `main` follows a user from the Helm installation to the deletion of the namespace;
     /// `replicas` disturbs one broker of three; `lifecycle` changes three brokers in use; `storage`
     /// tests disks; `restore` restores claims from copies; `helm` tests releases with Helm 3 and 4;
-    /// `measure` measures waiting times. `deletion`, `crash` and `scale` need no nodes
+    /// `keda` scales workers, and looks at verdicts and the page; `measure` measures waiting
+    /// times. `deletion`, `crash` and `scale` need no nodes
     #[arg(long, default_value = "short")]
     pub(crate) suite: Suite,
     /// Kind of the cluster, which determines how images are loaded and nodes are stopped
@@ -99,6 +100,8 @@ pub(crate) enum Suite {
     Crash,
     /// Hundreds of clusters and thousands of queues.
     Scale,
+    /// Workers that KEDA scales, verdicts in status, and the page.
+    Keda,
     /// Measurements of the time that users wait.
     Measure,
 }
@@ -116,7 +119,7 @@ impl Suite {
             // Enough to move a pod to another node, and few enough for two processors.
             Self::Main | Self::Storage | Self::Restore => 2,
             Self::Short | Self::Replicas | Self::Lifecycle | Self::Measure => 3,
-            Self::Helm => 1,
+            Self::Helm | Self::Keda => 1,
             Self::Deletion | Self::Crash | Self::Scale => 0,
         }
     }

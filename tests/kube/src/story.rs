@@ -13,6 +13,7 @@ mod figures;
 mod helm;
 mod install;
 mod issuers;
+mod keda;
 mod lifecycle;
 mod many;
 mod measure;
@@ -30,6 +31,7 @@ mod stream;
 mod subscriptions;
 mod teams;
 mod tenancy;
+mod verdicts;
 
 use crate::case::Case;
 
@@ -82,6 +84,9 @@ pub(crate) const SCALE: &[&[Case]] = &[many::CASES];
 
 /// Disturbances of one broker of three.
 pub(crate) const REPLICAS: &[&[Case]] = &[replicas::CASES, scale::CASES];
+
+/// Workers that KEDA scales, and what kubectl shows of queues.
+pub(crate) const KEDA: &[&[Case]] = &[keda::CASES, verdicts::CASES];
 
 /// Measurements.
 pub(crate) const MEASURE: &[&[Case]] = &[measure::CASES];

@@ -32,8 +32,8 @@ const NODELESS: [&str; 3] = ["deletion", "crash", "scale"];
 /// Options of `cargo xtask kube`.
 #[derive(Default, clap::Args)]
 pub(crate) struct Options {
-    /// Suite to run: short, main, replicas, lifecycle, storage, restore, helm, measure, deletion,
-    /// crash or scale
+    /// Suite to run: short, main, replicas, lifecycle, storage, restore, helm, keda, measure,
+    /// deletion, crash or scale
     #[arg(long, default_value = "short")]
     suite: String,
     /// Version of Kubernetes in the project's own test cluster
@@ -158,6 +158,7 @@ fn install(house: &House, options: &Options, testbed: &Path) -> Result<()> {
         met.context("the test cluster cannot start; --kubeconfig names another")?;
         let extra = match options.suite.as_str() {
             "scale" => Some("kwok"),
+            "keda" => Some("keda"),
             "storage" | "restore" => Some("volumes"),
             _ => None,
         };

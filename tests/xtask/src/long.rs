@@ -32,6 +32,8 @@ pub(crate) enum Area {
     KubeStorage,
     /// Kubernetes: Helm 3 and 4, and the oldest version of Kubernetes that the charts accept
     KubeInstall,
+    /// Kubernetes: workers that KEDA scales, verdicts in status, and the page
+    KubeKeda,
     /// Kubernetes: how long people wait for the first message, a restart, more brokers
     KubeMeasure,
     /// Each released version with this one: on one disk, in one cluster, upgraded under load
@@ -77,6 +79,7 @@ impl Area {
                 let needs = [&kube::NEEDS[..], &[Need::Micromamba]].concat();
                 report.run("oldest kubernetes", &needs, || kube::run(house, &oldest));
             }
+            Self::KubeKeda => kube_suites(house, report, &["keda"]),
             Self::KubeMeasure => kube_suites(house, report, &["measure"]),
             Self::Versions => _ = report.run("versions", &[Need::Go], || released::run(house)),
             Self::Clients => {

@@ -112,6 +112,11 @@ impl Driver for Testbed {
         Ok(true)
     }
 
+    fn add_keda(&self) -> Result<bool> {
+        self.testbed(&["keda"])?;
+        Ok(true)
+    }
+
     fn shares_files(&self) -> bool {
         true
     }
