@@ -17,6 +17,7 @@ mod keda;
 mod lifecycle;
 mod many;
 mod measure;
+mod page;
 mod plugin;
 mod policy;
 mod protocols;
@@ -86,7 +87,7 @@ pub(crate) const SCALE: &[&[Case]] = &[many::CASES];
 pub(crate) const REPLICAS: &[&[Case]] = &[replicas::CASES, scale::CASES];
 
 /// Workers that KEDA scales, and what kubectl shows of queues.
-pub(crate) const KEDA: &[&[Case]] = &[keda::CASES, verdicts::CASES];
+pub(crate) const KEDA: &[&[Case]] = &[keda::CASES, verdicts::CASES, page::CASES, verdicts::LATER];
 
 /// Measurements.
 pub(crate) const MEASURE: &[&[Case]] = &[measure::CASES];

@@ -29,12 +29,14 @@ pub(super) const CASES: &[Case] = &[
         need: Need::None,
         run: counted,
     },
-    Case {
-        name: "a finding goes when it is mended, and the status of an idle queue is not written",
-        need: Need::None,
-        run: mended,
-    },
 ];
+
+/// Runs after all cases that need the finding.
+pub(super) const LATER: &[Case] = &[Case {
+    name: "a finding goes when it is mended, and the status of an idle queue is not written",
+    need: Need::None,
+    run: mended,
+}];
 
 fn found(world: &mut World) -> Result<Verdict> {
     let queue = format!("queue.millrace.dev/{FORGOTTEN}");
