@@ -235,6 +235,20 @@ fn rules(fields: &mut FieldTable, spec: &QueueSpec) {
     if spec.limits.overflow != Overflow::Reject {
         fields.add("Overflow", format_args!("{:?}", spec.limits.overflow));
     }
+    let alerts = spec.alerts.unwrap_or_default();
+    if let Some(oldest) = &alerts.oldest {
+        fields.add("Alert at age", oldest.as_str());
+    }
+    if let Some(backlog) = alerts.backlog {
+        fields.add("Alert at backlog", backlog);
+    }
+    if !alerts.disabled.is_empty() {
+        let names: Vec<&str> = alerts.disabled.iter().map(|it| it.kind().name()).collect();
+        fields.add("Disabled verdicts", names.join(", "));
+    }
+    if let Some(metrics) = spec.observability.and_then(|it| it.metrics) {
+        fields.add("Metrics", format_args!("{metrics:?}"));
+    }
 }
 
 fn queue(fields: &mut FieldTable, spec: &QueueSpec) {

@@ -149,6 +149,16 @@ pub(crate) struct Args {
     /// checkpoint. With a small size, tests see checkpoints within seconds instead of hours
     #[arg(long, value_name = "SIZE", hide = true, value_parser = size)]
     journal_file_size: Option<u64>,
+    /// How long a cause holds before it becomes a verdict. The other times of verdicts follow from
+    /// it, so that tests see them within seconds [default: 30s]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        hide = true,
+        env = "MILLRACE_VERDICT_HOLD",
+        value_parser = cli::duration
+    )]
+    verdict_hold: Option<Duration>,
     /// Format of the log on stderr. The environment variable `MILLRACE_LOG` sets the level, such as
     /// `warn` or `info,millrace_node=debug`
     #[arg(
@@ -381,6 +391,7 @@ fn config(args: Args) -> Config {
         memory_limit: args.memory_limit,
         disk_reserve: args.disk_reserve,
         journal_file_size: args.journal_file_size,
+        verdict_hold: args.verdict_hold,
         drain_timeout: args.drain_timeout.unwrap_or(DRAIN_TIMEOUT_DEFAULT),
         deregistration_delay: args
             .deregistration_delay

@@ -53,6 +53,7 @@ pub use queue::{
     Match, OnFailure, Ordering, Overflow, Paused, Queue, QueueBacklog, QueueLimits, QueueSpec,
     QueueStatus,
 };
+pub use queue::{OptionalVerdict, QueueAlerts, QueueMetrics, QueueObservability};
 pub use schema::{crds, to_yaml};
 pub use span::{ParseSpanError, Span};
 pub use topic::{

@@ -17,9 +17,11 @@ use crate::{
     ClusterRef, Dedup, DeletionPolicy, Durability, QueueRef, Size, SourceRef, Span, TopicRef,
 };
 
+mod alerts;
 mod backlog;
 mod rules;
 
+pub use alerts::{OptionalVerdict, QueueAlerts, QueueMetrics, QueueObservability};
 pub use backlog::QueueBacklog;
 pub use rules::{Expiry, ExpiryAction, OnFailure, Ordering, Overflow, Paused};
 
@@ -183,6 +185,12 @@ pub struct QueueSpec {
     #[serde(default, rename = "orphanTTL", skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = between("1s", "87600h"))]
     pub orphan_ttl: Option<Span>,
+    /// Limits for the verdicts of the queue, and verdicts that it never gets. Alerts follow them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alerts: Option<QueueAlerts>,
+    /// Whether the queue has time series of its own in the metrics.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observability: Option<QueueObservability>,
 }
 
 /// Copies the messages of a topic whose subject and headers match.

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use crate::{
     Backoff, Binding, Compaction, DeadLetter, DeadLetterLimits, Dedup, DeletionPolicy, Delivery,
-    Durability, Expiry, ExpiryAction, HeaderMatch, Match, OnFailure, Ordering, Overflow,
-    Partitioner, Paused, QueueLimits, QueueRef, QueueSpec, Retention, Size, SourceRef, Span,
-    TopicBinding, TopicLimits, TopicRef, TopicSpec, TopicStorage,
+    Durability, Expiry, ExpiryAction, HeaderMatch, Match, OnFailure, OptionalVerdict, Ordering,
+    Overflow, Partitioner, Paused, QueueAlerts, QueueLimits, QueueMetrics, QueueObservability,
+    QueueRef, QueueSpec, Retention, Size, SourceRef, Span, TopicBinding, TopicLimits, TopicRef,
+    TopicSpec, TopicStorage,
 };
 use millrace_proto::v1;
 use millrace_proto::v1::{queue_rules, queue_spec};
@@ -83,7 +84,22 @@ pub fn queue(wire: &v1::QueueSpec) -> QueueSpec {
         durability: durability(wire.durability()),
         deletion_policy: deletion_policy(wire.deletion_policy()),
         orphan_ttl: span(wire.orphan_ttl),
+        alerts: wire.alerts.as_ref().map(|alerts| QueueAlerts {
+            oldest: span(alerts.oldest),
+            backlog: count(alerts.backlog),
+            disabled: alerts.disabled().filter_map(OptionalVerdict::of).collect(),
+        }),
+        observability: observability(wire.metrics()),
     }
+}
+
+fn observability(wire: v1::QueueMetrics) -> Option<QueueObservability> {
+    let metrics = Some(match wire {
+        v1::QueueMetrics::Unspecified => return None,
+        v1::QueueMetrics::Always => QueueMetrics::Always,
+        v1::QueueMetrics::Never => QueueMetrics::Never,
+    });
+    Some(QueueObservability { metrics })
 }
 
 /// Converts what is stopped in a queue.

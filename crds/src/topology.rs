@@ -78,6 +78,8 @@ pub fn compile_queue(queue: &Queue) -> Result<v1::TopologyObject, CompileError> 
             "spec.delivery.receiveWait",
             spec.delivery.receive_wait.as_ref(),
         )?,
+        alerts: (spec.alerts.as_ref()).map_or(Ok(None), |it| it.wire())?,
+        metrics: (spec.observability.as_ref()).map_or(0, |it| it.wire().into()),
         ..v1::QueueSpec::default()
     };
     Ok(identity.object(AddressKind::Queue, Spec::Queue(spec)))
@@ -408,7 +410,7 @@ fn deletion_policy(policy: DeletionPolicy) -> v1::DeletionPolicy {
     }
 }
 
-fn duration(
+pub(crate) fn duration(
     field: &'static str,
     span: Option<&Span>,
 ) -> Result<Option<prost_types::Duration>, CompileError> {

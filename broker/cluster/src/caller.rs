@@ -41,6 +41,8 @@ pub struct Caller {
     decided: Option<Mode>,
     /// Address of the client, for the audit log.
     client: Option<SocketAddr>,
+    /// The connection of a consumer, which the leader of its queue shows.
+    origin: Option<Arc<ClientOrigin>>,
     /// What the call does, for the audit log.
     action: Option<&'static str>,
     trace: Trace,
@@ -51,6 +53,13 @@ pub struct Caller {
     hops: u8,
     /// Whether the call arrived at the peer port.
     of_node: bool,
+}
+
+/// How a client is connected to the cluster, at whichever node.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ClientOrigin {
+    pub(crate) protocol: String,
+    pub(crate) address: SocketAddr,
 }
 
 /// Position of a call in a distributed trace, in the format of W3C Trace Context.
@@ -117,6 +126,15 @@ impl Caller {
     pub fn at(mut self, client: Option<SocketAddr>) -> Self {
         self.client = client;
         self
+    }
+
+    pub(crate) fn coming_from(mut self, origin: Option<Arc<ClientOrigin>>) -> Self {
+        self.origin = origin;
+        self
+    }
+
+    pub(crate) const fn origin(&self) -> Option<&Arc<ClientOrigin>> {
+        self.origin.as_ref()
     }
 
     /// Adds the trace that the call belongs to.

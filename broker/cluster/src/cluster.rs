@@ -23,6 +23,7 @@ use crate::redrive::Redrives;
 use crate::repeating::Gathering;
 use crate::search::SearchLimits;
 use crate::tasks::Tasks;
+use crate::watch::SharedSamples;
 
 /// The whole cluster as one broker. It accepts every call and forwards it to another node if
 /// necessary. Each method is in the file of its subject.
@@ -47,6 +48,7 @@ struct ClusterParts {
     mailboxes: Mailboxes,
     access: Access,
     quotas: Quotas,
+    samples: SharedSamples,
     redrives: Redrives,
     search_limits: SearchLimits,
     pending_audits: PendingAudits,
@@ -92,6 +94,7 @@ impl Cluster {
             mailboxes: Mailboxes::default(),
             access,
             quotas: Quotas::default(),
+            samples: SharedSamples::default(),
             redrives: Redrives::default(),
             search_limits: SearchLimits::default(),
             pending_audits: PendingAudits::default(),
@@ -139,6 +142,10 @@ impl Cluster {
 
     pub(crate) fn pending_audits(&self) -> &PendingAudits {
         &self.0.pending_audits
+    }
+
+    pub(crate) fn samples(&self) -> &SharedSamples {
+        &self.0.samples
     }
 
     pub(crate) fn connection_table(&self) -> &ConnectionTable {

@@ -224,6 +224,11 @@ impl Default for ConnectionTable {
 }
 
 impl ConnectionTable {
+    /// The protocol of the newest connection from an address.
+    pub(crate) fn protocol_of(&self, client: SocketAddr) -> Option<&'static str> {
+        Some(self.rows().by_client.get(&client)?.last()?.arrival.protocol)
+    }
+
     fn rows(&self) -> MutexGuard<'_, ConnectionRows> {
         // No code panics while it holds this lock.
         self.rows.lock().unwrap_or_else(PoisonError::into_inner)

@@ -139,8 +139,14 @@ impl Cluster {
             || caller.was_decided(Mode::Enforce);
         let user = caller.principal().filter(|_| counts).map(|it| it.user());
         let tasks = self.tasks();
-        let opening = Opening { open, user, tasks };
-        self.at_leader(caller, shard, opening).await
+        let (caller, client) = self.introduced(caller);
+        let opening = Opening {
+            open,
+            user,
+            client,
+            tasks,
+        };
+        self.at_leader(&caller, shard, opening).await
     }
 }
 

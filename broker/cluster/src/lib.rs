@@ -52,6 +52,7 @@ mod tasks;
 pub mod topology;
 mod trim;
 mod usage;
+mod watch;
 mod wire;
 
 pub use answers::{AnswerAddress, AnswerEvent, AnswerStream};
@@ -90,6 +91,10 @@ pub use shared_stream::{
 };
 pub use subscription::{PartitionRecords, Subscribe, Subscription};
 pub use tasks::{Kind, Stop, Tasks, draining};
+pub use watch::{
+    ActivityDetail, Watched, WatchedName, WatchedNamespace, WatchedObject, WatchedShard,
+    activity_rank, add_activity, add_totals, consumer_facts, consumer_info,
+};
 
 /// Identities of callers, and what they may do.
 pub use millrace_access::{
@@ -113,7 +118,7 @@ pub use millrace_node::{
     Position, QueueCondition, QueueFacts, RETRY_DELAY_MS_MAX, Read, ReadAnswer, Receive, Record,
     Resume, SettleResults, SettleTag, Summary, SummaryKind, Taken, TopicFacts, WAIT_MAX, Warning,
 };
-pub use millrace_node::{ConsumerOptions, QueueCounts};
+pub use millrace_node::{ConsumerClient, ConsumerOptions, QueueCounts};
 pub use millrace_node::{Exit, ExitCounts, PurgeOptions};
 pub use millrace_node::{Guarantee, Routed};
 pub use millrace_node::{Times, TimesSeen};

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use millrace_access::Verb;
 use millrace_engine::Needs;
 use millrace_node::{
-    Broker, Delivered, Handover, Peek, PeekAnswer, Receive, WAIT_MAX, check_level,
+    Broker, ConsumerClient, Delivered, Handover, Peek, PeekAnswer, Receive, WAIT_MAX, check_level,
 };
 use millrace_proto::v1;
 use millrace_types::{RULES_LEVEL, Refusal};
@@ -122,8 +122,10 @@ impl Cluster {
             let on_its_way = ON_ITS_WAY_MAX.min(left / ON_ITS_WAY_PARTS);
             Instant::now() + left - on_its_way
         });
+        let (caller, client) = self.introduced(caller);
         let call = Receiving {
             receive,
+            client,
             began: Instant::now(),
             until,
             room,
@@ -132,7 +134,7 @@ impl Cluster {
         tokio::select! {
             biased;
             refusal = lapse.ended() => Err(refusal),
-            answer = self.at_leader(caller, shard, call) => answer,
+            answer = self.at_leader(&caller, shard, call) => answer,
         }
     }
 
@@ -159,6 +161,7 @@ impl Cluster {
 
 struct Receiving<F> {
     receive: Receive,
+    client: ConsumerClient,
     began: Instant,
     /// If no message has come by this time, the call is answered without messages.
     until: Option<Instant>,
@@ -184,6 +187,7 @@ impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<F> {
             let left = until.saturating_duration_since(Instant::now());
             receive.wait = receive.wait.min(left);
         }
+        let _poll = broker.begin_poll(&self.receive.address, &self.client);
         let messages = broker.receive_within(receive, &mut self.room).await?;
         let ready = match self.remaining {
             Remaining::Ignored => 0,

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use millrace_engine::spec::{ConnectionId, Ordering, Overflow, PRIORITIES_MAX, QueueRules};
+use millrace_engine::spec::{
+    AlertRules, ConnectionId, MetricsChoice, Ordering, Overflow, PRIORITIES_MAX, QueueRules,
+};
 use millrace_node::{Paused, WAIT_MAX};
 use millrace_proto::v1;
 use millrace_types::{NodeId, PRIORITY_MAX, Refusal};
@@ -90,8 +92,45 @@ pub(crate) fn all_rules(spec: &v1::QueueSpec) -> Result<QueueRules, Refusal> {
             start: owner.start,
             number: owner.connection,
         }),
+        alerts: (spec.alerts.as_ref()).map_or(Ok(AlertRules::default()), alerts)?,
+        observability: metrics_choice(spec.metrics)?,
         ..queue_rules("queue.rules", spec.rules.as_ref())?
     })
+}
+
+fn alerts(alerts: &v1::QueueAlerts) -> Result<AlertRules, Refusal> {
+    use v1::verdict::Kind;
+    let field = "queue.alerts.oldest";
+    let oldest_ms = millis(field, alerts.oldest.as_ref())?;
+    if oldest_ms.is_some_and(|oldest_ms| oldest_ms < 1_000) {
+        return Err(invalid(field, "is less than 1 s"));
+    }
+    let (field, mut disabled) = ("queue.alerts.disabled", 0);
+    if alerts.disabled.len() > Kind::ALL.len() {
+        return Err(invalid(field, "has more entries than there are verdicts"));
+    }
+    let optional = Kind::Full as i32..=Kind::FallsBehind as i32;
+    for number in &alerts.disabled {
+        if *number != Kind::Missed as i32 && !optional.contains(number) {
+            let text = format!("has {number}; want MISSED, or one of FULL to FALLS_BEHIND");
+            return Err(invalid(field, text));
+        }
+        disabled |= 1 << *number;
+    }
+    Ok(AlertRules {
+        oldest_ms: oldest_ms.unwrap_or(0),
+        backlog: alerts.backlog,
+        disabled,
+    })
+}
+
+fn metrics_choice(wire: i32) -> Result<MetricsChoice, Refusal> {
+    match v1::QueueMetrics::try_from(wire) {
+        Ok(v1::QueueMetrics::Unspecified) => Ok(MetricsChoice::Auto),
+        Ok(v1::QueueMetrics::Always) => Ok(MetricsChoice::Always),
+        Ok(v1::QueueMetrics::Never) => Ok(MetricsChoice::Never),
+        Err(_) => Err(invalid("queue.metrics", format!("{wire} is not known"))),
+    }
 }
 
 /// Checks that the queue of a resource or file has no setting by which the broker would delete it.
@@ -253,6 +292,45 @@ mod tests {
             ..QueueRules::default()
         };
         assert_eq!(queue_rules("rules", Some(&wire)), Ok(rules));
+    }
+
+    #[test]
+    fn alerts_are_checked_and_need_feature_level_four() {
+        use v1::verdict::Kind;
+        let with = |oldest, kind: Kind| v1::QueueAlerts {
+            oldest,
+            backlog: 7,
+            disabled: vec![kind.into()],
+        };
+        let understood = AlertRules {
+            oldest_ms: 2_000,
+            backlog: 7,
+            disabled: 1 << 6,
+        };
+        let fine = with(seconds(2), Kind::NobodyConsumes);
+        assert_eq!(alerts(&fine), Ok(understood));
+        for (field, wrong) in [
+            ("queue.alerts.oldest", with(seconds(0), Kind::Full)),
+            ("queue.alerts.disabled", with(None, Kind::NoLeader)),
+            ("queue.alerts.disabled", with(None, Kind::Paused)),
+        ] {
+            assert_eq!(alerts(&wrong).unwrap_err().metadata["field"], field);
+        }
+        for (field, alerts, metrics) in [("alerts", Some(fine), 0), ("observability", None, 2)] {
+            let spec = v1::QueueSpec {
+                alerts,
+                metrics,
+                ..v1::QueueSpec::default()
+            };
+            let object = v1::TopologyObject {
+                address: "queue/a/b".into(),
+                spec: Some(v1::topology_object::Spec::Queue(spec)),
+                ..v1::TopologyObject::default()
+            };
+            let declared = crate::topology::declared_by_client(&object).unwrap();
+            let needs = declared.needs().unwrap();
+            assert_eq!((needs.level, needs.field), (4, field));
+        }
     }
 
     #[test]

@@ -198,7 +198,7 @@ pub(crate) fn timestamp(wall: Wall) -> prost_types::Timestamp {
     }
 }
 
-fn wall(time: Option<prost_types::Timestamp>) -> Wall {
+pub(crate) fn wall(time: Option<prost_types::Timestamp>) -> Wall {
     let time = time.unwrap_or_default();
     let seconds = u64::try_from(time.seconds).unwrap_or_default();
     let nanos = u64::try_from(time.nanos).unwrap_or_default();

@@ -283,6 +283,12 @@ impl Partition {
         self.spans.oldest()
     }
 
+    /// About when the first kept message from an offset on was stored; `None` if there is none.
+    #[must_use]
+    pub fn stored_at(&self, from: Offset) -> Option<Wall> {
+        self.spans.estimate_stored_at(from)
+    }
+
     /// The offset at which to start reading messages that were stored at `wall` or later. It may
     /// lie up to one span before the first such message; the reader skips earlier ones by their own
     /// times.

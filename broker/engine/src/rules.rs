@@ -50,6 +50,33 @@ pub struct QueueRules {
     pub unused_ttl_ms: Option<u64>,
     /// The only connection that may use the queue. The engine only keeps it.
     pub owner: Option<ConnectionId>,
+    /// Limits for the verdicts of the queue. The engine only keeps them.
+    pub alerts: AlertRules,
+    /// Whether the queue has metrics of its own. The engine only keeps it.
+    pub observability: MetricsChoice,
+}
+
+/// Changes when a queue gets a verdict.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct AlertRules {
+    /// The queue falls behind if a message has waited for longer; 0: no limit.
+    pub oldest_ms: u64,
+    /// The queue falls behind if more messages wait; 0: no limit.
+    pub backlog: u64,
+    /// One bit for each verdict that the queue never gets, at its number in the protocol.
+    pub disabled: u32,
+}
+
+/// Whether a queue has time series of its own in the metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum MetricsChoice {
+    /// If it is in use, and as far as the limit of series allows.
+    #[default]
+    Auto,
+    /// Also while it is idle.
+    Always,
+    /// It counts only in sums.
+    Never,
 }
 
 /// Names the connection of a client in the whole cluster, and for all time.
@@ -79,6 +106,8 @@ numbered! { struct QueueRules {
     103: unused_ttl_ms since RULES_LEVEL,
     104: owner since RULES_LEVEL,
     105: excludes_in_flight since RULES_LEVEL,
+    200: alerts since RULES_LEVEL,
+    201: observability since RULES_LEVEL,
 } }
 
 /// What is paused in a queue.

@@ -328,6 +328,24 @@ impl Spans {
         self.span_of(offset).map(|(_, span)| span.wall_first)
     }
 
+    /// When the first message from an offset on was stored, if the messages of its span came at
+    /// even intervals.
+    pub(crate) fn estimate_stored_at(&self, from: Offset) -> Option<Wall> {
+        let offset = self.offsets(from).next()?;
+        let (first, span) = self.span_of(offset)?;
+        let length_ms = span.wall_last.millis_since(span.wall_first);
+        let part = length_ms.saturating_mul(first.until(offset));
+        let part = part.checked_div(span.width.saturating_sub(1)).unwrap_or(0);
+        Some(span.wall_first.plus_millis(part))
+    }
+
+    /// Number of messages in the spans that end at `wall` or later.
+    pub(crate) fn live_since(&self, wall: Wall) -> u64 {
+        let newest = self.by_first.values().rev();
+        let recent = newest.take_while(|span| span.wall_last >= wall);
+        recent.map(|span| span.live).sum()
+    }
+
     /// All spans with their first offsets.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Offset, &Span)> {
         self.by_first.iter().map(|(first, span)| (*first, span))

@@ -8,7 +8,9 @@ use millrace_types::{Address, COMPACTION_LEVEL, LogId, PATTERNS_LEVEL, RULES_LEV
 use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::numbered;
-pub use crate::rules::{ConnectionId, Ordering, Overflow, PRIORITIES_MAX, Paused, QueueRules};
+pub use crate::rules::{
+    AlertRules, ConnectionId, MetricsChoice, Ordering, Overflow, PRIORITIES_MAX, Paused, QueueRules,
+};
 
 /// Settings of a queue, without those that differ for each queue (such as its address): most queues
 /// share one of a few specs. A reference to an address that does not exist is left out here, and

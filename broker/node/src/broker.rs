@@ -24,6 +24,7 @@ pub(crate) mod pipeline;
 mod publish;
 mod read;
 mod route;
+pub(crate) mod sampling;
 pub(crate) mod seek;
 pub(crate) mod shown;
 pub(crate) mod tag_queues;

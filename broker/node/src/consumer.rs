@@ -17,12 +17,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_engine::command::{Command, LeaseId, Window};
+use millrace_engine::command::{Command, LeaseId, Settle, Window};
 use millrace_engine::outcome::Delivery;
 use millrace_storage::{ReadError, StoredRecord};
 use millrace_types::{Refusal, SessionId, Wall};
 
-use crate::broker::api::{Credit, Delivered, SettleTag};
+use crate::activity::attendance::{Attendee, ConsumerClient};
+use crate::broker::api::{Credit, Delivered, OpenConsumer, SettleTag};
 use crate::disk::bodies::Bodies;
 use crate::node::Node;
 use crate::node::options::ANSWER_BYTES_MAX;
@@ -34,6 +35,8 @@ use tag::Tag;
 pub struct Consumer {
     node: Arc<Node>,
     connection: Arc<Connection>,
+    /// `None` until the client is introduced.
+    attendee: Option<Arc<Attendee>>,
 }
 
 /// The half of a connection that returns events for the client.
@@ -94,7 +97,21 @@ impl Consumer {
             bodies,
             reading: None,
         };
-        (Self { node, connection }, events)
+        let consumer = Self {
+            node,
+            connection,
+            attendee: None,
+        };
+        (consumer, events)
+    }
+
+    /// Names the client in descriptions and samples of its queue, until this value is dropped.
+    pub fn introduce(&mut self, open: &OpenConsumer, mut client: ConsumerClient) {
+        client.since = self.node.system_time();
+        let (queue, name) = (open.address.clone(), open.consumer.clone());
+        let attendee = Arc::new(Attendee::new(queue, self.session(), name, client));
+        self.node.figures.attendance.enter(&attendee);
+        self.attendee = Some(attendee);
     }
 
     /// Id of the session, with which the client can resume it.
@@ -141,6 +158,11 @@ impl Consumer {
     /// at once; the answer comes as an event.
     pub fn settle(&self, sequence: u64, settlements: Vec<SettleTag>) {
         self.touch();
+        if let Some(attendee) = &self.attendee
+            && (settlements.iter()).any(|one| !matches!(one.settle, Settle::Extend))
+        {
+            attendee.settled(self.node.system_time());
+        }
         let connection = Arc::clone(&self.connection);
         let tags: Vec<Bytes> = settlements.iter().map(|one| one.tag.clone()).collect();
         let only = Some((connection.shard, connection.queue));
@@ -196,6 +218,9 @@ impl Consumer {
     /// `SHARD_UNAVAILABLE` or `DRAINING`; the session then ends after its time to live.
     pub async fn close(self) -> Result<(), Refusal> {
         let session = self.connection.session;
+        if let Some(attendee) = &self.attendee {
+            attendee.closed();
+        }
         let command = Command::CloseSession { session };
         let pending = self
             .node
@@ -208,6 +233,10 @@ impl Consumer {
 impl Drop for Consumer {
     fn drop(&mut self) {
         self.connection.abandon();
+        if let Some(attendee) = &self.attendee {
+            let attendance = &self.node.figures.attendance;
+            attendance.leave(attendee, self.node.system_time());
+        }
         if let Ok(slot) = self.node.slots.serving(self.connection.shard) {
             slot.inbox.send(Input::Detach(Arc::clone(&self.connection)));
         }

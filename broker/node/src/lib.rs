@@ -14,12 +14,14 @@
 //! - `consumer`: consumers' connections, leases and tags
 //! - `pumps`: carry messages from topics into bound queues, and from queues into dead-letter queues
 //! - `groups`: the coordinator of consumer groups, a pure value
+//! - `activity`: what a leader counts for each queue, and the clients that consume
 //! - `marks`: what messages ask of a queue
 //! - `catalogue`: the node's view of the catalogue, and the placement of replicas
 //! - `peers`: calls to other nodes, leaders of shards, and snapshots in transit
 //! - `node`: the state that all of these share, the start of a node, its options and counters
 //! - `host`: time, random numbers, threads, and the shards' clocks
 
+mod activity;
 mod broker;
 mod catalogue;
 mod consumer;
@@ -39,6 +41,9 @@ mod worker;
 #[cfg(test)]
 mod tests;
 
+pub use activity::attendance::{Audience, ConsumerClient, ConsumerExit};
+pub use activity::counts::{Counted, EventCounts};
+pub use activity::tallies::{LogTally, ShardTallies};
 pub use broker::PackedAnswer;
 pub use broker::api::{
     Acknowledge, Acknowledged, Batch, Credit, Delivered, Guarantee, OpenConsumer, Peek, PeekAnswer,
@@ -56,6 +61,7 @@ pub use broker::groups::{GroupFacts, GroupSearch, NewCursor, PartitionEnds};
 pub use broker::manage::PurgeOptions;
 pub use broker::partition::partition_for;
 pub use broker::pipeline::Pipeline;
+pub use broker::sampling::{CursorLag, CursorMove, LogSample, QueueSample, RunningPoll};
 pub use broker::seek::produced_time;
 pub use broker::shown::SeriesClaim;
 pub use broker::tag_queues::TagGroup;

@@ -15,7 +15,7 @@ pub(crate) mod start;
 
 use std::sync::Arc;
 
-use millrace_types::{ErrorCode, Refusal, ShardId};
+use millrace_types::{ErrorCode, Refusal, ShardId, Wall};
 use tokio::sync::watch;
 
 use crate::broker::bundle::HeldPublishes;
@@ -71,6 +71,14 @@ impl Node {
     /// The time of day, as far as this node trusts the system's clock.
     pub(super) fn time_of_day(&self) -> TimeOfDay {
         self.wall_clock.read(self.host.now(), self.host.wall())
+    }
+
+    /// The system's clock as it is, for times that are only shown to people.
+    pub(super) fn system_time(&self) -> Wall {
+        let since = self.host.wall().duration_since(std::time::UNIX_EPOCH);
+        Wall::from_millis(
+            since.map_or(0, |it| it.as_secs() * 1_000 + u64::from(it.subsec_millis())),
+        )
     }
 
     /// Gives access to the message bodies of a shard.

@@ -284,6 +284,16 @@ impl Pumps {
         self.lock().blocked.get(&job).cloned()
     }
 
+    /// The queues of a shard whose bindings cannot copy, with the reasons.
+    pub(super) fn blocked_bindings(&self, of: ShardId) -> BTreeMap<LogId, Problem> {
+        let state = self.lock();
+        let bindings = state.blocked.iter().filter_map(|(job, why)| match *job {
+            Job::Transfer { shard, queue } if shard == of => Some((queue, why.clone())),
+            _ => None,
+        });
+        bindings.collect()
+    }
+
     /// All reasons why messages do not move into or out of a queue.
     pub(super) fn problems(&self, shard: ShardId, queue: LogId) -> Vec<Problem> {
         let jobs = [Job::Transfer { shard, queue }, Job::Dead { shard, queue }];

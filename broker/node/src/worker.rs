@@ -27,6 +27,7 @@ use millrace_storage::{CheckpointError, Next, Routine};
 use millrace_types::{ErrorCode, LogIndex, Refusal, SessionId, ShardId};
 
 use crate::broker::facts::ShardFacts;
+use crate::consumer::connection::Connection;
 use crate::node::{Node, quarantined};
 use crate::peers::leaders::Led;
 use crate::peers::shortages::TOLD_EVERY;
@@ -207,6 +208,11 @@ impl Worker {
                     Some(shard) => shard.on_group(*input, now),
                     None => input.refuse(not_here(id)),
                 },
+                Input::Tallies(id, to) => {
+                    if let Some(shard) = self.shards.data.get_mut(&id) {
+                        shard.send_tallies(to);
+                    }
+                }
                 input => self.waiting.push_back(input),
             }
         }
@@ -296,11 +302,7 @@ impl Worker {
                 }
             }
             Input::Doubt(shard, call) => self.doubt(shard, call),
-            Input::Resume(connection) => {
-                if let Some(shard) = self.shards.data.get_mut(&connection.shard) {
-                    shard.resume(&connection, now);
-                }
-            }
+            Input::Resume(connection) => self.resume(&connection, now),
             Input::Configured(shard, round, result) => {
                 if let Some(metadata) = &mut self.shards.metadata {
                     metadata.configured(shard, (round, result), now);
@@ -326,10 +328,17 @@ impl Worker {
             | Input::Checkpointed(..)
             | Input::Checkpoint
             | Input::Group(..)
+            | Input::Tallies(..)
             | Input::Room
             | Input::Leave(_)
             | Input::Drain(_)
             | Input::Stop => {}
+        }
+    }
+
+    fn resume(&mut self, connection: &Arc<Connection>, now: Instant) {
+        if let Some(shard) = self.shards.data.get_mut(&connection.shard) {
+            shard.resume(connection, now);
         }
     }
 

@@ -79,6 +79,8 @@ pub struct Config {
     /// Size of a journal file in bytes, and of the journal after which a shard makes a checkpoint;
     /// `None` takes the default. For tests.
     pub journal_file_size: Option<u64>,
+    /// How long a cause holds before it becomes a verdict; `None` takes 30 seconds. For tests.
+    pub verdict_hold: Option<Duration>,
     /// Time that clients have to finish when the node stops.
     pub drain_timeout: Duration,
     /// How long the client port stays open after the stop began, if there are other nodes. Services
@@ -216,6 +218,7 @@ impl Config {
             memory_limit: None,
             disk_reserve: None,
             journal_file_size: None,
+            verdict_hold: None,
             drain_timeout: DRAIN_TIMEOUT_DEFAULT,
             deregistration_delay: Duration::ZERO,
             feature_level_max: u32::MAX,

@@ -368,6 +368,7 @@ fn cluster(broker: &Broker, guard: &Arc<Guard>, access: Access, config: &Config)
     let cluster = Cluster::new(broker.clone(), credential, access, tasks);
     cluster.allow_clients(config.client_quotas.clone());
     cluster.watch_owners();
+    cluster.start_sampling(config.verdict_hold);
     cluster
 }
 

@@ -1528,6 +1528,11 @@ pub struct QueueSpec {
     /// The queue is deleted when that connection ends.
     #[prost(message, optional, tag = "18")]
     pub owner: ::core::option::Option<QueueOwner>,
+    /// Changes when the queue gets a verdict. This field and the next need feature level 4.
+    #[prost(message, optional, tag = "19")]
+    pub alerts: ::core::option::Option<QueueAlerts>,
+    #[prost(enumeration = "QueueMetrics", tag = "20")]
+    pub metrics: i32,
 }
 /// Nested message and enum types in `QueueSpec`.
 pub mod queue_spec {
@@ -1578,6 +1583,19 @@ pub mod queue_spec {
         #[prost(bool, tag = "8")]
         pub by_subject: bool,
     }
+}
+/// With `oldest` or `backlog`, a growing backlog alone is no reason for `FALLS_BEHIND`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueAlerts {
+    /// `FALLS_BEHIND` if a message has waited for longer than this, 1 s to 10 years.
+    #[prost(message, optional, tag = "1")]
+    pub oldest: ::core::option::Option<::prost_types::Duration>,
+    /// `FALLS_BEHIND` if more messages wait than this; 0: no limit.
+    #[prost(uint64, tag = "2")]
+    pub backlog: u64,
+    /// Verdicts that the queue never gets: `MISSED`, and `FULL` to `FALLS_BEHIND`.
+    #[prost(enumeration = "verdict::Kind", repeated, tag = "3")]
+    pub disabled: ::prost::alloc::vec::Vec<i32>,
 }
 /// The connection that has a queue for itself.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2039,6 +2057,37 @@ pub mod topology_object {
         Queue(super::QueueSpec),
         #[prost(message, tag = "5")]
         Topic(super::TopicSpec),
+    }
+}
+/// Whether a queue has time series of its own in the metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum QueueMetrics {
+    /// If it is in use, and as far as the broker's limit of series allows.
+    Unspecified = 0,
+    Always = 1,
+    Never = 2,
+}
+impl QueueMetrics {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "QUEUE_METRICS_UNSPECIFIED",
+            Self::Always => "ALWAYS",
+            Self::Never => "NEVER",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "QUEUE_METRICS_UNSPECIFIED" => Some(Self::Unspecified),
+            "ALWAYS" => Some(Self::Always),
+            "NEVER" => Some(Self::Never),
+            _ => None,
+        }
     }
 }
 /// What is stopped in a queue.

@@ -15,7 +15,7 @@ use tonic::Request;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 use tonic::metadata::{Ascii, MetadataValue};
 
-use super::{Caller, HOPS_MAX, SCHEME, Secret, Trace, time_left};
+use super::{Caller, ClientOrigin, HOPS_MAX, SCHEME, Secret, Trace, time_left};
 
 /// How often nodes have forwarded the call.
 pub const HOPS: &str = "millrace-hops";
@@ -27,6 +27,8 @@ pub const PRINCIPAL: &str = "millrace-principal";
 const GROUP: &str = "millrace-group";
 /// The mode in which the other node has decided about the call.
 const DECIDED: &str = "millrace-decided";
+/// Protocol and address of a consumer's connection, with a space between them.
+const ORIGIN: &str = "millrace-origin";
 const AUTHORIZATION: &str = "authorization";
 const TRACE_PARENT: &str = "traceparent";
 const TRACE_STATE: &str = "tracestate";
@@ -43,6 +45,7 @@ pub fn of_client(headers: &HeaderMap) -> Caller {
 pub fn of_peer(headers: &HeaderMap) -> Caller {
     let caller = Caller {
         of_node: true,
+        origin: origin(headers),
         ..read(headers, CALLER)
     };
     if !caller.is_passed_on() {
@@ -61,6 +64,14 @@ pub fn of_peer(headers: &HeaderMap) -> Caller {
 /// The token in the `authorization` header.
 pub(crate) fn token(headers: &HeaderMap) -> Option<&[u8]> {
     headers.get(AUTHORIZATION)?.as_bytes().strip_prefix(SCHEME)
+}
+
+fn origin(headers: &HeaderMap) -> Option<Arc<ClientOrigin>> {
+    let (protocol, address) = headers.get(ORIGIN)?.to_str().ok()?.split_once(' ')?;
+    Some(Arc::new(ClientOrigin {
+        protocol: protocol.to_owned(),
+        address: address.parse().ok()?,
+    }))
 }
 
 fn vouched_for(headers: &HeaderMap) -> Option<Arc<Principal>> {
@@ -101,6 +112,7 @@ fn read(headers: &HeaderMap, authorization: &str) -> Caller {
         principal: None,
         decided: None,
         client: None,
+        origin: None,
         action: None,
         trace: Trace {
             parent: value(TRACE_PARENT),
@@ -145,6 +157,11 @@ pub(crate) fn request<T>(caller: &Caller, door: &Door, message: T) -> Request<T>
         Door::Peers(token) => {
             if let Some(token) = token {
                 metadata.insert(AUTHORIZATION, token.clone());
+            }
+            if let Some(origin) = &caller.origin
+                && let Ok(value) = format!("{} {}", origin.protocol, origin.address).parse()
+            {
+                metadata.insert(ORIGIN, value);
             }
             vouched = vouch(caller);
             CALLER

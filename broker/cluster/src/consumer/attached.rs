@@ -1,7 +1,9 @@
 //! The connection of a session to the leader of its queue, which is this node or another one.
 
 use bytes::Bytes;
-use millrace_node::{Broker, ConsumerEvent, ConsumerEvents, Credit, OpenConsumer, SettleTag};
+use millrace_node::{
+    Broker, ConsumerClient, ConsumerEvent, ConsumerEvents, Credit, OpenConsumer, SettleTag,
+};
 use millrace_types::Refusal;
 
 use super::Opened;
@@ -23,6 +25,7 @@ pub(super) struct Opening<'a> {
     pub(super) open: &'a OpenConsumer,
     /// The session has to belong to this user. A remote leader reads the name from the headers.
     pub(super) user: Option<&'a str>,
+    pub(super) client: ConsumerClient,
     pub(super) tasks: &'a Tasks,
 }
 
@@ -31,7 +34,8 @@ impl AtLeader for Opening<'_> {
 
     async fn here(&mut self, broker: &Broker) -> Result<Self::Answer, Refusal> {
         let opening = broker.open_consumer_as(self.open.clone(), self.user);
-        let (consumer, events) = opening.await?;
+        let (mut consumer, events) = opening.await?;
+        consumer.introduce(self.open, self.client.clone());
         let opened = Opened {
             session: consumer.session(),
             session_ttl: consumer.session_ttl(),

@@ -19,6 +19,7 @@ use super::{Acknowledge, Amount, Entries, Partitioning, Publish, dedup};
 use crate::argument::invalid;
 use crate::content;
 use crate::exchanges::entrance::Entrance;
+use crate::watch::RoutedCounts;
 
 /// Upper bound of the copies that one publish makes.
 const COPIES_MAX: usize = 1_000_000;
@@ -37,6 +38,7 @@ pub(crate) struct Fanout {
     copies: usize,
     /// The messages once, and the bytes of all copies.
     amount: Amount,
+    pub(crate) counts: RoutedCounts,
 }
 
 /// A publish to one target.
@@ -77,6 +79,7 @@ impl Fanout {
             targets: BTreeMap::new(),
             copies: 0,
             amount: Amount::default(),
+            counts: RoutedCounts::default(),
         };
         for entry in 0..entries.len() {
             let added = checked(&entrance, entries, entry)
@@ -100,6 +103,8 @@ impl Fanout {
             let keys = [message.subject.as_str()];
             let targets = self.view.route(&self.exchange, &keys, &message.headers)?;
             if targets.is_empty() && entries.requires_route() {
+                self.counts.messages += 1;
+                self.counts.unroutable += 1;
                 return Err(unroutable(&self.exchange, message));
             }
             copies += targets.len();
@@ -111,6 +116,8 @@ impl Fanout {
         }
         self.copies = copies;
         for (message, targets) in all.into_iter().zip(routes) {
+            self.counts.messages += 1;
+            self.counts.unroutable += u64::from(targets.is_empty());
             self.amount.messages = self.amount.messages.saturating_add(1);
             self.amount.bytes += (message.encoded_len() * targets.len()) as u64;
             let at = u32::try_from(self.messages.len()).unwrap_or(u32::MAX);

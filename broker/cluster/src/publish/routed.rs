@@ -56,6 +56,7 @@ impl Cluster {
         }
         self.charge_amount(caller, fanout.exchange(), amount)
             .await?;
+        self.count_routed(fanout.exchange(), fanout.counts);
         Ok((fanout, tally))
     }
 

@@ -11,6 +11,7 @@ use super::{Confirmation, RepeatingPublisher, Targets};
 use crate::argument::invalid;
 use crate::content;
 use crate::exchanges::entrance::Entrance;
+use crate::watch::RoutedCounts;
 
 /// Resolves to the number of queues and topics that have stored a message; 0 if it has no route.
 /// Dropping it does not stop the message.
@@ -75,6 +76,11 @@ impl RepeatingPublisher {
         let keys = once(&message.subject).chain(more_keys);
         let keys: Vec<&str> = keys.map(String::as_str).collect();
         let targets = view.route(exchange, &keys, &message.headers)?;
+        let counts = RoutedCounts {
+            messages: 1,
+            unroutable: targets.is_empty().into(),
+        };
+        self.0.cluster.count_routed(exchange, counts);
         Ok(Targets::Routed(targets.into_iter().cloned().collect()))
     }
 }

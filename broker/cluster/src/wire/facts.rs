@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use millrace_engine::catalogue::DeclaredBinding;
 use millrace_node::{
-    BindingFacts, ConsumerFacts, DeclaredBy, Description, Exit, ExitCounts, QueueCondition,
-    QueueFacts, QueueStats, Summary, SummaryKind, Warning,
+    BindingFacts, DeclaredBy, Description, Exit, ExitCounts, QueueCondition, QueueFacts,
+    QueueStats, Summary, SummaryKind, Warning,
 };
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
@@ -47,7 +47,11 @@ pub(crate) fn description(
         wire: described
             .declared
             .map_or_else(Default::default, |object| object.encode_to_vec().into()),
-        consumers: described.consumers.into_iter().map(consumer).collect(),
+        consumers: described
+            .consumers
+            .into_iter()
+            .map(crate::watch::consumer_facts)
+            .collect(),
         bindings: bindings.collect::<Result<_, _>>()?,
         partitions: Vec::new(),
         condition: described.condition.map(condition).unwrap_or_default(),
@@ -102,15 +106,6 @@ fn condition(condition: v1::QueueCondition) -> QueueCondition {
         paused: paused(condition.paused()),
         blocked: condition.blocked,
         suspects: condition.suspects,
-    }
-}
-
-fn consumer(consumer: v1::ConsumerInfo) -> ConsumerFacts {
-    ConsumerFacts {
-        waiting: consumer.waiting,
-        name: consumer.name,
-        in_flight: consumer.in_flight,
-        connected: consumer.connected,
     }
 }
 

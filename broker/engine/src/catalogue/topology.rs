@@ -148,6 +148,20 @@ impl Topology {
             })
     }
 
+    /// The queues that declare whether they have metrics of their own. Looks at all objects.
+    pub fn metrics_choices(&self) -> impl Iterator<Item = (&Address, crate::spec::MetricsChoice)> {
+        let all = self
+            .objects
+            .iter()
+            .filter_map(|placed| match &*placed.spec {
+                super::DeclaredSpec::Queue(queue) => {
+                    Some((&*placed.address, queue.rules.observability))
+                }
+                super::DeclaredSpec::Topic(_) | super::DeclaredSpec::Exchange(_) => None,
+            });
+        all.filter(|(_, choice)| *choice != crate::spec::MetricsChoice::Auto)
+    }
+
     /// The declared object behind an address, and whether the address is that of its dead-letter
     /// queue.
     fn placed(&self, address: &Address) -> Option<(&Placed, bool)> {

@@ -105,6 +105,17 @@ impl Queue {
         }
     }
 
+    /// Number of unsettled messages that were stored at `wall` or later, or a few seconds before.
+    /// The work grows with the number of their spans, unless that is true of all messages.
+    #[must_use]
+    pub fn stored_since(&self, wall: Wall) -> u64 {
+        let spans = self.ledger.spans();
+        match spans.oldest().is_some_and(|oldest| oldest < wall) {
+            true => spans.live_since(wall),
+            false => self.ledger.unsettled(),
+        }
+    }
+
     /// Offset of the first unsettled message; the end of the queue if there is none.
     #[must_use]
     pub fn head(&self) -> Offset {

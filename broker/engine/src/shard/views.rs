@@ -117,6 +117,11 @@ impl Shard {
         self.queues.values().map(|queue| &**queue)
     }
 
+    /// Queues in order of log id, starting after one.
+    pub fn queues_after(&self, after: Option<LogId>) -> impl Iterator<Item = &Queue> {
+        self.queues.after(after).map(|(_, queue)| &**queue)
+    }
+
     /// All partitions, in order of log id.
     pub fn partitions(&self) -> impl Iterator<Item = &Partition> {
         self.partitions.values().map(|partition| &**partition)

@@ -152,6 +152,8 @@ pub struct ConsumerFacts {
     pub connected: bool,
     /// Whether the session gets no messages, because another one is the queue's single consumer.
     pub waiting: bool,
+    /// `None` unless a client is connected.
+    pub client: Option<crate::activity::attendance::ConsumerClient>,
 }
 
 /// Progress of a queue's binding in one partition.

@@ -72,6 +72,11 @@ impl PartitionEnds {
         self.0.get(&cursor.log).map(|facts| facts.offsets.end)
     }
 
+    /// The first offset that a partition keeps.
+    pub(super) fn start(&self, log: LogId) -> Option<Offset> {
+        self.0.get(&log).map(|facts| facts.offsets.start)
+    }
+
     /// Number of kept messages from the cursor on. The offsets that a restore has skipped are so
     /// many that only a cursor before them is as far from the end.
     #[must_use]

@@ -275,6 +275,7 @@ impl Broker {
             return Ok(());
         };
         description.condition = condition;
+        let (attendance, address) = (&self.node.figures.attendance, &description.summary.address);
         description.consumers = sessions
             .into_iter()
             .map(|session| ConsumerFacts {
@@ -282,6 +283,7 @@ impl Broker {
                 name: session.consumer,
                 in_flight: session.in_flight,
                 connected: session.attached,
+                client: attendance.client(address, session.session),
             })
             .collect();
         let stalled = self.node.pumps.blocked(Job::Transfer { shard, queue: log });

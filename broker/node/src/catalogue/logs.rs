@@ -212,6 +212,19 @@ impl Logs {
         partitions.filter_map(behind).collect()
     }
 
+    /// The cursors of a queue, without those that are known to be at the end of their partition.
+    pub(crate) fn cursors_behind(&self, queue: LogId) -> BTreeMap<LogId, Offset> {
+        let maps = self.read();
+        let behind = |partition: &LogId| {
+            let key = (*partition, *maps.shards.get(&queue)?);
+            let cursor = *maps.bound.get(&key)?.get(&queue)?;
+            let end = maps.extents.get(partition).map(|it| it.borrow().end);
+            (end.is_none_or(|end| cursor < end)).then_some((*partition, cursor))
+        };
+        let partitions = maps.bindings.get(&queue).into_iter().flatten();
+        partitions.filter_map(behind).collect()
+    }
+
     /// Number of queues that are bound to a partition.
     pub(crate) fn bound_len(&self, partition: LogId) -> usize {
         let maps = self.read();

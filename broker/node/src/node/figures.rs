@@ -3,9 +3,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use millrace_engine::command::Settle;
 use millrace_storage::Times;
 
+use crate::activity::attendance::Attendance;
+use crate::activity::tallies::NewlyMissed;
 use crate::broker::shown::Shown;
 use crate::shards::dedup_windows::DedupWindows;
 use crate::shards::missed::Missed;
@@ -36,6 +37,8 @@ pub(crate) struct Figures {
     pub(crate) missed_messages: Counter,
     /// Messages that were trimmed before a binding had read them, by queue.
     pub(crate) missed: Missed,
+    pub(crate) newly_missed: NewlyMissed,
+    pub(crate) attendance: Attendance,
     /// Durations of the workers' turns. During a turn, nothing else happens in the worker's shards.
     pub(crate) worker_turns: Times,
     /// Durations of checkpoints, from the snapshot of the state to the release of the journal.
@@ -75,17 +78,6 @@ impl LeaseEnd {
         Self::Released,
         Self::Expired,
     ];
-
-    /// How a lease ends by this settlement; `None` if it goes on.
-    pub(crate) const fn of(settle: &Settle) -> Option<Self> {
-        match settle {
-            Settle::Accept => Some(Self::Accepted),
-            Settle::Retry { .. } => Some(Self::Retried),
-            Settle::Reject { .. } => Some(Self::Rejected),
-            Settle::Release { .. } => Some(Self::Released),
-            Settle::Extend => None,
-        }
-    }
 
     const fn name(self) -> &'static str {
         match self {

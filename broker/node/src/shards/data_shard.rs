@@ -5,6 +5,7 @@
 mod compacting;
 mod connections;
 mod coordinating;
+mod counting;
 mod dedup_ids;
 mod guarding;
 mod leading;
@@ -31,6 +32,8 @@ use tokio::sync::watch;
 use super::data_state::DataState;
 use super::shard_replica::ShardReplica;
 use super::shard_work::{Ordered, ShardWork};
+use crate::activity::counts::Counted;
+use crate::activity::tallies::ShardTallies;
 use crate::catalogue::logs::{Extent, Known};
 use crate::consumer::connection::Connection;
 use crate::consumer::waiters::{Waiter, Waiters};
@@ -84,6 +87,7 @@ pub(crate) struct DataWork {
     ahead: Ahead,
     /// Queues and partitions that had many dedup ids at the last check.
     many_ids: BTreeSet<LogId>,
+    tallies: ShardTallies,
 }
 
 impl ShardWork for DataWork {
@@ -191,6 +195,11 @@ impl DataShard {
         } = next;
         if caller.is_some() {
             self.work.ahead.remove(&entry.command);
+            if let Command::ConfirmDead { queue, number }
+            | Command::ConfirmRouted { queue, number, .. } = &entry.command
+            {
+                self.count_dead(*queue, *number);
+            }
         }
         let caller = caller.unwrap_or_else(|| Caller::Reply(Reply::none()));
         let (outcome, effects) = self.state.apply(index, &entry, body);
@@ -199,6 +208,7 @@ impl DataShard {
             self.answer_late(caller, outcome);
             return;
         }
+        self.count(&entry.command, &outcome);
         self.answer(&entry.command, caller, outcome, now);
         for effect in effects {
             if !self.node.loses_effect() {
@@ -366,16 +376,22 @@ impl DataShard {
         match effect {
             Effect::Deliver {
                 session,
+                queue,
                 deliveries,
-                ..
             } => {
+                self.work.tallies.delivered(queue, &deliveries);
                 // Without a connection, the messages wait: a client that attaches gets them.
                 if let Some(connection) = self.work.connections.get(&session) {
                     connection.deliver(&deliveries, now);
                 }
             }
-            Effect::LeasesLost { session, held, .. } => {
+            Effect::LeasesLost {
+                session,
+                queue,
+                held,
+            } => {
                 let expired = held.len() as u64;
+                self.work.tallies.add(queue, Counted::Lapsed, expired);
                 self.node.figures.settled(LeaseEnd::Expired, expired);
                 if let Some(connection) = self.work.connections.get(&session) {
                     connection.lose(held);

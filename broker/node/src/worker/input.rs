@@ -12,12 +12,14 @@ use millrace_engine::outcome::Outcome;
 use millrace_replica::{Entry, Lane};
 use millrace_storage::CheckpointError;
 use millrace_types::{ErrorCode, LogIndex, NodeId, Refusal, ReplicaId, SessionId, ShardId, Term};
+use tokio::sync::oneshot;
 
 use super::Facts;
 use super::bereft::{self, Recovery};
 use super::inlet::Arrived;
 use super::outbound::SyncMark;
 use super::reply::Reply;
+use crate::activity::tallies::ShardTallies;
 use crate::broker::api::{Acknowledge, Taken};
 use crate::broker::gate::Permit;
 use crate::broker::pipeline::Pipeline;
@@ -52,6 +54,8 @@ pub(crate) enum Input {
     AskRevision(Reply<u64>),
     /// An input of the shard's coordinator of consumer groups.
     Group(ShardId, Box<GroupInput>),
+    /// Returns what has happened in a shard since the last such input, if this node leads it.
+    Tallies(ShardId, oneshot::Sender<ShardTallies>),
     /// A consumer's connection has ended.
     Detach(Arc<Connection>),
     /// The answer of a `Receive` call may not have reached its caller.

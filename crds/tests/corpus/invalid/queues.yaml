@@ -349,3 +349,35 @@ kind: Queue
 metadata:
   name: a
 spec: { ordering: Key, delivery: { onFailure: Retry } }
+---
+# error: spec.alerts.oldest
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata:
+  name: a
+spec:
+  alerts: {oldest: 0s}
+---
+# error: spec.alerts.backlog
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata:
+  name: a
+spec:
+  alerts: {backlog: 0}
+---
+# error: spec.alerts.disabled[0]
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata:
+  name: a
+spec:
+  alerts: {disabled: [NoLeader]}
+---
+# error: spec.observability.metrics
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata:
+  name: a
+spec:
+  observability: {metrics: Sometimes}

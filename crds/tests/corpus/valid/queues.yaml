@@ -210,3 +210,11 @@ kind: Queue
 metadata:
   name: parking
 spec: { ordering: Key, delivery: { onFailure: Park } }
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata:
+  name: nightly
+spec:
+  alerts: {oldest: 26h, backlog: 100000, disabled: [NobodyConsumes, ConsumersStuck]}
+  observability: {metrics: Always}

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use millrace_cluster::{
-    BindReport, BindingFacts, ConsumerFacts, DeclaredBy, Description, ExchangeBindings, Exit,
-    ExitCounts, NamespaceUse, PartitionFacts, Paused, QueueCondition, QueueFacts, Summary,
-    SummaryKind, TopicFacts, Warning, topology,
+    BindReport, BindingFacts, DeclaredBy, Description, ExchangeBindings, Exit, ExitCounts,
+    NamespaceUse, PartitionFacts, Paused, QueueCondition, QueueFacts, Summary, SummaryKind,
+    TopicFacts, Warning, topology,
 };
 use millrace_proto::v1;
 use millrace_types::{ErrorCode, Refusal};
@@ -134,7 +134,11 @@ pub(crate) fn description(
     Ok(v1::DescribeResponse {
         summary: Some(summary(described.summary)),
         declared: declaration(described.wire)?,
-        consumers: described.consumers.into_iter().map(consumer).collect(),
+        consumers: described
+            .consumers
+            .into_iter()
+            .map(millrace_cluster::consumer_info)
+            .collect(),
         bindings: described.bindings.into_iter().map(binding).collect(),
         partitions: described.partitions.iter().map(partition).collect(),
         condition: condition(described.condition),
@@ -181,16 +185,6 @@ pub(crate) fn bound(report: BindReport) -> v1::BindResponse {
     v1::BindResponse {
         warnings: warnings(report.warnings),
         replays: replays.collect(),
-    }
-}
-
-fn consumer(facts: ConsumerFacts) -> v1::ConsumerInfo {
-    v1::ConsumerInfo {
-        waiting: facts.waiting,
-        name: facts.name,
-        in_flight: facts.in_flight,
-        connected: facts.connected,
-        ..v1::ConsumerInfo::default()
     }
 }
 

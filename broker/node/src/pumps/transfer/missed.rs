@@ -52,6 +52,7 @@ impl Lane<'_> {
         if self.cursor > Offset::default() || self.leave_start() {
             let (figures, missed) = (&self.node.figures, self.count(first).await);
             figures.missed_messages.add(missed);
+            figures.newly_missed.add(self.queue, missed);
             let now = self.node.host.now();
             figures
                 .missed

@@ -13,7 +13,6 @@ use millrace_types::{ErrorCode, LogId, RULES_LEVEL, Refusal, SUSPECTS_LEVEL, Ses
 use super::DataShard;
 use crate::consumer::connection::{Connection, Health, Notice};
 use crate::consumer::policy;
-use crate::node::figures::LeaseEnd;
 use crate::worker::input::Proposal;
 
 /// Upper bound of leases that one command notes as sent. Further leases end without counting as
@@ -38,6 +37,7 @@ impl DataShard {
     /// Makes this the connection of its session, which was just opened or attached.
     pub(super) fn attach(&mut self, connection: Arc<Connection>, begun: &Begun<'_>, now: Instant) {
         let epoch = begun.epoch;
+        self.work.tallies.touch(connection.queue);
         if connection.is_abandoned() {
             let command = Command::DetachSession {
                 session: connection.session,
@@ -73,11 +73,6 @@ impl DataShard {
 
     /// Notes that leases have ended by settlement. Their consumers need no notice.
     pub(super) fn settled(&mut self, settlements: &[Settlement], results: &[Result<(), Refusal>]) {
-        for (one, _) in settlements.iter().zip(results).filter(|(_, r)| r.is_ok()) {
-            if let Some(end) = LeaseEnd::of(&one.settle) {
-                self.node.figures.settled(end, 1);
-            }
-        }
         let ended: Vec<&Settlement> = settlements
             .iter()
             .zip(results)
@@ -103,6 +98,7 @@ impl DataShard {
     /// Closes the connection of a session that has ended.
     pub(super) fn session_closed(&mut self, session: SessionId) {
         if let Some(connection) = self.work.connections.remove(&session) {
+            self.work.tallies.touch(connection.queue);
             let ended = Refusal::new(ErrorCode::SessionExpired, "the session has ended");
             connection.tell(Notice::Closed(match self.shard().queue(connection.queue) {
                 Some(_) => ended,
@@ -124,6 +120,7 @@ impl DataShard {
     /// Detaches the session of a connection that sends nothing more.
     fn end(&mut self, connection: &Connection, now: Instant) {
         let (session, epoch) = (connection.session, connection.epoch());
+        self.work.tallies.touch(connection.queue);
         self.note_gone(connection, epoch, now);
         let gone = connection.gone();
         let command = Command::DetachSession {

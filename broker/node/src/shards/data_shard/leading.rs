@@ -10,13 +10,16 @@ use millrace_types::Refusal;
 
 use super::DataShard;
 use super::waking::Waking;
+use crate::activity::tallies::ShardTallies;
 use crate::consumer::connection::Notice;
 use crate::worker::input::{Caller, Proposal};
 
 impl DataShard {
     /// Starts everything that only a leader has.
     pub(super) fn begin_leading(&mut self, now: Instant) {
-        let ahead_seconds = self.clock.ahead_ms(self.node.time_of_day()) / 1000;
+        let time = self.node.time_of_day();
+        self.work.tallies = ShardTallies::new(time.wall());
+        let ahead_seconds = self.clock.ahead_ms(time) / 1000;
         if ahead_seconds > 0 {
             tracing::warn!(shard = %self.id, ahead_seconds,
                 "the shard's time is ahead of the clock, as an earlier leader's was; the stored \
@@ -51,6 +54,7 @@ impl DataShard {
         }
         self.stop_coordinating(refusal);
         self.work.unrecorded.clear();
+        self.work.tallies = ShardTallies::default();
         self.forget_dedup_ids();
         self.node.pumps.follow(self.id);
         self.node.peers.snapshots.follow(self.id);

@@ -98,6 +98,7 @@ impl DataShard {
         }
         self.check_connections(now);
         self.check_dedup_ids();
+        self.work.tallies.bound();
         self.watch_overdue(now);
         self.check_groups(now);
         self.sweep(now);

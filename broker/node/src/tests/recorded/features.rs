@@ -284,7 +284,10 @@ fn queue_spec(kinds: &mut Kinds, spec: &QueueSpec) {
     settings!(kinds, QueueRules = rules, 3: [
         paused, delay_ms, ttl_ms, buries_expired, overflow, oldest_percent, single_consumer,
         ordering, parks_failed,
-    ], 4: [drops_dead, priorities, auto_delete, unused_ttl_ms, owner, excludes_in_flight]);
+    ], 4: [
+        drops_dead, priorities, auto_delete, unused_ttl_ms, owner, excludes_in_flight, alerts,
+        observability,
+    ]);
     variants!(kinds, paused, 3: [
         Paused::Nothing, Paused::Publishing, Paused::Delivery, Paused::Everything,
     ]);

@@ -1,0 +1,147 @@
+//! What the samples of one object add up to: when things happened last, and for how long they have
+//! gone on. Verdicts need it besides the figures of the present.
+
+use millrace_node::{ConsumerExit, Counted};
+use millrace_types::Wall;
+
+use super::flows::Flows;
+use super::observation::{BindingBlockage, ObjectRole, Observation, SampleTime};
+
+/// The recent past of one object, as far as this leader has seen it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Course {
+    /// When a message has last moved.
+    pub(super) moved: Option<Wall>,
+    /// When a consumer has last settled a message, or a cursor has moved.
+    pub(super) settled: Option<Wall>,
+    pub(super) polled: Option<Wall>,
+    pub(super) refused: Option<Wall>,
+    pub(super) exit: Option<Box<ConsumerExit>>,
+    /// True once clients or bindings have brought messages, as opposed to other queues.
+    pub(super) is_fed: bool,
+    /// Since when there have been consumers and messages, and no settlement.
+    pub(super) stalled_since: Option<Wall>,
+    /// Leases that have lapsed in that time.
+    pub(super) lapsed: u64,
+    pub(super) failures: Option<FailureStreak>,
+    /// Messages that were missed with less than an hour between them, and the time of the last.
+    pub(super) missed: Option<(u64, Wall)>,
+    /// When no message was last seen waiting.
+    pub(super) emptied: Option<Wall>,
+    pub(super) growth: Option<BacklogGrowth>,
+    /// The last reason for which a binding was seen blocked, unless it has moved since.
+    pub(super) blockage: Option<(BindingBlockage, Wall)>,
+    generation: Option<u32>,
+    /// The samples of the last five minutes that have found a new generation.
+    pub(super) rebalances: Vec<Wall>,
+}
+
+/// The time since the last sample in which most deliveries have succeeded.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FailureStreak {
+    pub(super) since: Wall,
+    pub(super) last: Wall,
+    pub(super) failed: u64,
+    pub(super) accepted: u64,
+}
+
+/// A backlog that has always been larger than it was 30 to 60 seconds before.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BacklogGrowth {
+    pub(super) since: Wall,
+    pub(super) from: u64,
+    /// The backlog that the present one is compared with.
+    floor: u64,
+    /// The next floor, and its time.
+    next: (u64, Wall),
+}
+
+impl Course {
+    pub(super) fn add(&mut self, seen: &Observation, time: &SampleTime) {
+        let (now, timing, counts) = (time.now, time.timing, &seen.counts);
+        let flows = Flows::of(counts);
+        let when = |has_happened: bool| has_happened.then_some(now);
+        let settled = flows.done + counts.sum(&[Counted::Retried, Counted::Rejected]);
+        self.moved = when(flows != Flows::default()).or(self.moved);
+        self.settled = when(settled > 0).or(self.settled);
+        self.polled = self.polled.max(seen.audience.last_poll);
+        self.refused = when(counts[Counted::Refused] > 0).or(self.refused);
+        self.emptied = when(seen.waiting() == 0 && !seen.is_lag_unknown).or(self.emptied);
+        self.is_fed |= counts.sum(&[Counted::Published, Counted::Copied]) > 0;
+        if let Some(exit) = &seen.audience.exit {
+            self.exit = Some(Box::new(exit.clone()));
+        }
+        let is_at_work = seen.consumers > 0 || timing.is_within(timing.quiet, self.polled, now);
+        let has_work = seen.waiting() + seen.in_flight > 0 || (self.lapsed > 0 && seen.held() > 0);
+        if !is_at_work || !has_work || seen.paused.stops_delivery() {
+            (self.stalled_since, self.lapsed) = (None, 0);
+        } else if settled > 0 {
+            (self.stalled_since, self.lapsed) = (Some(now), 0);
+        } else {
+            self.stalled_since.get_or_insert(now);
+            self.lapsed += counts[Counted::Lapsed];
+        }
+        (self.missed).take_if(|(_, last)| timing.has_passed(timing.missed, *last, now));
+        if let missed @ 1.. = counts[Counted::Missed] {
+            let before = self.missed.map_or(0, |(before, _)| before);
+            self.missed = Some((before.saturating_add(missed), now));
+        }
+        self.add_failures(seen, flows, time);
+        self.add_backlog(seen.waiting(), time);
+        self.add_blockage(seen, time);
+        if seen.role == ObjectRole::Group {
+            let before = self.generation.replace(seen.generation);
+            (self.rebalances).retain(|at| !timing.has_passed(timing.growth, *at, now));
+            (self.rebalances).extend(when(before.is_some_and(|it| it != seen.generation)));
+        }
+    }
+
+    /// A streak goes on while its messages wait for their next attempt, however long that is.
+    fn add_failures(&mut self, seen: &Observation, flows: Flows, time: &SampleTime) {
+        let (now, timing) = (time.now, time.timing);
+        if flows.done > 0 && flows.done >= flows.failed {
+            self.failures = None;
+        } else if flows.failed > 0 {
+            let streak = self.failures.get_or_insert(FailureStreak {
+                since: super::earlier(now, time.step_ms),
+                last: now,
+                failed: 0,
+                accepted: 0,
+            });
+            streak.last = now;
+            streak.failed += flows.failed;
+            streak.accepted += flows.done;
+        } else if seen.delayed <= seen.parked {
+            (self.failures).take_if(|it| timing.has_passed(timing.quiet, it.last, now));
+        }
+    }
+
+    fn add_backlog(&mut self, backlog: u64, time: &SampleTime) {
+        let (now, timing) = (time.now, time.timing);
+        match self.growth.as_mut().filter(|it| backlog > it.floor) {
+            Some(growth) if timing.has_passed(timing.hold, growth.next.1, now) => {
+                (growth.floor, growth.next) = (growth.next.0, (backlog, now));
+            }
+            Some(_) => {}
+            None => {
+                self.growth = Some(BacklogGrowth {
+                    since: now,
+                    from: backlog,
+                    floor: backlog,
+                    next: (backlog, now),
+                });
+            }
+        }
+    }
+
+    /// A pump has no reason for a moment whenever it tries again, which a sample can hit.
+    fn add_blockage(&mut self, seen: &Observation, time: &SampleTime) {
+        let (now, timing) = (time.now, time.timing);
+        if let Some(blockage) = &seen.blockage {
+            self.blockage = Some((blockage.clone(), now));
+            return;
+        }
+        let has_moved = seen.counts[Counted::Copied] > 0 || seen.binding_lag() == 0;
+        (self.blockage).take_if(|(_, at)| has_moved || timing.has_passed(timing.quiet, *at, now));
+    }
+}

@@ -1,0 +1,125 @@
+//! Turns the samples of a group into observations. What it has read and what has arrived both
+//! follow from its cursors and their lag, so a commit costs nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use millrace_engine::group::Group;
+use millrace_node::{CatalogueView, Counted, CursorLag, CursorMove};
+use millrace_proto::v1;
+use millrace_types::{Address, LogId, Offset};
+
+use super::observation::{INFLOWS_MAX, ObjectRole, Observation};
+
+/// The cursors of a group in its last sample, by partition.
+pub(super) type GroupMarks = BTreeMap<LogId, (Offset, CursorLag)>;
+
+/// A group in a sample, before its cursors are measured.
+pub(super) struct FoundGroup {
+    group: Arc<Group>,
+    before: GroupMarks,
+    /// Its topics, each with the number of its entries in `moves`.
+    topics: Vec<(Address, usize)>,
+    pub(super) moves: Vec<CursorMove>,
+}
+
+impl FoundGroup {
+    pub(super) fn new(group: Arc<Group>, before: GroupMarks, view: &CatalogueView) -> Self {
+        let (mut topics, mut moves) = (Vec::new(), Vec::new());
+        for (topic, cursors) in group.cursors() {
+            let partitions = view.lookup(topic).map_or(&[][..], |it| it.partitions());
+            let first = moves.len();
+            moves.extend(cursors.iter().filter_map(|(number, cursor)| {
+                let (shard, log) = *partitions.get(*number as usize)?;
+                (log == cursor.log).then(|| CursorMove {
+                    shard,
+                    log,
+                    from: before.get(&log).map_or(cursor.offset, |it| it.0),
+                    to: cursor.offset,
+                })
+            }));
+            if moves.len() > first {
+                topics.push((topic.clone(), moves.len() - first));
+            }
+        }
+        Self {
+            group,
+            before,
+            topics,
+            moves,
+        }
+    }
+
+    /// `lags` has one entry for each of `moves`. Also returns the marks for the next sample.
+    pub(super) fn observation(self, lags: &[Option<CursorLag>]) -> (Observation, GroupMarks) {
+        let mut seen = self.members();
+        let (mut marks, mut measured) = (self.before, self.moves.iter().zip(lags));
+        let mut next = GroupMarks::new();
+        for (topic, count) in self.topics {
+            let mut inflow = v1::Inflow {
+                topic: topic.to_string(),
+                rate: Some(0.0),
+                lag: Some(0),
+                ..v1::Inflow::default()
+            };
+            for (cursor, lag) in measured.by_ref().take(count) {
+                let before = marks.remove(&cursor.log);
+                let Some(now) = *lag else {
+                    (seen.is_lag_unknown, inflow.lag, inflow.rate) = (true, None, None);
+                    next.extend(before.map(|before| (cursor.log, before)));
+                    continue;
+                };
+                count_cursor(&mut seen, before.map(|it| it.1), now, cursor);
+                inflow.copied += now.passed;
+                inflow.lag = inflow.lag.map(|lag| lag + now.lag);
+                next.insert(cursor.log, (cursor.to, now));
+            }
+            if seen.inflows.len() < INFLOWS_MAX {
+                seen.inflows.push(inflow);
+            }
+        }
+        (seen, next)
+    }
+
+    fn members(&self) -> Observation {
+        let (generation, assignment) = (self.group.generation(), self.group.assignment());
+        let mut seen = Observation {
+            role: ObjectRole::Group,
+            consumers: u32::try_from(self.group.member_count()).unwrap_or(u32::MAX),
+            generation: generation.number.wrapping_add(assignment.epoch),
+            partitions: self.moves.len() as u64,
+            ..Observation::default()
+        };
+        let classic = generation.members.values().map(|it| (&it.client, "kafka"));
+        // Native readers and those of Kafka are alike where the broker assigns.
+        let assigned = assignment.members.values().map(|it| (&it.client, ""));
+        if let Some((name, protocol)) = classic.chain(assigned).next() {
+            seen.audience.kinds.push(v1::ConsumerCount {
+                protocol: protocol.to_owned(),
+                name: super::words::plain(name),
+                count: seen.consumers,
+                ..v1::ConsumerCount::default()
+            });
+        }
+        seen
+    }
+}
+
+fn count_cursor(
+    seen: &mut Observation,
+    before: Option<CursorLag>,
+    now: CursorLag,
+    cursor: &CursorMove,
+) {
+    seen.ready = seen.ready.saturating_add(now.lag);
+    seen.oldest = [seen.oldest, now.oldest].into_iter().flatten().min();
+    let counts = &mut seen.counts;
+    counts[Counted::Read] += now.passed;
+    // The part of an earlier loss that the cursor has not passed yet was counted then.
+    let counted = before.map_or(0, |it| it.lost.saturating_sub(now.passed));
+    counts[Counted::Missed] += now.lost.saturating_sub(counted);
+    if let Some(before) = before.filter(|_| cursor.from <= cursor.to) {
+        let ahead = now.passed + now.lost + now.lag;
+        counts[Counted::Copied] += ahead.saturating_sub(before.lost + before.lag);
+    }
+}

@@ -1,0 +1,255 @@
+//! Takes one sample of one shard that this node leads. All questions are asked before anything is
+//! counted, so a sample that fails changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use millrace_engine::group::GroupName;
+use millrace_node::{
+    Broker, CatalogueView, CursorLag, CursorMove, EventCounts, LogSample, LogTally, Problem,
+};
+use millrace_types::{Address, LogId, Refusal, ShardId};
+use tokio::time::timeout;
+
+use super::groups::{FoundGroup, GroupMarks};
+use super::object::WatchedName;
+use super::observation::{Observation, SampleTime};
+use super::queues::{self, FoundQueue};
+use super::shard::ShardTrackers;
+use super::timing::{HOUR_MS, Timing};
+use super::{WatchedShard, earlier, wall_now, words};
+
+/// The lag in a partition is unknown if its shard does not answer within this time.
+const MEASURE_WAIT_MAX: Duration = Duration::from_secs(3);
+/// Number of objects after which other tasks get a turn.
+const OBJECTS_AT_ONCE: usize = 500;
+
+/// What the samples of all shards at one time have in common.
+pub(super) struct SampleRound<'a> {
+    pub(super) broker: &'a Broker,
+    pub(super) view: Arc<CatalogueView>,
+    pub(super) timing: Timing,
+    /// Number of the parts that share the memory for the last hour.
+    pub(super) parts: usize,
+    /// A sentence for each namespace whose quota is used up.
+    pub(super) quotas: BTreeMap<String, String>,
+}
+
+/// What this node knows of a shard since it leads it.
+pub(super) struct LedShard {
+    id: ShardId,
+    trackers: ShardTrackers,
+    /// The events that no sample has counted yet.
+    tallies: BTreeMap<LogId, LogTally>,
+    marks: BTreeMap<GroupName, GroupMarks>,
+}
+
+impl SampleRound<'_> {
+    /// False while this node has no catalogue.
+    pub(super) fn is_removed(&self, address: &Address) -> bool {
+        self.view.topology().is_ok() && self.view.require(address).is_err()
+    }
+
+    /// One result for each cursor, in their order.
+    async fn measure(&self, moves: &[CursorMove]) -> Vec<Option<CursorLag>> {
+        let mut by_shard = BTreeMap::<ShardId, Vec<CursorMove>>::new();
+        for one in moves {
+            by_shard.entry(one.shard).or_default().push(*one);
+        }
+        let mut asked = Vec::new();
+        for (shard, moves) in &by_shard {
+            let measured = self.broker.measure_cursors(*shard, moves);
+            asked.push(timeout(MEASURE_WAIT_MAX, measured));
+        }
+        let answers = join_all(asked).await.into_iter();
+        let answers = answers.map(|lags| lags.unwrap_or_default().into_iter());
+        let mut answers: BTreeMap<ShardId, _> = by_shard.into_keys().zip(answers).collect();
+        let lag = |one: &CursorMove| answers.get_mut(&one.shard)?.next()?;
+        moves.iter().map(lag).collect()
+    }
+
+    /// The queues of a shard whose declarations have a problem, such as a missing topic.
+    async fn troubled_queues(&self, shard: ShardId) -> Vec<LogId> {
+        let (mut found, Ok(topology)) = (Vec::new(), self.view.topology()) else {
+            return Vec::new();
+        };
+        let mut after: Option<Address> = None;
+        loop {
+            let some: Vec<_> = match &after {
+                Some(after) => topology.iter_after(after).take(OBJECTS_AT_ONCE).collect(),
+                None => topology.iter().take(OBJECTS_AT_ONCE).collect(),
+            };
+            found.extend(some.iter().filter_map(|(address, object)| {
+                let (home, log) = object.queue()?;
+                (home == shard && !topology.problems(address).is_empty()).then_some(log)
+            }));
+            let Some(last) = some.last().map(|(address, _)| Address::clone(address)) else {
+                return found;
+            };
+            drop(some);
+            after = Some(last);
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn full_disk(&self) -> Option<String> {
+        let disk = self.broker.disk();
+        let (free, reserve) = (disk.free_bytes, disk.reserve_bytes);
+        (free < reserve).then(|| {
+            let (free, reserve) = (words::bytes(free), words::bytes(reserve));
+            format!("Its broker has {free} of disk free, and refuses publishes below {reserve}.")
+        })
+    }
+}
+
+impl LedShard {
+    pub(super) fn new(id: ShardId) -> Self {
+        Self {
+            id,
+            trackers: ShardTrackers::of_shard(wall_now()),
+            tallies: BTreeMap::new(),
+            marks: BTreeMap::new(),
+        }
+    }
+
+    /// # Errors
+    /// If the shard does not answer, or this node does not lead it.
+    pub(super) async fn sample(
+        &mut self,
+        round: &SampleRound<'_>,
+    ) -> Result<WatchedShard, Refusal> {
+        let (broker, id) = (round.broker, self.id);
+        let taken = broker.take_tallies(id).await?;
+        if !taken.is_continued {
+            *self = Self::new(id);
+            self.trackers = ShardTrackers::of_shard(taken.led_since);
+        }
+        for (log, tally) in taken.logs {
+            self.tallies.entry(log).or_default().merge(tally);
+        }
+        let time = self.trackers.time(round.timing, wall_now());
+        let ((mut logs, topics), problems) = (self.trackers.due(), broker.blocked_bindings(id));
+        logs.extend(self.tallies.keys().chain(problems.keys()));
+        if self.trackers.is_new() {
+            logs.extend(broker.occupied_queues(id).await?);
+            logs.extend(round.troubled_queues(id).await);
+        }
+        let (logs, recent) = (Vec::from_iter(logs), earlier(time.now, HOUR_MS));
+        let samples = broker.sample_logs(id, &logs, recent).await?;
+        let groups = broker.sample_groups(id).await?;
+
+        self.observe_topics(round, topics, &samples, &time);
+        self.observe_queues(round, samples, problems, &time).await;
+        let mut marks = std::mem::take(&mut self.marks);
+        let found = groups.into_iter().map(|(name, group)| {
+            let before = marks.remove(&name).unwrap_or_default();
+            (name, FoundGroup::new(group, before, &round.view))
+        });
+        let found: Vec<(GroupName, FoundGroup)> = found.collect();
+        self.observe_groups(round, found, &time).await;
+        self.tallies.clear();
+        Ok(self.trackers.publish(&time, round.parts))
+    }
+
+    /// Also forgets the queues and topics that were removed.
+    fn observe_topics(
+        &mut self,
+        round: &SampleRound<'_>,
+        due: Vec<Address>,
+        samples: &BTreeMap<LogId, LogSample>,
+        time: &SampleTime,
+    ) {
+        let due = due.into_iter().map(|topic| (topic, EventCounts::default()));
+        let mut topics: BTreeMap<Address, EventCounts> = due.collect();
+        for (log, tally) in &self.tallies {
+            if let Some(LogSample::Partition(topic)) = samples.get(log) {
+                *topics.entry(topic.clone()).or_default() += &tally.counts;
+            }
+        }
+        let mut removed = BTreeSet::new();
+        for (topic, counts) in topics {
+            let mut seen = Observation::of_topic(counts);
+            seen.gets_routed = queues::gets_routed(&topic, &round.view);
+            match round.is_removed(&topic) {
+                true => removed.extend([WatchedName::Address(topic)]),
+                false => (self.trackers).observe(WatchedName::Address(topic), seen, time),
+            }
+        }
+        self.trackers.remove(|name, log| match log {
+            Some(log) => matches!(samples.get(&log), Some(LogSample::Removed)),
+            None => removed.contains(name),
+        });
+    }
+
+    async fn observe_queues(
+        &mut self,
+        round: &SampleRound<'_>,
+        samples: BTreeMap<LogId, LogSample>,
+        mut problems: BTreeMap<LogId, Problem>,
+        time: &SampleTime,
+    ) {
+        let (broker, mut found, mut moves) = (round.broker, Vec::new(), Vec::new());
+        for (log, sample) in samples {
+            if let LogSample::Queue(sample) = sample {
+                let (cursors, first) = (broker.cursors_behind(log), moves.len());
+                if !cursors.is_empty() {
+                    moves.extend(queues::cursor_moves(&sample, &cursors, &round.view));
+                }
+                found.push((log, sample, first..moves.len()));
+            }
+        }
+        let (lags, disk) = (round.measure(&moves).await, round.full_disk());
+        let recent = earlier(time.now, time.timing.recent);
+        for (at, (log, sample, own)) in found.into_iter().enumerate() {
+            let address = sample.address.clone();
+            let quota = round.quotas.get(address.namespace());
+            let found = FoundQueue {
+                log,
+                sample,
+                tally: self.tallies.remove(&log).unwrap_or_default(),
+                audience: broker.audience(&address, recent),
+                problem: problems.remove(&log),
+                shortage: quota.or(disk.as_ref()).cloned(),
+                lags: own.map(|at| (moves[at].log, lags[at])).collect(),
+            };
+            let seen = found.observation(&round.view);
+            (self.trackers).observe(WatchedName::Address(address), seen, time);
+            pause(at).await;
+        }
+    }
+
+    async fn observe_groups(
+        &mut self,
+        round: &SampleRound<'_>,
+        found: Vec<(GroupName, FoundGroup)>,
+        time: &SampleTime,
+    ) {
+        let mut moves = Vec::new();
+        for (_, group) in &found {
+            moves.extend_from_slice(&group.moves);
+        }
+        let (lags, mut first) = (round.measure(&moves).await, 0);
+        for (at, (name, group)) in found.into_iter().enumerate() {
+            let own = first..first + group.moves.len();
+            first = own.end;
+            let (seen, marks) = group.observation(&lags[own]);
+            self.marks.insert(name.clone(), marks);
+            self.trackers.observe(WatchedName::Group(name), seen, time);
+            pause(at).await;
+        }
+        let marks = &self.marks;
+        self.trackers.remove(|name, _| match name {
+            WatchedName::Group(group) => !marks.contains_key(group),
+            WatchedName::Address(_) => false,
+        });
+    }
+}
+
+/// Lets other tasks run after every so many objects.
+async fn pause(objects: usize) {
+    if (objects + 1).is_multiple_of(OBJECTS_AT_ONCE) {
+        tokio::task::yield_now().await;
+    }
+}

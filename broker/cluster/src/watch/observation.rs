@@ -1,0 +1,132 @@
+//! What one sample finds about one object, in the same terms for all kinds of objects.
+
+use millrace_engine::spec::{AlertRules, Paused};
+use millrace_node::{Audience, EventCounts};
+use millrace_proto::v1;
+use millrace_types::{LogId, Wall};
+
+use super::timing::Timing;
+
+/// Upper bound of the topics and exchanges that are shown for one queue or group.
+pub(super) const INFLOWS_MAX: usize = 16;
+
+/// The times of one sample of a shard.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SampleTime {
+    pub(super) timing: Timing,
+    pub(super) now: Wall,
+    /// Time since the previous sample; 0 in the first one of a leader.
+    pub(super) step_ms: u64,
+    /// Time that rates cover: this step and the one before.
+    pub(super) window_ms: u64,
+    /// Time of the leader's first sample.
+    pub(super) first: Wall,
+}
+
+/// The kind of an object, as far as verdicts depend on it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ObjectRole {
+    #[default]
+    Queue,
+    /// A queue to which other queues send their dead letters.
+    DeadLetters,
+    /// A stored topic or an exchange.
+    Topic,
+    Group,
+}
+
+/// One object in one sample. A figure that does not apply has its default.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Observation {
+    pub(super) role: ObjectRole,
+    /// Log id of a queue. Another one under the same name is another queue.
+    pub(super) log: Option<LogId>,
+    /// What has happened since the previous sample.
+    pub(super) counts: EventCounts,
+    /// True if its publishes are taken to be the copies of an exchange.
+    pub(super) gets_routed: bool,
+    /// Messages that may be delivered now, or the lag of a group.
+    pub(super) ready: u64,
+    /// True if a partition of a group does not answer.
+    pub(super) is_lag_unknown: bool,
+    /// Messages that wait for an earlier one with the same key.
+    pub(super) blocked: u64,
+    pub(super) in_flight: u64,
+    pub(super) delayed: u64,
+    /// The part of `delayed` that waits for a person.
+    pub(super) parked: u64,
+    pub(super) bytes: u64,
+    pub(super) dead_letters: u64,
+    pub(super) recent_dead_letters: u64,
+    /// Since when the oldest message has been waiting.
+    pub(super) oldest: Option<Wall>,
+    /// Connected consumers, or members of a group.
+    pub(super) consumers: u32,
+    pub(super) audience: Audience,
+    pub(super) paused: Paused,
+    /// The part of `paused` that is in the declaration.
+    pub(super) declared_pause: Paused,
+    pub(super) is_frozen: bool,
+    /// True if the queue would refuse every publish.
+    pub(super) lacks_room: bool,
+    /// The limits at which it refuses publishes.
+    pub(super) messages_max: Option<u64>,
+    pub(super) bytes_max: Option<u64>,
+    /// A sentence about the quota or disk that has no room for more messages.
+    pub(super) shortage: Option<String>,
+    pub(super) blockage: Option<BindingBlockage>,
+    pub(super) alerts: AlertRules,
+    /// A number that changes with each rebalance of a group.
+    pub(super) generation: u32,
+    /// Partitions in which a group has a cursor.
+    pub(super) partitions: u64,
+    /// Their `copied` counts from the previous sample; `rate` is set if that count is known.
+    pub(super) inflows: Vec<v1::Inflow>,
+}
+
+/// Why a binding does not copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum BindingBlockage {
+    /// Its queue has no room, or is paused.
+    Waits,
+    /// With a reason that names no topic of another namespace.
+    Stalled(String),
+}
+
+impl Observation {
+    pub(super) fn of_topic(counts: EventCounts) -> Self {
+        Self {
+            role: ObjectRole::Topic,
+            counts,
+            ..Self::default()
+        }
+    }
+
+    /// Messages that only a consumer can move on.
+    pub(super) const fn waiting(&self) -> u64 {
+        self.ready.saturating_add(self.blocked)
+    }
+
+    /// All messages of a queue, or the lag of a group.
+    pub(super) const fn held(&self) -> u64 {
+        let others = self.in_flight.saturating_add(self.delayed);
+        self.waiting().saturating_add(others)
+    }
+
+    /// Messages that its bindings have not looked at, as far as that is known.
+    pub(super) fn binding_lag(&self) -> u64 {
+        self.inflows.iter().filter_map(|it| it.lag).sum()
+    }
+
+    /// True if it has something to show, even if nothing happens to it.
+    pub(super) fn is_occupied(&self) -> bool {
+        self.held() > 0
+            || self.role == ObjectRole::Group
+            || self.dead_letters > 0
+            || self.consumers > 0
+            || self.audience.pollers > 0
+            || self.paused != Paused::Nothing
+            || self.is_frozen
+            || self.blockage.is_some()
+    }
+}

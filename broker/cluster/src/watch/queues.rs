@@ -1,0 +1,185 @@
+//! Turns the sample of a queue into an observation, with its clients and its bindings.
+
+use std::collections::BTreeMap;
+
+use millrace_engine::catalogue::Topology;
+use millrace_engine::spec::{BoundTopic, Overflow};
+use millrace_node::{
+    Audience, CatalogueView, Counted, CursorLag, CursorMove, LogTally, Problem, QueueSample,
+};
+use millrace_proto::v1;
+use millrace_types::{Address, LogId, Offset};
+
+use super::observation::{BindingBlockage, INFLOWS_MAX, ObjectRole, Observation};
+use super::words;
+
+/// Upper bound of the patterns that are shown for one topic.
+const PATTERNS_MAX: usize = 3;
+/// Upper bound of the bindings to exchanges that are looked at for one queue.
+const ROUTES_MAX: usize = 256;
+
+/// Everything that a sample has found about one queue.
+pub(super) struct FoundQueue {
+    pub(super) log: LogId,
+    pub(super) sample: Box<QueueSample>,
+    pub(super) tally: LogTally,
+    pub(super) audience: Audience,
+    /// Why its pump does not copy.
+    pub(super) problem: Option<Problem>,
+    pub(super) shortage: Option<String>,
+    /// By partition, without those that it has read to their end. `None`: not known.
+    pub(super) lags: BTreeMap<LogId, Option<CursorLag>>,
+}
+
+/// The cursors of a queue with the shards of their partitions.
+pub(super) fn cursor_moves(
+    sample: &QueueSample,
+    cursors: &BTreeMap<LogId, Offset>,
+    view: &CatalogueView,
+) -> Vec<CursorMove> {
+    let topics = sample.spec.bindings.iter();
+    let topics = topics.filter_map(|bound| view.lookup(&bound.topic));
+    let partitions = topics.flat_map(|topic| topic.partitions());
+    let moves = partitions.filter_map(|&(shard, log)| {
+        let to = *cursors.get(&log)?;
+        Some(CursorMove {
+            shard,
+            log,
+            from: to,
+            to,
+        })
+    });
+    moves.collect()
+}
+
+/// True if a stored topic is bound to an exchange.
+pub(super) fn gets_routed(topic: &Address, view: &CatalogueView) -> bool {
+    (view.topology()).is_ok_and(|topology| !sources(topic, topology).is_empty())
+}
+
+impl FoundQueue {
+    pub(super) fn observation(self, view: &CatalogueView) -> Observation {
+        let (sample, mut seen) = (&self.sample, Observation::default());
+        if let Ok(topology) = view.topology() {
+            self.add_bindings(&mut seen, view, topology);
+        }
+        let (stats, spec) = (sample.stats, &sample.spec);
+        let is_implicit = matches!(sample.address, Address::DeadLetter { .. });
+        let refuses = spec.rules.overflow == Overflow::Reject;
+        Observation {
+            role: match is_implicit || sample.takes_dead_letters {
+                true => ObjectRole::DeadLetters,
+                false => ObjectRole::Queue,
+            },
+            log: Some(self.log),
+            counts: self.tally.counts,
+            ready: stats.ready,
+            blocked: sample.blocked,
+            in_flight: stats.in_flight,
+            delayed: stats.delayed,
+            parked: stats.parked,
+            bytes: stats.bytes,
+            dead_letters: sample.dead_letters,
+            recent_dead_letters: sample.recent_dead_letters,
+            oldest: stats.waiting_since,
+            consumers: stats.consumers,
+            audience: self.audience,
+            paused: sample.paused,
+            declared_pause: spec.rules.paused,
+            is_frozen: sample.is_frozen,
+            lacks_room: !sample.has_room,
+            messages_max: spec.messages_max.filter(|_| refuses),
+            bytes_max: spec.bytes_max.filter(|_| refuses),
+            shortage: self.shortage,
+            alerts: spec.rules.alerts,
+            ..seen
+        }
+    }
+
+    fn add_bindings(&self, seen: &mut Observation, view: &CatalogueView, topology: &Topology) {
+        let queue = &self.sample.address;
+        let sources = sources(queue, topology);
+        let is_exchange = |topic: &Address| view.require(topic).is_ok_and(|it| it.is_exchange());
+        let exchanges = sources.keys().filter(|it| is_exchange(it)).count();
+        seen.gets_routed = exchanges > 0;
+        let is_own = |topic: &Address| topic.namespace() == queue.namespace();
+        let are_all_own = sources.keys().all(is_own);
+        for (topic, patterns) in sources {
+            let mut inflow = v1::Inflow {
+                topic: topic.to_string(),
+                patterns,
+                ..v1::Inflow::default()
+            };
+            let is_there = view.require(&topic).is_ok_and(|it| !it.orphaned);
+            let mut periods = self.sample.spec.bindings.iter();
+            let bound = periods.find(|it| it.topic == topic && it.end().is_none());
+            let blockage = match bound {
+                Some(bound) if is_there => self.add_copies(&mut inflow, bound, are_all_own),
+                None if is_there && is_exchange(&topic) => {
+                    // The leader cannot tell from which of several exchanges a message came.
+                    if exchanges == 1 {
+                        inflow.copied = self.tally.counts[Counted::Published];
+                        inflow.rate = Some(0.0);
+                    }
+                    inflow.lag = Some(0);
+                    None
+                }
+                _ => {
+                    inflow.stalled = match is_own(&topic) {
+                        true => format!("{topic} is not declared"),
+                        false => "its topic is not declared, or bars this namespace".to_owned(),
+                    };
+                    inflow.rate = Some(0.0);
+                    Some(BindingBlockage::Stalled(inflow.stalled.clone()))
+                }
+            };
+            seen.blockage = seen.blockage.take().or(blockage);
+            if seen.inflows.len() < INFLOWS_MAX {
+                seen.inflows.push(inflow);
+            }
+        }
+    }
+
+    /// Fills in the figures of a stored topic, and returns why nothing is copied from it.
+    fn add_copies(
+        &self,
+        inflow: &mut v1::Inflow,
+        bound: &BoundTopic,
+        may_name_topics: bool,
+    ) -> Option<BindingBlockage> {
+        let partitions = || bound.partitions.iter();
+        inflow.copied = partitions()
+            .filter_map(|it| self.tally.copies.get(it))
+            .sum();
+        inflow.rate = Some(0.0);
+        let lags = partitions().filter_map(|it| self.lags.get(it));
+        inflow.lag = lags.map(|lag| lag.map(|it| it.lag)).sum();
+        let problem = self.problem.as_ref().filter(|_| inflow.lag != Some(0))?;
+        if problem.reason == "TargetFull" {
+            "the queue is full or paused".clone_into(&mut inflow.stalled);
+            return Some(BindingBlockage::Waits);
+        }
+        inflow.stalled = match may_name_topics {
+            true => words::plain(&problem.message),
+            false => "a message cannot be read or copied".to_owned(),
+        };
+        Some(BindingBlockage::Stalled(inflow.stalled.clone()))
+    }
+}
+
+/// The topics and exchanges that an object is bound to, each with its first patterns.
+fn sources(address: &Address, topology: &Topology) -> BTreeMap<Address, Vec<String>> {
+    let declared = topology.declared_bindings(address).into_iter();
+    let bindings = declared.chain(topology.client_bindings(address));
+    let bindings = bindings.map(|it| (it.topic, it.filter.pattern));
+    let routes = topology.client_routes_to(address).take(ROUTES_MAX);
+    let routes = routes.map(|it| (it.source.clone(), it.selector.key.clone()));
+    let mut sources = BTreeMap::<Address, Vec<String>>::new();
+    for (topic, pattern) in bindings.chain(routes) {
+        let patterns = sources.entry(topic).or_default();
+        if patterns.len() < PATTERNS_MAX && !patterns.contains(&pattern) {
+            patterns.push(pattern);
+        }
+    }
+    sources
+}

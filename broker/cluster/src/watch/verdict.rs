@@ -1,0 +1,166 @@
+//! Decides which verdicts fit an object now, from its figures and its course. Pure. How long a
+//! cause has to hold is decided in `hold`, and its sentences are in `evidence`.
+
+use millrace_engine::spec::Paused;
+use millrace_proto::v1;
+use millrace_proto::v1::verdict::Kind;
+use millrace_types::Wall;
+
+use super::course::{BacklogGrowth, Course};
+use super::observation::{BindingBlockage, ObjectRole, Observation, SampleTime};
+
+/// The verdicts that have a cause. Of several, the first one is shown.
+pub(super) const CAUSES: [Kind; 9] = [
+    Kind::Missed,
+    Kind::Paused,
+    Kind::Full,
+    Kind::BindingStalled,
+    Kind::NobodyConsumes,
+    Kind::ConsumersStuck,
+    Kind::Failing,
+    Kind::FallsBehind,
+    Kind::Rebalancing,
+];
+/// Fewer failed deliveries say nothing about most of them.
+const FAILURES_MIN: u64 = 5;
+/// Rebalances within a minute, and within five, that are more than the start of some members.
+const REBALANCES_MIN: [usize; 2] = [3, 8];
+
+/// Everything that a verdict depends on.
+#[derive(Clone, Copy)]
+pub(super) struct Situation<'a> {
+    pub(super) seen: &'a Observation,
+    pub(super) course: &'a Course,
+    pub(super) rates: Option<v1::Rates>,
+    pub(super) time: &'a SampleTime,
+}
+
+impl Situation<'_> {
+    /// True if the cause of a verdict holds now, and the object can have this verdict.
+    pub(super) fn fits(&self, kind: Kind) -> bool {
+        let (seen, course) = (self.seen, self.course);
+        if seen.alerts.disabled & (1 << kind as u32) != 0 {
+            return false;
+        }
+        let blockage = course.blockage.as_ref().map(|(blockage, _)| blockage);
+        let is_open = !seen.is_frozen && !seen.paused.stops_publishing();
+        let delivers = !seen.is_frozen && !seen.paused.stops_delivery() && !seen.is_lag_unknown;
+        match kind {
+            Kind::Missed => course.missed.is_some(),
+            Kind::Paused => seen.is_frozen || seen.paused != Paused::Nothing,
+            Kind::Full => is_open && (self.is_at_limit() || self.shortage().is_some()),
+            Kind::BindingStalled => matches!(blockage, Some(BindingBlockage::Stalled(_))),
+            Kind::NobodyConsumes => delivers && self.lacks_consumers(),
+            Kind::ConsumersStuck => delivers && self.is_stuck(),
+            Kind::Failing => seen.parked > 0 || self.fails_mostly(),
+            Kind::FallsBehind => {
+                delivers && (self.is_too_old() || self.is_too_long() || self.growth().is_some())
+            }
+            Kind::Rebalancing => self.keeps_rebalancing(),
+            Kind::Unspecified | Kind::NoLeader | Kind::KeepsUp | Kind::Idle => false,
+        }
+    }
+
+    /// The verdict of an object without a cause.
+    pub(super) fn calm(&self) -> Kind {
+        let (seen, recent) = (self.seen, self.time.timing.recent);
+        let is_working = seen.waiting() + seen.in_flight > 0 && self.has_consumers();
+        if seen.is_lag_unknown {
+            Kind::Unspecified
+        } else if is_working || self.is_within(recent, self.course.moved) {
+            Kind::KeepsUp
+        } else {
+            Kind::Idle
+        }
+    }
+
+    /// True if a consumer is connected, or a client has just polled, settled or committed.
+    pub(super) fn has_consumers(&self) -> bool {
+        let heard = self.course.polled.max(self.course.settled);
+        self.seen.consumers > 0 || self.is_within(self.time.timing.quiet, heard)
+    }
+
+    /// True if only other queues bring it messages. These wait for a person, not for a consumer.
+    pub(super) fn keeps_dead_letters(&self) -> bool {
+        self.seen.role == ObjectRole::DeadLetters && !self.course.is_fed
+    }
+
+    pub(super) fn is_at_limit(&self) -> bool {
+        self.seen.lacks_room
+            || matches!(self.course.blockage, Some((BindingBlockage::Waits, _)))
+            || (self.seen.held() > 0 && self.is_within(self.time.timing.quiet, self.course.refused))
+    }
+
+    /// A full quota or disk is shown at the queues whose messages take the room.
+    pub(super) fn shortage(&self) -> Option<&str> {
+        let shortage = self.seen.shortage.as_deref();
+        shortage.filter(|_| self.seen.held() + self.seen.dead_letters > 0)
+    }
+
+    pub(super) fn fails_mostly(&self) -> bool {
+        (self.course.failures).is_some_and(|streak| streak.failed >= FAILURES_MIN)
+    }
+
+    /// For how long the oldest message has been waiting.
+    pub(super) fn age_ms(&self) -> Option<u64> {
+        let oldest = self.seen.oldest.filter(|_| self.seen.waiting() > 0)?;
+        let since = match self.seen.role {
+            // The time of a message in a partition is only estimated.
+            ObjectRole::Group => oldest.max(self.course.emptied.unwrap_or_default()),
+            _ => oldest,
+        };
+        Some(self.time.now.millis_since(since))
+    }
+
+    pub(super) fn is_too_old(&self) -> bool {
+        let limit = self.seen.alerts.oldest_ms;
+        limit > 0 && self.age_ms().is_some_and(|age| age > limit)
+    }
+
+    pub(super) const fn is_too_long(&self) -> bool {
+        self.seen.alerts.backlog > 0 && self.seen.waiting() > self.seen.alerts.backlog
+    }
+
+    /// The growth of the backlog, if it has lasted so long that holding it makes five minutes.
+    pub(super) fn growth(&self) -> Option<BacklogGrowth> {
+        let (timing, alerts) = (self.time.timing, self.seen.alerts);
+        let counts = alerts.oldest_ms == 0 && alerts.backlog == 0 && self.has_consumers();
+        let growth = self.course.growth.filter(|_| counts)?;
+        let span = timing.growth - timing.hold;
+        (timing.has_passed(span, growth.since, self.time.now)).then_some(growth)
+    }
+
+    /// Messages in flight count if they can only be those of a consumer that is gone.
+    fn lacks_consumers(&self) -> bool {
+        let is_left_behind = self.course.exit.is_some() && self.course.polled.is_none();
+        let has_messages = self.seen.ready > 0 || (is_left_behind && self.seen.in_flight > 0);
+        // The settlements of a consumer that has left since are no sign of another one.
+        let left = self.course.exit.as_ref().map(|exit| exit.at);
+        let left = left.map(|at| at.plus_millis(self.time.step_ms));
+        let heard = self.course.settled.filter(|at| Some(*at) > left);
+        let is_heard = self.is_within(self.time.timing.quiet, heard.max(self.course.polled));
+        has_messages && self.seen.consumers == 0 && !is_heard && !self.keeps_dead_letters()
+    }
+
+    /// Long work is no cause as long as no message waits behind it, and no lease lapses.
+    fn is_stuck(&self) -> bool {
+        let (seen, timing) = (self.seen, self.time.timing);
+        let since = self.course.stalled_since;
+        let is_silent = since.is_some_and(|it| timing.has_passed(timing.quiet, it, self.time.now));
+        // Messages may wait behind one with their key that is parked or delayed.
+        let could_move = seen.in_flight > 0 || seen.delayed == 0;
+        is_silent && (self.course.lapsed > 0 || (seen.waiting() > 0 && could_move))
+    }
+
+    fn keeps_rebalancing(&self) -> bool {
+        let (timing, all) = (self.time.timing, &self.course.rebalances);
+        let is_recent = |at: &&Wall| self.is_within(timing.recent, Some(**at));
+        let (recent, last) = (all.iter().filter(is_recent).count(), all.last().copied());
+        (recent >= REBALANCES_MIN[0] && self.is_within(timing.quiet, last))
+            || (all.len() >= REBALANCES_MIN[1] && recent > 0 && self.is_within(timing.hold, last))
+    }
+
+    fn is_within(&self, span: u64, at: Option<Wall>) -> bool {
+        self.time.timing.is_within(span, at, self.time.now)
+    }
+}
