@@ -23,7 +23,7 @@ impl Messages for MessagesService {
         request: Request<v1::SearchRequest>,
     ) -> Result<Response<v1::SearchResponse>, Status> {
         self.0.admit()?;
-        let Client { caller, unread } = self.0.client(&request);
+        let Client { caller, unread, .. } = self.0.client(&request);
         // A search may wait for its turn. It reserves nothing meanwhile, because the memory for
         // replies is that of consumers, too.
         let room = unread.take(ANSWER_BYTES_MAX).await.map_err(status)?;
