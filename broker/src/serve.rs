@@ -391,6 +391,7 @@ fn config(args: Args) -> Config {
         memory_limit: args.memory_limit,
         disk_reserve: args.disk_reserve,
         journal_file_size: args.journal_file_size,
+        lead_at_least: None,
         verdict_hold: args.verdict_hold,
         drain_timeout: args.drain_timeout.unwrap_or(DRAIN_TIMEOUT_DEFAULT),
         deregistration_delay: args

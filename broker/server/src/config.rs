@@ -79,6 +79,9 @@ pub struct Config {
     /// Size of a journal file in bytes, and of the journal after which a shard makes a checkpoint;
     /// `None` takes the default. For tests.
     pub journal_file_size: Option<u64>,
+    /// Time for which the node leads a shard before it hands over to the preferred node; `None`
+    /// takes the default. For tests.
+    pub lead_at_least: Option<Duration>,
     /// How long a cause holds before it becomes a verdict; `None` takes 30 seconds. For tests.
     pub verdict_hold: Option<Duration>,
     /// Time that clients have to finish when the node stops.
@@ -218,6 +221,7 @@ impl Config {
             memory_limit: None,
             disk_reserve: None,
             journal_file_size: None,
+            lead_at_least: None,
             verdict_hold: None,
             drain_timeout: DRAIN_TIMEOUT_DEFAULT,
             deregistration_delay: Duration::ZERO,

@@ -491,6 +491,7 @@ fn node_options(config: &Config) -> NodeOptions {
     if let Some(bytes) = config.disk_reserve {
         options.disk_reserve_bytes = bytes;
     }
+    options.lead_at_least = config.lead_at_least.unwrap_or(options.lead_at_least);
     if let Some(bytes) = config.journal_file_size {
         options.journal.file_bytes = bytes.max(JOURNAL_FILE_BYTES_MIN);
         options.checkpoint_journal_bytes = options.journal.file_bytes;

@@ -148,6 +148,9 @@ pub struct NodeOptions {
     pub checkpoint_journal_bytes: u64,
     /// Entries after which a shard makes a checkpoint: bounds the time a start takes.
     pub checkpoint_entries: u64,
+    /// Time for which this node leads a shard before it hands over to the preferred one, which may
+    /// just have come back and stop again.
+    pub lead_at_least: Duration,
     /// The highest feature level that this node offers to its cluster. As long as one node offers a
     /// lower level, the cluster can go back to an older version.
     pub feature_level_max: u32,
@@ -179,6 +182,7 @@ impl NodeOptions {
             snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND_DEFAULT,
             checkpoint_journal_bytes: 64 << 20,
             checkpoint_entries: 200_000,
+            lead_at_least: Duration::from_secs(5),
             feature_level_max: u32::MAX,
             advertised: Advertised::default(),
             session_ttl: SESSION_TTL_DEFAULT,

@@ -23,7 +23,7 @@ pub(crate) const QUEUE: &str = "queue/test/orders";
 pub(crate) const TOPIC: &str = "topic/test/events";
 
 /// Starts nodes that have founded a cluster, each with this change of its configuration. They may
-/// have no leaders yet.
+/// have no leaders yet. They do not spread their leaders, which would disturb only slow runs.
 pub(crate) async fn founders(change: impl Fn(&mut Config) + Copy) -> Vec<Node> {
     let peers: Vec<_> = (0..3).map(|_| ports::free().unwrap()).collect();
     let names: Vec<String> = peers.iter().map(ToString::to_string).collect();
@@ -39,6 +39,7 @@ pub(crate) async fn founders(change: impl Fn(&mut Config) + Copy) -> Vec<Node> {
                 zone: String::new(),
                 replication: 3,
             });
+            config.lead_at_least = Some(Duration::from_hours(1));
             change(config);
         })
     });
@@ -100,7 +101,7 @@ pub(crate) async fn routing_at(address: &str) -> v1::RoutingState {
 }
 
 /// The index of the node that leads the shard of a queue, or of a topic's first partition. Waits
-/// for one, because a new cluster moves its leaders after a few seconds.
+/// for one, because an election may be under way.
 pub(crate) async fn leader(nodes: &[Node], address: &str) -> usize {
     leader_of(nodes, address, "").await
 }

@@ -22,9 +22,6 @@ const REPORT_AGAIN: Duration = Duration::from_secs(1);
 /// Time between two attempts to hand over. An attempt takes as long as an election, so the last one
 /// has succeeded or failed by then.
 const HAND_OVER_AGAIN: Duration = Duration::from_secs(2);
-/// Time for which a node leads before it hands over to the preferred one, which may just have come
-/// back and stop again.
-const LEAD_AT_LEAST: Duration = Duration::from_secs(5);
 
 /// Unfinished work of the leader of one shard: changes of members, handovers and reports.
 #[derive(Debug, Default)]
@@ -62,7 +59,7 @@ impl Steering {
             *self = Self::default();
             return;
         }
-        self.led_since.get_or_insert(now);
+        let since = *self.led_since.get_or_insert(now);
         let roster = Arc::clone(node.catalogue.view.borrow().roster());
         let Some(replicas) = roster.shard(log.shard()) else {
             return;
@@ -96,12 +93,22 @@ impl Steering {
                 }
             }
             SteeringStep::HandOver(heir) => self.hand_over(log, heir, now),
-            SteeringStep::Rest => self.prefer(log, &scene, &roster, now),
+            SteeringStep::Rest => {
+                let led_long = now.saturating_duration_since(since) >= node.options.lead_at_least;
+                self.prefer(log, &scene, &roster, led_long, now);
+            }
         }
     }
 
     /// Hands leadership over if another node should lead the shard.
-    fn prefer(&mut self, log: &mut ShardLog, scene: &Scene<'_>, roster: &Roster, now: Instant) {
+    fn prefer(
+        &mut self,
+        log: &mut ShardLog,
+        scene: &Scene<'_>,
+        roster: &Roster,
+        led_long: bool,
+        now: Instant,
+    ) {
         let may_lead = |node| roster.node(node).is_some_and(KnownNode::may_lead);
         let own = log.members().find(scene.own).map(|member| member.node);
         let preferred = scene.replicas.target().leader();
@@ -111,8 +118,7 @@ impl Steering {
         else {
             return;
         };
-        let long = |since: Instant| now.saturating_duration_since(since) >= LEAD_AT_LEAST;
-        if must_not || self.led_since.is_some_and(long) {
+        if must_not || led_long {
             self.hand_over(log, heir, now);
         }
     }
