@@ -86,6 +86,20 @@ impl Cluster {
         shards: u32,
         topology: &str,
     ) -> Result<Self> {
+        Self::start_with(options, count, shards, topology, |_, _| {}).await
+    }
+
+    /// Like [`Self::start`], after `adjust` has given further options to the node of each index.
+    ///
+    /// # Errors
+    /// When a broker ends instead, or this takes too long.
+    pub async fn start_with(
+        options: &Options,
+        count: usize,
+        shards: u32,
+        topology: &str,
+        adjust: impl Fn(usize, &mut Node),
+    ) -> Result<Self> {
         let peers = (0..count).map(|_| Ok(ports::free()?.to_string()));
         let peers: Vec<String> = peers.collect::<Result<_>>()?;
         let mut nodes = Vec::new();
@@ -97,6 +111,7 @@ impl Cluster {
                 node.set(["--peers", &peers.join(",")]);
                 node.set(["--replication", &REPLICAS.to_string()]);
             }
+            adjust(nodes.len(), &mut node);
             nodes.push(node);
         }
         let brokers = try_join_all(nodes.iter_mut().map(Node::start)).await?;
@@ -220,7 +235,8 @@ impl Cluster {
         settled && !state.shards.is_empty() && most <= least + 2
     }
 
-    fn running(&self) -> impl Iterator<Item = &Broker> {
+    /// The brokers that were not killed.
+    pub fn running(&self) -> impl Iterator<Item = &Broker> {
         self.brokers.iter().flatten()
     }
 }

@@ -8,6 +8,7 @@ mod backlog;
 mod catch_up;
 mod fsyncs;
 mod idle;
+mod page;
 mod patterns;
 mod queues;
 mod replicas;
@@ -52,6 +53,9 @@ pub enum FigureScenario {
     /// Cost of checking rights for a message and for a login, and the time until thousands of
     /// clients are back after all brokers were killed
     Access(access::AccessArgs),
+    /// Time and size of the web page and of a scrape with very many queues, memory for the last
+    /// hour, and the message rate while pages are open
+    Page(page::Args),
     /// All scenarios with their default sizes, one after the other
     All,
 }
@@ -72,7 +76,7 @@ pub async fn run(options: &Options, scenario: &FigureScenario) -> Result<()> {
 }
 
 /// All scenarios, the small ones first, so that problems of the machine show early.
-fn all() -> [FigureScenario; 12] {
+fn all() -> [FigureScenario; 13] {
     [
         FigureScenario::Fsyncs(fsyncs::Args::default()),
         FigureScenario::Amplification(amplification::Args::default()),
@@ -86,6 +90,7 @@ fn all() -> [FigureScenario; 12] {
         FigureScenario::Idle(idle::Args::default()),
         FigureScenario::CatchUp(catch_up::Args::default()),
         FigureScenario::Access(access::AccessArgs::default()),
+        FigureScenario::Page(page::Args::default()),
     ]
 }
 
@@ -105,6 +110,7 @@ async fn one(options: &Options, scenario: &FigureScenario) -> Result<()> {
         FigureScenario::Idle(_) => "idle",
         FigureScenario::CatchUp(_) => "catch_up",
         FigureScenario::Access(_) => "access",
+        FigureScenario::Page(_) => "page",
         FigureScenario::Fsyncs(_) | FigureScenario::All => "fsyncs",
     });
     let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
@@ -127,6 +133,7 @@ async fn one(options: &Options, scenario: &FigureScenario) -> Result<()> {
         FigureScenario::Idle(args) => idle::run(options, args, &mut report).await?,
         FigureScenario::CatchUp(args) => catch_up::run(options, args, &mut report).await?,
         FigureScenario::Access(args) => access::run(options, args, &mut report).await?,
+        FigureScenario::Page(args) => page::run(options, args, &mut report).await?,
         FigureScenario::All => {}
     }
     let after = baseline::measure(&options.dir, duration)?;
@@ -175,6 +182,6 @@ mod tests {
 
     #[test]
     fn every_scenario_has_defaults() {
-        assert_eq!(all().len(), 12);
+        assert_eq!(all().len(), 13);
     }
 }

@@ -14,14 +14,21 @@ const LIMIT: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Default)]
 pub struct Scrape(BTreeMap<String, f64>);
 
-/// Sends a GET request and returns the body of the answer.
+/// Sends a GET request, with a bearer token if there is one, and returns the body of the answer.
 ///
 /// # Errors
 /// When there is no answer, or its status is not 200.
-fn get(at: SocketAddr, path: &str) -> Result<String> {
+pub async fn get(at: SocketAddr, path: &str, token: Option<&str>) -> Result<String> {
+    let login = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
+    let (path, headers) = (path.to_owned(), login.unwrap_or_default());
+    tokio::task::spawn_blocking(move || get_blocking(at, &path, &headers)).await?
+}
+
+fn get_blocking(at: SocketAddr, path: &str, headers: &str) -> Result<String> {
     let mut stream = TcpStream::connect_timeout(&at, LIMIT)?;
     stream.set_read_timeout(Some(LIMIT))?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+    let request =
+        format!("GET {path} HTTP/1.1\r\nHost: {at}\r\n{headers}Connection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
@@ -38,8 +45,7 @@ impl Scrape {
     /// # Errors
     /// When it does not answer.
     pub async fn of(at: SocketAddr) -> Result<Self> {
-        let text = tokio::task::spawn_blocking(move || get(at, "/metrics")).await??;
-        Ok(Self::parse(&text))
+        Ok(Self::parse(&get(at, "/metrics", None).await?))
     }
 
     fn parse(text: &str) -> Self {

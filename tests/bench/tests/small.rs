@@ -12,7 +12,7 @@ use serde_json::Value;
 const RUN_LIMIT: &str = "5m";
 
 /// Characteristic figures of each scenario.
-const FIGURES: [(&str, &str); 12] = [
+const FIGURES: [(&str, &str); 13] = [
     ("fsyncs", "publishers_16_fsyncs_per_thousand"),
     ("amplification", "topic_charged_bytes_per_byte"),
     ("queues", "rss_per_queue_bytes"),
@@ -28,6 +28,7 @@ const FIGURES: [(&str, &str); 12] = [
     ("idle", "cpu_of_64_over_4_shards"),
     ("catch_up", "caught_up_payload_bytes_per_second"),
     ("access", "all_back_seconds"),
+    ("page", "rate_watched_over_unwatched"),
 ];
 
 #[test]

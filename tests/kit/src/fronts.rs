@@ -12,9 +12,11 @@ pub mod scenarios;
 mod service;
 mod subprocess;
 
+pub use self::actor::{Actor, Held, Record};
 pub use self::driver::{
     Answer, Connection, Driver, Front, Habits, Outgoing, Queue, QueueKind, Receipt, Refusal, Taken,
 };
+pub use self::service::Service;
 pub use self::subprocess::Subprocess;
 
 /// Defines one test for each scenario, with the given [`Front`].

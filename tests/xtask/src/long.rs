@@ -46,6 +46,8 @@ pub(crate) enum Area {
     Sqs,
     /// Clients of RabbitMQ with their own tests, and random sequences beside RabbitMQ itself
     Rabbitmq,
+    /// The web page in Chromium, and each verdict from a real fault
+    Page,
     /// Every kind of fault on real processes, with the ledger and a check of linearizability
     Faults,
     /// The simulator, with 3000 further seeds
@@ -103,6 +105,7 @@ impl Area {
                     rabbitmq::suites(house)
                 });
             }
+            Self::Page => _ = report.run("page", &[], || nextest::run(house, Group::Page)),
             Self::Faults => faults(house, report),
             Self::Simulation => {
                 let seeds = sim::Options::of_seeds(400..3_400);

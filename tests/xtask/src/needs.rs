@@ -7,6 +7,7 @@ use self::Source::{Cargo, Conda, Debian};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
     Apt,
+    Chromium,
     Cxx,
     Fuse,
     Go,
@@ -48,8 +49,14 @@ pub(crate) enum Source {
     Cargo(&'static str),
 }
 
-static RECIPES: [Recipe; 16] = [
+static RECIPES: [Recipe; 17] = [
     Recipe::programs(Need::Apt, "Debian's apt-get", "command -v apt-get"),
+    Recipe::programs(
+        Need::Chromium,
+        "Debian's Chromium",
+        "test -x /usr/lib/chromium/chromium",
+    )
+    .from(&[Debian("chromium fonts-inter")]),
     Recipe::programs(Need::Cxx, "a C++ compiler", "${CXX:-c++} --version").from(&[Debian("g++")]),
     Recipe::programs(Need::Fuse, "FUSE", "true").and_kernel("unshare --mount true <>/dev/fuse"),
     // From this version on, `go` fetches the newer toolchain that a module asks for.

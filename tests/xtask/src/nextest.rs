@@ -21,6 +21,8 @@ pub(crate) enum Group {
     SqsClients,
     /// Clients and tools of Kafka, beyond the scenarios of all fronts.
     KafkaClients,
+    /// The web page and the verdicts, beyond the short case.
+    Page,
     /// The benchmarks at a small size. They keep all cores busy.
     Benchmarks,
     /// Installing, compiling and linting what is not Rust.
@@ -44,6 +46,7 @@ const GROUPS: &[(Group, &str)] = &[
         Group::KafkaClients,
         "binary(suite) & test(/^kafka_clients::/)",
     ),
+    (Group::Page, "binary(suite) & test(/^page::long::/)"),
     (
         Group::Benchmarks,
         "kind(test) & package(millrace-bench) | test(/::ten_thousand_bound_queues_/)",
@@ -65,7 +68,8 @@ const GROUPS: &[(Group, &str)] = &[
 ];
 
 /// What tests of the process suite need, as patterns of their names.
-const NEEDS: [(Need, &str); 9] = [
+const NEEDS: [(Need, &str); 10] = [
+    (Need::Chromium, "^page::"),
     (
         Need::Go,
         "^go_client::|the_go_client|go_programs|_for_go_|amqp091_go",
@@ -73,11 +77,11 @@ const NEEDS: [(Need, &str); 9] = [
     (Need::Java, "java_"),
     (
         Need::Node,
-        "^node_client::|the_node_client|node_programs|javascript",
+        "^node_client::|the_node_client|node_programs|javascript|^page::",
     ),
     (
         Need::Python,
-        "python|^fronts::kafka::|(^|:)sqs(_clients)?::",
+        "python|^fronts::kafka::|^page::long::|(^|:)sqs(_clients)?::",
     ),
     (Need::Postgresql, "postgresql"),
     (Need::Shellcheck, "shellcheck"),
@@ -104,6 +108,7 @@ impl Group {
         match self {
             // These install what they need, or start several unoptimised brokers under load.
             Self::Released | Self::SqsClients | Self::KafkaClients | Self::Benchmarks => "1",
+            Self::Page => "1",
             _ => "num-cpus",
         }
     }

@@ -51,16 +51,16 @@ pub struct AccessArgs {
 defaults!(AccessArgs);
 
 /// The files of an issuer: an access file for each mode, and tokens.
-struct Identities {
+pub(super) struct Identities {
     dir: TempDir,
     /// A file for each client.
-    tokens: Vec<PathBuf>,
+    pub(super) tokens: Vec<PathBuf>,
     /// A token that another key with the same id has signed.
     forged: PathBuf,
 }
 
 impl Identities {
-    fn new(clients: u64) -> Result<Self> {
+    pub(super) fn new(clients: u64) -> Result<Self> {
         let (dir, key) = (tempfile::tempdir()?, TestKey::rsa("key"));
         for mode in ["Open", "Enforce"] {
             let issuer = json!({ "issuer": ISSUER, "keys": { "keys": [key.public()] } });
@@ -87,12 +87,16 @@ impl Identities {
     /// A node with the queue `q` that checks clients in this mode.
     fn node(&self, options: &Options, mode: &str) -> Result<Node> {
         let node = broker::new_node(options, &queues_yaml(&["q".to_owned()]))?;
-        Ok(node.with(["--auth", &self.dir.path().join(mode).to_string_lossy()]))
+        Ok(node.with(["--auth", &self.access_file(mode)]))
+    }
+
+    pub(super) fn access_file(&self, mode: &str) -> String {
+        self.dir.path().join(mode).to_string_lossy().into_owned()
     }
 }
 
 /// Clients that show a token, and use the first of these brokers that answers.
-struct WithToken(String, PathBuf);
+pub(super) struct WithToken(pub(super) String, pub(super) PathBuf);
 
 impl Served for WithToken {
     fn client(&self) -> Result<Client> {

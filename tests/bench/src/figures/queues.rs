@@ -118,7 +118,7 @@ pub(super) async fn declare(control: &Control, queues: u64) -> Result<Duration> 
     Ok(longest)
 }
 
-fn name(number: u64) -> String {
+pub(super) fn name(number: u64) -> String {
     format!("queue/default/idle-queue-{number}")
 }
 

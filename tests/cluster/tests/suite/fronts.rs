@@ -1,6 +1,6 @@
 //! Runs the scenarios of the test kit through each protocol, with a real client.
 
 pub(crate) mod amqp;
-mod grpc;
-mod kafka;
-mod sqs;
+pub(crate) mod grpc;
+pub(crate) mod kafka;
+pub(crate) mod sqs;

@@ -20,6 +20,7 @@ mod journey;
 mod kafka_clients;
 mod lifecycle;
 mod node_client;
+mod page;
 mod power;
 mod prepare;
 mod python;

@@ -43,6 +43,11 @@ async fn the_node_client_compiles_and_passes_its_linters() -> Result<()> {
 }
 
 #[tokio::test]
+async fn the_javascript_that_drives_chromium_has_its_packages() -> Result<()> {
+    npm::browser_driver().await.map(drop)
+}
+
+#[tokio::test]
 async fn the_java_client_compiles_and_passes_its_linters() -> Result<()> {
     java::client().await.map(drop)
 }

@@ -15,11 +15,14 @@ use crate::numbered::{body, number};
 
 /// Number of messages in a batch: the most that every protocol delivers at once.
 pub(super) const BATCH: usize = 10;
+/// Size of each payload, unless a scenario sets another.
+const MESSAGE_BYTES: usize = 200;
 
 /// What all clients of a scenario have done.
 #[derive(Debug, Default)]
-pub(super) struct Record {
-    pub(super) ledger: Ledger,
+pub struct Record {
+    /// Judges the publishes, deliveries and settlements.
+    pub ledger: Ledger,
     next: Id,
     /// Each stored copy that was delivered, by its queue and by what the driver tells of it.
     copies: BTreeMap<(Place, Identity), Counted>,
@@ -39,6 +42,14 @@ struct Counted {
 }
 
 impl Record {
+    /// Number of different stored messages that a queue has delivered.
+    #[must_use]
+    pub fn delivered_from(&self, queue: Queue) -> u64 {
+        let address = queue.address();
+        let places = self.copies.keys().map(|(place, _)| place);
+        places.filter(|place| **place == address).count() as u64
+    }
+
     fn counted(&mut self, queue: Queue, taken: &Taken) -> &mut Counted {
         let copy = (taken.offset, taken.copy.clone(), taken.body.clone());
         let index = self.copies.len() as u64;
@@ -76,7 +87,7 @@ impl Record {
 
 /// A message that a client holds.
 #[derive(Debug)]
-pub(super) struct Held {
+pub struct Held {
     taken: Taken,
     seen: Seen,
     /// When the client asked for the message. Its lease began no earlier.
@@ -84,7 +95,7 @@ pub(super) struct Held {
 }
 
 /// A client that works with one queue.
-pub(super) struct Actor<D> {
+pub struct Actor<D> {
     pub(super) driver: D,
     pub(super) queue: Queue,
     /// Size of the payloads that it publishes and expects.
@@ -94,6 +105,17 @@ pub(super) struct Actor<D> {
 }
 
 impl<D: Driver> Actor<D> {
+    /// Wraps a connected client. All clients of a queue have to share their record.
+    pub fn new(driver: D, habits: Habits, queue: Queue, record: &Rc<RefCell<Record>>) -> Self {
+        Self {
+            driver,
+            queue,
+            message_bytes: MESSAGE_BYTES,
+            habits,
+            record: Rc::clone(record),
+        }
+    }
+
     /// Publishes a batch, with one message for each of the same [`BATCH`] keys.
     pub(super) async fn try_publish(&mut self) -> Result<Vec<Answer>> {
         let messages: Vec<Outgoing> = (0..BATCH).map(|key| self.message(key)).collect();
@@ -110,7 +132,10 @@ impl<D: Driver> Actor<D> {
     }
 
     /// Publishes a batch that must be acknowledged.
-    pub(super) async fn publish(&mut self) -> Result<()> {
+    ///
+    /// # Errors
+    /// When a message is refused, or its outcome is unknown.
+    pub async fn publish(&mut self) -> Result<()> {
         for answer in self.try_publish().await? {
             let is_stored = answer.outcome == Outcome::Acknowledged;
             ensure!(
@@ -140,7 +165,10 @@ impl<D: Driver> Actor<D> {
     }
 
     /// Takes up to a batch; nothing if no message comes soon.
-    pub(super) async fn take(&mut self) -> Result<Vec<Held>> {
+    ///
+    /// # Errors
+    /// When the call is refused.
+    pub async fn take(&mut self) -> Result<Vec<Held>> {
         let asked = Instant::now();
         let taken = self.driver.take(self.queue, BATCH).await?;
         let taken = taken.map_err(|refusal| anyhow!("a receive failed: {refusal}"))?;
@@ -169,7 +197,11 @@ impl<D: Driver> Actor<D> {
         Ok(held.into_values().collect())
     }
 
-    pub(super) async fn accept(&mut self, held: &[Held]) -> Result<()> {
+    /// Reports messages as handled.
+    ///
+    /// # Errors
+    /// When the driver fails.
+    pub async fn accept(&mut self, held: &[Held]) -> Result<()> {
         let mut outcomes = self.driver.accept(&receipts(held)).await?;
         for (one, outcome) in held.iter().zip(&mut outcomes) {
             let is_late = [PLAIN, ORDERED].contains(&self.queue) && one.asked.elapsed() >= LEASE;
@@ -180,7 +212,11 @@ impl<D: Driver> Actor<D> {
         self.settled(held, Ending::Accept, &outcomes)
     }
 
-    pub(super) async fn fail(&mut self, held: &[Held]) -> Result<()> {
+    /// Reports that the handling of messages has failed.
+    ///
+    /// # Errors
+    /// When the driver fails.
+    pub async fn fail(&mut self, held: &[Held]) -> Result<()> {
         let outcomes = self.driver.fail(&receipts(held)).await?;
         self.settled(held, Ending::Retry, &outcomes)
     }

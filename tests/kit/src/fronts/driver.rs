@@ -122,7 +122,9 @@ impl Queue {
         }
     }
 
-    pub(super) const fn dead(self) -> Self {
+    /// The queue's own dead-letter queue.
+    #[must_use]
+    pub const fn dead(self) -> Self {
         Self {
             kind: QueueKind::Dead,
             ..self

@@ -28,8 +28,6 @@ use crate::wait::until;
 /// Time limit for a scenario, and so for each of its steps, on a busy machine.
 pub(super) const LIMIT: Duration = Duration::from_secs(180);
 const NODES: usize = 3;
-/// Size of each payload, unless a scenario sets another.
-const MESSAGE_BYTES: usize = 200;
 
 /// The namespace of all queues.
 pub(super) const NAMESPACE: &str = "shop";
@@ -182,13 +180,8 @@ impl<F: Front> Fixture<F> {
             grpc_urls: self.grpc_urls.clone(),
             token_file,
         };
-        Ok(Actor {
-            driver: F::connect(&connection).await?,
-            queue,
-            message_bytes: MESSAGE_BYTES,
-            habits: F::HABITS,
-            record: Rc::clone(&self.record),
-        })
+        let driver = F::connect(&connection).await?;
+        Ok(Actor::new(driver, F::HABITS, queue, &self.record))
     }
 
     /// Number of messages in a queue that are not settled.

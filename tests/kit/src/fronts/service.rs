@@ -11,14 +11,18 @@ use tokio::task::{JoinHandle, JoinSet};
 
 /// A TCP balancer on the loopback address. Dropping it closes its connections.
 #[derive(Debug)]
-pub(super) struct Service {
+pub struct Service {
     address: SocketAddr,
     ready: watch::Sender<Vec<SocketAddr>>,
     task: JoinHandle<()>,
 }
 
 impl Service {
-    pub(super) async fn start(nodes: Vec<SocketAddr>) -> Result<Self> {
+    /// Listens on a free port, with all these nodes ready.
+    ///
+    /// # Errors
+    /// When no port is free.
+    pub async fn start(nodes: Vec<SocketAddr>) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
         let (ready, watched) = watch::channel(nodes);
@@ -30,15 +34,19 @@ impl Service {
         })
     }
 
-    pub(super) const fn address(&self) -> SocketAddr {
+    /// Where clients connect.
+    #[must_use]
+    pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    pub(super) fn add(&self, node: SocketAddr) {
+    /// Lets a node get new connections.
+    pub fn add(&self, node: SocketAddr) {
         self.ready.send_modify(|nodes| nodes.push(node));
     }
 
-    pub(super) fn remove(&self, node: SocketAddr) {
+    /// Gives a node no more new connections.
+    pub fn remove(&self, node: SocketAddr) {
         let others = |nodes: &mut Vec<_>| nodes.retain(|other| *other != node);
         self.ready.send_modify(others);
     }

@@ -58,7 +58,11 @@ impl Nodes {
         Ok(values.collect())
     }
 
-    async fn metrics(&self, node: usize) -> Result<String> {
+    /// A node's whole answer to a scrape.
+    ///
+    /// # Errors
+    /// When the node does not run, or does not answer.
+    pub async fn metrics(&self, node: usize) -> Result<String> {
         let metrics = self.broker(node)?.addresses().metrics;
         let mut stream = TcpStream::connect(metrics).await?;
         let request = "GET /metrics HTTP/1.1\r\nHost: millrace\r\nConnection: close\r\n\r\n";

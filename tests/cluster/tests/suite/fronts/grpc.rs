@@ -25,7 +25,7 @@ millrace_test_kit::scenarios!(Grpc);
 /// How long `take` waits for the first message.
 const WAIT: Duration = Duration::from_millis(200);
 
-pub(super) struct Grpc {
+pub(crate) struct Grpc {
     /// Runs the tasks of the client, so that they can be ended all at once.
     runtime: Option<Runtime>,
     handle: Handle,

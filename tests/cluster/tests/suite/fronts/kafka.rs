@@ -37,12 +37,12 @@ spec: {partitions: 4}
 /// Time limit for one step of the load, on a busy machine.
 const STEP_WITHIN: Duration = Duration::from_secs(120);
 
-struct Kafka {
+pub(crate) struct Kafka {
     producer: Subprocess,
     consumer: Grpc,
 }
 
-async fn python(program: &str, brokers: &[SocketAddr]) -> Result<Command> {
+pub(crate) async fn python(program: &str, brokers: &[SocketAddr]) -> Result<Command> {
     let brokers: Vec<String> = brokers.iter().map(ToString::to_string).collect();
     let mut python = Command::new(Environment::Kafka.interpreter().await?);
     python.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(program));

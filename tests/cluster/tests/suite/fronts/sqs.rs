@@ -13,7 +13,7 @@ use millrace_test_kit::ledger::{Copies, Outcome};
 
 millrace_test_kit::scenarios!(Sqs);
 
-struct Sqs;
+pub(crate) struct Sqs;
 
 impl Front for Sqs {
     type Driver = Subprocess;

@@ -1,0 +1,128 @@
+// Looks at every page: with axe-core, in both colour schemes, on a phone, and for a screenshot.
+
+import assert from "node:assert/strict";
+import { join } from "node:path";
+
+import axe from "axe-core";
+
+import { DESKTOP, href, newTab, open, problems, queuePage, settings, tabOf } from "./browser.js";
+
+const PHONE = { width: 390, height: 844 };
+
+const topicPage = (name, fields) => href("topic", { ns: "shop", name, ...fields });
+const groupPage = (name) => href("group", { ns: "shop", name });
+
+const LISTS = {
+  overview: "overview",
+  queues: "queues",
+  topics: "topics",
+  groups: "groups",
+  "dead-letters": "dead-letters",
+  route: "route",
+  connections: "connections",
+  brokers: "brokers",
+  find: href("find", { q: "i" }),
+};
+
+const OBJECTS = {
+  queue: queuePage("billing"),
+  "queue-dead": queuePage("thumbnails", { tab: "dead" }),
+  topic: topicPage("orders"),
+  group: groupPage("analytics"),
+  "dead-letter": href("message", { address: "queue/shop/thumbnails/dead", offset: 0 }),
+};
+
+const DETAILS = {
+  "overview-namespace": href("overview", { ns: "shop" }),
+  "queue-unattended": queuePage("invoices"),
+  "queue-search": queuePage("invoices", { text: "11", order: "oldest" }),
+  "queue-consumers": queuePage("exports", { tab: "consumers" }),
+  "queue-bindings": queuePage("refunds", { tab: "bindings" }),
+  "queue-settings": queuePage("webhooks", { tab: "settings" }),
+  "topic-partitions": topicPage("orders", { tab: "partitions" }),
+  "topic-queues": topicPage("orders", { tab: "queues" }),
+  "topic-groups": topicPage("orders", { tab: "groups" }),
+  exchange: topicPage("notices"),
+  "route-tested": href("route", { ns: "shop", name: "notices", subject: "mail.order" }),
+  "group-abandoned": groupPage("forecast"),
+  message: href("message", { address: "topic/shop/orders", partition: 0, offset: 0 }),
+  "send-back": href("send-back", { address: "queue/shop/thumbnails/dead" }),
+  publish: href("publish", { address: "queue/shop/billing" }),
+  pause: href("pause", { address: "queue/shop/payouts" }),
+  purge: href("purge", { address: "queue/shop/invoices" }),
+  reset: href("reset", { ns: "shop", group: "forecast", to: "earliest" }),
+};
+
+/** The pages of a cluster in each state, and the statuses that they may have. */
+const TOURS = {
+  empty: [{ ...LISTS, logout: "logout" }, 200],
+  busy: [{ ...LISTS, ...OBJECTS, ...DETAILS }, 200],
+  "no-majority": [{ ...LISTS, ...OBJECTS }, 200, 503],
+};
+
+export async function tour(state) {
+  const [pages, ...statuses] = TOURS[state];
+  const page = await tabOf("manager");
+  for (const [name, path] of Object.entries(pages)) {
+    await open(page, path, ...statuses).catch((error) => problems.push(error.message));
+    await inspect(page, state, name);
+  }
+  if (state === "empty") {
+    await open(page, queuePage("unknown"), 404);
+    await inspect(page, state, "not-found");
+    const unknown = await newTab();
+    await open(unknown, "overview", 401);
+    await inspect(unknown, state, "login");
+    await unknown.close();
+  }
+  await open(page, "overview", ...statuses);
+  const headline = await page.innerText("h1");
+  if (state !== "empty") assert.doesNotMatch(headline, /all is well/i);
+  await page.goto("about:blank");
+}
+
+/** The words of an object's verdict in its list and on its own page. */
+export async function readVerdict({ noun, name }) {
+  const page = await tabOf("worker");
+  await open(page, href(`${noun}s`, { ns: "shop" }));
+  const link = page.getByRole("link", { name, exact: true });
+  const listed = await page.locator("tr", { has: link }).locator(".is").allInnerTexts();
+  await open(page, href(noun, { ns: "shop", name }), 200, 503);
+  const own = await page.locator("#why h2").allInnerTexts();
+  await page.goto("about:blank");
+  return [listed.join(), own.join()];
+}
+
+async function inspect(page, state, name) {
+  const note = (text) => problems.push(`${state}/${name}: ${text}`);
+  const looks = [
+    ["light", DESKTOP, "light"],
+    ["dark", DESKTOP, "dark"],
+    ["phone", PHONE, "light"],
+  ];
+  await page.evaluate(axe.source);
+  for (const [look, viewport, colorScheme] of looks) {
+    await page.setViewportSize(viewport);
+    await page.emulateMedia({ colorScheme });
+    const path = join(settings.screenshots, state, `${name}-${look}.png`);
+    // Hiding the caret would take an inline style, which the page's policy forbids.
+    await page.screenshot({ path, fullPage: true, caret: "initial" });
+    const { violations, overflow } = await page.evaluate(audit);
+    if (overflow > 0) note(`${look}: ${overflow} pixels wider than the window`);
+    for (const { id, nodes } of violations) {
+      const [{ target, failureSummary }] = nodes;
+      note(`${look}: ${id} at ${nodes.length} places, first ${target}: ${failureSummary}`);
+    }
+  }
+  await page.setViewportSize(DESKTOP);
+}
+
+/** Runs in the page, with everything unfolded. */
+async function audit() {
+  const folded = [...document.querySelectorAll("#content details:not([open])")];
+  folded.forEach((details) => (details.open = true));
+  const { violations } = await window.axe.run({ preload: false, resultTypes: ["violations"] });
+  const { scrollWidth, clientWidth } = document.documentElement;
+  folded.forEach((details) => (details.open = false));
+  return { violations, overflow: scrollWidth - clientWidth };
+}
