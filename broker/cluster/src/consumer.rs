@@ -157,6 +157,12 @@ impl Consumer {
         self.opened.session
     }
 
+    /// Address of the queue that the session consumes.
+    #[must_use]
+    pub const fn queue(&self) -> &Address {
+        &self.queue
+    }
+
     /// A session is detached if its client sends nothing for this long.
     #[must_use]
     pub const fn session_ttl(&self) -> Duration {

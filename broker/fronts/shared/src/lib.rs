@@ -11,6 +11,7 @@ mod link;
 mod listener;
 mod memory;
 mod meter;
+mod waits;
 
 pub use acceptor::{Acceptor, CONNECTIONS_DEFAULT, Encryption, Recognition, listen};
 pub use connection::Connection;
@@ -21,3 +22,4 @@ pub use memory::{Backlog, Budget, Charge, Portion, Reservation, Share, Shares, U
 pub use meter::{Meter, MeterReading};
 pub use millrace_crds::listeners::{Addressing, AnonymousAccess, ListenerKind, TlsMode};
 pub use millrace_crds::spec::resource_yaml;
+pub use waits::{OTHER_NAMESPACES, WAIT_BOUNDS_MS, WaitHistogram, Waits};

@@ -10,8 +10,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use millrace_cluster::{Caller, ClientCertificate, OpenConnection, Stop};
-use millrace_types::{ErrorCode, Refusal};
+use millrace_cluster::{Caller, ClientCertificate, Delivered, OpenConnection, Stop};
+use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -140,6 +140,13 @@ impl Link {
     pub fn count_delivered(&self, messages: usize) {
         if let Some(account) = self.account() {
             account.counters.meter.delivered(messages);
+        }
+    }
+
+    /// Records how long messages of a queue have waited for this client.
+    pub fn count_waits(&self, queue: &Address, delivered: &[Delivered]) {
+        if let Some(account) = self.account() {
+            account.counters.meter.waited(queue, delivered);
         }
     }
 

@@ -1,11 +1,15 @@
 //! Counts the messages that the clients of one protocol publish and get, and times their publishes.
 //! A message counts at the node that its client is connected to, whichever node stores it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::UNIX_EPOCH;
 
-use millrace_cluster::{Times, TimesSeen};
+use millrace_cluster::{Delivered, Times, TimesSeen};
+use millrace_types::Address;
 use tokio::time::Instant;
+
+use crate::waits::Waits;
 
 /// The meter of one protocol. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +24,8 @@ pub struct MeterReading {
     pub delivered: u64,
     /// Durations of the publishes with an acknowledged message.
     pub publishes: TimesSeen,
+    /// Times that the messages of queues have waited for their first delivery.
+    pub waits: Waits,
 }
 
 #[derive(Debug, Default)]
@@ -27,6 +33,7 @@ struct MeterCounters {
     published: AtomicU64,
     delivered: AtomicU64,
     publishes: Times,
+    waits: Mutex<Waits>,
 }
 
 impl Meter {
@@ -45,11 +52,28 @@ impl Meter {
         self.0.delivered.fetch_add(messages, Ordering::Relaxed);
     }
 
+    /// Records how long messages of a queue have waited. Dead letters wait for a person, and are
+    /// left out.
+    pub fn waited(&self, queue: &Address, delivered: &[Delivered]) {
+        if delivered.is_empty() || matches!(queue, Address::DeadLetter { .. }) {
+            return;
+        }
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        self.waits().add(queue.namespace(), delivered, now_ms);
+    }
+
+    fn waits(&self) -> MutexGuard<'_, Waits> {
+        // No code panics while it holds this lock.
+        self.0.waits.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn read(&self) -> MeterReading {
         MeterReading {
             published: self.0.published.load(Ordering::Relaxed),
             delivered: self.0.delivered.load(Ordering::Relaxed),
             publishes: self.0.publishes.seen(),
+            waits: self.waits().clone(),
         }
     }
 }

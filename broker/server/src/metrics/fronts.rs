@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use millrace_front::{ProtocolCounts, Services};
+use millrace_front::{ProtocolCounts, Services, WAIT_BOUNDS_MS, Waits};
 use millrace_types::ErrorCode;
-use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
 use super::tables::{Kind, count};
@@ -50,6 +50,7 @@ impl FrontCounts {
         let help = "Messages and calls that clients were refused, by protocol and reason";
         self.by_reason(encoder, ("protocol_refusals", help), |it| &it.refusals)?;
         self.messages(encoder)?;
+        self.waits(encoder)?;
         let help = "Calls and requests of clients; a stream counts once";
         self.by_protocol(encoder, ("requests", help), Kind::Counter, |it| it.requests)?;
         let help = "Open connections of clients";
@@ -80,6 +81,26 @@ impl FrontCounts {
         for counts in &self.protocols {
             let labels = vec![("protocol", counts.protocol.to_owned())];
             durations(metric.encode_family(&labels)?, &counts.messages.publishes)?;
+        }
+        Ok(())
+    }
+
+    fn waits(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let mut all = Waits::default();
+        for counts in &self.protocols {
+            all.merge(&counts.messages.waits);
+        }
+        let help = "Time from storing a message in a queue to its first delivery, with its delay";
+        let histogram = MetricType::Histogram;
+        let mut metric = encoder.encode_descriptor("queue_wait_seconds", help, None, histogram)?;
+        let seconds = |millis| number(millis) / 1e3;
+        for (namespace, waits) in all.0 {
+            let bounds = WAIT_BOUNDS_MS.map(seconds).into_iter();
+            let buckets: Vec<_> = bounds.chain([f64::INFINITY]).zip(waits.buckets).collect();
+            let labels = vec![("namespace", namespace)];
+            let (sum, messages) = (seconds(waits.total_ms), waits.buckets.iter().sum());
+            let mut series = metric.encode_family(&labels)?;
+            series.encode_histogram::<NoLabelSet>(sum, messages, &buckets, None)?;
         }
         Ok(())
     }

@@ -168,6 +168,7 @@ impl Channel {
         let received = received
             .await
             .map_err(|it| client.refused(&queue.address, &it))?;
+        client.link.count_waits(&queue.address, &received.messages);
         let Some(one) = received.messages.first() else {
             self.reply(Reply::GetEmpty);
             return Ok(());

@@ -195,6 +195,8 @@ impl Subscription {
 
     fn deliver(&mut self, delivered: Vec<Delivered>) -> Result<(), Notice> {
         let (outlet, wishes) = (&self.post.outlet, &self.wishes);
+        let link = &outlet.client.link;
+        link.count_waits(&wishes.queue.address, &delivered);
         let delivery = |one: &Delivered| {
             Ok(Delivery {
                 message: outlet.outbound(one, &wishes.queue.spec)?,

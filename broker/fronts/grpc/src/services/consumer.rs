@@ -14,8 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_cluster::argument::{self, Bounded, invalid};
 use millrace_cluster::{
-    ANSWER_BYTES_MAX, Caller, FailurePolicy, Inbound, Kind, MESSAGES_MAX, Peek, Receive, SettleTag,
-    WAIT_MAX, check_settle,
+    ANSWER_BYTES_MAX, Caller, Delivered, FailurePolicy, Inbound, Kind, MESSAGES_MAX, Peek, Receive,
+    SettleTag, WAIT_MAX, check_settle,
 };
 use millrace_front::{Meter, Unread};
 use millrace_proto::encoded::consumer_server::Consumer;
@@ -54,6 +54,13 @@ impl Client {
             meter.delivered(messages);
         }
     }
+
+    fn count_leased(&self, queue: &Address, delivered: &[Delivered]) {
+        if let Some(meter) = &self.meter {
+            meter.delivered(delivered.len());
+            meter.waited(queue, delivered);
+        }
+    }
 }
 
 #[tonic::async_trait]
@@ -86,7 +93,7 @@ impl Consumer for ConsumerService {
         unread.ready().await.map_err(status)?;
         let mut room = None;
         let take = |bytes| room.insert(unread.take_some(bytes)).bytes();
-        let cluster = &self.0.cluster;
+        let (cluster, queue) = (&self.0.cluster, wanted.address.clone());
         let (mut delivered, ready) = if request.count_ready {
             let received = Box::pin(cluster.receive_counting(caller, wanted, take)).await;
             received.map(|it| (it.messages, it.ready)).map_err(status)?
@@ -99,7 +106,7 @@ impl Consumer for ConsumerService {
                 0,
             )
         };
-        client.count_delivered(delivered.len());
+        client.count_leased(&queue, &delivered);
         let handover = Arc::new(self.0.cluster.handover(caller, &delivered));
         convert::detach(delivered.iter_mut().map(|one| &mut one.message));
         let answer = encoded::ReceiveResponse {

@@ -82,6 +82,7 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
         () = stop.draining() => Vec::new(),
     };
     call.link.count_delivered(delivered.len());
+    call.link.count_waits(&queue.address, &delivered);
     let handover = cluster.handover(&call.caller, &delivered);
     if visibility == Some(0) {
         show_again(call, &queue.address, &delivered).await?;

@@ -428,7 +428,7 @@ impl<'a> Session<'a> {
 
     /// Sends the deliveries of one event. They always fit into one frame.
     async fn deliver(&mut self, mut delivered: Vec<Delivered>) -> Result<(), Gone> {
-        self.client.count_delivered(delivered.len());
+        self.client.count_leased(self.consumer.queue(), &delivered);
         convert::detach(delivered.iter_mut().map(|one| &mut one.message));
         let bytes: usize = delivered.iter().map(|one| one.message.len()).sum();
         let deliveries = delivered.into_iter().map(convert::delivery).collect();
