@@ -42,6 +42,34 @@ log:
   # tracing's filter: `info`, `debug`, `info,millrace_operator=debug`.
   filter: info
 
+# For Prometheus and Grafana; docs/monitoring.md has the alerts. PodMonitors and rules need the definitions of
+# the Prometheus operator, without which the install fails.
+monitoring:
+  # On each object below. Many installations take only those with a label such as `release: kube-prometheus-stack`.
+  labels: {}
+  # One PodMonitor for the brokers in all watched namespaces, and one for the operator.
+  podMonitor:
+    enabled: false
+    # The alerts need at most 60s. Empty: the default of Prometheus.
+    interval: 30s
+  rules:
+    enabled: false
+    # Where your people read docs/runbooks.md. Each alert links to its section.
+    runbookUrl: docs/runbooks.md
+    # On each alert, for the routes of Alertmanager.
+    labels: {}
+    # By the name of an alert, what differs from monitoring/alerts.yaml:
+    #   SlowDisk: {limit: 0.5, for: 30m, severity: critical}
+    #   DeadLetters: {enabled: false}
+    alerts: {}
+  # A ConfigMap with the label `grafana_dashboard: "1"`, which Grafana's sidecar loads.
+  dashboard:
+    enabled: false
+    # Default: the release's own.
+    namespace: ""
+    # Such as `grafana_folder`.
+    annotations: {}
+
 resources:
   requests:
     cpu: 10m

@@ -1,0 +1,220 @@
+# The chart's alerts as a file for `rule_files` of Prometheus. Without Kubernetes, remove the group millrace-operator.
+# This command writes the rest of the file, and takes `--set monitoring.rules.alerts.NAME.limit=…`:
+#   helm template charts/millrace --set monitoring.rules.enabled=true -s templates/monitoring/rules.yaml | sed '1,/^spec:/d; s/^  //'
+groups:
+- name: millrace-brokers
+  rules:
+  - alert: MillraceClusterDown
+    expr: |-
+      max by (namespace, broker_cluster) (up{broker_cluster!=""}) == 0
+    for: 1m
+    labels:
+      severity: critical
+    annotations:
+      summary: "No broker of {{ $labels.broker_cluster }} answers Prometheus."
+      runbook_url: "docs/runbooks.md#clusterdown"
+  - alert: MillraceShardWithoutLeader
+    expr: |-
+      max by (namespace, broker_cluster, shard) (millrace_shard_leads) == 0
+    for: 1m
+    labels:
+      severity: critical
+    annotations:
+      summary: "Shard {{ $labels.shard }} of {{ $labels.broker_cluster }} has no leader, and serves no client."
+      runbook_url: "docs/runbooks.md#shardwithoutleader"
+  - alert: MillraceBrokerMissing
+    expr: |-
+      (
+        1 + max by (namespace, broker_cluster) (
+          count by (namespace, broker_cluster, instance) (millrace_peer_connected{lane="votes"})
+        )
+        or count by (namespace, broker_cluster) (millrace_node_serving)
+      )
+      - sum by (namespace, broker_cluster) (millrace_node_serving) > 0
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: "Brokers of {{ $labels.broker_cluster }} that do not serve: {{ $value }}."
+      runbook_url: "docs/runbooks.md#brokermissing"
+  - alert: MillraceReplicaBehind
+    expr: |-
+      max by (namespace, broker_cluster, shard) (millrace_shard_committed_index offset 2m)
+      - min by (namespace, broker_cluster, shard) (millrace_shard_applied_index) > 10000
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: "A replica of shard {{ $labels.shard }} of {{ $labels.broker_cluster }} is {{ $value | humanize }} entries behind."
+      runbook_url: "docs/runbooks.md#replicabehind"
+  - alert: MillraceDiskFillsUp
+    expr: |-
+      min by (namespace, broker_cluster, instance) (
+        millrace_disk_free_bytes < 3 * millrace_disk_reserve_bytes
+        or (
+          millrace_disk_free_bytes
+          and predict_linear(millrace_disk_free_bytes[6h], 86400) < millrace_disk_reserve_bytes
+          and millrace_disk_free_bytes offset 5h
+        )
+      )
+    for: 30m
+    labels:
+      severity: warning
+    annotations:
+      summary: "The disk of {{ $labels.instance }} is nearly full, or will be within a day: {{ $value | humanize1024 }}B are free."
+      runbook_url: "docs/runbooks.md#diskfillsup"
+  - alert: MillraceSlowDisk
+    expr: |-
+      histogram_quantile(0.99,
+        sum by (namespace, broker_cluster, instance, le) (rate(millrace_journal_sync_seconds_bucket[5m]))
+      ) > 0.25
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: "One in a hundred syncs of {{ $labels.instance }} takes {{ $value | humanizeDuration }} or longer."
+      runbook_url: "docs/runbooks.md#slowdisk"
+  - alert: MillracePublishesRefused
+    expr: |-
+      sum by (namespace, broker_cluster, reason) (
+        rate(millrace_refusals_total{reason=~"DISK_FULL|QUEUE_FULL|OVERLOADED|SHARD_UNAVAILABLE"}[3m])
+      ) > 0
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: "{{ $labels.broker_cluster }} keeps refusing messages with {{ $labels.reason }}."
+      runbook_url: "docs/runbooks.md#publishesrefused"
+  - alert: MillraceCertificateExpires
+    expr: |-
+      min by (namespace, broker_cluster, certificate) (
+        label_replace(millrace_certificate_expires_seconds, "certificate", "brokers", "", "")
+        or label_replace(millrace_listener_certificate_expires_seconds, "certificate", "clients", "", "")
+      ) / 86400 < 14
+    for: 10m
+    labels:
+      severity: warning
+    annotations:
+      summary: "A certificate of {{ $labels.broker_cluster }} for {{ $labels.certificate }} has {{ $value | printf \"%.0f\" }} days left."
+      runbook_url: "docs/runbooks.md#certificateexpires"
+- name: millrace-queues
+  rules:
+  - alert: MillraceMessagesMissed
+    expr: |-
+      sum by (broker_namespace, broker_cluster, namespace, name) (
+        (
+          (millrace_queue_missed_messages_total unless millrace_queue_missed_messages_total offset 15m)
+          and on (instance) millrace_build_info offset 15m
+        )
+        or increase(millrace_queue_missed_messages_total[15m])
+      ) > 0
+    for: 0s
+    labels:
+      severity: critical
+    annotations:
+      summary: "Retention has removed messages before the queue {{ $labels.namespace }}/{{ $labels.name }} had them."
+      runbook_url: "docs/runbooks.md#messagesmissed"
+  - alert: MillraceQueueNeedsALook
+    expr: |-
+      max by (broker_namespace, broker_cluster, namespace, name, verdict) (
+        max_over_time(millrace_queue_verdict{verdict!~"NoLeader|Missed|Paused|Unknown"}[2m])
+      )
+    for: 10m
+    labels:
+      severity: warning
+    annotations:
+      summary: "The queue {{ $labels.namespace }}/{{ $labels.name }} has the verdict {{ $labels.verdict }}."
+      runbook_url: "docs/runbooks.md#{{ $labels.verdict | toLower }}"
+  - alert: MillraceGroupFallsBehind
+    expr: |-
+      max by (broker_namespace, broker_cluster, tenant, group, verdict) (
+        max_over_time(millrace_group_verdict{verdict!~"NoLeader|Paused|Unknown"}[2m])
+      )
+    for: 10m
+    labels:
+      namespace: '{{ $labels.tenant }}'
+      severity: warning
+    annotations:
+      summary: "The consumer group {{ $labels.tenant }}/{{ $labels.group }} has the verdict {{ $labels.verdict }}."
+      runbook_url: "docs/runbooks.md#{{ $labels.verdict | toLower }}"
+  - alert: MillraceDeadLetters
+    expr: |-
+      sum by (broker_namespace, broker_cluster, namespace, name) (
+        (
+          (millrace_queue_dead_lettered_messages_total unless millrace_queue_dead_lettered_messages_total offset 15m)
+          and on (instance) millrace_build_info offset 15m
+        )
+        or increase(millrace_queue_dead_lettered_messages_total[15m])
+      ) > 0
+    for: 0s
+    labels:
+      severity: warning
+    annotations:
+      summary: "The queue {{ $labels.namespace }}/{{ $labels.name }} has new dead letters."
+      runbook_url: "docs/runbooks.md#deadletters"
+  - alert: MillraceMessagesOverdue
+    expr: |-
+      max by (broker_namespace, broker_cluster, namespace, name) (millrace_queue_overdue_messages) > 0
+    for: 30m
+    labels:
+      severity: warning
+    annotations:
+      summary: "The queue {{ $labels.namespace }}/{{ $labels.name }} holds messages back, because a clock may be wrong."
+      runbook_url: "docs/runbooks.md#messagesoverdue"
+  - alert: MillraceQuotaNearlyUsed
+    expr: |-
+      max by (broker_namespace, broker_cluster, tenant, what) (millrace_quota_used_ratio) > 0.8
+    for: 15m
+    labels:
+      namespace: '{{ $labels.tenant }}'
+      severity: warning
+    annotations:
+      summary: "{{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its quota of {{ $labels.what }}."
+      runbook_url: "docs/runbooks.md#quotanearlyused"
+- name: millrace-operator
+  rules:
+  - alert: MillraceNoOperator
+    expr: |-
+      max by (namespace) (millrace_operator_leader) == 0 or absent(millrace_operator_leader)
+    for: 10m
+    labels:
+      severity: warning
+    annotations:
+      summary: "No Millrace operator acts."
+      runbook_url: "docs/runbooks.md#nooperator"
+  - alert: MillraceClusterNotReady
+    expr: |-
+      max by (tenant, broker_cluster) (millrace_operator_cluster_condition{condition="Ready", status!="True"})
+    for: 10m
+    labels:
+      namespace: '{{ $labels.tenant }}'
+      severity: critical
+    annotations:
+      summary: "The BrokerCluster {{ $labels.tenant }}/{{ $labels.broker_cluster }} is not ready."
+      runbook_url: "docs/runbooks.md#clusternotready"
+  - alert: MillraceClusterStuck
+    expr: |-
+      max by (tenant, broker_cluster, condition) (
+        millrace_operator_cluster_condition{
+          condition=~"Stable|StorageOK|Synced", status!="True", reason!~"Paused|RestartPending|AwaitingWindow"
+        }
+      )
+    for: 1h
+    labels:
+      namespace: '{{ $labels.tenant }}'
+      severity: warning
+    annotations:
+      summary: "The condition {{ $labels.condition }} of the BrokerCluster {{ $labels.tenant }}/{{ $labels.broker_cluster }} stays false."
+      runbook_url: "docs/runbooks.md#clusterstuck"
+  - alert: MillraceResourcesNotReady
+    expr: |-
+      sum by (tenant, kind) (
+        millrace_operator_resources{kind!="BrokerCluster", condition="Ready", status!="True"}
+      ) > 0
+    for: 15m
+    labels:
+      namespace: '{{ $labels.tenant }}'
+      severity: warning
+    annotations:
+      summary: "Resources of the kind {{ $labels.kind }} in {{ $labels.tenant }} that are not ready: {{ $value }}."
+      runbook_url: "docs/runbooks.md#resourcesnotready"
