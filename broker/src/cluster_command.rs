@@ -9,8 +9,8 @@ use crate::connection::{Connection, ControlPort};
 use crate::exit::{EXIT_CODES, Failure};
 use crate::{
     bind, change, connections, consume, dead_letters, declare, delete, describe, export, groups,
-    list, manage, nodes, peek, publish, quotas, read, redrive, request, restore, route, search,
-    trim, ui,
+    list, manage, nodes, overview, peek, publish, quotas, read, redrive, request, restore, route,
+    search, trim, ui,
 };
 
 /// One of these commands, with its options.
@@ -58,6 +58,9 @@ enum ClusterVerb {
     /// Remove messages that were never delivered, such as delayed ones, or that are parked
     #[command(after_help = EXIT_CODES)]
     Cancel(manage::CancelArgs),
+    /// Say whether all is well, and if not, why: findings, rates, the worst queues and groups
+    #[command(after_help = EXIT_CODES)]
+    Overview(overview::Args),
     /// Show the settings and the state of one queue or topic
     #[command(after_help = EXIT_CODES)]
     Describe(describe::Args),
@@ -215,7 +218,9 @@ impl ClusterCommand {
     pub const fn respondent(&self) -> Respondent<'_> {
         match &self.0 {
             ClusterVerb::Recover(args) => Respondent::Node(args.from.as_str()),
-            ClusterVerb::Restore(_) => Respondent::Any,
+            ClusterVerb::Restore(_) | ClusterVerb::Overview(_) | ClusterVerb::List(_) => {
+                Respondent::Any
+            }
             _ => Respondent::Ready,
         }
     }
@@ -258,6 +263,7 @@ impl ClusterCommand {
             ClusterVerb::Retry(args) => manage::retry(args).await,
             ClusterVerb::Cancel(args) => manage::cancel(args).await,
             ClusterVerb::Describe(args) => describe::run(args).await,
+            ClusterVerb::Overview(args) => overview::run(args).await,
             ClusterVerb::List(args) => list::run(args).await,
             ClusterVerb::Groups(args) => groups::run(args).await,
             ClusterVerb::Ui(args) => ui::run(args).await,
@@ -321,6 +327,7 @@ impl ClusterCommand {
             ClusterVerb::List(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Groups(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Ui(args) => (PortOptions::Clients(&mut args.connection), None),
+            ClusterVerb::Overview(args) => (PortOptions::Clients(&mut args.connection), None),
             ClusterVerb::Quotas(args) => (PortOptions::Clients(&mut args.connection), None),
             ClusterVerb::Connections(args) => (PortOptions::Clients(&mut args.connection), None),
             ClusterVerb::Declare(args) => clients(&mut args.connection, &mut args.namespace),

@@ -2,6 +2,7 @@
 
 pub(crate) mod bindings;
 mod compaction;
+mod consumers;
 mod exchange;
 
 use std::fmt::Write as _;
@@ -12,7 +13,8 @@ use millrace_crds::{ExpiryAction, OnFailure, Ordering, Overflow, Paused, Size, S
 use millrace_proto::v1::summary::Stats;
 use millrace_proto::v1::topology_object::Spec;
 use millrace_proto::v1::{
-    DeletionPolicy, DescribeResponse, Durability, QueueCondition, QueueLimits, QueueSpec, TopicSpec,
+    Activity, DeletionPolicy, DescribeResponse, Durability, QueueCondition, QueueLimits, QueueSpec,
+    TopicSpec,
 };
 use serde_json::{Value, json};
 
@@ -22,7 +24,7 @@ use crate::json::time;
 use crate::list::{ListFormat, declared_by, state, summary};
 use crate::table::{age, bytes, table};
 use crate::target::Target;
-use crate::{call, groups, output, terminal};
+use crate::{activity, call, groups, output, terminal};
 
 /// Options of `millrace describe`.
 #[derive(Debug, clap::Args)]
@@ -60,14 +62,22 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 /// Text with one name and value on each line, in two columns.
-struct FieldTable(String);
+#[derive(Default)]
+pub(crate) struct FieldTable(pub(crate) String);
 
 impl FieldTable {
-    fn add(&mut self, name: &str, value: impl std::fmt::Display) {
+    pub(crate) fn add(&mut self, name: &str, value: impl std::fmt::Display) {
         let value = value.to_string();
         let value = terminal::inline(&value);
         // Writing to a string cannot fail.
         writeln!(self.0, "{:<24}{value}", format!("{name}:")).ok();
+    }
+
+    /// Adds the verdict with its evidence, and the rates and counters.
+    pub(crate) fn add_activity(&mut self, activity: Option<&Activity>) {
+        for (name, value) in activity.into_iter().flat_map(activity::fields) {
+            self.add(name, value);
+        }
     }
 
     fn section(&mut self, name: &str, text: &str) {
@@ -91,6 +101,7 @@ fn text(described: &DescribeResponse) -> String {
             "resource" if has_no_uid => fields.add("Declared by", "built in"),
             origin => fields.add("Declared by", origin),
         }
+        fields.add_activity(summary.activity.as_ref());
         stats(&mut fields, summary.stats.as_ref());
     }
     condition(&mut fields, described.condition);
@@ -390,25 +401,7 @@ fn parts(fields: &mut FieldTable, described: &DescribeResponse) {
         let head = ["TOPIC", "PARTITION", "CURSOR", "LAG", "STALLED"];
         fields.section("Progress", &table(&head, &rows));
     }
-    let rows = described.consumers.iter().map(|consumer| {
-        let connected = match (consumer.connected, consumer.waiting) {
-            (true, true) => "waiting",
-            (true, false) => "yes",
-            (false, _) => "no",
-        };
-        vec![
-            or_none(&consumer.name),
-            consumer.in_flight.to_string(),
-            connected.to_owned(),
-        ]
-    });
-    let rows = rows.collect::<Vec<_>>();
-    if !rows.is_empty() {
-        fields.section(
-            "Consumers",
-            &table(&["NAME", "IN-FLIGHT", "CONNECTED"], &rows),
-        );
-    }
+    consumers::add(fields, &described.consumers);
 }
 
 fn limit_text(limits: &QueueLimits) -> String {
@@ -515,15 +508,7 @@ fn value(described: &DescribeResponse) -> Value {
     let warnings = described.warnings.iter();
     let warnings = warnings.map(|it| json!({"reason": it.reason, "message": it.message}));
     value["warnings"] = warnings.collect();
-    let consumers = described.consumers.iter().map(|consumer| {
-        json!({
-            "name": consumer.name,
-            "in_flight": consumer.in_flight,
-            "connected": consumer.connected,
-            "waiting": consumer.waiting,
-        })
-    });
-    value["consumers"] = consumers.collect();
+    value["consumers"] = described.consumers.iter().map(consumers::as_json).collect();
     if let Some(condition) = described.condition {
         value["paused"] = json!(spec::paused(condition.paused()));
         value["blocked"] = condition.blocked.into();

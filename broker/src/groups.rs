@@ -5,6 +5,7 @@ mod shown;
 use clap::ValueEnum;
 use millrace_client::{Client, Error, Position};
 use millrace_crds::DEFAULT_NAMESPACE;
+use millrace_proto::v1::verdict::Kind;
 use millrace_proto::v1::{
     DeleteGroupRequest, DescribeGroupRequest, GroupSummary, ListGroupsRequest, ResetGroupRequest,
 };
@@ -14,7 +15,7 @@ use serde_json::Value;
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::list::ListFormat;
-use crate::{output, read, target, tell, terminal};
+use crate::{activity, output, read, target, tell, terminal};
 
 pub(crate) use shown::{groups_table, summary_json};
 
@@ -49,6 +50,12 @@ pub(crate) struct Args {
     /// With `list`: all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
+    /// With `list`: only names that contain this text
+    #[arg(long = "name", value_name = "TEXT")]
+    name_part: Option<String>,
+    /// With `list`: only with one of these verdicts, such as FallsBehind,Rebalancing
+    #[arg(long, value_delimiter = ',', value_parser = activity::verdict_named)]
+    verdict: Vec<Kind>,
     /// With `list` and `reset`: only this topic, topic/NAME or topic/NAMESPACE/NAME. Without it,
     /// `reset` takes all topics in which the group has cursors
     #[arg(long, value_name = "ADDRESS")]
@@ -79,10 +86,22 @@ impl Args {
             "--topic is for `list` and `reset`"
         } else if self.all_namespaces && !lists {
             "--all-namespaces is for `list`"
+        } else if self.has_filter() && !lists {
+            "--name and --verdict are for `list`"
         } else {
             return Ok(());
         };
         Err(Failure::usage(wrong))
+    }
+
+    const fn has_filter(&self) -> bool {
+        self.name_part.is_some() || !self.verdict.is_empty()
+    }
+
+    fn selects(&self, group: &GroupSummary) -> bool {
+        let verdict = activity::kind(group.activity.as_ref());
+        (self.name_part.as_ref()).is_none_or(|part| group.name.contains(part))
+            && (self.verdict.is_empty() || self.verdict.contains(&verdict))
     }
 
     fn print(&self, json: Value, table: &str) -> Result<(), Failure> {
@@ -185,10 +204,13 @@ async fn list(
         ..ListGroupsRequest::default()
     };
     let listed = client.groups(request).await;
-    let listed =
+    let mut listed =
         listed.map_err(|error| Failure::call("cannot list groups", client.url(), &error))?;
+    listed.groups.retain(|group| args.selects(group));
     if listed.filtered {
         tell::line("only the groups that you may browse are listed");
+    } else if listed.groups.is_empty() && args.has_filter() {
+        tell::line("no group fits the filter");
     } else if listed.groups.is_empty() {
         tell::line("there are no groups");
     }

@@ -1,6 +1,7 @@
 //! The command line of Millrace: `serve`, and commands that call a cluster. It is a library so that
 //! `kubectl millrace` can offer the same commands for a cluster that it finds in Kubernetes.
 
+mod activity;
 mod bind;
 mod call;
 mod change;
@@ -24,6 +25,7 @@ mod list;
 mod manage;
 mod nodes;
 mod output;
+mod overview;
 mod peek;
 mod publish;
 mod quotas;
@@ -48,5 +50,6 @@ pub use cluster_command::{ClusterCommand, Endpoint, Port, Respondent};
 pub use exit::{EXIT_CODES, Failure};
 pub use list::{all as list_all, as_json as list_as_json};
 pub use nodes::as_json as nodes_as_json;
+pub use overview::findings_text;
 pub use table::table;
 pub use tell::line as tell;

@@ -5,14 +5,15 @@ use millrace_client::{Admin, Error};
 use millrace_crds::DEFAULT_NAMESPACE;
 use millrace_proto::v1::list_request::Kind;
 use millrace_proto::v1::summary::Stats;
-use millrace_proto::v1::{DeclaredBy, QueueStats, Summary, TopicStats};
+use millrace_proto::v1::verdict::Kind as VerdictKind;
+use millrace_proto::v1::{DeclaredBy, ListRequest, QueueStats, Summary, TopicStats};
 use serde_json::{Value, json};
 
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::json::time;
 use crate::table::{age, bytes, table};
-use crate::{output, tell};
+use crate::{activity, output, tell};
 
 /// Which objects to list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -49,6 +50,15 @@ pub(crate) struct Args {
     /// List all namespaces; --namespace has no effect then
     #[arg(short = 'A', long)]
     all_namespaces: bool,
+    /// Only names that contain this text
+    #[arg(long, value_name = "TEXT")]
+    name: Option<String>,
+    /// Only with one of these verdicts, such as NobodyConsumes,FallsBehind
+    #[arg(long, value_delimiter = ',', value_parser = activity::verdict_named)]
+    verdict: Vec<VerdictKind>,
+    /// Only queues with dead letters
+    #[arg(long)]
+    dead_letters: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     output: ListFormat,
@@ -80,7 +90,7 @@ fn warn_of_missing_figures(items: &[Summary]) {
     if missing > 0 {
         tell::line(format_args!(
             "warning: no figures for {missing} of {}: their shards have no leader, or do not know \
-             them yet; see `millrace shards`",
+             them yet; see `millrace overview`",
             items.len()
         ));
     }
@@ -99,7 +109,15 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     } else {
         args.namespace.as_deref().unwrap_or(DEFAULT_NAMESPACE)
     };
-    let listed = client.admin().listing(kind, namespace).await;
+    let request = ListRequest {
+        kind: kind.into(),
+        namespace: namespace.to_owned(),
+        name: args.name.clone().unwrap_or_default(),
+        verdicts: args.verdict.iter().map(|it| i32::from(*it)).collect(),
+        with_dead_letters: args.dead_letters,
+        ..ListRequest::default()
+    };
+    let listed = client.admin().filtered(request).await;
     let listed = listed.map_err(|error| Failure::call("cannot list", client.url(), &error))?;
     let items = listed.items;
     if listed.filtered {
@@ -114,6 +132,10 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     if args.output == ListFormat::Json {
         let items: Vec<Value> = items.iter().map(summary).collect();
         return output::text(&format!("{:#}", Value::Array(items)));
+    }
+    if items.is_empty() && (args.name.is_some() || !args.verdict.is_empty() || args.dead_letters) {
+        tell::line("no queue or topic fits the filter");
+        return Ok(());
     }
     print(&items, namespace)
 }
@@ -131,35 +153,32 @@ fn print(items: &[Summary], namespace: &str) -> Result<(), Failure> {
     output::text(&tables(items))
 }
 
+/// The columns from `VERDICT` on are left out below feature level 4.
 fn tables(items: &[Summary]) -> String {
-    let (mut queues, mut topics) = (Vec::new(), Vec::new());
-    for item in items {
-        match &item.stats {
-            Some(Stats::Queue(stats)) => queues.push(queue_row(item, stats)),
-            Some(Stats::Topic(stats)) => topics.push(topic_row(item, stats)),
-            None if item.address.starts_with("topic/") => topics.push(bare_row(item, TOPIC.len())),
-            None => queues.push(bare_row(item, QUEUE.len())),
-        }
-    }
-    const QUEUE: [&str; 10] = [
-        "QUEUE",
-        "STATE",
-        "READY",
-        "IN-FLIGHT",
-        "DELAYED",
-        "DEAD",
-        "BYTES",
-        "OLDEST",
-        "CONSUMERS",
-        "PARKED",
-    ];
-    const TOPIC: [&str; 5] = ["TOPIC", "STATE", "PARTITIONS", "MESSAGES", "BYTES"];
+    const QUEUE: &str = "QUEUE STATE READY IN-FLIGHT DELAYED DEAD BYTES OLDEST CONSUMERS PARKED VERDICT IN/S DONE/S";
+    const TOPIC: &str = "TOPIC STATE PARTITIONS MESSAGES BYTES VERDICT IN/S";
+    let (topics, queues): (Vec<_>, Vec<_>) =
+        (items.iter()).partition(|item| item.address.starts_with("topic/"));
     let mut texts = Vec::new();
-    if !queues.is_empty() {
-        texts.push(table(&QUEUE, &queues));
-    }
-    if !topics.is_empty() {
-        texts.push(table(&TOPIC, &topics));
+    for (head, items) in [(QUEUE, queues), (TOPIC, topics)] {
+        let mut head: Vec<_> = head.split(' ').collect();
+        let figures = head.iter().take_while(|it| **it != "VERDICT").count();
+        if items.iter().all(|item| item.activity.is_none()) {
+            head.truncate(figures);
+        }
+        let row = |item: &&Summary| {
+            let mut row = match &item.stats {
+                Some(Stats::Queue(stats)) => queue_row(item, stats),
+                Some(Stats::Topic(stats)) => topic_row(item, stats),
+                None => bare_row(item, figures),
+            };
+            row.extend(activity::cells(item.activity.as_ref()));
+            row.truncate(head.len());
+            row
+        };
+        if !items.is_empty() {
+            texts.push(table(&head, &items.iter().map(row).collect::<Vec<_>>()));
+        }
     }
     texts.join("\n")
 }
@@ -247,6 +266,7 @@ pub(crate) fn summary(item: &Summary) -> Value {
         }
         None => {}
     }
+    activity::add_json(&mut value, item.activity.as_ref());
     value
 }
 

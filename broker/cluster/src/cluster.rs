@@ -16,6 +16,7 @@ use crate::demand::DemandPolls;
 use crate::door::PendingAudits;
 use crate::leader::CatalogueTurns;
 use crate::memory_queue::MemoryQueues;
+use crate::overview::Overviews;
 use crate::owner::Owners;
 use crate::pool::Pool;
 use crate::quotas::Quotas;
@@ -40,6 +41,7 @@ struct ClusterParts {
     catalogue_turns: CatalogueTurns,
     demand_polls: DemandPolls,
     browsers: Browsers,
+    overviews: Overviews,
     owners: Owners,
     memory_queues: MemoryQueues,
     connections: ConnectionTable,
@@ -86,6 +88,7 @@ impl Cluster {
             catalogue_turns: CatalogueTurns::default(),
             demand_polls: DemandPolls::default(),
             browsers: Browsers::default(),
+            overviews: Overviews::default(),
             owners: Owners::default(),
             memory_queues: MemoryQueues::default(),
             connections: ConnectionTable::default(),
@@ -174,6 +177,10 @@ impl Cluster {
 
     pub(crate) fn browsers(&self) -> &Browsers {
         &self.0.browsers
+    }
+
+    pub(crate) fn overviews(&self) -> &Overviews {
+        &self.0.overviews
     }
 
     pub(crate) fn owners(&self) -> &Owners {

@@ -20,7 +20,7 @@ use tracing::info;
 use crate::caller::Caller;
 use crate::cluster::Cluster;
 
-pub(crate) use everywhere::{EndConnection, FindConnections};
+pub(crate) use everywhere::{ConnectionSearch, EndConnection, FindConnections};
 
 /// Upper bound for the name that a client gives itself. Longer ones are cut.
 const CLIENT_NAME_CHARS_MAX: usize = 128;

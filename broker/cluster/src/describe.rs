@@ -1,45 +1,59 @@
-//! Lists and describes queues and topics. Changes nothing.
+//! Describes queues and topics. Changes nothing.
 
-use futures::future::join_all;
-use millrace_access::{Mode, Verb};
-use millrace_node::{Broker, Description, List, Listed};
+pub(crate) mod encoded;
+
+use std::collections::BTreeSet;
+use std::slice;
+use std::time::Duration;
+
+use millrace_access::Verb;
+use millrace_node::{Broker, Description};
 use millrace_proto::v1;
-use millrace_types::{Address, Refusal};
+use millrace_types::{Address, ErrorCode, Refusal};
+use tokio::time::timeout;
 
 use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::leader::AtLeader;
+use crate::overview::{Reporters, keep_inflows};
 use crate::read::READING;
 use crate::remote::Remote;
+use crate::watch::ActivityDetail;
 use crate::wire;
 
-/// Number of objects for which a list checks the caller's right at the same time.
-const CHECKED_AT_ONCE: usize = 256;
+/// Time that a leader has for a description. Without a majority, no other node replaces a frozen
+/// leader, so nothing else would end the wait.
+const DESCRIBE_WITHIN: Duration = Duration::from_secs(3);
+const RETRY_AFTER_MS: u64 = 1_000;
 
 impl Cluster {
-    /// Returns a page of the queues and topics that are declared or kept, as far as the caller may
-    /// browse them. The next page begins after one of these, so its token names nothing hidden.
+    /// Like [`Cluster::describe`], encoded, with the bindings of exchanges, and from feature level
+    /// 4 on with the activity.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`; `SHARD_UNAVAILABLE` if the catalogue cannot be read.
-    pub async fn list(&self, caller: &Caller, mut list: List) -> Result<Listed, Refusal> {
-        let caller = &self.admit_known(caller).await?;
-        if self.access().mode() != Mode::Enforce {
-            return self.broker().list(list).await;
+    /// As `describe`.
+    pub async fn describe_object(
+        &self,
+        caller: &Caller,
+        address: &Address,
+    ) -> Result<v1::DescribeResponse, Refusal> {
+        let described = self.describe(caller, address).await?;
+        let routes = self.exchange_bindings(caller, address).await?;
+        let mut activity = None;
+        // The first node adds the activity, since it knows the caller's other rights.
+        if self.has_operations() && !caller.is_of_node() {
+            let reporters = Reporters::new(self);
+            let asked = reporters.activities(slice::from_ref(address), ActivityDetail::Full);
+            let found = asked.await.remove(address);
+            let mut shown = self.full_activity(&described.summary, found);
+            let sources: BTreeSet<_> = shown.inflows.iter().map(|it| it.topic.clone()).collect();
+            let hidden = self.hidden_topics(caller, sources).await;
+            keep_inflows(&mut shown, |topic| !hidden.contains(topic));
+            activity = Some(shown);
         }
-        let mut visible = Vec::new();
-        loop {
-            let addresses = self.broker().addresses(&list, CHECKED_AT_ONCE)?;
-            let is_last = addresses.len() < CHECKED_AT_ONCE;
-            list.after = addresses.last().cloned();
-            let seen = join_all(addresses.iter().map(|one| self.may_see(caller, one))).await;
-            let checked = addresses.into_iter().zip(seen);
-            visible.extend(checked.filter_map(|(address, is_seen)| is_seen.then_some(address)));
-            if is_last || visible.len() > list.objects_max {
-                return Ok(self.broker().page(visible, list.objects_max).await);
-            }
-            tokio::task::yield_now().await;
-        }
+        let mut described = encoded::description(described, routes)?;
+        described.summary.get_or_insert_default().activity = activity;
+        Ok(described)
     }
 
     /// Describes one queue or topic in full. The leader of a queue describes it, because only the
@@ -94,6 +108,11 @@ impl AtLeader for Describe<'_> {
         };
         let mut admin = remote.admin();
         let call = admin.describe(remote.request(caller, request));
-        wire::description(self.0, remote.look(call).await?)
+        let Ok(described) = timeout(DESCRIBE_WITHIN, remote.look(call)).await else {
+            let text = format!("the leader of {} does not answer", self.0);
+            let refusal = Refusal::new(ErrorCode::ShardUnavailable, text);
+            return Err(refusal.retry_after_millis(RETRY_AFTER_MS));
+        };
+        wire::description(self.0, described?)
     }
 }

@@ -6,6 +6,7 @@ mod cursors;
 mod reader;
 mod reset;
 mod shown;
+mod summaries;
 mod views;
 
 use std::borrow::Cow;
@@ -25,6 +26,7 @@ use crate::read::READING;
 pub use cursors::FoundCursors;
 pub(crate) use cursors::{FetchCursors, ForgetCursors};
 pub use reader::{GroupEvent, GroupReader, ReadInGroup};
+pub(crate) use summaries::SummarizeGroups;
 pub(crate) use views::{DescribeGroup, ListGroups};
 
 /// Either right shows a group: its members have to read its cursors.

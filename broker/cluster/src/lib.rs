@@ -30,6 +30,7 @@ mod lookup;
 mod manage;
 mod memory_queue;
 mod operation;
+mod overview;
 mod owner;
 mod pool;
 mod publish;
@@ -65,6 +66,7 @@ pub use content::check_message;
 pub use declare::queue::DeclareQueue;
 pub use declare::{BindReport, ClientQuotas, QuotasError};
 pub use demand::{Activations, DemandMetric, DemandSource, GroupStart, ScaleTrigger};
+pub use describe::encoded::{encoded_origin, encoded_warnings};
 pub use door::Lapse;
 pub use exchanges::{
     ExchangeBind, ExchangeBindings, ExchangeDeclaration, ExchangeDeletion, ExchangeOwner,

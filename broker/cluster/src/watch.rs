@@ -39,6 +39,7 @@ use crate::tasks::Kind;
 pub use clients::{consumer_facts, consumer_info};
 pub use namespace::{WatchedNamespace, WatchedShard};
 pub use object::{ActivityDetail, WatchedName, WatchedObject};
+pub(crate) use queues::declared_inflows;
 pub use sums::{activity_rank, add_activity, add_totals};
 use timing::Timing;
 

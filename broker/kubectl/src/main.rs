@@ -137,6 +137,8 @@ mod tests {
             "-n shop peek queue/orders",
             "peek -n shop queue/orders",
             "nodes -n shop",
+            "overview -n shop --json",
+            "list --verdict Full --name a -n shop",
         ] {
             let plugin = Plugin::from_arg_matches(&matches(arguments)).unwrap();
             assert_eq!(

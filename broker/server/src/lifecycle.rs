@@ -576,6 +576,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         v1::stream_reader_server::SERVICE_NAME,
         v1::admin_server::SERVICE_NAME,
         v1::groups_server::SERVICE_NAME,
+        v1::monitor_server::SERVICE_NAME,
         v1::queues_server::SERVICE_NAME,
         v1::routing_server::SERVICE_NAME,
     ] {

@@ -162,8 +162,13 @@ pub(crate) fn control(
     control_server(routes, guard)
 }
 
-/// Paths of the calls that list queues, topics and groups with their figures.
-const LISTS: [&str; 2] = ["/millrace.v1.Admin/List", "/millrace.v1.Groups/List"];
+/// Paths of the calls that list queues, topics, groups and brokers with their figures.
+const LISTS: [&str; 4] = [
+    "/millrace.v1.Admin/List",
+    "/millrace.v1.Groups/List",
+    "/millrace.v1.Monitor/Overview",
+    "/millrace.v1.Monitor/Brokers",
+];
 
 /// The services of the client port, of which the control port has the lists.
 #[derive(Clone)]

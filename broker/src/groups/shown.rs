@@ -7,6 +7,8 @@ use millrace_proto::v1::{
 };
 use serde_json::{Value, json};
 
+use crate::activity;
+use crate::describe::FieldTable;
 use crate::json::time;
 use crate::table::{age, table};
 
@@ -19,9 +21,13 @@ pub(crate) fn groups_table(groups: &[GroupSummary]) -> String {
         "GENERATION",
         "TOPICS",
         "LAG",
+        "VERDICT",
+        "IN/S",
+        "DONE/S",
     ];
     rows(&head, groups, |group| {
         let lags = group.topics.iter().map(|topic| topic.lag);
+        let [verdict, received, done] = activity::cells(group.activity.as_ref());
         vec![
             format!("{}/{}", group.namespace, group.name),
             state(group).to_owned(),
@@ -30,6 +36,9 @@ pub(crate) fn groups_table(groups: &[GroupSummary]) -> String {
             group.generation.to_string(),
             group.topics.len().to_string(),
             cell(lags.sum::<Option<u64>>()),
+            verdict,
+            received,
+            done,
         ]
     })
 }
@@ -68,7 +77,12 @@ pub(super) fn group_text(found: &DescribeGroupResponse) -> String {
             cell(reader(found, cursor)),
         ]
     });
-    let mut tables = vec![groups_table(found.summary.as_slice()), members, cursors];
+    let (summary, mut fields) = (
+        groups_table(found.summary.as_slice()),
+        FieldTable::default(),
+    );
+    fields.add_activity(found.summary.as_ref().and_then(|it| it.activity.as_ref()));
+    let mut tables = vec![summary, fields.0, members, cursors];
     tables.retain(|table| !table.is_empty());
     tables.join("\n")
 }
@@ -82,7 +96,7 @@ pub(super) fn resets_table(moved: &[CursorReset]) -> String {
 
 pub(crate) fn summary_json(group: &GroupSummary) -> Value {
     let topic = |topic: &GroupTopic| json!({ "address": topic.address, "lag": topic.lag });
-    json!({
+    let mut value = json!({
         "namespace": group.namespace,
         "name": group.name,
         "state": state(group),
@@ -93,7 +107,9 @@ pub(crate) fn summary_json(group: &GroupSummary) -> Value {
         "members": group.members,
         "shard": group.shard,
         "topics": group.topics.iter().map(topic).collect::<Value>(),
-    })
+    });
+    activity::add_json(&mut value, group.activity.as_ref());
+    value
 }
 
 pub(super) fn group_json(found: &DescribeGroupResponse) -> Value {

@@ -25,7 +25,10 @@ fn a_group_that_is_reset_shows_its_lag_until_it_is_deleted() {
     for shown in [text("groups"), text("describe topic/events")] {
         let row = shown.lines().find(|it| it.contains("default/billing"));
         let cells: Vec<&str> = row.unwrap().split_whitespace().collect();
-        assert_eq!(cells, ["default/billing", "Empty", "0", "-", "0", "1", "2"]);
+        assert_eq!(
+            cells[..7],
+            ["default/billing", "Empty", "0", "-", "0", "1", "2"]
+        );
     }
     for wrong in ["groups reset billing", "groups delete", "groups --to 1"] {
         assert_eq!(run(wrong).0, Some(2), "{wrong}");

@@ -11,6 +11,7 @@ mod groups;
 mod import;
 mod manage;
 mod node;
+mod overview;
 mod ports;
 mod publish;
 mod request;

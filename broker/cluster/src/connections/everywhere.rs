@@ -1,6 +1,7 @@
 //! Lists and closes the connections of all nodes. The first node decides which connections the
 //! caller may see, and each node selects these from its own table.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -114,6 +115,43 @@ impl Cluster {
         let request = v1::CloseConnectionRequest { id, reason };
         let reply = self.operate::<EndConnection>(caller, place, request);
         Ok(reply.await?.closed)
+    }
+
+    /// Selects the connections that a caller could list: in mode `Enforce` those of a namespace,
+    /// unless that is empty.
+    pub(crate) async fn listable_connections(
+        &self,
+        caller: &Caller,
+        namespace: &str,
+    ) -> Result<ConnectionSearch, Refusal> {
+        let only_user = self.restriction(caller, namespace).await?;
+        // In the other modes, a connection need not have a user that tells its namespace.
+        let is_narrowed = only_user.is_none() && self.access().mode() == Mode::Enforce;
+        let filter = is_narrowed.then(|| v1::ListConnectionsRequest {
+            namespace: namespace.to_owned(),
+            ..v1::ListConnectionsRequest::default()
+        });
+        Ok(ConnectionSearch {
+            filter,
+            only_user,
+            ..ConnectionSearch::default()
+        })
+    }
+
+    /// Numbers of the selected connections to this node.
+    pub(crate) fn connections_by_protocol(
+        &self,
+        search: &ConnectionSearch,
+    ) -> BTreeMap<String, u64> {
+        let mut counts = BTreeMap::<&str, u64>::new();
+        let rows = self.connection_table().rows();
+        for row in rows.by_number.values().filter(|row| search.selects(row)) {
+            *counts.entry(row.arrival.protocol).or_default() += 1;
+        }
+        let counts = counts.into_iter();
+        counts
+            .map(|(name, count)| (name.to_owned(), count))
+            .collect()
     }
 
     async fn find_connection(

@@ -1,6 +1,7 @@
 //! Lists and describes groups, with their lag. Changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
 
 use futures::future::{join_all, try_join_all};
 use millrace_access::ConsumerGroup;
@@ -17,6 +18,8 @@ use crate::argument::{self, Bounded, invalid};
 use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::operation::{Operation, Place};
+use crate::overview::{ReplyBudget, conceal_figures, keep_inflows, unreported};
+use crate::watch::{ActivityDetail, WatchedName};
 
 const PAGE_SIZE: Bounded = Bounded {
     field: "page_size",
@@ -60,8 +63,13 @@ impl Operation for DescribeGroup {
             lag: ends.lag(live.cursor),
             ..live.wire()
         };
+        let (watched, name) = (cluster.watched(), WatchedName::Group(name));
+        let activity = watched.activity(shard, &name, ActivityDetail::Full);
         Ok(v1::DescribeGroupResponse {
-            summary: Some(summary(&facts, shard, topics(&live, &ends))),
+            summary: Some(v1::GroupSummary {
+                activity: Some(activity.unwrap_or_else(unreported)),
+                ..summary(&facts, shard, topics(&live, &ends))
+            }),
             members: members(&facts),
             cursors: live.iter().map(cursor).collect(),
         })
@@ -88,13 +96,19 @@ impl Operation for ListGroups {
             groups_max: list.page_size as usize,
         };
         let found = cluster.broker().groups(shard, search).await?;
-        let groups = match list.with_topics {
+        let mut groups = match list.with_topics {
             true => cluster.with_lag(shard, &found).await,
             false => found
                 .iter()
                 .map(|it| summary(it, shard, Vec::new()))
                 .collect(),
         };
+        let (watched, mut budget) = (cluster.watched(), ReplyBudget::default());
+        for (group, facts) in groups.iter_mut().zip(found) {
+            let name = WatchedName::Group(facts.name);
+            let activity = watched.activity(shard, &name, ActivityDetail::List);
+            group.activity = Some(budget.fit(activity.unwrap_or_else(unreported)));
+        }
         Ok(v1::ListGroupsResponse {
             groups,
             ..Default::default()
@@ -116,6 +130,7 @@ impl Cluster {
         let mut described = self.described(admitted, group).await?;
         let summary = described.summary.get_or_insert_default();
         self.keep_readable(caller, summary).await?;
+        self.hide_sources(caller, slice::from_mut(summary)).await;
         let shown: BTreeSet<&String> = summary.topics.iter().map(|it| &it.address).collect();
         described.cursors.retain(|it| shown.contains(&it.topic));
         Ok(described)
@@ -156,6 +171,7 @@ impl Cluster {
         for group in &mut groups {
             self.keep_readable(caller, group).await?;
         }
+        self.hide_sources(caller, &mut groups).await;
         let next = groups.last().filter(|_| has_more).map(token);
         let namespace = Some(list.namespace.as_str()).filter(|it| !it.is_empty());
         Ok(v1::ListGroupsResponse {
@@ -242,12 +258,36 @@ impl Cluster {
             let address = argument::address(&topic.address)?;
             if self.admit_cursors(caller, &address).await?.is_ok() {
                 summary.topics.push(topic);
+            } else if let Some(activity) = &mut summary.activity {
+                conceal_figures(activity);
             }
         }
         Ok(())
     }
 
-    async fn with_lag(&self, shard: ShardId, groups: &[GroupFacts]) -> Vec<v1::GroupSummary> {
+    /// Removes what the activity of groups tells about topics that the caller may not know.
+    async fn hide_sources(&self, caller: &Caller, groups: &mut [v1::GroupSummary]) {
+        let mut sources = BTreeSet::new();
+        for group in &*groups {
+            for inflow in group.activity.iter().flat_map(|it| &it.inflows) {
+                if !group.topics.iter().any(|it| it.address == inflow.topic) {
+                    sources.insert(inflow.topic.clone());
+                }
+            }
+        }
+        let hidden = self.hidden_topics(caller, sources).await;
+        for activity in groups.iter_mut().filter_map(|it| it.activity.as_mut()) {
+            if keep_inflows(activity, |topic| !hidden.contains(topic)) {
+                conceal_figures(activity);
+            }
+        }
+    }
+
+    pub(super) async fn with_lag(
+        &self,
+        shard: ShardId,
+        groups: &[GroupFacts],
+    ) -> Vec<v1::GroupSummary> {
         let view = self.broker().catalogue().borrow().clone();
         let live = groups.iter().map(|it| live_cursors(&it.group, &view));
         let live: Vec<_> = live.collect();
@@ -278,7 +318,7 @@ fn partitions<'a>(
     live.map(|it| (it.shard, it.cursor.log)).collect()
 }
 
-fn topics(live: &[LiveCursor<'_>], ends: &PartitionEnds) -> Vec<v1::GroupTopic> {
+pub(super) fn topics(live: &[LiveCursor<'_>], ends: &PartitionEnds) -> Vec<v1::GroupTopic> {
     let mut lags = BTreeMap::<&Address, Option<u64>>::new();
     for one in live {
         let sum = lags.entry(one.topic).or_insert(Some(0));

@@ -52,6 +52,17 @@ pub(super) fn cursor_moves(
     moves.collect()
 }
 
+/// The inflows of a queue that is in no sample, as far as the catalogue tells them.
+pub(crate) fn declared_inflows(queue: &Address, topology: &Topology) -> Vec<v1::Inflow> {
+    let inflow = |(topic, patterns): (Address, _)| v1::Inflow {
+        topic: topic.to_string(),
+        patterns,
+        ..v1::Inflow::default()
+    };
+    let first = sources(queue, topology).into_iter().take(INFLOWS_MAX);
+    first.map(inflow).collect()
+}
+
 /// True if a stored topic is bound to an exchange.
 pub(super) fn gets_routed(topic: &Address, view: &CatalogueView) -> bool {
     (view.topology()).is_ok_and(|topology| !sources(topic, topology).is_empty())

@@ -72,6 +72,7 @@ impl NodeSampler {
         let (cluster, now) = (self.cluster.clone(), wall_now());
         let broker = cluster.broker();
         self.tidy(broker, now);
+        cluster.note_syncs();
         if broker.feature_level() < RULES_LEVEL {
             return;
         }

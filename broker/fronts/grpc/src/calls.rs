@@ -100,6 +100,7 @@ fn where_is(service: &str, ports: Ports) -> String {
         v1::admin_server::SERVICE_NAME,
         v1::groups_server::SERVICE_NAME,
         v1::messages_server::SERVICE_NAME,
+        v1::monitor_server::SERVICE_NAME,
         v1::queues_server::SERVICE_NAME,
         v1::routing_server::SERVICE_NAME,
         crate::services::scaler::SERVICE_NAME,

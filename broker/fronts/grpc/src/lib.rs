@@ -13,7 +13,6 @@ mod traffic;
 mod transport;
 
 pub use calls::{Ports, common};
-pub use convert::facts::declared_by;
 pub use convert::time::timestamp;
 pub use services::{Front, client_routes, peer_routes};
 pub use status::status;

@@ -6,6 +6,7 @@ mod consumer;
 mod credit;
 mod groups;
 mod messages;
+mod monitor;
 mod operations;
 mod outbox;
 mod publisher;
@@ -27,6 +28,7 @@ use millrace_proto::encoded::stream_reader_server::StreamReaderServer;
 use millrace_proto::v1::admin_server::AdminServer;
 use millrace_proto::v1::groups_server::GroupsServer;
 use millrace_proto::v1::messages_server::MessagesServer;
+use millrace_proto::v1::monitor_server::MonitorServer;
 use millrace_proto::v1::publisher_server::PublisherServer;
 use millrace_proto::v1::queues_server::QueuesServer;
 use millrace_proto::v1::routing_server::RoutingServer;
@@ -70,6 +72,7 @@ pub fn client_routes(front: &Front) -> Routes {
         .add_service(MessagesServer::new(messages::MessagesService(
             front.clone(),
         )))
+        .add_service(MonitorServer::new(monitor::MonitorService(front.clone())))
         .add_service(QueuesServer::new(queues::QueuesService(front.clone())))
         .add_service(RoutingServer::new(routing::RoutingService(front.clone())));
     scaler::add(routes, front)

@@ -7,7 +7,8 @@ use millrace_types::{Address, Refusal};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
-use millrace_grpc::{declared_by, timestamp};
+use millrace_cluster::encoded_origin;
+use millrace_grpc::timestamp;
 
 /// Upper bound for the objects of a page in bytes, unless a single object is larger. Clients accept
 /// 20 MiB, but the whole page needs memory at once. A queue without problems takes about 120 bytes.
@@ -93,7 +94,7 @@ fn object(state: ObjectState) -> v1::ObjectState {
         orphaned: state.orphaned,
         problems: state.problems.into_iter().map(problem).collect(),
         expires_at: state.expires_at.map(timestamp),
-        declared_by: declared_by(state.declared_by).into(),
+        declared_by: encoded_origin(state.declared_by).into(),
         adopted: state.adopted,
     }
 }

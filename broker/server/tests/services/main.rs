@@ -35,6 +35,8 @@ mod login;
 mod memory_budget;
 mod ordered_producers;
 mod other_protocol;
+mod overview;
+mod overview_rights;
 mod publish;
 mod publish_stream;
 mod quotas;

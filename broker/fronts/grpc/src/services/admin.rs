@@ -3,19 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use millrace_cluster::argument::{self, Bounded, invalid};
-use millrace_cluster::{Deletion, List, MESSAGES_MAX};
+use millrace_cluster::argument::{self, invalid};
+use millrace_cluster::{Deletion, encoded_warnings};
 use millrace_proto::v1;
 use millrace_proto::v1::admin_server::Admin;
-use millrace_types::{Address, Offset, Refusal};
+use millrace_types::Offset;
 use tonic::{Request, Response, Status};
 
 use super::{Front, caller};
 use crate::convert::facts;
 use crate::status::status;
-
-/// Default number of queues and topics on a page.
-const PAGE_DEFAULT: u32 = 100;
 
 /// Implements `Admin`.
 #[derive(Clone, Debug)]
@@ -28,22 +25,8 @@ impl Admin for AdminService {
         request: Request<v1::ListRequest>,
     ) -> Result<Response<v1::ListResponse>, Status> {
         let caller = caller(&request);
-        let request = request.into_inner();
-        let with_declarations = request.with_declarations;
-        let list = list(request).map_err(status)?;
-        let listed = self.0.cluster.list(&caller, list.clone()).await;
-        let listed = listed.map_err(status)?;
-        let filtered = self.0.cluster.filters_list(&caller, &list).await;
-        let items = listed.items.into_iter();
-        let items = items.map(|item| match with_declarations {
-            true => facts::declared_summary(item),
-            false => Ok(facts::summary(item)),
-        });
-        Ok(Response::new(v1::ListResponse {
-            items: items.collect::<Result<_, _>>().map_err(status)?,
-            next_page_token: listed.next.map(|next| next.to_string()).unwrap_or_default(),
-            filtered,
-        }))
+        let listed = self.0.cluster.list_objects(&caller, request.into_inner());
+        listed.await.map(Response::new).map_err(status)
     }
 
     async fn describe(
@@ -52,11 +35,8 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::DescribeResponse>, Status> {
         let caller = caller(&request);
         let address = argument::address(&request.get_ref().address).map_err(status)?;
-        let described = self.0.cluster.describe(&caller, &address).await;
-        let described = described.map_err(status)?;
-        let routes = self.0.cluster.exchange_bindings(&caller, &address).await;
-        let described = routes.and_then(|routes| facts::description(described, routes));
-        described.map(Response::new).map_err(status)
+        let described = self.0.cluster.describe_object(&caller, &address);
+        described.await.map(Response::new).map_err(status)
     }
 
     async fn route(
@@ -76,7 +56,7 @@ impl Admin for AdminService {
         let caller = caller(&request);
         let objects = request.into_inner().objects;
         let declared = self.0.cluster.declare(&caller, objects).await;
-        let warnings = facts::warnings(declared.map_err(status)?);
+        let warnings = encoded_warnings(declared.map_err(status)?);
         Ok(Response::new(v1::DeclareResponse { warnings }))
     }
 
@@ -210,33 +190,4 @@ fn change(spec: &mut v1::TopicSpec, request: &v1::ChangeTopicRequest) {
         labels.insert(&label.name, label);
     }
     spec.labels = labels.into_values().cloned().collect();
-}
-
-fn list(request: v1::ListRequest) -> Result<List, Refusal> {
-    use v1::list_request::Kind;
-    let page_size = Bounded {
-        field: "page_size",
-        default: PAGE_DEFAULT,
-        max: MESSAGES_MAX,
-    };
-    let kind = Kind::try_from(request.kind)
-        .map_err(|_| invalid("kind", format!("{} is not known", request.kind)))?;
-    let objects_max = page_size.check(request.page_size)?;
-    Ok(List {
-        queues: matches!(kind, Kind::Unspecified | Kind::Queue),
-        topics: matches!(kind, Kind::Unspecified | Kind::Topic),
-        namespace: Some(request.namespace).filter(|namespace| !namespace.is_empty()),
-        after: after(&request.page_token)?,
-        objects_max: usize::try_from(objects_max).unwrap_or(usize::MAX),
-    })
-}
-
-/// Decodes a page token, which is the last address of the previous page. Clients must not rely on
-/// that.
-fn after(token: &str) -> Result<Option<Address>, Refusal> {
-    if token.is_empty() {
-        return Ok(None);
-    }
-    let parsed = token.parse().map(Some);
-    parsed.map_err(|_| invalid("page_token", "is none of ours; start again without it"))
 }

@@ -1,0 +1,195 @@
+//! Decides what in an overview needs a look, and the headline that follows from it. Pure.
+
+use millrace_proto::v1::verdict::Kind;
+use millrace_proto::v1::{Activity, OverviewResponse};
+
+use crate::activity::{evidence, kind, needs_a_look, runbook};
+use crate::terminal;
+
+/// One thing that needs a look.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Finding {
+    /// The name of a verdict, `BrokerMissing` or `DeadLetters`.
+    pub(super) name: &'static str,
+    /// An address, `group/NAMESPACE/NAME`, or `cluster`.
+    pub(super) about: String,
+    pub(super) evidence: String,
+    pub(super) runbook: String,
+}
+
+#[derive(Debug)]
+pub(super) struct Findings {
+    /// The worst first.
+    pub(super) listed: Vec<Finding>,
+    /// Queues and groups that need a look, and are beyond the rows of the overview.
+    pub(super) unlisted: u64,
+    /// False while a verdict or a sum is not known.
+    pub(super) is_complete: bool,
+}
+
+impl Findings {
+    pub(super) fn of(overview: &OverviewResponse) -> Self {
+        let queues = overview.queues.iter();
+        let queues = queues.map(|it| (it.address.clone(), it.activity.as_ref()));
+        let groups = overview.groups.iter().map(|it| {
+            let name = format!("group/{}/{}", it.namespace, it.name);
+            (name, it.activity.as_ref())
+        });
+        // A silent shard is one finding, however many queues it has.
+        let is_cluster_wide = |kind| kind == Kind::NoLeader && !overview.silent_shards.is_empty();
+        let is_finding = |kind| needs_a_look(kind) && !is_cluster_wide(kind);
+        let mut objects: Vec<_> = queues.chain(groups).collect();
+        objects.retain(|(_, activity)| is_finding(kind(*activity)));
+        objects.sort_by_key(|(_, it)| Kind::ALL.iter().position(|one| *one == kind(*it)));
+        let counts = overview.verdicts.iter().filter(|it| is_finding(it.kind()));
+        let counted: u64 = counts.map(|it| it.queues + it.groups).sum();
+        let unlisted = counted.saturating_sub(objects.len() as u64);
+        let mut listed = of_cluster(overview);
+        listed.extend(objects.into_iter().map(|(about, it)| of_verdict(about, it)));
+        listed.extend(of_dead_letters(overview));
+        let has_unknown = (overview.verdicts.iter()).any(|it| it.kind() == Kind::Unspecified);
+        Self {
+            listed,
+            unlisted,
+            is_complete: overview.totals.is_some() && !has_unknown,
+        }
+    }
+
+    pub(super) fn headline(&self) -> String {
+        match self.listed.len() as u64 + self.unlisted {
+            0 if self.is_complete => "All is well".to_owned(),
+            0 => "Some verdicts are not known yet".to_owned(),
+            1 => "1 thing needs a look".to_owned(),
+            count => format!("{count} things need a look"),
+        }
+    }
+
+    /// The headline, and two lines for each finding.
+    pub(super) fn text(&self) -> String {
+        let mut lines = vec![self.headline()];
+        for finding in &self.listed {
+            let (name, about, runbook) = (finding.name, &finding.about, &finding.runbook);
+            lines.push(format!("  {name}: {about} ({runbook})"));
+            lines.push(format!("    {}", finding.evidence));
+        }
+        if self.unlisted > 0 {
+            let more = self.unlisted;
+            lines.push(format!(
+                "  and {more} more: see `millrace list -A --verdict VERDICT`"
+            ));
+        }
+        let lines = lines.iter().map(|line| terminal::inline(line) + "\n");
+        lines.collect()
+    }
+}
+
+fn of_cluster(overview: &OverviewResponse) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut add = |name, runbook, evidence| {
+        let about = "cluster".to_owned();
+        findings.push(Finding {
+            name,
+            about,
+            evidence,
+            runbook,
+        });
+    };
+    let shards: Vec<_> = overview.silent_shards.iter().map(u32::to_string).collect();
+    if !shards.is_empty() {
+        let mut counts = overview.verdicts.iter();
+        let silent = counts.find(|it| it.kind() == Kind::NoLeader);
+        let (queues, all) = (silent.map_or(0, |it| it.queues), overview.queue_count);
+        let noun = if shards.len() == 1 { "shard" } else { "shards" };
+        let text = format!(
+            "No leader answers for {noun} {}, with {queues} of {all} queues.",
+            shards.join(", ")
+        );
+        add(Kind::NoLeader.name(), runbook(Kind::NoLeader), text);
+    }
+    if overview.brokers_serving < overview.brokers {
+        let (serving, all) = (overview.brokers_serving, overview.brokers);
+        let text = format!("Only {serving} of {all} brokers can be reached.");
+        add(
+            "BrokerMissing",
+            "docs/runbooks.md#brokermissing".into(),
+            text,
+        );
+    }
+    findings
+}
+
+fn of_verdict(about: String, activity: Option<&Activity>) -> Finding {
+    Finding {
+        name: kind(activity).name(),
+        about,
+        evidence: evidence(activity).to_owned(),
+        runbook: runbook(kind(activity)),
+    }
+}
+
+fn of_dead_letters(overview: &OverviewResponse) -> impl Iterator<Item = Finding> {
+    overview.dead_letters.iter().filter_map(|queue| {
+        let count = queue.activity.as_ref()?.recent_dead_letters;
+        (count > 0).then(|| Finding {
+            name: "DeadLetters",
+            about: queue.address.clone(),
+            evidence: format!("Dead letters of the last hour: {count}."),
+            runbook: "docs/runbooks.md#deadletters".to_owned(),
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_proto::v1::{Summary, Totals, Verdict, VerdictCount};
+
+    use super::*;
+
+    fn overview(verdicts: &[(Kind, u64)]) -> OverviewResponse {
+        let row = |(kind, _): &(Kind, u64)| Summary {
+            address: "queue/a/b\x1b".to_owned(),
+            activity: Some(Activity {
+                verdict: Some(Verdict {
+                    kind: (*kind).into(),
+                    ..Verdict::default()
+                }),
+                ..Activity::default()
+            }),
+            ..Summary::default()
+        };
+        let count = |(kind, queues): &(Kind, u64)| VerdictCount {
+            kind: (*kind).into(),
+            queues: *queues,
+            groups: 0,
+        };
+        OverviewResponse {
+            queues: verdicts.iter().map(row).collect(),
+            verdicts: verdicts.iter().map(count).collect(),
+            totals: Some(Totals::default()),
+            ..OverviewResponse::default()
+        }
+    }
+
+    #[test]
+    fn all_is_well_only_if_everything_is_known_and_nothing_is_wrong() {
+        let headline = |overview| Findings::of(&overview).headline();
+        let well = overview(&[(Kind::Paused, 1), (Kind::Idle, 9)]);
+        let without_sums = OverviewResponse {
+            totals: None,
+            ..well.clone()
+        };
+        assert_eq!(headline(well), "All is well");
+        for unknown in [without_sums, overview(&[(Kind::Unspecified, 1)])] {
+            assert_eq!(headline(unknown), "Some verdicts are not known yet");
+        }
+
+        let mut outage = overview(&[(Kind::NoLeader, 500), (Kind::Full, 3)]);
+        outage.silent_shards = vec![2];
+        let text = Findings::of(&outage).text();
+        assert!(text.starts_with("4 things need a look\n"), "{text}");
+        assert!(
+            text.contains("and 2 more") && !text.contains('\x1b'),
+            "{text}"
+        );
+    }
+}
