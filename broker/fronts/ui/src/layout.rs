@@ -95,6 +95,7 @@ impl Frame<'_> {
                 small { "Cluster" }
                 (entry("connections", "Connections", all.filter(is_whole).map(connections)))
                 (entry("brokers", "Brokers", all.map(|it| u64::from(it.brokers))))
+                small { "Times are in UTC" }
             }
         }
     }

@@ -12,12 +12,22 @@ use crate::query::Query;
 pub(crate) struct Href {
     page: &'static str,
     fields: Vec<(String, String)>,
+    /// The id of the element to scroll to; empty for none.
+    anchor: &'static str,
 }
 
 impl Href {
     pub(crate) fn to(page: &'static str) -> Self {
-        let fields = Vec::new();
-        Self { page, fields }
+        Self {
+            page,
+            fields: Vec::new(),
+            anchor: "",
+        }
+    }
+
+    /// Makes the browser scroll to the element with this id.
+    pub(crate) fn at(self, anchor: &'static str) -> Self {
+        Self { anchor, ..self }
     }
 
     /// Sets a field. An empty value removes it.
@@ -30,6 +40,13 @@ impl Href {
         self
     }
 
+    /// Sets a field whose empty value means something else than its absence.
+    pub(crate) fn with_even_empty(self, field: &str, value: &str) -> Self {
+        let mut href = self.with(field, "");
+        href.fields.push((field.to_owned(), value.to_owned()));
+        href
+    }
+
     /// Sets all fields of a query.
     pub(crate) fn keeping(self, query: &Query) -> Self {
         (query.fields()).fold(self, |href, (name, _)| href.with(name, query.text(name)))
@@ -38,12 +55,15 @@ impl Href {
 
 impl Display for Href {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.fields.is_empty() {
-            return f.write_str(self.page);
+        f.write_str(self.page)?;
+        if !self.fields.is_empty() {
+            let mut query = form_urlencoded::Serializer::new(String::new());
+            write!(f, "?{}", query.extend_pairs(&self.fields).finish())?;
         }
-        let mut query = form_urlencoded::Serializer::new(String::new());
-        let query = query.extend_pairs(&self.fields).finish();
-        write!(f, "{}?{query}", self.page)
+        match self.anchor {
+            "" => Ok(()),
+            anchor => write!(f, "#{anchor}"),
+        }
     }
 }
 
@@ -62,6 +82,11 @@ pub(crate) fn object(address: &Address) -> Href {
         Address::DeadLetter { .. } => href.with("tab", "dead"),
         Address::Queue { .. } | Address::Topic { .. } => href,
     }
+}
+
+/// One tab of the page of a queue or topic.
+pub(crate) fn tab(address: &Address, tab: &str) -> Href {
+    object(address).with("tab", tab).at("tabs")
 }
 
 pub(crate) fn group(namespace: &str, name: &str) -> Href {

@@ -1,0 +1,119 @@
+//! Says why an object has its verdict, and what to do first.
+
+use maud::{Markup, html};
+use millrace_proto::v1;
+use millrace_proto::v1::verdict::Kind;
+
+use super::Page;
+use super::parts::{Tone, kind, protocol_name};
+use crate::format::{age, moment};
+use crate::layout::user_name;
+use crate::reply::Fault;
+use crate::text::{Plain, Short};
+
+/// The box below an object's name.
+pub(super) fn why(activity: Option<&v1::Activity>) -> Markup {
+    let kind = kind(activity);
+    let verdict = activity.and_then(|it| it.verdict.as_ref());
+    let departure = activity.and_then(|it| it.last_departure.as_ref());
+    let departure = departure.filter(|_| kind == Kind::NobodyConsumes);
+    let evidence = verdict.map_or("", |it| it.evidence.as_str());
+    html! {
+        section id="why" class={ "why " (Tone::of(kind).class()) } {
+            h2.is {
+                (kind.words())
+                @if let Some(since) = verdict.and_then(|it| it.since) {
+                    " " small { "for " (age(since)) }
+                }
+            }
+            @if !evidence.is_empty() { p { (Plain(evidence)) } }
+            @if let Some(departure) = departure { (departed(departure)) }
+            @if !kind.runbook().is_empty() {
+                details id="advice" {
+                    summary { "What to do" }
+                    p { (remedy(kind)) }
+                    p { small { "Runbook: " code { "docs/runbooks.md#" (kind.runbook()) } } }
+                }
+            }
+        }
+    }
+}
+
+/// The same box for an object whose shard does not answer.
+pub(super) fn unanswered(fault: &Fault) -> Markup {
+    html! {
+        section id="why" class="why bad" {
+            h2.is { (Kind::NoLeader.words()) }
+            p { "Its shard does not answer, so its figures are not known." }
+            p { (remedy(Kind::NoLeader)) }
+            p { small { (Plain(&fault.text)) } }
+            a href="brokers" { "See the brokers →" }
+        }
+    }
+}
+
+/// The page of a topic or group of which only the name is known.
+pub(super) fn page_without_leader(name: &str, head: Markup, fault: &Fault) -> Page {
+    Page {
+        status: fault.status,
+        ..Page::live(name, html! { (head) (unanswered(fault)) })
+    }
+}
+
+fn departed(departure: &v1::Departure) -> Markup {
+    html! {
+        p {
+            "It was "
+            @if departure.name.is_empty() { "a client" }
+            @else { b { (Short(&departure.name, 60)) } }
+            @if !departure.protocol.is_empty() {
+                " over " (Plain(protocol_name(&departure.protocol)))
+            }
+            @if !departure.principal.is_empty() {
+                " as " (Short(user_name(&departure.principal), 60))
+            }
+            @if departure.lost { " that lost its connection" } @else { " that left" }
+            @if let Some(at) = departure.at { " at " (moment(at)) }
+            "."
+        }
+    }
+}
+
+const fn remedy(kind: Kind) -> &'static str {
+    match kind {
+        Kind::NoLeader => {
+            "A shard needs a majority of its brokers. Bring the missing ones back with their disks."
+        }
+        Kind::Missed => {
+            "The topic removed messages before they were read. Give it a longer retention, or \
+             read faster. Only their publisher can send the missed ones again."
+        }
+        Kind::Paused => "Resume the queue. If its declaration pauses it, remove spec.paused.",
+        Kind::Full => "Add consumers, or raise the limit or quota that is named above.",
+        Kind::BindingStalled => {
+            "The tab Bindings has the reason for each topic. Messages wait in the topic for as \
+             long as its retention keeps them."
+        }
+        Kind::NobodyConsumes => {
+            "Start the consumers, and read their logs: they may crash, or be refused. If messages \
+             are meant to wait here, switch this verdict off in the queue's spec.alerts."
+        }
+        Kind::ConsumersStuck => {
+            "Look at what the consumers wait for, or restart them. Their messages are then \
+             delivered again."
+        }
+        Kind::Failing => {
+            "The notes of dead letters and parked messages say what fails. Mend that, and then \
+             send the dead letters back."
+        }
+        Kind::FallsBehind => {
+            "Add consumers, or make them faster. A group cannot use more members than its topics \
+             have partitions."
+        }
+        Kind::Rebalancing => {
+            "Members keep leaving and joining. Look for restarts, and for work that takes longer \
+             than their timeouts allow."
+        }
+        Kind::Unspecified | Kind::KeepsUp | Kind::Idle => "",
+    }
+}

@@ -1,0 +1,98 @@
+//! The connections of clients, of all protocols and at all brokers.
+
+use maud::{Markup, html};
+use millrace_proto::v1;
+
+use super::Page;
+use super::brokers::short_id;
+use super::parts::{
+    ROWS_MAX, aside, carried, field, known, nothing, or_dash, pager, protocol_name, table,
+};
+use crate::format::{age, bytes, count};
+use crate::layout::user_name;
+use crate::links::Href;
+use crate::reply::Fault;
+use crate::text::Plain;
+use crate::visit::Visit;
+
+const PROTOCOLS: [&str; 6] = ["grpc", "kafka", "amqp", "sqs", "rabbithttp", "ui"];
+
+pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
+    let query = &visit.query;
+    // Without identities, no connection belongs to a namespace.
+    let namespace = visit.user.as_ref().map_or("", |_| query.text("ns"));
+    let request = v1::ListConnectionsRequest {
+        node: query.text("node").trim().to_owned(),
+        protocol: query.text("protocol").to_owned(),
+        user: query.text("user").trim().to_owned(),
+        namespace: namespace.to_owned(),
+        page_size: ROWS_MAX,
+        page_token: query.text("after").to_owned(),
+    };
+    let listed = visit.cluster.connections(&visit.caller, request).await?;
+    let silent: Vec<&str> = listed.silent_nodes.iter().map(|it| short_id(it)).collect();
+    let content = html! {
+        header { div {
+            h1 { "Connections" }
+            @if !namespace.is_empty() { small { "Of the ServiceAccounts in " (Plain(namespace)) } }
+        } }
+        @if !silent.is_empty() {
+            section.why.warn {
+                h2.is { "The list is not complete" }
+                p { "These brokers do not answer: " (silent.join(", ")) "." }
+            }
+        }
+        section id="list" tabindex="0" {
+            form.filter action="connections" {
+                (carried(visit, &["ns"]))
+                label { "Protocol" select name="protocol" {
+                    option value="" { "Any" }
+                    @for protocol in PROTOCOLS {
+                        option value=(protocol) selected[query.text("protocol") == protocol] {
+                            (protocol_name(protocol))
+                        }
+                    }
+                } }
+                (field(visit, "user", "User"))
+                (field(visit, "node", "Id of the broker"))
+                button { "Filter" }
+                @if listed.filtered { (aside("Only those of your own user")) }
+            }
+            @if listed.connections.is_empty() { (nothing("No connection is to be seen.")) }
+            @else { (listing(&listed.connections)) }
+            (pager(visit, Href::to("connections"), &listed.next_page_token))
+        }
+    };
+    Ok(Page::live("Connections", content))
+}
+
+fn listing(connections: &[v1::Connection]) -> Markup {
+    let rows = html! {
+        @for connection in connections {
+            tr {
+                td { (or_dash(&connection.client_name)) }
+                td.l {
+                    (Plain(protocol_name(&connection.protocol)))
+                    @if connection.encrypted { " " small { "TLS" } }
+                }
+                td.l { (or_dash(user_name(&connection.user))) }
+                td.l { (or_dash(&connection.client_address)) }
+                td.l { code { (short_id(&connection.node)) } }
+                td { (known(connection.since.map(age))) }
+                td { (count(connection.requests)) }
+                td { (bytes(connection.received_bytes)) }
+                td { (bytes(connection.sent_bytes)) }
+            }
+        }
+    };
+    let mut columns = vec![
+        "Client",
+        "<Protocol",
+        "<User",
+        "<Address",
+        "<Broker",
+        "Open for",
+    ];
+    columns.extend(["Requests", "Received", "Sent"]);
+    table(&columns, rows)
+}
