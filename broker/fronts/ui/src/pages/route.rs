@@ -100,7 +100,9 @@ async fn result(visit: &Visit<'_>, address: &Address) -> Result<Markup, Fault> {
         headers: headers(visit.query.text("headers"))?,
         ..v1::Message::default()
     };
-    let routed = test(visit, address, message).await?;
+    let mut routed = test(visit, address, message).await?;
+    let own = address.to_string();
+    routed.targets.retain(|it| *it != own);
     let scope = address.namespace();
     let shown = &routed.bindings[..routed.bindings.len().min(ROWS_MAX as usize)];
     let others = routed.more_bindings + (routed.bindings.len() - shown.len()) as u64;
