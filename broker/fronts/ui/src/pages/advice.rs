@@ -5,18 +5,18 @@ use millrace_proto::v1;
 use millrace_proto::v1::verdict::Kind;
 
 use super::Page;
-use super::parts::{Tone, kind, protocol_name};
-use crate::format::{age, moment};
+use super::parts::{Tone, kind};
+use crate::format::age;
 use crate::layout::user_name;
 use crate::reply::Fault;
-use crate::text::{Plain, Short};
+use crate::text::Plain;
 
 /// The box below an object's name.
 pub(super) fn why(activity: Option<&v1::Activity>) -> Markup {
     let kind = kind(activity);
     let verdict = activity.and_then(|it| it.verdict.as_ref());
     let departure = activity.and_then(|it| it.last_departure.as_ref());
-    let departure = departure.filter(|_| kind == Kind::NobodyConsumes);
+    let departure = departure.filter(|it| kind == Kind::NobodyConsumes && !it.principal.is_empty());
     let evidence = verdict.map_or("", |it| it.evidence.as_str());
     html! {
         section id="why" class={ "why " (Tone::of(kind).class()) } {
@@ -27,7 +27,9 @@ pub(super) fn why(activity: Option<&v1::Activity>) -> Markup {
                 }
             }
             @if !evidence.is_empty() { p { (Plain(evidence)) } }
-            @if let Some(departure) = departure { (departed(departure)) }
+            @if let Some(departure) = departure {
+                p { "The last consumer's user was " b { (Plain(user_name(&departure.principal))) } }
+            }
             @if !kind.runbook().is_empty() {
                 details id="advice" {
                     summary { "What to do" }
@@ -57,25 +59,6 @@ pub(super) fn page_without_leader(name: &str, head: Markup, fault: &Fault) -> Pa
     Page {
         status: fault.status,
         ..Page::live(name, html! { (head) (unanswered(fault)) })
-    }
-}
-
-fn departed(departure: &v1::Departure) -> Markup {
-    html! {
-        p {
-            "It was "
-            @if departure.name.is_empty() { "a client" }
-            @else { b { (Short(&departure.name, 60)) } }
-            @if !departure.protocol.is_empty() {
-                " over " (Plain(protocol_name(&departure.protocol)))
-            }
-            @if !departure.principal.is_empty() {
-                " as " (Short(user_name(&departure.principal), 60))
-            }
-            @if departure.lost { " that lost its connection" } @else { " that left" }
-            @if let Some(at) = departure.at { " at " (moment(at)) }
-            "."
-        }
     }
 }
 
