@@ -17,6 +17,7 @@ pub(crate) const FRONTS: &[Mount] = &[
     millrace_kafka::MOUNT,
     millrace_amqp::MOUNT,
     millrace_rabbithttp::MOUNT,
+    millrace_ui::MOUNT,
 ];
 
 /// A port for clients that is bound, and not served yet.

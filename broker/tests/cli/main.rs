@@ -18,3 +18,4 @@ mod request;
 mod search;
 mod serve;
 mod topics;
+mod ui;

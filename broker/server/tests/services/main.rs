@@ -63,5 +63,6 @@ mod tag_rights;
 mod topics;
 mod topology_file;
 mod traffic;
+mod ui;
 mod usage;
 mod waiting;

@@ -1,0 +1,196 @@
+//! The actions. GET shows a form or a dry run and changes nothing; POST acts, and is audited. The
+//! query names the object and what the dry run has shown; the body has what the person has typed.
+//!
+//! The cluster decides about each call. The rights that are asked here only choose what is offered.
+
+mod pause;
+mod publish;
+mod purge;
+mod reset;
+mod send_back;
+
+use hyper::StatusCode;
+use maud::{Markup, html};
+use millrace_cluster::{Description, GroupName, QueueFacts, SummaryKind};
+use millrace_types::{Address, Applied, Refusal};
+
+use crate::layout;
+use crate::links::{self, Href};
+use crate::query::Query;
+use crate::reply::{Fault, Reply};
+use crate::text::{Plain, Short};
+use crate::visit::Visit;
+
+/// Characters of a name in the line above a heading.
+const NAME_CHARS_MAX: usize = 80;
+
+/// The actions that a visitor gets for one queue or topic.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Offered {
+    pub(crate) publish: bool,
+    pub(crate) pause: bool,
+    pub(crate) purge: bool,
+    pub(crate) send_back: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Action {
+    Pause,
+    Publish,
+    Purge,
+    Reset,
+    SendBack,
+}
+
+/// The object of an action.
+struct Target {
+    /// Such as `queue/NAMESPACE/NAME`.
+    name: String,
+    page: Href,
+}
+
+pub(crate) async fn offered(visit: &Visit<'_>, address: &Address) -> Offered {
+    if !visit.may_act {
+        return Offered::default();
+    }
+    let (cluster, caller) = (visit.cluster, &visit.caller);
+    let is_dead = matches!(address, Address::DeadLetter { .. });
+    let manages = address.is_queue() && cluster.would_let_manage(caller, address).await;
+    Offered {
+        publish: !is_dead && cluster.would_let_publish(caller, address).await,
+        pause: manages && !is_dead,
+        purge: manages,
+        send_back: manages,
+    }
+}
+
+pub(crate) async fn may_reset(visit: &Visit<'_>, namespace: &str, group: &str) -> bool {
+    let Ok(group) = GroupName::new(namespace, group) else {
+        return false;
+    };
+    visit.may_act && visit.cluster.would_let_reset(&visit.caller, &group).await
+}
+
+impl Action {
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        match name {
+            "pause" => Some(Self::Pause),
+            "publish" => Some(Self::Publish),
+            "purge" => Some(Self::Purge),
+            "reset" => Some(Self::Reset),
+            "send-back" => Some(Self::SendBack),
+            _ => None,
+        }
+    }
+
+    pub(crate) async fn show(self, visit: &Visit<'_>) -> Reply {
+        let shown = match self {
+            Self::Pause => pause::show(visit).await,
+            Self::Publish => publish::show(visit).await,
+            Self::Purge => purge::show(visit).await,
+            Self::Reset => reset::show(visit).await,
+            Self::SendBack => send_back::show(visit).await,
+        };
+        shown.unwrap_or_else(|fault| fault.reply(Some(visit)))
+    }
+
+    pub(crate) async fn run(self, visit: &Visit<'_>, form: &Query) -> Reply {
+        let done = match self {
+            Self::Pause => pause::run(visit, form).await,
+            Self::Publish => publish::run(visit, form).await,
+            Self::Purge => purge::run(visit, form).await,
+            Self::Reset => reset::run(visit, form).await,
+            Self::SendBack => send_back::run(visit, form).await,
+        };
+        done.unwrap_or_else(|fault| fault.reply(Some(visit)))
+    }
+}
+
+impl Target {
+    fn of(address: &Address) -> Self {
+        let (name, page) = (address.to_string(), links::object(address));
+        Self { name, page }
+    }
+
+    /// A page about the object. With a fault, it says that first, and has its status.
+    fn page(
+        &self,
+        visit: &Visit<'_>,
+        title: &str,
+        fault: Option<&Fault>,
+        content: Markup,
+    ) -> Reply {
+        let content = html! {
+            header {
+                div {
+                    small { a href=(self.page) { (Short(&self.name, NAME_CHARS_MAX)) } }
+                    h1 { (title) }
+                }
+            }
+            @if let Some(fault) = fault {
+                section.why.bad role="alert" { p { (Plain(&fault.text)) } }
+            }
+            (content)
+        };
+        let status = fault.map_or(StatusCode::OK, |it| it.status);
+        layout::page(visit, title, content).with_status(status)
+    }
+
+    /// The page after an action.
+    fn done(&self, visit: &Visit<'_>, title: &str, text: Markup) -> Reply {
+        let content = html! {
+            section.why.ok role="status" { (text) }
+            p { a.button href=(self.page) { "Back" } }
+        };
+        self.page(visit, title, None, content)
+    }
+
+    fn cancel(&self) -> Markup {
+        html! { a.button href=(self.page) { "Cancel" } }
+    }
+
+    /// Writes the audit line of a call, and words its refusal.
+    fn audited<T>(
+        &self,
+        visit: &Visit<'_>,
+        action: &str,
+        result: Result<T, Refusal>,
+    ) -> Result<T, Fault> {
+        let (cluster, refusal) = (visit.cluster, result.as_ref().err());
+        cluster.note_page_action(&visit.caller, action, &self.name, refusal);
+        result.map_err(|mut refusal| {
+            if refusal.applied != Applied::No {
+                let advice = ". It may have taken effect all the same: look before you repeat it.";
+                refusal.message.push_str(advice);
+            }
+            refusal.into()
+        })
+    }
+}
+
+/// The hidden field by which a form acts only once.
+fn ticket(visit: &Visit<'_>) -> Result<Markup, Fault> {
+    let ticket = visit.cluster.form_ticket()?;
+    Ok(html! { input type="hidden" name="ticket" value=(ticket); })
+}
+
+async fn spend_ticket(visit: &Visit<'_>, form: &Query) -> Result<(), Fault> {
+    let ticket = form.required("ticket")?;
+    let spent = visit.cluster.spend_form_ticket(&visit.caller, ticket);
+    Ok(spent.await?)
+}
+
+/// The state of the queue that the query names.
+async fn queue(visit: &Visit<'_>, address: &Address) -> Result<(QueueFacts, Description), Fault> {
+    let description = visit.cluster.describe(&visit.caller, address).await?;
+    match description.summary.kind {
+        Some(SummaryKind::Queue(facts)) => Ok((facts, description)),
+        _ => Err(Fault::field("address", "is not that of a queue")),
+    }
+}
+
+/// The fault of a form that the visitor is not offered.
+fn lacking(right: &str, object: &Target) -> Fault {
+    let text = format!("This needs the right {right} for {}.", object.name);
+    Fault::new(StatusCode::FORBIDDEN, text)
+}

@@ -1,0 +1,197 @@
+//! Publishes one message: a new one, or a repaired copy of the dead letter that `from` and `offset`
+//! name. The dead letter is removed only on request, and after its copy is acknowledged.
+
+mod draft;
+
+use hyper::StatusCode;
+use maud::{Markup, html};
+use millrace_cluster::{Acknowledge, Acknowledged, Entries, Partitioning, Peek, Publish, Taken};
+use millrace_proto::v1;
+use millrace_types::{Address, ErrorCode, Offset, Refusal};
+use prost::Message as _;
+
+use super::{Target, lacking, offered, spend_ticket, ticket};
+use crate::format::counted;
+use crate::links::Href;
+use crate::query::Query;
+use crate::reply::{Fault, Reply};
+use crate::text::Plain;
+use crate::visit::Visit;
+use draft::Draft;
+
+/// Upper bound for a payload that is put into the form. The form's own limit has room for it.
+const REPAIR_BYTES_MAX: usize = 1 << 20;
+
+/// The dead letter that is being repaired.
+struct Original {
+    address: Address,
+    offset: Offset,
+    message: v1::Message,
+}
+
+pub(super) async fn show(visit: &Visit<'_>) -> Result<Reply, Fault> {
+    let original = original(visit).await?;
+    let draft = original.as_ref().map(|it| Draft::of(&it.message));
+    page(visit, &draft.unwrap_or_default(), original.as_ref(), None).await
+}
+
+pub(super) async fn run(visit: &Visit<'_>, form: &Query) -> Result<Reply, Fault> {
+    let address = visit.query.address("address")?;
+    spend_ticket(visit, form).await?;
+    let (target, original) = (Target::of(&address), original(visit).await?);
+    let draft = Draft::typed(form);
+    let base = original.as_ref().map(|it| it.message.clone());
+    let published = match draft.message(base.unwrap_or_default()) {
+        Ok(message) => target.audited(visit, "publish", send(visit, address, message).await),
+        Err(fault) => Err(fault),
+    };
+    let acknowledged = match published {
+        Ok(acknowledged) => acknowledged,
+        Err(fault) => return page(visit, &draft, original.as_ref(), Some(fault)).await,
+    };
+    let is_lost = matches!(acknowledged.taken, Taken::Routed(routed) if routed.copies == 0);
+    let removal = match &original {
+        Some(original) if form.get("remove").is_some() && !is_lost => remove(visit, original).await,
+        Some(_) => "The dead letter stays.".to_owned(),
+        None => String::new(),
+    };
+    let text = html! { p { (place(&acknowledged)) " " (Plain(&removal)) } };
+    let title = if is_lost { "Not routed" } else { "Published" };
+    Ok(target.done(visit, title, text))
+}
+
+async fn send(
+    visit: &Visit<'_>,
+    address: Address,
+    message: v1::Message,
+) -> Result<Acknowledged, Refusal> {
+    let publish = Publish {
+        address,
+        entries: Entries::new(vec![message], Vec::new())?,
+        partitioning: Partitioning::ByKey,
+        acknowledge: Acknowledge::OnSync,
+    };
+    let caller = visit.caller.clone().at_most_once();
+    let result = visit.cluster.publish(&caller, publish).await.pop();
+    result.ok_or_else(|| Refusal::new(ErrorCode::Internal, "the publish has no result"))?
+}
+
+fn place(acknowledged: &Acknowledged) -> String {
+    match &acknowledged.taken {
+        Taken::Stored(offsets) => format!("The message is stored at offset {}.", offsets.start),
+        Taken::Routed(routed) if routed.copies == 0 => "No binding fits the message.".to_owned(),
+        Taken::Routed(routed) => {
+            let targets = counted(u64::from(routed.copies), "target");
+            format!("The exchange has passed the message on to {targets}.")
+        }
+        _ => "The message is taken.".to_owned(),
+    }
+}
+
+/// Removes the dead letter, and says what has become of it.
+async fn remove(visit: &Visit<'_>, original: &Original) -> String {
+    let offsets = vec![original.offset];
+    let missed = (visit.cluster).cancel(&visit.caller, &original.address, offsets);
+    match Target::of(&original.address).audited(visit, "remove", missed.await) {
+        Ok(missed) if missed.is_empty() => "The dead letter is removed.".to_owned(),
+        Ok(_) => "The dead letter was not removed: it was delivered before, or is gone.".to_owned(),
+        Err(fault) => format!("The dead letter was not removed: {}", fault.text),
+    }
+}
+
+async fn original(visit: &Visit<'_>) -> Result<Option<Original>, Fault> {
+    if visit.query.get("from").is_none() {
+        return Ok(None);
+    }
+    if !visit.shows_payloads {
+        let text = "This page shows no payloads, so it cannot repair a message.";
+        return Err(Fault::new(StatusCode::FORBIDDEN, text));
+    }
+    let address = visit.query.address("from")?;
+    let offset = visit.query.number::<u64>("offset")?;
+    let offset = Offset::new(offset.ok_or_else(|| Fault::field("offset", "is missing"))?);
+    let peek = Peek {
+        address: address.clone(),
+        from: offset,
+        messages_max: 1,
+        bytes_max: 1,
+    };
+    let found = visit
+        .cluster
+        .peek(&visit.caller, peek)
+        .await?
+        .messages
+        .pop();
+    let found = found.filter(|it| it.offset == offset);
+    let Some(message) = found.and_then(|it| v1::Message::decode(it.message).ok()) else {
+        let text = format!("{address} has no message at offset {offset} any more.");
+        return Err(Fault::new(StatusCode::NOT_FOUND, text));
+    };
+    if message.payload.len() > REPAIR_BYTES_MAX {
+        let text = "The payload has more than 1 MiB. Save it, and use millrace publish.";
+        return Err(Fault::new(StatusCode::PAYLOAD_TOO_LARGE, text));
+    }
+    Ok(Some(Original {
+        address,
+        offset,
+        message,
+    }))
+}
+
+async fn page(
+    visit: &Visit<'_>,
+    draft: &Draft,
+    original: Option<&Original>,
+    fault: Option<Fault>,
+) -> Result<Reply, Fault> {
+    let address = visit.query.address("address")?;
+    let target = Target::of(&address);
+    if !offered(visit, &address).await.publish {
+        return Err(fault.unwrap_or_else(|| lacking("publish", &target)));
+    }
+    if fault.is_none()
+        && let Err(refusal) = visit.cluster.locate(&visit.caller, &address).await
+        && [ErrorCode::NoSuchQueue, ErrorCode::NoSuchTopic].contains(&refusal.code)
+    {
+        return Err(refusal.into());
+    }
+    let (title, removal) = match original {
+        Some(original) => ("Repair and publish", removal(visit, original).await),
+        None => ("Publish", html! {}),
+    };
+    let ticket = ticket(visit)?;
+    let content = html! {
+        section {
+            header { h2 { "The message" } }
+            form method="post" action=(Href::to("publish").keeping(&visit.query)) {
+                (ticket)
+                (draft.fields())
+                (removal)
+                div.plan {
+                    p.grow {
+                        @if original.is_some() {
+                            "The copy keeps the properties and headers that are not shown here."
+                        } @else {
+                            "Consumers get it like any other message."
+                        }
+                    }
+                    (target.cancel())
+                    button.go { "Publish" }
+                }
+            }
+        }
+    };
+    Ok(target.page(visit, title, fault.as_ref(), content))
+}
+
+async fn removal(visit: &Visit<'_>, original: &Original) -> Markup {
+    let may_remove = offered(visit, &original.address).await.purge;
+    html! {
+        @if may_remove {
+            p.pad { label {
+                input type="checkbox" name="remove";
+                " Remove the dead letter afterwards"
+            } }
+        }
+    }
+}

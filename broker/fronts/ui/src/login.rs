@@ -1,0 +1,260 @@
+//! Finds out who a visitor is: by a cookie, a `Bearer` token or a certificate. A header that only
+//! names a user is never believed. Also serves `login` and `logout`.
+
+use bytes::Bytes;
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
+use maud::html;
+use millrace_cluster::{Caller, Cluster, Mode};
+use serde_json::{Value, json};
+
+use crate::guard::{self, header};
+use crate::layout;
+use crate::query::Query;
+use crate::reply::{Fault, Reply};
+use crate::response::ExtraHeaders;
+use crate::server::Browser;
+use crate::text::Plain;
+use crate::visit::Visit;
+
+/// Upper bound for the cookies that are tried. A browser has one for each prefix of the path.
+const COOKIES_MAX: usize = 4;
+const NOT_LOGGED_IN: &str = "You are not logged in.";
+
+/// A visitor that may see pages.
+pub(crate) struct Visitor {
+    pub(crate) caller: Caller,
+    /// False if the visitor gets neither actions nor payloads, whatever its rights are.
+    pub(crate) may_act: bool,
+    /// The cookie by which the visitor is known.
+    cookie: Option<String>,
+}
+
+/// Adds the newer cookie to `extra` if the session was renewed. Fails only in mode `Enforce`.
+pub(crate) async fn identify(
+    browser: &Browser,
+    head: &Parts,
+    extra: &mut ExtraHeaders,
+) -> Result<Visitor, Fault> {
+    let (cluster, link) = (&browser.site.cluster, &browser.link);
+    let mode = cluster.access().mode();
+    let anonymous = Visitor {
+        caller: link.caller(),
+        may_act: guard::trusts_anonymous(browser, head),
+        cookie: None,
+    };
+    if mode == Mode::Open {
+        return Ok(anonymous);
+    }
+    let known = |caller, cookie| Visitor {
+        caller,
+        may_act: true,
+        cookie,
+    };
+    let mut fault = Fault::new(StatusCode::UNAUTHORIZED, NOT_LOGGED_IN);
+    for cookie in cookies(cluster, head) {
+        match cluster.browser_login(link.caller(), cookie).await {
+            Ok(login) => {
+                extra.extend(login.cookie.map(|it| set_cookie(browser, head, &it)));
+                return Ok(known(login.caller, Some(cookie.to_owned())));
+            }
+            Err(refusal) => fault = refusal.into(),
+        }
+    }
+    let shown = bearer(browser, head).or_else(|| {
+        let certificate = link.certificate().cloned()?;
+        Some(link.caller().certified(Some(certificate)))
+    });
+    if let Some(caller) = shown {
+        match cluster.identity(&caller).await {
+            Ok(principal) => return Ok(known(caller.proven(principal), None)),
+            Err(refusal) => fault = refusal.into(),
+        }
+    }
+    match mode {
+        Mode::Enforce => Err(fault),
+        Mode::Audit | Mode::Open => Ok(anonymous),
+    }
+}
+
+/// Trades a browser's code for a cookie, or a command's token for a code or a renewal.
+pub(crate) async fn serve(
+    browser: &Browser,
+    head: &Parts,
+    fields: &Query,
+    extra: &mut ExtraHeaders,
+) -> Result<Reply, Fault> {
+    let is_post = head.method == Method::POST;
+    let Some(code) = fields.get("code") else {
+        return match is_post {
+            true => serve_command(browser, head, fields).await,
+            false => Ok(Reply::redirect("./")),
+        };
+    };
+    // Another site must not log a browser in unasked, and a preview must not use the code up.
+    let is_opened_by_hand = ["", "none", "same-origin"].contains(&header(head, "sec-fetch-site"));
+    if head.method == Method::HEAD || !is_opened_by_hand {
+        return Ok(confirmation(code));
+    }
+    let cluster = &browser.site.cluster;
+    let cookie = cluster
+        .redeem_login_code(browser.link.caller(), code)
+        .await?;
+    extra.push(set_cookie(browser, head, &cookie));
+    Ok(Reply::redirect("./"))
+}
+
+async fn serve_command(browser: &Browser, head: &Parts, fields: &Query) -> Result<Reply, Fault> {
+    let cluster = &browser.site.cluster;
+    let caller = match (cluster.access().mode(), bearer(browser, head)) {
+        (Mode::Open, _) | (Mode::Audit, None) => {
+            let is_read_only = !guard::trusts_anonymous(browser, head);
+            return Ok(json(&json!({"readOnly": is_read_only})));
+        }
+        (_, caller) => caller.unwrap_or_else(|| browser.link.caller()),
+    };
+    Ok(json(&match fields.get("session") {
+        Some(id) => json!({"loggedOut": !cluster.renew_browser_login(&caller, id).await?}),
+        None => {
+            let login = cluster.login_code(&caller).await?;
+            json!({"code": login.code, "session": login.session, "user": login.user})
+        }
+    }))
+}
+
+pub(crate) fn logout_form(visitor: &Visitor, visit: &Visit<'_>) -> Reply {
+    let content = html! {
+        header { div { h1 { "Log out" } } }
+        section {
+            form.plan method="post" action="logout" {
+                @match (&visit.user, &visitor.cookie) {
+                    (Some(user), Some(_)) => {
+                        p.grow { "You are logged in as " b { (Plain(user)) } "." }
+                        button.go { "Log out" }
+                    }
+                    (Some(user), None) => {
+                        p.grow {
+                            "A proxy or a certificate logs you in as " b { (Plain(user)) }
+                            " with each request. Log out there."
+                        }
+                    }
+                    (None, _) => { p.grow { (NOT_LOGGED_IN) } }
+                }
+            }
+        }
+    };
+    layout::page(visit, "Log out", content)
+}
+
+pub(crate) async fn log_out(
+    browser: &Browser,
+    head: &Parts,
+    visitor: &Visitor,
+    extra: &mut ExtraHeaders,
+) -> Result<Reply, Fault> {
+    let Some(cookie) = &visitor.cookie else {
+        return Ok(Reply::redirect("logout"));
+    };
+    let cluster = &browser.site.cluster;
+    cluster.browser_logout(&visitor.caller, cookie).await?;
+    extra.push(set_cookie(browser, head, ""));
+    let content = html! {
+        header { div { h1 { "Logged out" } } }
+        section { p.plan { a.button href="./" { "Log in again" } } }
+    };
+    Ok(layout::bare("Logged out", content))
+}
+
+/// The page for a visitor that is not logged in. It tells nothing about the cluster.
+pub(crate) fn instructions(head: &Parts, fault: &Fault) -> Reply {
+    let name = head.uri.path().rsplit('/').next().unwrap_or_default();
+    let again = match (name, head.uri.query()) {
+        ("login", _) => "./".to_owned(),
+        (_, None) => format!("./{name}"),
+        (_, Some(query)) => format!("./{name}?{query}"),
+    };
+    let content = html! {
+        header { div { h1 { "Log in" } } }
+        @if fault.text != NOT_LOGGED_IN {
+            section.why.warn { p { "You are not logged in: " (Plain(&fault.text)) "." } }
+        }
+        section {
+            header { h2 { "One command opens this page, logged in" } }
+            div.pad {
+                p { "In Kubernetes:" }
+                pre { "kubectl millrace -n NAMESPACE ui" }
+                br;
+                p { "With a token in a file:" }
+                pre { "millrace ui --token-file FILE" }
+                br;
+                p {
+                    "Add " code { "--url" } " with the address of this page to log in here. "
+                    "The command renews the login while it runs."
+                }
+            }
+            // A browser withholds the cookie from a link on another site, but not from this one.
+            div.plan {
+                p.grow { "Logged in already?" }
+                a.button href=(again) { "Continue" }
+            }
+        }
+    };
+    layout::bare("Log in", content).with_status(StatusCode::UNAUTHORIZED)
+}
+
+pub(crate) fn json(value: &Value) -> Reply {
+    Reply::new("application/json", value.to_string())
+}
+
+fn confirmation(code: &str) -> Reply {
+    let content = html! {
+        header { div { h1 { "Log in" } } }
+        section {
+            form.plan method="post" action="login" {
+                input type="hidden" name="code" value=(code);
+                p.grow { "Another site has opened this link. Go on only if the link is your own." }
+                button.go { "Log in" }
+            }
+        }
+    };
+    layout::bare("Log in", content)
+}
+
+/// Other schemes are those of a proxy's own login.
+fn bearer(browser: &Browser, head: &Parts) -> Option<Caller> {
+    let (scheme, token) = header(head, "authorization").split_once(' ')?;
+    let shown = Bytes::from(format!("Bearer {}", token.trim()));
+    let is_bearer = scheme.eq_ignore_ascii_case("bearer");
+    is_bearer.then(|| browser.link.caller().showing(shown))
+}
+
+/// All ports of a host share their cookies, so the name tells the clusters apart.
+fn cookie_name(cluster: &Cluster) -> String {
+    let id = cluster.cluster_id().chars();
+    let id = id.filter(|it| it.is_ascii_alphanumeric() || *it == '-');
+    "millrace-".chars().chain(id).collect()
+}
+
+/// Reads the headers as bytes, because the cookies of other programs need not be ASCII.
+fn cookies<'a>(cluster: &Cluster, head: &'a Parts) -> Vec<&'a str> {
+    let start = format!("{}=", cookie_name(cluster));
+    let headers = head.headers.get_all("cookie").into_iter();
+    let pairs = headers.flat_map(|it| it.as_bytes().split(|byte| *byte == b';'));
+    let own = pairs.filter_map(|pair| pair.trim_ascii().strip_prefix(start.as_bytes()));
+    let own = own.filter_map(|value| std::str::from_utf8(value).ok());
+    own.take(COOKIES_MAX).collect()
+}
+
+/// An empty value removes the cookie. Without `Path`, the cookie is for the folder that the browser
+/// sees, whatever a proxy has done to the path.
+fn set_cookie(browser: &Browser, head: &Parts, value: &str) -> (&'static str, String) {
+    let name = cookie_name(&browser.site.cluster);
+    let mut cookie = format!("{name}={value}; HttpOnly; SameSite=Strict");
+    if browser.link.is_encrypted() || header(head, "x-forwarded-proto").starts_with("https") {
+        cookie.push_str("; Secure");
+    }
+    if value.is_empty() {
+        cookie.push_str("; Max-Age=0");
+    }
+    ("set-cookie", cookie)
+}

@@ -1,0 +1,90 @@
+//! Serves connections with HTTP/1.1.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use millrace_cluster::Cluster;
+use millrace_front::{Connection, Front, Link, Listener, ListenerSettings, Mount};
+use tokio::time::timeout;
+
+use crate::route;
+use crate::turns::Turns;
+
+/// Time limit for the head of a request, and for the pause between two requests.
+const REQUEST_WITHIN: Duration = Duration::from_secs(75);
+/// While the node drains, a connection has this time for the request that is under way.
+const LEAVE_WITHIN: Duration = Duration::from_secs(2);
+/// Upper bound for the buffer of a connection, and so for the head of a request.
+const BUFFER_BYTES_MAX: usize = 64 << 10;
+
+/// Makes the front for the listener of the web page.
+pub const MOUNT: Mount = Mount {
+    protocol: "ui",
+    front: |services| Box::new(PageFront(services.cluster.clone())),
+};
+
+struct PageFront(Cluster);
+
+/// The parts that all connections of a listener share.
+pub(crate) struct Site {
+    pub(crate) cluster: Cluster,
+    pub(crate) settings: Arc<ListenerSettings>,
+    /// True if the port is bound to a loopback address.
+    pub(crate) is_on_loopback: bool,
+    pub(crate) turns: Turns,
+}
+
+/// One connection to the site.
+pub(crate) struct Browser {
+    pub(crate) site: Arc<Site>,
+    pub(crate) link: Link,
+    /// The address at which the connection has reached this node.
+    pub(crate) reached: IpAddr,
+}
+
+impl Front for PageFront {
+    fn serve(&self, listener: Listener) -> BoxFuture<'static, Result<(), String>> {
+        let site = Arc::new(Site {
+            cluster: self.0.clone(),
+            settings: Arc::clone(listener.settings()),
+            is_on_loopback: listener.is_on_loopback(),
+            turns: Turns::new(),
+        });
+        listener.serve_each(move |connection| converse(Arc::clone(&site), connection))
+    }
+}
+
+async fn converse(site: Arc<Site>, connection: Connection) -> io::Result<()> {
+    let link = connection.link().clone();
+    let browser = Arc::new(Browser {
+        site,
+        link: link.clone(),
+        reached: connection.local_address()?.ip().to_canonical(),
+    });
+    let service = service_fn(move |request| {
+        let answer = route::answer(Arc::clone(&browser), request);
+        async move { Ok::<_, Infallible>(answer.await) }
+    });
+    let mut server = http1::Builder::new();
+    server
+        .timer(TokioTimer::new())
+        .max_buf_size(BUFFER_BYTES_MAX)
+        .header_read_timeout(REQUEST_WITHIN);
+    let mut serving = pin!(server.serve_connection(TokioIo::new(connection), service));
+    // An error on this connection affects no other client.
+    tokio::select! {
+        biased;
+        () = link.draining() => serving.as_mut().graceful_shutdown(),
+        _gone = &mut serving => return Ok(()),
+    }
+    let _gone = timeout(LEAVE_WITHIN, serving).await;
+    Ok(())
+}
