@@ -1,5 +1,5 @@
 //! The web page in Debian's Chromium, against three brokers in mode `Enforce`. What the browser
-//! does and expects is in `tests/cluster/page`. The module `long` is `cargo xtask test --long page`.
+//! does and expects is in `tests/cluster/page`. The module `long` is the long area `page`.
 
 mod browser;
 mod long;

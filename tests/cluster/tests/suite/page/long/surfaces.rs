@@ -43,7 +43,7 @@ impl<'a> Surfaces<'a> {
         }
     }
 
-    /// Waits until each object has its verdict everywhere. Fails if a look that has begun later than
+    /// Waits until each object has its verdict everywhere. Fails if a look that begins later than
     /// `limit` after `since` still finds another one.
     pub(super) async fn show(
         &mut self,
