@@ -1,4 +1,5 @@
-//! `kubectl millrace status`: shows the status of a cluster, and its queues and topics.
+//! `kubectl millrace status`: shows the status of a cluster, its findings, and its queues and
+//! topics.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use millrace::{Failure, table, tell};
@@ -25,7 +26,15 @@ pub(crate) async fn run(cluster: &Cluster) -> Result<(), Failure> {
 
 async fn list(cluster: &Cluster) -> Result<(), Failure> {
     let listing = cluster.listing().await?;
-    millrace::list_all(&listing.admin, &listing.forward.url()).await
+    let url = listing.forward.url();
+    match listing.admin.overview(Default::default()).await {
+        Ok(overview) => println!("{}", millrace::findings_text(&overview)),
+        Err(error) if error.is_unreachable() => {
+            return Err(Failure::call("cannot list", &url, &error));
+        }
+        Err(error) => tell(Failure::call("findings are not shown", &url, &error)),
+    }
+    millrace::list_all(&listing.admin, &url).await
 }
 
 fn text(title: &str, wanted: i32, status: &BrokerClusterStatus) -> String {

@@ -56,8 +56,11 @@ fn found(world: &mut World) -> Result<Verdict> {
         Ok(true)
     })?;
     let text = shell::run(&mut millrace(world, ["status"])?)?;
-    let is_finding = |line: &str| line.contains(FORGOTTEN) && line.contains("3 messages");
-    ensure!(text.lines().any(is_finding), "{text}");
+    let finding = format!("NobodyConsumes: queue/{SHOP}/{FORGOTTEN}");
+    ensure!(
+        text.contains(&finding) && text.contains("3 messages"),
+        "{text}"
+    );
     Ok(Verdict::Holds)
 }
 
