@@ -18,6 +18,8 @@ mod queues;
 mod sampler;
 mod shard;
 mod sums;
+#[cfg(test)]
+mod tests;
 mod timing;
 mod tracker;
 mod trend;

@@ -245,13 +245,13 @@ fn beyond_limit(it: &Situation<'_>) -> Option<String> {
     let (alerts, waiting) = (it.seen.alerts, waiting(it).unwrap_or_default());
     if it.is_too_old() {
         return Some(format!(
-            "{waiting} alerts.oldest allows {}.",
+            "{waiting} The limit alerts.oldest is {}.",
             span(alerts.oldest_ms)
         ));
     }
     if it.is_too_long() {
         return Some(format!(
-            "{waiting} alerts.backlog allows {}.",
+            "{waiting} The limit alerts.backlog is {}.",
             number(alerts.backlog)
         ));
     }

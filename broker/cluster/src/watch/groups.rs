@@ -91,8 +91,10 @@ impl FoundGroup {
             ..Observation::default()
         };
         let classic = generation.members.values().map(|it| (&it.client, "kafka"));
-        // Native readers and those of Kafka are alike where the broker assigns.
-        let assigned = assignment.members.values().map(|it| (&it.client, ""));
+        // Only native readers number their streams.
+        let protocol = |attempt: u32| if attempt > 0 { "grpc" } else { "kafka" };
+        let assigned = assignment.members.values();
+        let assigned = assigned.map(|it| (&it.client, protocol(it.attempt)));
         if let Some((name, protocol)) = classic.chain(assigned).next() {
             seen.audience.kinds.push(v1::ConsumerCount {
                 protocol: protocol.to_owned(),

@@ -130,7 +130,8 @@ impl LedShard {
             self.tallies.entry(log).or_default().merge(tally);
         }
         let time = self.trackers.time(round.timing, wall_now());
-        let ((mut logs, topics), problems) = (self.trackers.due(), broker.blocked_bindings(id));
+        let (mut logs, topics) = self.trackers.due(time.now);
+        let problems = broker.blocked_bindings(id);
         logs.extend(self.tallies.keys().chain(problems.keys()));
         if self.trackers.is_new() {
             logs.extend(broker.occupied_queues(id).await?);

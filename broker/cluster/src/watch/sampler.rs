@@ -157,7 +157,7 @@ impl NodeSampler {
         let mut routed = std::mem::take(&mut *routed.unwrap_or_else(PoisonError::into_inner));
         let trackers = &mut self.exchanges;
         let time = trackers.time(self.timing, now);
-        for exchange in trackers.due().1 {
+        for exchange in trackers.due(now).1 {
             routed.entry(exchange).or_default();
         }
         let mut removed = BTreeSet::new();

@@ -73,14 +73,16 @@ impl ShardTrackers {
     }
 
     /// The queues and topics that a sample has to look at even if they have had no events.
-    pub(super) fn due(&mut self) -> (BTreeSet<LogId>, Vec<Address>) {
+    pub(super) fn due(&mut self, now: Wall) -> (BTreeSet<LogId>, Vec<Address>) {
         let (mut queues, mut topics, mut resting) = (BTreeSet::new(), Vec::new(), 0);
         let turn = self.turn..self.turn + RESTING_MAX;
         for (name, tracker) in &self.trackers {
             let WatchedName::Address(address) = name else {
                 continue;
             };
-            let is_due = tracker.is_restless || turn.contains(&resting);
+            let is_due = tracker.is_restless
+                || tracker.idle_at.is_some_and(|at| at <= now)
+                || turn.contains(&resting);
             resting += usize::from(!tracker.is_restless);
             match tracker.log {
                 Some(log) if is_due => queues.extend([log]),

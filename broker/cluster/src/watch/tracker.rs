@@ -29,6 +29,8 @@ pub(super) struct ObjectTracker {
     pub(super) is_occupied: bool,
     /// True if the next sample can change it without an event.
     pub(super) is_restless: bool,
+    /// When it becomes idle unless messages move.
+    pub(super) idle_at: Option<Wall>,
     /// What has moved since the sample before, and what clients have published of it.
     step: Flows,
     published: u64,
@@ -49,6 +51,7 @@ impl ObjectTracker {
             used: None,
             is_occupied: false,
             is_restless: true,
+            idle_at: None,
             step: Flows::default(),
             published: 0,
             copied: Vec::new(),
@@ -87,10 +90,7 @@ impl ObjectTracker {
         let lag = (is_group && !seen.is_lag_unknown).then_some(seen.ready);
         let is_current = lag == Some(0) && seen.partitions > 0;
         let late_by_ms = lag.and(situation.age_ms()).or(is_current.then_some(0));
-        self.is_occupied = seen.is_occupied() || judgement.kind.severity() != Severity::Good;
-        self.is_restless = self.causes.is_changing()
-            || seen.audience.pollers > 0
-            || !timing.has_passed(timing.recent + timing.hold, self.changed, now);
+        self.plan(&seen, judgement.kind, time);
         let before = &self.object;
         let mut object = WatchedObject {
             name: before.name.clone(),
@@ -118,6 +118,20 @@ impl ObjectTracker {
         object.counts += &seen.counts;
         self.add_to_trend(&mut object, seen.role, time);
         self.object = Arc::new(object);
+    }
+
+    /// Decides when a sample has to look at the object again, if it has no events until then.
+    fn plan(&mut self, seen: &Observation, verdict: Kind, time: &SampleTime) {
+        let (now, timing) = (time.now, time.timing);
+        let is_good = verdict.severity() == Severity::Good;
+        self.is_occupied = seen.is_occupied() || !is_good;
+        self.is_restless = self.causes.is_changing()
+            || self.step != Flows::default()
+            || seen.audience.pollers > 0
+            || (is_good && seen.alerts.oldest_ms > 0 && seen.waiting() > 0)
+            || !timing.has_passed(timing.quiet + timing.every, self.changed, now);
+        let idle_at = self.course.moved.map(|at| at.plus_millis(timing.recent));
+        self.idle_at = idle_at.filter(|at| *at > now);
     }
 
     /// Returns the rates, and that of the messages which clients publish directly.

@@ -37,7 +37,7 @@ pub(super) fn rate(rate: f64) -> String {
     match rate {
         ..=0.0 => "0".to_owned(),
         ..0.095 => format!("{rate:.2}"),
-        ..9.95 => format!("{rate:.1}"),
+        ..9.95 => format!("{rate:.1}").replace(".0", ""),
         _ => number(rate.round() as u64),
     }
 }

@@ -65,4 +65,5 @@ mod topology_file;
 mod traffic;
 mod ui;
 mod usage;
+mod verdicts;
 mod waiting;
