@@ -82,7 +82,8 @@ impl Course {
             self.lapsed += counts[Counted::Lapsed];
         }
         (self.missed).take_if(|(_, last)| timing.has_passed(timing.missed, *last, now));
-        if let missed @ 1.. = counts[Counted::Missed] {
+        let missed = counts[Counted::Missed];
+        if missed > 0 || seen.losing > 0 {
             let before = self.missed.map_or(0, |(before, _)| before);
             self.missed = Some((before.saturating_add(missed), now));
         }

@@ -143,7 +143,7 @@ fn missed(it: &Situation<'_>) -> Option<String> {
         ObjectRole::Group => "the group had not read",
         _ => "a binding had not copied",
     };
-    let (messages, ago) = (counted(count, MESSAGES), since(it, last));
+    let (messages, ago) = (counted(count + it.seen.losing, MESSAGES), since(it, last));
     Some(format!(
         "Retention has removed {messages} that {reader}, last seen {ago} ago."
     ))

@@ -10,7 +10,7 @@ use millrace_engine::group::GroupName;
 use millrace_node::{
     Broker, CatalogueView, CursorLag, CursorMove, EventCounts, LogSample, LogTally, Problem,
 };
-use millrace_types::{Address, LogId, Refusal, ShardId};
+use millrace_types::{Address, LogId, Offset, Refusal, ShardId};
 use tokio::time::timeout;
 
 use super::groups::{FoundGroup, GroupMarks};
@@ -206,6 +206,7 @@ impl LedShard {
         for (at, (log, sample, own)) in found.into_iter().enumerate() {
             let address = sample.address.clone();
             let quota = round.quotas.get(address.namespace());
+            let begun = own.clone().filter(|at| moves[*at].to > Offset::default());
             let found = FoundQueue {
                 log,
                 sample,
@@ -213,6 +214,7 @@ impl LedShard {
                 audience: broker.audience(&address, recent),
                 problem: problems.remove(&log),
                 shortage: quota.or(disk.as_ref()).cloned(),
+                lost: begun.filter_map(|at| Some(lags[at]?.lost)).sum(),
                 lags: own.map(|at| (moves[at].log, lags[at])).collect(),
             };
             let seen = found.observation(&round.view);

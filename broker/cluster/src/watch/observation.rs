@@ -74,6 +74,9 @@ pub(super) struct Observation {
     pub(super) bytes_max: Option<u64>,
     /// A sentence about the quota or disk that has no room for more messages.
     pub(super) shortage: Option<String>,
+    /// Messages that retention has removed ahead of its bindings. They are counted as missed only
+    /// when the bindings go on.
+    pub(super) losing: u64,
     pub(super) blockage: Option<BindingBlockage>,
     pub(super) alerts: AlertRules,
     /// A number that changes with each rebalance of a group.

@@ -27,6 +27,8 @@ pub(super) struct FoundQueue {
     /// Why its pump does not copy.
     pub(super) problem: Option<Problem>,
     pub(super) shortage: Option<String>,
+    /// Messages that retention has removed ahead of cursors that have begun to move.
+    pub(super) lost: u64,
     /// By partition, without those that it has read to their end. `None`: not known.
     pub(super) lags: BTreeMap<LogId, Option<CursorLag>>,
 }
@@ -102,6 +104,10 @@ impl FoundQueue {
             messages_max: spec.messages_max.filter(|_| refuses),
             bytes_max: spec.bytes_max.filter(|_| refuses),
             shortage: self.shortage,
+            losing: match sample.is_seeking || sample.is_frozen {
+                true => 0,
+                false => self.lost,
+            },
             alerts: spec.rules.alerts,
             ..seen
         }

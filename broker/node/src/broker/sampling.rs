@@ -54,6 +54,8 @@ pub struct QueueSample {
     pub paused: Paused,
     /// True for an orphan.
     pub is_frozen: bool,
+    /// True while a new binding looks for its first message.
+    pub is_seeking: bool,
     /// False if it would refuse every publish.
     pub has_room: bool,
     /// True if other queues have sent their dead letters here.
@@ -328,6 +330,7 @@ fn sample(shard: &Shard, view: &CatalogueView, log: LogId, recent: Wall) -> LogS
         blocked: queue.blocked(),
         paused: queue.paused(),
         is_frozen: queue.is_frozen(),
+        is_seeking: !queue.starts().is_empty(),
         has_room: room.messages > 0 && room.bytes > 0,
         takes_dead_letters: sources.iter().any(has_died),
         dead_letters: dead_since(Wall::default()),

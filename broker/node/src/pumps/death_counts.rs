@@ -14,7 +14,7 @@ const FIELD: u32 = 25;
 
 /// The fields of a message that a count records.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Counted {
+struct CountedFields {
     #[prost(string, tag = "3")]
     subject: String,
     #[prost(message, optional, tag = "13")]
@@ -35,7 +35,7 @@ struct Counts {
 /// Replaces the counts in `letter` by those after one more death. `before` is the message as its
 /// queue had it. The oldest counts are left out if a batch has no room for them.
 pub(super) fn raise(before: &[u8], letter: Vec<u8>, death: &Death) -> Result<Vec<u8>, Unreadable> {
-    let message = Counted::decode(before).map_err(unreadable)?;
+    let message = CountedFields::decode(before).map_err(unreadable)?;
     let counts = raised(message, Counts::decode(before).unwrap_or_default(), death);
     let mut letter = without(&letter, &[FIELD])?;
     for count in &counts {
@@ -48,7 +48,7 @@ pub(super) fn raise(before: &[u8], letter: Vec<u8>, death: &Death) -> Result<Vec
     Ok(letter)
 }
 
-fn raised(message: Counted, before: Counts, death: &Death) -> Vec<DeathCount> {
+fn raised(message: CountedFields, before: Counts, death: &Death) -> Vec<DeathCount> {
     let mut counts = before.counts;
     let is_rejected = death.reason() == death::Reason::Rejected;
     // A message without a death came from a client, by a publish or a redrive.
@@ -88,7 +88,7 @@ pub(super) fn is_cycle(counts: &[DeathCount], queue: &str) -> bool {
 pub(super) fn returns_to(message: &[u8], queue: &Address) -> bool {
     let counts = Counts::decode(message).unwrap_or_default().counts;
     !counts.is_empty()
-        && Counted::decode(message).is_ok_and(|it| it.death.is_some())
+        && CountedFields::decode(message).is_ok_and(|it| it.death.is_some())
         && is_cycle(&counts, &queue.to_string())
 }
 

@@ -147,15 +147,12 @@ async fn a_binding_stalls_without_its_topic_waits_for_room_and_misses_messages()
     }
     events.generation += 1;
     node.declare(vec![events]).await;
-    eventually("retention removes messages", || async {
-        let (caller, topic) = (Caller::anyone(), TOPIC.parse().unwrap());
-        let described = node.running().cluster().describe(&caller, &topic).await;
-        described.is_ok_and(|it| it.partitions[0].offsets.start > Offset::new(2))
-    })
-    .await;
+    let has_missed = |it: &v1::Activity| is(it, Kind::Missed, "a binding had not copied");
+    shown(&node, &orders, has_missed).await;
+    // The verdict outlasts the gap.
     settle(&node, Outcome::Accept, &node.receive(QUEUE, 2).await).await;
     shown(&node, &orders, |it| {
-        is(it, Kind::Missed, "a binding had not copied")
+        it.inflows[0].copied > 2 && has_missed(it)
     })
     .await;
 }
@@ -251,8 +248,11 @@ async fn the_leader_knows_the_consumers_and_pollers_of_another_node() {
         consumer: "tester".to_owned(),
         ..Default::default()
     };
-    let frame = Some(Frame::Open(open));
-    sender.send(v1::ConsumeFrame { frame }).await.unwrap();
+    let frame = v1::ConsumeFrame {
+        frame: Some(Frame::Open(open)),
+        ..Default::default()
+    };
+    sender.send(frame).await.unwrap();
     let replies = other.consumer().await.consume(outbound).await.unwrap();
     shown(leader, &orders, |it| has(it, false)).await;
     let (caller, queue) = (Caller::anyone(), QUEUE.parse().unwrap());
