@@ -155,7 +155,8 @@ fn print(items: &[Summary], namespace: &str) -> Result<(), Failure> {
 
 /// The columns from `VERDICT` on are left out below feature level 4.
 fn tables(items: &[Summary]) -> String {
-    const QUEUE: &str = "QUEUE STATE READY IN-FLIGHT DELAYED DEAD BYTES OLDEST CONSUMERS PARKED VERDICT IN/S DONE/S";
+    const QUEUE: &str = "QUEUE STATE READY IN-FLIGHT DELAYED DEAD BYTES OLDEST CONSUMERS PARKED \
+                         VERDICT IN/S DONE/S";
     const TOPIC: &str = "TOPIC STATE PARTITIONS MESSAGES BYTES VERDICT IN/S";
     let (topics, queues): (Vec<_>, Vec<_>) =
         (items.iter()).partition(|item| item.address.starts_with("topic/"));

@@ -11,7 +11,7 @@ use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::list::ListFormat;
 use crate::{output, tell, terminal};
-use findings::Findings;
+use findings::Diagnosis;
 
 /// Options of `millrace overview`.
 #[derive(Debug, clap::Args)]
@@ -52,7 +52,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         tell::line(format_args!("brokers are not shown: {why}"));
         None
     });
-    let findings = Findings::of(&overview);
+    let findings = Diagnosis::of(&overview);
     if args.json || args.output == ListFormat::Json {
         let value = json::overview(&overview, &findings, brokers.as_ref());
         return output::text(&format!("{value:#}"));
@@ -63,7 +63,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 /// The headline and the findings of an overview, as lines for a terminal.
 #[must_use]
 pub fn findings_text(overview: &OverviewResponse) -> String {
-    Findings::of(overview).text()
+    Diagnosis::of(overview).text()
 }
 
 /// `None` if the user may not see the brokers.

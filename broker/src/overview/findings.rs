@@ -18,7 +18,7 @@ pub(super) struct Finding {
 }
 
 #[derive(Debug)]
-pub(super) struct Findings {
+pub(super) struct Diagnosis {
     /// The worst first.
     pub(super) listed: Vec<Finding>,
     /// Queues and groups that need a look, and are beyond the rows of the overview.
@@ -27,7 +27,7 @@ pub(super) struct Findings {
     pub(super) is_complete: bool,
 }
 
-impl Findings {
+impl Diagnosis {
     pub(super) fn of(overview: &OverviewResponse) -> Self {
         let queues = overview.queues.iter();
         let queues = queues.map(|it| (it.address.clone(), it.activity.as_ref()));
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn all_is_well_only_if_everything_is_known_and_nothing_is_wrong() {
-        let headline = |overview| Findings::of(&overview).headline();
+        let headline = |overview| Diagnosis::of(&overview).headline();
         let well = overview(&[(Kind::Paused, 1), (Kind::Idle, 9)]);
         let without_sums = OverviewResponse {
             totals: None,
@@ -185,7 +185,7 @@ mod tests {
 
         let mut outage = overview(&[(Kind::NoLeader, 500), (Kind::Full, 3)]);
         outage.silent_shards = vec![2];
-        let text = Findings::of(&outage).text();
+        let text = Diagnosis::of(&outage).text();
         assert!(text.starts_with("4 things need a look\n"), "{text}");
         assert!(
             text.contains("and 2 more") && !text.contains('\x1b'),

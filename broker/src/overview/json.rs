@@ -5,14 +5,14 @@ use std::time::Duration;
 use millrace_proto::v1::{BrokerState, BrokersResponse, OverviewResponse, ShardState, Totals};
 use serde_json::{Map, Value, json};
 
-use super::findings::{Finding, Findings};
+use super::findings::{Diagnosis, Finding};
 use super::tables::state;
 use crate::activity::{moment, rates_json};
 use crate::{groups, list};
 
 pub(super) fn overview(
     overview: &OverviewResponse,
-    findings: &Findings,
+    findings: &Diagnosis,
     brokers: Option<&BrokersResponse>,
 ) -> Value {
     let verdicts = overview.verdicts.iter().map(|it| {

@@ -6,7 +6,7 @@ use millrace_proto::v1::summary::Stats;
 use millrace_proto::v1::verdict::Kind;
 use millrace_proto::v1::{BrokerState, BrokersResponse, GroupSummary, OverviewResponse, Summary};
 
-use super::findings::Findings;
+use super::findings::Diagnosis;
 use crate::activity::{self, UNKNOWN, cells};
 use crate::describe::FieldTable;
 use crate::table::{age, bytes, table};
@@ -16,7 +16,7 @@ const ID_DIGITS: usize = 8;
 
 pub(super) fn text(
     overview: &OverviewResponse,
-    findings: &Findings,
+    findings: &Diagnosis,
     brokers: Option<&BrokersResponse>,
 ) -> String {
     let queue_head = "QUEUE VERDICT IN/S DONE/S READY IN-FLIGHT OLDEST DEAD CONSUMERS";

@@ -35,7 +35,7 @@ struct Assembly<'a> {
     topology: &'a Topology,
     /// What the caller may browse in all namespaces.
     sight: &'a Sight,
-    /// What it may browse in the namespace that it asks for.
+    /// The part of `sight` in the namespace of the request.
     selected: Sight,
     objects_max: usize,
     /// With each list in its order.

@@ -194,7 +194,7 @@ impl Cluster {
         (sight, undecided)
     }
 
-    /// Those of some topics that a caller may not browse.
+    /// Returns the topics among these that a caller may not browse.
     pub(crate) async fn hidden_topics(
         &self,
         caller: &Caller,
