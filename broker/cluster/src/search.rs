@@ -12,6 +12,7 @@ mod filter;
 mod findings;
 mod limits;
 mod scan;
+mod tally;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -51,7 +51,7 @@ pub use broker::api::{
     Routed, SettleTag, Taken,
 };
 pub use broker::api::{ConsumerOptions, QueueCounts};
-pub use broker::browse::{Browse, Browser};
+pub use broker::browse::{Browse, Browser, LogContent};
 pub use broker::facts::{
     Admission, BindingFacts, ConsumerFacts, DeclaredBy, Description, DiskFacts, JournalFacts, List,
     Listed, Metadata, ObjectState, PartitionFacts, Paused, Problem, QueueCondition, QueueFacts,

@@ -11,6 +11,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::half_of;
+use super::tally::SharedTallies;
 use crate::caller::Caller;
 
 /// Upper bound for the scans that run on a node. Each holds a page and its findings.
@@ -41,6 +42,7 @@ pub(crate) struct SearchLimits {
     waiting: Semaphore,
     /// When everything that was read so far is paid for.
     paid: Mutex<Instant>,
+    pub(super) tallies: SharedTallies,
 }
 
 /// How much a scan may read. It ends with the page that reaches one of the bounds.
@@ -70,6 +72,7 @@ impl Default for SearchLimits {
             running: Semaphore::new(RUNNING_MAX),
             waiting: Semaphore::new(WAITING_MAX),
             paid: Mutex::new(Instant::now()),
+            tallies: SharedTallies::default(),
         }
     }
 }
@@ -80,15 +83,28 @@ impl SearchLimits {
     /// # Errors
     /// `OVERLOADED`.
     pub(crate) async fn enter(&self, caller: &Caller) -> Result<SemaphorePermit<'_>, Refusal> {
+        let place = self.wait_for(caller, self.running.acquire()).await?;
+        Ok(place.expect("the semaphore is never closed"))
+    }
+
+    /// Waits for something that other scans use, within the limits for waiting.
+    ///
+    /// # Errors
+    /// `OVERLOADED`.
+    pub(super) async fn wait_for<T>(
+        &self,
+        caller: &Caller,
+        turn: impl Future<Output = T>,
+    ) -> Result<T, Refusal> {
         let busy = || {
-            let text = format!("the broker runs {RUNNING_MAX} searches already, and others wait");
+            let text = format!("the broker is busy with other searches; {RUNNING_MAX} may run");
             Refusal::new(ErrorCode::Overloaded, text)
                 .with("limit", RUNNING_MAX.to_string())
                 .retry_after_millis(RETRY_AFTER_MS)
         };
         let _waiting = self.waiting.try_acquire().map_err(|_| busy())?;
-        let place = timeout(half_of(caller.left(), WAIT_MAX), self.running.acquire()).await;
-        place.ok().and_then(Result::ok).ok_or_else(busy)
+        let waited = timeout(half_of(caller.left(), WAIT_MAX), turn).await;
+        waited.map_err(|_| busy())
     }
 
     pub(super) async fn begin(

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use millrace_engine::outcome::{MessageState, MessageView};
-use millrace_engine::{BrowseCursor, PageSize, ReadOrder};
+use millrace_engine::{BrowseCursor, PageSize, ReadOrder, Shard};
 use millrace_storage::{Limits, ReadError, StoredRecord};
 use millrace_types::{Address, LogId, Offset, Refusal, ShardId, Wall};
 
@@ -35,7 +35,21 @@ pub struct Browser {
     shard: ShardId,
     log: LogId,
     browse: Browse,
-    messages: u64,
+    content: LogContent,
+}
+
+/// The whole queue or partition at the moment when a [`Browser`] was opened.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogContent {
+    /// The life of the queue or partition.
+    pub log: LogId,
+    /// Number of messages in any state.
+    pub messages: u64,
+    /// Number of offsets below the end that have no message. In a queue it grows whenever a message
+    /// leaves.
+    pub removed: u64,
+    /// Number of messages that are in flight, parked, or on their way to another queue.
+    pub held: u64,
 }
 
 impl Broker {
@@ -51,15 +65,10 @@ impl Broker {
             self.find_partition(address, partition).await?;
             self.partition(address, partition)?
         };
-        let asked = self.node.ask_current(shard, move |shard| {
-            if let Some(queue) = shard.queue(log) {
-                return Some((Offset::default()..queue.end(), queue.messages()));
-            }
-            let partition = shard.partition(log)?;
-            let held = partition.first()..partition.end();
-            Some((held.clone(), partition.count(held)))
-        });
-        let (mut held, messages) = asked.await?.unwrap_or_default();
+        let asked = self
+            .node
+            .ask_current(shard, move |shard| content(shard, log));
+        let (mut held, content) = asked.await?.unwrap_or_default();
         if !address.is_queue() && !held.is_empty() {
             let (bodies, end) = (self.bodies(shard)?, held.end);
             let failed = |error: ReadError| bodies.unreadable(&error);
@@ -79,7 +88,7 @@ impl Broker {
             shard,
             log,
             browse,
-            messages,
+            content,
         })
     }
 }
@@ -91,10 +100,10 @@ impl Browser {
         &self.browse.cursor
     }
 
-    /// Number of messages in the whole queue or partition when it was opened.
+    /// What the whole queue or partition had when it was opened.
     #[must_use]
-    pub const fn messages(&self) -> u64 {
-        self.messages
+    pub const fn content(&self) -> LogContent {
+        self.content
     }
 
     /// Reads the next messages. The page of a partition is empty only at the end, that of a queue
@@ -222,6 +231,26 @@ impl Browser {
             found => found.map_err(|error| bodies.unreadable(&error)),
         }
     }
+}
+
+/// The offsets that a queue or partition can have messages at, and its content.
+fn content(shard: &Shard, log: LogId) -> Option<(Range<Offset>, LogContent)> {
+    let (offsets, messages, held) = if let Some(queue) = shard.queue(log) {
+        let stats = queue.stats();
+        let held = stats.in_flight + stats.parked + stats.dying;
+        (Offset::default()..queue.end(), queue.messages(), held)
+    } else {
+        let partition = shard.partition(log)?;
+        let offsets = partition.first()..partition.end();
+        (offsets.clone(), partition.count(offsets), 0)
+    };
+    let content = LogContent {
+        log,
+        messages,
+        removed: offsets.end.get().saturating_sub(messages),
+        held,
+    };
+    Some((offsets, content))
 }
 
 /// A message of a queue, with the note that it has if it is parked.

@@ -91,7 +91,7 @@ async fn settle(node: &Node, outcome: Outcome, note: &str, deliveries: &[v1::Del
     let mut settlement = settlement(outcome, deliveries);
     settlement.note = note.to_owned();
     let request = v1::SettleRequest {
-        address: QUEUE.to_owned(),
+        address: String::new(),
         settlements: vec![settlement],
     };
     node.consumer().await.settle(request).await.unwrap();
@@ -365,10 +365,15 @@ async fn exactly_the_counted_letters_of_one_cause_go_back_once() {
     assert_eq!(back, [vec![""; 5], vec!["timeout"; 395]].concat());
     let left = causes(&node, 0).await.unwrap().causes;
     assert_eq!(Vec::from_iter(left.iter().map(|it| it.letters)), [600, 1]);
-    node.receive(DEAD, 1).await;
+    let held = node.receive(DEAD, 1).await;
     assert_eq!(
         causes(&node, 0).await.unwrap().others,
         1,
         "a held letter has no cause"
     );
+    settle(&node, Outcome::Release, "", &held).await;
+    assert_eq!(causes(&node, 0).await.unwrap().causes, left);
+    let taken = node.receive(DEAD, 1).await;
+    settle(&node, Outcome::Accept, "", &taken).await;
+    assert_eq!(causes(&node, 0).await.unwrap().causes[0].letters, 599);
 }
