@@ -6,6 +6,7 @@ mod guards;
 mod logins;
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use millrace_cluster::Caller;
 use millrace_crds::listeners::ListenerKind;
@@ -86,7 +87,11 @@ fn listening(config: &mut Config) -> &mut ListenerSettings {
 
 /// A node with three messages in `orders`.
 async fn node_with(change: impl FnOnce(&mut ListenerSettings)) -> Node {
-    let node = Node::with(|config| change(listening(config))).await;
+    let node = Node::with(|config| {
+        config.verdict_hold = Some(Duration::from_millis(600));
+        change(listening(config));
+    })
+    .await;
     node.has_every_feature().await;
     node.declare(vec![queue("orders"), topic("events", 1)])
         .await;

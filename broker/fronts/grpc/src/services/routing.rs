@@ -16,6 +16,9 @@ use crate::status::status;
 
 /// Upper bound for the addresses of one `Locate`, because each needs a look-up.
 const ADDRESSES_MAX: usize = 100;
+/// Names a listener in a request of `Metadata`, and has its address in the reply. The list of nodes
+/// cannot tell that, because it lacks a node that runs alone.
+const LISTENER_HEADER: &str = "millrace-listener";
 
 /// Implements `Routing`.
 #[derive(Clone, Debug)]
@@ -29,8 +32,19 @@ impl Routing for RoutingService {
         &self,
         request: Request<v1::RoutingRequest>,
     ) -> Result<Response<v1::RoutingState>, Status> {
-        let state = state(&self.0.cluster, &caller(&request)).await;
-        state.map(Response::new).map_err(status)
+        let (cluster, caller) = (&self.0.cluster, caller(&request));
+        let mut reply = Response::new(state(cluster, &caller).await.map_err(status)?);
+        let listener = request.metadata().get(LISTENER_HEADER);
+        if let Some(listener) = listener.and_then(|it| it.to_str().ok()) {
+            let nodes = cluster.node_directory(&caller, listener).await;
+            let nodes = nodes.map_err(status)?;
+            let own = nodes.own.and_then(|own| nodes.addresses.get(&own));
+            let address = own.or_else(|| nodes.addresses.values().next());
+            if let Some(address) = address.and_then(|it| it.parse().ok()) {
+                reply.metadata_mut().insert(LISTENER_HEADER, address);
+            }
+        }
+        Ok(reply)
     }
 
     async fn watch_metadata(

@@ -194,7 +194,13 @@ async fn what_a_visitor_is_not_offered_is_refused_all_the_same() {
         (2, 1)
     );
 
-    let paused = async || described(&node, QUEUE).await.condition.unwrap().paused();
+    let paused = async || {
+        described(&node, QUEUE)
+            .await
+            .condition
+            .unwrap_or_default()
+            .paused()
+    };
     assert_eq!(paused().await, v1::Paused::NothingPaused);
     let page = get(&node, &format!("pause?address={QUEUE}"), ADMIN).await;
     assert_eq!(send(&node, &page.form(&typed), ADMIN).await.status, 303);

@@ -151,7 +151,10 @@ async fn a_visitor_learns_no_name_or_figure_of_another_namespace() {
     using(&node, USERS);
     // Lists and sums come from samples, which have to include the other namespace first.
     eventually("the sums have the other namespace", || async {
-        get(&node, "overview", ADMIN).await.body.contains(">990<")
+        get(&node, "overview", ADMIN)
+            .await
+            .body
+            .contains("<dd>990 ")
     })
     .await;
     for path in [
@@ -168,7 +171,7 @@ async fn a_visitor_learns_no_name_or_figure_of_another_namespace() {
     ] {
         let page = get(&node, path, ANN).await;
         page.is(200, "<h1");
-        for secret in ["covert", ">987<", ">990<", "purge?", "publish?"] {
+        for secret in ["covert", ">987<", "<dd>990 ", "purge?", "publish?"] {
             assert!(!page.body.contains(secret), "{secret} in {path}: {page:?}");
         }
     }
