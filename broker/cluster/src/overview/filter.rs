@@ -179,7 +179,10 @@ impl Reporters<'_> {
                 shards: self.shards_of(*node),
                 ..filter.clone()
             };
-            asked.push(self.ask::<SelectObjects>(*node, request));
+            // A node that leads nothing knows only which exchanges are in use.
+            if !request.shards.is_empty() || filter.topics && filter.wants(Kind::KeepsUp) {
+                asked.push(self.ask::<SelectObjects>(*node, request));
+            }
         }
         let replies = join_all(asked).await;
         let (mut found, mut sampled) = (BTreeSet::new(), BTreeSet::new());

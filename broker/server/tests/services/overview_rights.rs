@@ -153,3 +153,27 @@ async fn the_operator_decides_by_namespace_and_a_missing_decision_is_no_empty_ov
     let all = listed(&node, &token, Default::default()).await;
     assert_eq!(addresses(&all), [QUEUE]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hidden_topic_stays_hidden_among_more_than_an_activity_lists() {
+    let node = Node::with(quick_verdicts).await;
+    node.has_every_feature().await;
+    let mut topics: Vec<_> = (0..17).map(|n| topic(&format!("t{n}"), 1)).collect();
+    let hidden = "topic/zone/last";
+    hidden.clone_into(&mut topics[16].address);
+    node.declare(topics.clone()).await;
+    node.publish(hidden, vec![message("a"); 5]).await;
+    for topic in &topics {
+        create_group(&node, ("test", "readers"), &topic.address).await;
+    }
+    let has_lag = |it: &v1::OverviewResponse| it.totals.as_ref().is_some_and(|it| it.lag == 5);
+    first(async || overview(&node, "", "").await.unwrap(), has_lag).await;
+    using(&node, RIGHTS);
+
+    assert_eq!(sums(&with_sums(&node, "of-ann", "").await), (0, 0, 1, 5));
+    assert_eq!(sums(&with_sums(&node, "of-bob", "").await), (0, 0, 1, 0));
+    let mut groups = GroupsClient::new(node.clients().await);
+    let list = by("of-bob", v1::ListGroupsRequest::default());
+    let groups = groups.list(list).await.unwrap().into_inner().groups;
+    assert_eq!(groups[0].activity.as_ref().unwrap().rates, None);
+}
