@@ -3,9 +3,10 @@
 //!
 //! Only the leader of a queue or partition reports it, so that sums over all nodes are right. At
 //! most [`OBJECTS_MAX`] queues and as many topics have series of their own. Busy ones come first,
-//! and `millrace_omitted_objects` is the number of those left out.
+//! and `millrace_omitted_objects` is the number of those left out. `details` has their counters.
 
 mod access;
+mod details;
 mod fronts;
 mod groups;
 mod peers;
@@ -13,13 +14,14 @@ mod process;
 mod quotas;
 mod tables;
 
+use std::collections::HashSet;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use millrace_access::Access;
-use millrace_cluster::NamespaceUse;
+use millrace_cluster::{Cluster, NamespaceUse};
 use millrace_front::Services;
 use millrace_peers::PeerStatus;
 use millrace_types::Address;
@@ -33,8 +35,9 @@ use tokio::task::spawn_blocking;
 use crate::config::Config;
 use crate::mesh::Mesh;
 use crate::state::{State, StateCell};
-use millrace_node::{Area, Broker, Exit, SeriesClaim, Stats, TimesSeen};
+use millrace_node::{Area, Broker, Stats, TimesSeen};
 
+use details::{Details, Sampled, Sources};
 use fronts::FrontCounts;
 use groups::GroupFigures;
 use process::ProcessFigures;
@@ -57,6 +60,8 @@ pub(crate) struct Metrics {
     services: Arc<OnceLock<Services>>,
     /// The file with the certificate of the ports for clients, if they have one of their own.
     certificate: Option<PathBuf>,
+    /// The queues that had counters in the last scrape.
+    counted: Arc<Mutex<HashSet<Address>>>,
 }
 
 impl Metrics {
@@ -67,6 +72,7 @@ impl Metrics {
             broker: Arc::default(),
             access,
             services: Arc::default(),
+            counted: Arc::default(),
             certificate: config.tls.as_ref().map(|it| it.certificate.clone()),
         }
     }
@@ -86,37 +92,52 @@ impl Metrics {
     /// # Errors
     /// If the text cannot be written, which is a bug.
     pub(crate) async fn text(&self) -> Result<String, fmt::Error> {
-        let stats = match self.broker.get() {
-            Some(broker) => Some(broker.scrape(OBJECTS_MAX, &|_| SeriesClaim::Ordinary).await),
+        let (broker, services) = (self.broker.get(), self.services.get());
+        let cluster = services.map(|it| &it.cluster);
+        let watched = cluster.map(Cluster::watched).unwrap_or_default();
+        let choices = cluster.map(Cluster::metrics_choices).unwrap_or_default();
+        let sampled = Sampled::new(&watched, &choices);
+        let stats = match broker {
+            Some(broker) => {
+                let claim = |queue: &Address| sampled.claim(queue);
+                Some(Arc::new(broker.scrape(OBJECTS_MAX, &claim).await))
+            }
             None => None,
         };
-        let services = self.services.get();
-        let groups = match services {
-            Some(services) => GroupFigures::of(&services.cluster).await,
+        let groups = match cluster {
+            Some(cluster) => GroupFigures::of(cluster).await,
             None => GroupFigures::default(),
         };
         let certificate = self.certificate.clone();
         let process = spawn_blocking(move || ProcessFigures::read(certificate.as_deref()));
-        let mut text = String::new();
-        write(
-            &mut text,
-            Registry::default(),
-            process.await.unwrap_or_default(),
-        )?;
+        let process = process.await.unwrap_or_default();
         let scrape = Scrape {
             state: self.state.now(),
-            node: self.broker.get().map(node).unwrap_or_default(),
+            node: broker.map(node).unwrap_or_default(),
             peers: self.mesh.status(),
             expires_at: self.mesh.tls().certificate().map(|it| it.expires_at()),
             fronts: services.map(FrontCounts::of).unwrap_or_default(),
             access: access::Counts::of(&self.access),
-            quotas: services
-                .map(|it| it.cluster.quota_use())
-                .unwrap_or_default(),
+            quotas: cluster.map(Cluster::quota_use).unwrap_or_default(),
             groups,
-            stats,
+            stats: stats.clone(),
         };
+        let mut text = String::new();
+        write(&mut text, Registry::default(), process)?;
         write(&mut text, Registry::with_prefix(PREFIX), scrape)?;
+        if let (Some(broker), Some(stats)) = (broker, &stats) {
+            let catalogue = broker.catalogue().borrow().clone();
+            let sources = Sources {
+                sampled: &sampled,
+                stats,
+                catalogue: &catalogue,
+            };
+            // The set is only replaced as a whole, so a panic cannot damage it.
+            let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
+            let details = Details::of(sources, text.len(), &mut counted);
+            drop(counted);
+            write(&mut text, Registry::with_prefix(PREFIX), details)?;
+        }
         encode_eof(&mut text)?;
         Ok(text)
     }
@@ -143,7 +164,7 @@ struct Scrape {
     quotas: Vec<NamespaceUse>,
     groups: GroupFigures,
     /// `None` before the broker has started.
-    stats: Option<Stats>,
+    stats: Option<Arc<Stats>>,
 }
 
 type Labels = Vec<(&'static str, String)>;
@@ -216,8 +237,6 @@ fn figures(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> fmt::Result {
     let topics = stats.topics.iter();
     let topics: Vec<_> = topics.map(|(address, t)| (labels(address), t)).collect();
     family(encoder, &TOPIC, &topics)?;
-    missed(encoder, stats)?;
-    removed(encoder, stats)?;
     let help = "Leases that ended, by outcome: accepted, retried, rejected, released or expired";
     counters(
         encoder,
@@ -247,34 +266,6 @@ fn labels(address: &Address) -> Labels {
         Address::Topic { .. } => {}
     }
     labels
-}
-
-/// Writes the number of missed topic messages, for queues that missed any.
-fn missed(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> fmt::Result {
-    let help = "Messages trimmed from a topic before this bound queue had taken them";
-    let mut metric = describe(encoder, "queue_missed_messages", help, Kind::Counter)?;
-    for (queue, missed) in &stats.missed_by_queue {
-        let missed = count(*missed).unwrap_or(0.0);
-        value(&mut metric, &labels(queue), Kind::Counter, missed)?;
-    }
-    Ok(())
-}
-
-/// Writes the number of messages that have left each queue. A reason has a series from the start,
-/// so that `increase` sees its first message.
-fn removed(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> fmt::Result {
-    let help = "Messages that have left the queue, by reason: accepted, dead, moved, expired, \
-                displaced, purged, cancelled or dropped";
-    let mut metric = describe(encoder, "queue_removed_messages", help, Kind::Counter)?;
-    for (queue, figures) in &stats.queues {
-        for exit in Exit::ALL {
-            let mut labels = labels(queue);
-            labels.push(("reason", exit.name().to_owned()));
-            let removed = count(figures.removed.by(exit)).unwrap_or(0.0);
-            value(&mut metric, &labels, Kind::Counter, removed)?;
-        }
-    }
-    Ok(())
 }
 
 /// Writes one counter with a series for each value of a label.
@@ -401,7 +392,7 @@ mod tests {
             fronts: FrontCounts::default(),
             access: access::Counts::default(),
             quotas: Vec::new(),
-            stats: Some(stats),
+            stats: Some(Arc::new(stats)),
         }));
         let mut text = String::new();
         encode(&mut text, &registry).unwrap();

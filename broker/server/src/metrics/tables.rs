@@ -17,7 +17,7 @@ pub(super) struct Metric<T> {
 }
 
 /// The type of a metric.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
     /// A value that only increases. Its name gets the suffix `_total`.
     Counter,

@@ -33,6 +33,7 @@ mod line_front;
 mod listeners;
 mod login;
 mod memory_budget;
+mod metrics;
 mod ordered_producers;
 mod other_protocol;
 mod overview;
