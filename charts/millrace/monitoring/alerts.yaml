@@ -110,7 +110,7 @@ groups:
     for: 10m
     expr: |-
       max by (broker_namespace, broker_cluster, namespace, name, verdict) (
-        max_over_time(millrace_queue_verdict{verdict!~"NoLeader|Missed|Paused|Unknown"}[2m])
+        max_over_time(millrace_queue_verdict{verdict!~"NoLeader|Paused|Unknown"}[2m])
       )
     summary: The queue {{ $labels.namespace }}/{{ $labels.name }} has the verdict {{ $labels.verdict }}.
     runbook: "{{ $labels.verdict | toLower }}"

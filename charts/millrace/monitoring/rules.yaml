@@ -117,7 +117,7 @@ groups:
   - alert: MillraceQueueNeedsALook
     expr: |-
       max by (broker_namespace, broker_cluster, namespace, name, verdict) (
-        max_over_time(millrace_queue_verdict{verdict!~"NoLeader|Missed|Paused|Unknown"}[2m])
+        max_over_time(millrace_queue_verdict{verdict!~"NoLeader|Paused|Unknown"}[2m])
       )
     for: 10m
     labels:
