@@ -172,6 +172,21 @@ mod tests {
         assert!(!metrics.text().contains("tenant="));
     }
 
+    /// The tests of alerts and dashboard take that file for the operator.
+    #[tokio::test]
+    async fn the_recorded_scrape_is_a_part_of_the_real_one() {
+        let (ctx, _listeners) = context(&Api::default(), 1, &[queue("a")]);
+        let metrics = Metrics::new();
+        metrics.count_conditions_in(ctx.stores);
+        metrics.leads(Leads::Acting);
+        metrics.reconciled("cluster", "ok", std::time::Duration::ZERO);
+
+        let text = metrics.text();
+        for line in include_str!("../../../tests/cluster/monitoring/operator.txt").lines() {
+            assert!(text.lines().any(|it| it == line), "no {line} in\n{text}");
+        }
+    }
+
     #[test]
     fn series_beyond_the_bound_lose_their_names_and_not_their_counts() {
         let (mut counts, mut registry) = (ConditionCounts::new(), Registry::default());

@@ -73,7 +73,7 @@ impl House {
         self.cache.join("tools")
     }
 
-    /// Where `cargo install` puts programs. All commands find them.
+    /// Where programs are put that are compiled or unpacked. All commands find them.
     pub(crate) fn compiled_tools(&self) -> PathBuf {
         self.cache.join("compiled-tools")
     }

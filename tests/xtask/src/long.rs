@@ -48,6 +48,8 @@ pub(crate) enum Area {
     Rabbitmq,
     /// The web page in Chromium, and each verdict from a real fault
     Page,
+    /// Prometheus scrapes three brokers: alerts from real faults, and the dashboard's queries
+    Monitoring,
     /// Every kind of fault on real processes, with the ledger and a check of linearizability
     Faults,
     /// The simulator, with 3000 further seeds
@@ -106,6 +108,9 @@ impl Area {
                 });
             }
             Self::Page => _ = report.run("page", &[], || nextest::run(house, Group::Page)),
+            Self::Monitoring => {
+                report.run("monitoring", &[], || nextest::run(house, Group::Monitoring));
+            }
             Self::Faults => faults(house, report),
             Self::Simulation => {
                 let seeds = sim::Options::of_seeds(400..3_400);

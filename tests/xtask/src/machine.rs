@@ -12,6 +12,10 @@ use crate::house::{House, show, succeed};
 use crate::needs::{Need, Recipe, Source};
 use crate::tally::Tally;
 
+/// Copies the programs of Debian's package `$1` into the directory `$2`.
+const UNPACK: &str = r#"place=$(mktemp -d); trap 'rm -r "$place"' EXIT; cd "$place"
+apt-get download -qq "$1"; dpkg -x ./*.deb .; mkdir -p "$2"; cp usr/bin/* "$2""#;
+
 /// This machine, with the programs that were installed into the cache.
 pub(crate) struct Machine<'a> {
     house: &'a House,
@@ -104,6 +108,14 @@ impl<'a> Machine<'a> {
                 apt.env("DEBIAN_FRONTEND", "noninteractive");
                 apt.args(["install", "-qq", "--yes", "--no-install-recommends"]);
                 announced(apt.args(packages.split(' ')))
+            }
+            Source::Unpacked(package) => {
+                if self.is_root() {
+                    announced(self.house.command("apt-get").args(["update", "-qq"]))?;
+                }
+                let mut shell = self.house.command("sh");
+                shell.args(["-ec", UNPACK, "unpack", package]);
+                announced(shell.arg(self.house.compiled_tools().join("bin")))
             }
             Source::Cargo(package) => {
                 // Outside of the clone and its build directory, whose settings do not fit.

@@ -1,7 +1,7 @@
 //! What tests and builds need of a machine, how to find out whether it is there, and where it can
 //! be installed from.
 
-use self::Source::{Cargo, Conda, Debian};
+use self::Source::{Cargo, Conda, Debian, Unpacked};
 
 /// A program, a right, or a feature of the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,6 +11,7 @@ pub(crate) enum Need {
     Cxx,
     Fuse,
     Go,
+    Helm,
     Java,
     LoopDevices,
     Micromamba,
@@ -19,6 +20,7 @@ pub(crate) enum Need {
     Nextest,
     Node,
     Postgresql,
+    Prometheus,
     Python,
     RustComponents,
     Shellcheck,
@@ -45,11 +47,13 @@ pub(crate) enum Source {
     Conda(&'static str),
     /// Debian's packages, separated by spaces. They need root.
     Debian(&'static str),
+    /// A package of Debian whose programs are copied into the cache, so that no service starts.
+    Unpacked(&'static str),
     /// `NAME@VERSION` of a crate. It is compiled into the cache.
     Cargo(&'static str),
 }
 
-static RECIPES: [Recipe; 17] = [
+static RECIPES: [Recipe; 19] = [
     Recipe::programs(Need::Apt, "Debian's apt-get", "command -v apt-get"),
     Recipe::programs(
         Need::Chromium,
@@ -65,6 +69,7 @@ static RECIPES: [Recipe; 17] = [
         "Go 1.21 or newer (https://go.dev/doc/install)",
         r"go version | grep -E ' go1\.(2[1-9]|[3-9][0-9])'",
     ),
+    Recipe::programs(Need::Helm, "Helm", "command -v helm").from(&[Conda("kubernetes-helm=4.0.5")]),
     Recipe::programs(
         Need::Java,
         "a JDK with Maven",
@@ -107,6 +112,12 @@ static RECIPES: [Recipe; 17] = [
         "ls /usr/lib/postgresql/*/bin/initdb",
     )
     .from(&[Debian("postgresql")]),
+    Recipe::programs(
+        Need::Prometheus,
+        "Prometheus with promtool",
+        "command -v prometheus && command -v promtool",
+    )
+    .from(&[Unpacked("prometheus")]),
     Recipe::programs(
         Need::Python,
         "Python 3.11 or newer with venv",

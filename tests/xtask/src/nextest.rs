@@ -23,6 +23,8 @@ pub(crate) enum Group {
     KafkaClients,
     /// The web page and the verdicts, beyond the short case.
     Page,
+    /// Alerts and the dashboard with a running Prometheus.
+    Monitoring,
     /// The benchmarks at a small size. They keep all cores busy.
     Benchmarks,
     /// Installing, compiling and linting what is not Rust.
@@ -48,6 +50,10 @@ const GROUPS: &[(Group, &str)] = &[
     ),
     (Group::Page, "binary(suite) & test(/^page::long::/)"),
     (
+        Group::Monitoring,
+        "binary(suite) & test(/^monitoring::long::/)",
+    ),
+    (
         Group::Benchmarks,
         "kind(test) & package(millrace-bench) | test(/::ten_thousand_bound_queues_/)",
     ),
@@ -68,7 +74,7 @@ const GROUPS: &[(Group, &str)] = &[
 ];
 
 /// What tests of the process suite need, as patterns of their names.
-const NEEDS: [(Need, &str); 10] = [
+const NEEDS: [(Need, &str); 12] = [
     (Need::Chromium, "^page::"),
     (
         Need::Go,
@@ -77,12 +83,14 @@ const NEEDS: [(Need, &str); 10] = [
     (Need::Java, "java_"),
     (
         Need::Node,
-        "^node_client::|the_node_client|node_programs|javascript|^page::",
+        "^node_client::|the_node_client|node_programs|javascript|schema_of_grafana|^page::",
     ),
     (
         Need::Python,
         "python|^fronts::kafka::|^page::long::|(^|:)sqs(_clients)?::",
     ),
+    (Need::Helm, "^monitoring::(chart::|long::alerts)"),
+    (Need::Prometheus, "^monitoring::(promtool|long::alerts)"),
     (Need::Postgresql, "postgresql"),
     (Need::Shellcheck, "shellcheck"),
     (Need::Mounts, "^full_disk::"),
