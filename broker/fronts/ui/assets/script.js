@@ -143,6 +143,14 @@ if (button) {
   setStopped(Boolean(sessionStorage.getItem(STOPPED)));
 }
 
+// On a phone, the parts that scroll sideways begin with what matters most.
+for (const [area, part] of [["#sections", "[aria-current]"], ["#tabs", "[aria-current]"],
+  ["#flow", "text:nth-of-type(3)"]]) {
+  const scroller = document.querySelector(area);
+  const left = scroller?.querySelector(part)?.getBoundingClientRect().left ?? 0;
+  if (left > innerWidth / 2) scroller.scrollLeft = left - 60;
+}
+
 const menu = document.getElementById("namespaces");
 document.addEventListener("click", (event) => {
   if (menu && !menu.contains(event.target)) menu.open = false;

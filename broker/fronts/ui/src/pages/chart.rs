@@ -11,7 +11,7 @@ use crate::format::{compact, minute};
 use crate::text::{Plain, Short};
 
 /// A shorter history is drawn on so many minutes, so that a young cluster has a picture.
-const MINUTES_MIN: usize = 5;
+const MINUTES_MIN: usize = 2;
 
 /// Edges of the plot within a chart.
 const LEFT: f64 = 40.0;
@@ -131,6 +131,9 @@ fn chart<'a>(history: &'a v1::History, all: &[Series<'a>], title: &str, width: f
     let time = |at: usize| minute(start + 60 * i64::try_from(at).unwrap_or(0));
     let mut padded = vec![f32::NAN; unrecorded];
     padded.extend_from_slice(all.first().map_or(&[][..], |it| (it.values)(history)));
+    // Lines of trouble that never leave 0 would hide the others.
+    let drawn = all.iter().enumerate();
+    let drawn = drawn.filter(|(index, it)| *index < 2 || highest((it.values)(history)) > 0.0);
     let half = scale.minutes / 2;
     let label = format!(
         "{title} since {}, on a scale to {}",
@@ -154,9 +157,9 @@ fn chart<'a>(history: &'a v1::History, all: &[Series<'a>], title: &str, width: f
             text x=(LEFT) y="169" { (time(0)) }
             text.m x=(scale.x(half as f64).round()) y="169" { (time(half)) }
             text.r x=(right) y="169" { (time(scale.minutes)) }
-            @for series in all {
+            @for (_, series) in drawn {
                 @let (line, area) = scale.paths((series.values)(history));
-                @if series.tone != Tone::Good {
+                @if !matches!(series.tone, Tone::Good | Tone::Neutral) {
                     path class={ "area " (series.tone.class()) } d=(area) {}
                 }
                 path class={ "line " (series.tone.class()) } d=(line) {}
@@ -166,14 +169,14 @@ fn chart<'a>(history: &'a v1::History, all: &[Series<'a>], title: &str, width: f
     }
 }
 
-/// A mark for each event. The newest two have their words beside it, the others as a tooltip.
+/// A mark for each event. The newest two have their words beside it, the others a tooltip.
 fn events(history: &v1::History, scale: &Scale, start: i64) -> Markup {
     let all = history.events.iter().rev();
     let all = all.filter_map(|it| Some((it.at?.seconds, it.text.as_str())));
     html! {
         @for (index, (at, text)) in all.filter(|(at, _)| *at >= start).enumerate() {
             @let x = scale.x((at - start) as f64 / 60.0).min(scale.x.end).round();
-            @let y = if index == 0 { 11 } else if index == 1 { 26 } else { 34 };
+            @let y = if index == 0 { 11 } else if index == 1 { 26 } else { 148 };
             @let is_left = x > scale.x.end / 2.0;
             path.cut.dim d=(format!("M{x} {}V{BOTTOM}", y - 8)) {
                 title { (minute(at)) " " (Plain(text)) }

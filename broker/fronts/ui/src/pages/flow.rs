@@ -42,7 +42,6 @@ impl Flow<'_> {
         let last_row = placed.rows.last().copied().unwrap_or_default();
         let more_at = last_row + STEP;
         let bottom = placed.bottom.max(self.more.as_ref().map_or(0, |_| more_at));
-        let has_dead = self.rows.iter().any(|it| it.dead.is_some());
         let picture = html! {
             svg.pic.map viewBox={ "-3 0 1146 " (bottom + 28) } role="group"
                 aria-label="The flow of messages, from left to right" {
@@ -56,7 +55,6 @@ impl Flow<'_> {
                     (tile(&source_tile(address, self.topics, self.scope), SOURCES, *y))
                 }
                 @for (row, y) in self.rows.iter().zip(&placed.rows) { (boxes(row, *y)) }
-                @if !has_dead { text x=(DEAD.0) y="52" { "–" } }
                 @if let Some(more) = &self.more { (tile(more, OBJECTS, more_at)) }
             }
         };

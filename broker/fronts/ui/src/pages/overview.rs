@@ -139,8 +139,6 @@ fn figures(all: &v1::OverviewResponse) -> Markup {
     let dying = if is_dying { Tone::Warning } else { Tone::Calm };
     let (published, done) = (rates.map(|it| it.received), rates.map(|it| it.done));
     let (ready, dead) = (totals.map(|it| it.ready), totals.map(|it| it.dead_letters));
-    let dead_now = rates.map(|it| it.dead).filter(|it| *it > 0.0);
-    let dead_now = dead_now.map(|it| format!("{} more a second", rate(it)));
     html! {
         dl id="figures" {
             (figure_above("Published", published.map(rate), "a second",
@@ -148,7 +146,7 @@ fn figures(all: &v1::OverviewResponse) -> Markup {
             (figure_above("Done or read", done.map(rate), "a second",
                 line(&history.done, Tone::Calm)))
             (figure_above("Waiting", ready.map(count), "in queues", line(&history.backlog, worst)))
-            (figure_above("Dead letters", dead.map(count), &dead_now.unwrap_or_default(),
+            (figure_above("Dead letters", dead.map(count), "the line shows new ones",
                 line(&history.dead, dying)))
         }
     }
@@ -192,10 +190,15 @@ fn objects(all: &v1::OverviewResponse, namespace: &str) -> Markup {
             };
             (card("queues", "Queues", more, body))
         }
-        @if !all.groups.is_empty() {
+        @if !all.groups.is_empty() || all.group_count.is_none() {
             @let total = all.group_count.unwrap_or(0);
             @let more = rest("Worst first", "groups", all.groups.len(), total);
-            (card("groups", "Groups", more, tables::groups(&all.groups, scope)))
+            (card("groups", "Groups", more, html! {
+                @if !all.groups.is_empty() { (tables::groups(&all.groups, scope)) }
+                @if all.group_count.is_none() {
+                    (nothing("Groups of shards without a leader are not known."))
+                }
+            }))
         }
         @if !topics.is_empty() {
             @let more = rest("Busiest first", "topics", topics.len(), all.topic_count);

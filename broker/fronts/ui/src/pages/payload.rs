@@ -221,7 +221,7 @@ mod tests {
     fn a_huge_payload_is_cut_whatever_its_escaping_costs() {
         for byte in [b'"', b'[', 0x1b, 0xff] {
             for (view, ..) in View::ALL {
-                let (text, is_whole) = view.show(&vec![byte; FETCHED_BYTES as usize]);
+                let (text, is_whole) = view.show(&vec![byte; SHOWN_BYTES_MAX + 1]);
                 assert!(!is_whole, "{byte} as {view:?}");
                 assert!(Lines(&text).render().0.len() <= SHOWN_BYTES_MAX);
             }

@@ -194,7 +194,9 @@ impl ShownTopic<'_> {
         let described = join_all(calls).await;
         let groups = self.groups.iter().flat_map(|it| &it.groups);
         let mut rows: Vec<FlowRow> = groups.map(|it| FlowRow::of_group(it, scope)).collect();
-        let total = rows.len() + queues.len();
+        let listed = self.bindings.iter().flat_map(|it| &it.listed);
+        let topics = listed.filter(|it| it.queue.starts_with("topic/")).count();
+        let total = rows.len() + queues.len() + topics;
         for (described, (address, pattern)) in described.into_iter().zip(&queues) {
             let summary = described.ok().and_then(|it| it.summary);
             let summary = summary.unwrap_or_else(|| v1::Summary {

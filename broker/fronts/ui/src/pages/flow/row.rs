@@ -119,6 +119,11 @@ impl FlowRow {
             let stream = Stream::of(rates(activity).map(|it| it.dead));
             (stream, Tile { tone, ..tile })
         });
+        if stats.is_none() {
+            let mut tile = Tile::new(links::tab(&address, "dead"), "?", "not known");
+            tile.is_absent = true;
+            row.dead = Some((Stream::Unknown, tile));
+        }
         Some(row)
     }
 
@@ -130,7 +135,7 @@ impl FlowRow {
         let title = titled(&group.namespace, &group.name, scope);
         let members = (kind(activity) != Kind::NoLeader).then_some(group.members);
         let consumers = consumer_tile(href.clone().at("members"), activity, members);
-        let backlog = group_lag(group).map(|lag| format!("{} behind", count(lag)));
+        let backlog = group_lag(group).map(|lag| format!("lag {}", count(lag)));
         let object = Tile::new(href, title, "Group");
         let mut row = Self::new(object, backlog, activity, consumers);
         for topic in &group.topics {
@@ -237,7 +242,9 @@ fn consumer_tile(href: Href, activity: Option<&v1::Activity>, sessions: Option<u
     let all = activity.map_or(&[][..], |it| &it.consumers[..]);
     if let Some(most) = all.first() {
         let names = [user_name(&most.principal), most.name.as_str()];
-        let name = names.into_iter().find(|it| !it.is_empty());
+        // Libraries for AMQP make up consumer tags such as `ctag1.f822…`, which say nothing.
+        let is_telling = |name: &&str| !name.is_empty() && !name.contains("ctag");
+        let name = names.into_iter().find(is_telling);
         let mut line = format!("{} × {}", most.count, protocol_name(&most.protocol));
         let others: u64 = all[1..].iter().map(|it| u64::from(it.count)).sum();
         if others > 0 {

@@ -110,12 +110,7 @@ fn by_cause(
     let look = links::tab(queue.address, "dead").at("messages");
     let look = look.with("own", visit.query.text("own"));
     let send = Href::to("send-back").with("address", holder);
-    let mut note_bytes = 0;
-    let shown = counts.causes.iter().take_while(|entry| {
-        note_bytes += entry.cause.as_ref().map_or(0, |it| it.note.len());
-        note_bytes <= NOTE_BYTES_MAX
-    });
-    let shown: Vec<&v1::CauseCount> = shown.collect();
+    let shown = fitting_causes(&counts.causes);
     let listed: u64 = shown.iter().map(|it| it.letters).sum();
     let others = counts.scanned.saturating_sub(listed);
     let rows = html! {
@@ -162,6 +157,15 @@ fn by_cause(
         @if others > 0 { p.none { "Other causes, or none: " (counted(others, "message")) "." } }
     };
     card("causes", "By cause", beside, body)
+}
+
+fn fitting_causes(all: &[v1::CauseCount]) -> &[v1::CauseCount] {
+    let mut note_bytes = 0;
+    let fitting = all.iter().take_while(|entry| {
+        note_bytes += entry.cause.as_ref().map_or(0, |it| it.note.len());
+        note_bytes <= NOTE_BYTES_MAX
+    });
+    &all[..fitting.count()]
 }
 
 fn extent(counts: &v1::CausesResponse) -> String {
