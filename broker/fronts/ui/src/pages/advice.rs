@@ -3,6 +3,7 @@
 use maud::{Markup, html};
 use millrace_proto::v1;
 use millrace_proto::v1::verdict::Kind;
+use millrace_types::{ErrorCode, Refusal};
 
 use super::Page;
 use super::parts::{Tone, kind};
@@ -41,7 +42,15 @@ pub(super) fn why(activity: Option<&v1::Activity>) -> Markup {
     }
 }
 
-/// The same box for an object whose shard does not answer.
+/// False for other outages, such as an overloaded broker or rights that cannot be checked.
+pub(super) const fn lacks_leader(refusal: &Refusal) -> bool {
+    matches!(
+        refusal.code,
+        ErrorCode::NotLeader | ErrorCode::ShardUnavailable
+    )
+}
+
+/// The box for an object whose shard does not answer.
 pub(super) fn unanswered(fault: &Fault) -> Markup {
     html! {
         section id="why" class="why bad" {

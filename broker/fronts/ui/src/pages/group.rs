@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use futures::future::join;
-use hyper::StatusCode;
 use maud::{Markup, html};
 use millrace_cluster::GroupName;
 use millrace_proto::v1;
@@ -32,13 +31,13 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
     let (described, may_reset) = join(described, actions::may_reset(visit, namespace, name)).await;
     let list = Href::to("groups").with("ns", namespace);
     let path = format!("Groups / {namespace}");
-    let described = match described.map_err(Fault::from) {
+    let described = match described {
         Ok(described) => described,
-        Err(fault) if fault.status == StatusCode::SERVICE_UNAVAILABLE => {
+        Err(refusal) if advice::lacks_leader(&refusal) => {
             let head = heading(list, &path, name, html! {});
-            return Ok(advice::page_without_leader(name, head, &fault));
+            return Ok(advice::page_without_leader(name, head, &refusal.into()));
         }
-        Err(fault) => return Err(fault),
+        Err(refusal) => return Err(refusal.into()),
     };
     let none = v1::GroupSummary::default();
     let summary = described.summary.as_ref().unwrap_or(&none);

@@ -4,7 +4,6 @@ mod dead;
 mod neighbours;
 
 use futures::future::join;
-use hyper::StatusCode;
 use maud::{Markup, html};
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
@@ -37,12 +36,12 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
     let address = named(&visit.query, "queue")?;
     let described = visit.cluster.describe_object(&visit.caller, &address);
     let (described, offered) = join(described, actions::offered(visit, &address)).await;
-    let described = match described.map_err(Fault::from) {
+    let described = match described {
         Ok(described) => described,
-        Err(fault) if fault.status == StatusCode::SERVICE_UNAVAILABLE => {
-            return Ok(without_leader(visit, &address, &fault).await);
+        Err(refusal) if advice::lacks_leader(&refusal) => {
+            return Ok(without_leader(visit, &address, &refusal.into()).await);
         }
-        Err(fault) => return Err(fault),
+        Err(refusal) => return Err(refusal.into()),
     };
     let none = v1::Summary::default();
     let queue = ShownQueue {

@@ -75,8 +75,10 @@ fn message_fields(visit: &Visit<'_>) -> Markup {
     html! {
         (field(visit, "subject", "Subject"))
         label {
-            "Headers, NAME=VALUE on each line"
-            textarea name="headers" rows="1" { (Lines(visit.query.text("headers"))) }
+            "Headers, one on each line"
+            textarea name="headers" rows="1" placeholder="name: value" {
+                (Lines(visit.query.text("headers")))
+            }
         }
         button.go { "Test" }
     }
@@ -84,12 +86,15 @@ fn message_fields(visit: &Visit<'_>) -> Markup {
 
 fn headers(text: &str) -> Result<Vec<v1::Header>, Fault> {
     let lines = text.lines().map(str::trim).filter(|it| !it.is_empty());
-    let header = |line: &str| match line.split_once('=') {
+    let header = |line: &str| match line.split_once([':', '=']) {
         Some((name, value)) => Ok(v1::Header {
             name: name.trim().to_owned(),
             value: Some(v1::header::Value::Text(value.trim().to_owned())),
         }),
-        None => Err(Fault::field("headers", "each line has the form NAME=VALUE")),
+        None => Err(Fault::field(
+            "headers",
+            "each line has the form name: value",
+        )),
     };
     lines.map(header).collect()
 }

@@ -1,7 +1,6 @@
 //! The page of a topic or exchange, with the queues and groups that get its messages.
 
 use futures::future::{join_all, join4};
-use hyper::StatusCode;
 use maud::{Markup, html};
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
@@ -49,13 +48,17 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
     .await;
     let list = Href::to("topics").with("ns", address.namespace());
     let path = format!("Topics and exchanges / {}", address.namespace());
-    let described = match described.map_err(Fault::from) {
+    let described = match described {
         Ok(described) => described,
-        Err(fault) if fault.status == StatusCode::SERVICE_UNAVAILABLE => {
+        Err(refusal) if advice::lacks_leader(&refusal) => {
             let head = heading(list, &path, address.name(), html! {});
-            return Ok(advice::page_without_leader(address.name(), head, &fault));
+            return Ok(advice::page_without_leader(
+                address.name(),
+                head,
+                &refusal.into(),
+            ));
         }
-        Err(fault) => return Err(fault),
+        Err(refusal) => return Err(refusal.into()),
     };
     let none = v1::Summary::default();
     let topic = ShownTopic {
