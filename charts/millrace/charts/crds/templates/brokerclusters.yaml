@@ -647,6 +647,70 @@ spec:
                     required:
                     - port
                     type: object
+                  ui:
+                    description: |-
+                      Port for clients of the web page, usually 7074; `tls` is RequiredInEnforce unless it is set.
+                      The brokers restart when it is added or removed. Default: no such port.
+                    properties:
+                      anonymous:
+                        description: >-
+                          What the web page offers to a visitor without a login, in the access modes
+                          `Open` and `Audit`.
+                        enum:
+                        - ReadOnly
+                        - Full
+                        type: string
+                      hosts:
+                        description: |-
+                          DNS names and IP addresses under which the page answers, such as that of an Ingress, besides
+                          loopback and the Service's name. The brokers restart when it changes. At most 16.
+                        items:
+                          maxLength: 253
+                          minLength: 1
+                          pattern: >-
+                            ^([a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*|[0-9a-f]*:[0-9a-f]*:[0-9a-f:]*)$
+                          type: string
+                        maxItems: 16
+                        type: array
+                      maxConnections:
+                        description: |-
+                          Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
+                          4096, and for `amqp` as many more as the memory of a broker allows.
+                        maximum: 1048576.0
+                        minimum: 1.0
+                        type: integer
+                      payloads:
+                        description: |-
+                          Whether the page shows the content of messages to those who may browse them. The brokers
+                          restart when it changes. Default: true.
+                        type: boolean
+                      port:
+                        description: >-
+                          Port of the Service that clients connect to. Can be changed at any time. 1 to
+                          65535.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                        x-kubernetes-validations:
+                        - message: is the port for gRPC
+                          rule: self != 7070
+                      tls:
+                        description: Whether clients have to use TLS.
+                        enum:
+                        - Optional
+                        - Required
+                        - RequiredInEnforce
+                        type: string
+                      tlsPort:
+                        description: |-
+                          A second port of the Service, for clients that expect TLS at a port of its own. Both lead to
+                          the same listener. 1 to 65535. Default: none.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                    required:
+                    - port
+                    type: object
                 type: object
               networkPolicy:
                 default:

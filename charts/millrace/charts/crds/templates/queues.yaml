@@ -44,6 +44,9 @@ spec:
     - jsonPath: .status.backlog.consumers
       name: Consumers
       type: string
+    - jsonPath: .status.verdict.name
+      name: Verdict
+      type: string
     - jsonPath: .status.backlog.delayed
       name: Delayed
       priority: 1
@@ -75,6 +78,47 @@ spec:
             default: {}
             description: The desired state of a Queue.
             properties:
+              alerts:
+                description: >-
+                  Limits for the verdicts of the queue, and verdicts that it never gets. Alerts
+                  follow them.
+                properties:
+                  backlog:
+                    description: "The verdict is FallsBehind if more messages wait than this. At least 1. Default: none."
+                    format: int64
+                    minimum: 1.0
+                    type: integer
+                  disabled:
+                    description: |-
+                      Verdicts that the queue never gets, such as NobodyConsumes for a queue that is emptied once
+                      a night. Default: none.
+                    items:
+                      description: A verdict that a queue can do without.
+                      enum:
+                      - Missed
+                      - Full
+                      - BindingStalled
+                      - NobodyConsumes
+                      - ConsumersStuck
+                      - Failing
+                      - FallsBehind
+                      type: string
+                    maxItems: 7
+                    type: array
+                  oldest:
+                    description: |-
+                      The verdict is FallsBehind if a message has waited for longer than this duration. 1s to 10
+                      years. With this limit or `backlog`, a growing backlog alone is no reason. Default: none.
+                    maxLength: 20
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        must be 1s to 87600h, in hours, minutes and seconds like 36h, 1h30m or 500ms (a
+                        day is 24h, a week 168h)
+                      rule: >-
+                        self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
+                        duration('1s') && duration(self) <= duration('87600h')
+                type: object
               bindings:
                 description: |-
                   Topics whose messages are copied into the queue. At most 32. A message that matches several
@@ -564,6 +608,17 @@ spec:
                 x-kubernetes-validations:
                 - message: must have at most 255 bytes and no control characters
                   rule: size(bytes(self)) <= 255 && !self.matches('\\p{Cc}')
+              observability:
+                description: Whether the queue has time series of its own in the metrics.
+                properties:
+                  metrics:
+                    description: Whether a queue has time series of its own.
+                    enum:
+                    - Always
+                    - Auto
+                    - Never
+                    type: string
+                type: object
               ordering:
                 default: None
                 description: |-
@@ -763,6 +818,39 @@ spec:
                 description: "`metadata.generation` of the spec that this status describes."
                 format: int64
                 type: integer
+              verdict:
+                default:
+                  name: Unknown
+                  severity: Unknown
+                description: The brokers' verdict, with its evidence.
+                properties:
+                  evidence:
+                    description: The reason for the verdict, with the figures at `observedAt`.
+                    maxLength: 1024
+                    type: string
+                  name:
+                    default: Unknown
+                    description: >-
+                      One word such as `KeepsUp`, `Idle` or `NobodyConsumes`; `Unknown` if the
+                      brokers do not say.
+                    maxLength: 64
+                    type: string
+                  observedAt:
+                    description: >-
+                      Time at which the brokers gave this evidence. Figures that change in it cause
+                      no update.
+                    format: date-time
+                    type: string
+                  severity:
+                    default: Unknown
+                    description: "`Good`, `Neutral`, `Warning`, `Bad` or `Unknown`."
+                    maxLength: 16
+                    type: string
+                  since:
+                    description: Time at which the verdict began, if that is known.
+                    format: date-time
+                    type: string
+                type: object
             type: object
         title: Queue
         type: object

@@ -41,6 +41,9 @@ spec:
     - jsonPath: .status.content.lag
       name: Lag
       type: string
+    - jsonPath: .status.verdict.name
+      name: Verdict
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -545,6 +548,39 @@ spec:
                 description: "`metadata.generation` of the spec that this status describes."
                 format: int64
                 type: integer
+              verdict:
+                default:
+                  name: Unknown
+                  severity: Unknown
+                description: The brokers' verdict, with its evidence.
+                properties:
+                  evidence:
+                    description: The reason for the verdict, with the figures at `observedAt`.
+                    maxLength: 1024
+                    type: string
+                  name:
+                    default: Unknown
+                    description: >-
+                      One word such as `KeepsUp`, `Idle` or `NobodyConsumes`; `Unknown` if the
+                      brokers do not say.
+                    maxLength: 64
+                    type: string
+                  observedAt:
+                    description: >-
+                      Time at which the brokers gave this evidence. Figures that change in it cause
+                      no update.
+                    format: date-time
+                    type: string
+                  severity:
+                    default: Unknown
+                    description: "`Good`, `Neutral`, `Warning`, `Bad` or `Unknown`."
+                    maxLength: 16
+                    type: string
+                  since:
+                    description: Time at which the verdict began, if that is known.
+                    format: date-time
+                    type: string
+                type: object
             type: object
         title: Topic
         type: object

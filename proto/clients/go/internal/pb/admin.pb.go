@@ -69,7 +69,7 @@ func (x ListRequest_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ListRequest_Kind.Descriptor instead.
 func (ListRequest_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{24, 0}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{25, 0}
 }
 
 type Redrive_State int32
@@ -127,7 +127,7 @@ func (x Redrive_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Redrive_State.Descriptor instead.
 func (Redrive_State) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{37, 0}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{38, 0}
 }
 
 // Fields that are not set stay as they are.
@@ -808,10 +808,12 @@ func (x *QueueBinding) GetBinding() *Binding {
 
 type RouteRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Address of an exchange.
+	// Address of an exchange or stored topic.
 	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
 	// Only its subject and headers count.
-	Message       *Message `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	Message *Message `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	// Fills in `RouteResponse.bindings`.
+	Explain       bool `protobuf:"varint,3,opt,name=explain,proto3" json:"explain,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -860,10 +862,22 @@ func (x *RouteRequest) GetMessage() *Message {
 	return nil
 }
 
+func (x *RouteRequest) GetExplain() bool {
+	if x != nil {
+		return x.Explain
+	}
+	return false
+}
+
 type RouteResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In order of their addresses.
-	Targets       []string `protobuf:"bytes,1,rep,name=targets,proto3" json:"targets,omitempty"`
+	// In order of their addresses, as far as the caller may browse them. A stored topic is one of its
+	// own targets.
+	Targets []string `protobuf:"bytes,1,rep,name=targets,proto3" json:"targets,omitempty"`
+	// Those that fit first; at most 200. Bindings of targets that the caller may not browse are left out.
+	Bindings []*TestedBinding `protobuf:"bytes,2,rep,name=bindings,proto3" json:"bindings,omitempty"`
+	// Bindings that the caller may see and that are not listed.
+	MoreBindings  uint64 `protobuf:"varint,3,opt,name=more_bindings,json=moreBindings,proto3" json:"more_bindings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -905,6 +919,81 @@ func (x *RouteResponse) GetTargets() []string {
 	return nil
 }
 
+func (x *RouteResponse) GetBindings() []*TestedBinding {
+	if x != nil {
+		return x.Bindings
+	}
+	return nil
+}
+
+func (x *RouteResponse) GetMoreBindings() uint64 {
+	if x != nil {
+		return x.MoreBindings
+	}
+	return 0
+}
+
+type TestedBinding struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Binding *QueueBinding          `protobuf:"bytes,1,opt,name=binding,proto3" json:"binding,omitempty"`
+	Fits    bool                   `protobuf:"varint,2,opt,name=fits,proto3" json:"fits,omitempty"`
+	// A few words, such as which word of the subject or which header differs.
+	Why           string `protobuf:"bytes,3,opt,name=why,proto3" json:"why,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TestedBinding) Reset() {
+	*x = TestedBinding{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TestedBinding) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TestedBinding) ProtoMessage() {}
+
+func (x *TestedBinding) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TestedBinding.ProtoReflect.Descriptor instead.
+func (*TestedBinding) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *TestedBinding) GetBinding() *QueueBinding {
+	if x != nil {
+		return x.Binding
+	}
+	return nil
+}
+
+func (x *TestedBinding) GetFits() bool {
+	if x != nil {
+		return x.Fits
+	}
+	return false
+}
+
+func (x *TestedBinding) GetWhy() string {
+	if x != nil {
+		return x.Why
+	}
+	return ""
+}
+
 type BindResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// About the queues that the request binds; the bindings are made nevertheless.
@@ -917,7 +1006,7 @@ type BindResponse struct {
 
 func (x *BindResponse) Reset() {
 	*x = BindResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -929,7 +1018,7 @@ func (x *BindResponse) String() string {
 func (*BindResponse) ProtoMessage() {}
 
 func (x *BindResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -942,7 +1031,7 @@ func (x *BindResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindResponse.ProtoReflect.Descriptor instead.
 func (*BindResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *BindResponse) GetWarnings() []*Warning {
@@ -972,7 +1061,7 @@ type Replay struct {
 
 func (x *Replay) Reset() {
 	*x = Replay{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -984,7 +1073,7 @@ func (x *Replay) String() string {
 func (*Replay) ProtoMessage() {}
 
 func (x *Replay) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -997,7 +1086,7 @@ func (x *Replay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replay.ProtoReflect.Descriptor instead.
 func (*Replay) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Replay) GetQueue() string {
@@ -1041,7 +1130,7 @@ type ListConnectionsRequest struct {
 
 func (x *ListConnectionsRequest) Reset() {
 	*x = ListConnectionsRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1053,7 +1142,7 @@ func (x *ListConnectionsRequest) String() string {
 func (*ListConnectionsRequest) ProtoMessage() {}
 
 func (x *ListConnectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1066,7 +1155,7 @@ func (x *ListConnectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConnectionsRequest.ProtoReflect.Descriptor instead.
 func (*ListConnectionsRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListConnectionsRequest) GetNode() string {
@@ -1127,7 +1216,7 @@ type ListConnectionsResponse struct {
 
 func (x *ListConnectionsResponse) Reset() {
 	*x = ListConnectionsResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[16]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1139,7 +1228,7 @@ func (x *ListConnectionsResponse) String() string {
 func (*ListConnectionsResponse) ProtoMessage() {}
 
 func (x *ListConnectionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[16]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1152,7 +1241,7 @@ func (x *ListConnectionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConnectionsResponse.ProtoReflect.Descriptor instead.
 func (*ListConnectionsResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListConnectionsResponse) GetConnections() []*Connection {
@@ -1211,7 +1300,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[17]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1223,7 +1312,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[17]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1236,7 +1325,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Connection) GetId() string {
@@ -1334,7 +1423,7 @@ type CloseConnectionRequest struct {
 
 func (x *CloseConnectionRequest) Reset() {
 	*x = CloseConnectionRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[18]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1346,7 +1435,7 @@ func (x *CloseConnectionRequest) String() string {
 func (*CloseConnectionRequest) ProtoMessage() {}
 
 func (x *CloseConnectionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[18]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1359,7 +1448,7 @@ func (x *CloseConnectionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseConnectionRequest.ProtoReflect.Descriptor instead.
 func (*CloseConnectionRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CloseConnectionRequest) GetId() string {
@@ -1386,7 +1475,7 @@ type CloseConnectionResponse struct {
 
 func (x *CloseConnectionResponse) Reset() {
 	*x = CloseConnectionResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[19]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1398,7 +1487,7 @@ func (x *CloseConnectionResponse) String() string {
 func (*CloseConnectionResponse) ProtoMessage() {}
 
 func (x *CloseConnectionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[19]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1411,7 +1500,7 @@ func (x *CloseConnectionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseConnectionResponse.ProtoReflect.Descriptor instead.
 func (*CloseConnectionResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CloseConnectionResponse) GetClosed() bool {
@@ -1431,7 +1520,7 @@ type QuotasRequest struct {
 
 func (x *QuotasRequest) Reset() {
 	*x = QuotasRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[20]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1443,7 +1532,7 @@ func (x *QuotasRequest) String() string {
 func (*QuotasRequest) ProtoMessage() {}
 
 func (x *QuotasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[20]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1456,7 +1545,7 @@ func (x *QuotasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotasRequest.ProtoReflect.Descriptor instead.
 func (*QuotasRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *QuotasRequest) GetNamespace() string {
@@ -1476,7 +1565,7 @@ type QuotasResponse struct {
 
 func (x *QuotasResponse) Reset() {
 	*x = QuotasResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[21]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1488,7 +1577,7 @@ func (x *QuotasResponse) String() string {
 func (*QuotasResponse) ProtoMessage() {}
 
 func (x *QuotasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[21]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1501,7 +1590,7 @@ func (x *QuotasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotasResponse.ProtoReflect.Descriptor instead.
 func (*QuotasResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *QuotasResponse) GetNamespaces() []*NamespaceQuotas {
@@ -1527,7 +1616,7 @@ type NamespaceQuotas struct {
 
 func (x *NamespaceQuotas) Reset() {
 	*x = NamespaceQuotas{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[22]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1539,7 +1628,7 @@ func (x *NamespaceQuotas) String() string {
 func (*NamespaceQuotas) ProtoMessage() {}
 
 func (x *NamespaceQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[22]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1552,7 +1641,7 @@ func (x *NamespaceQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceQuotas.ProtoReflect.Descriptor instead.
 func (*NamespaceQuotas) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *NamespaceQuotas) GetNamespace() string {
@@ -1594,7 +1683,7 @@ type QuotaLevel struct {
 
 func (x *QuotaLevel) Reset() {
 	*x = QuotaLevel{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[23]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1606,7 +1695,7 @@ func (x *QuotaLevel) String() string {
 func (*QuotaLevel) ProtoMessage() {}
 
 func (x *QuotaLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[23]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1619,7 +1708,7 @@ func (x *QuotaLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLevel.ProtoReflect.Descriptor instead.
 func (*QuotaLevel) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *QuotaLevel) GetUsed() uint64 {
@@ -1648,13 +1737,19 @@ type ListRequest struct {
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Sets `Summary.declared`.
 	WithDeclarations bool `protobuf:"varint,5,opt,name=with_declarations,json=withDeclarations,proto3" json:"with_declarations,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Only objects whose name contains this text.
+	Name string `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
+	// Only objects with one of these verdicts. Empty: all. Needs feature level 4.
+	Verdicts []Verdict_Kind `protobuf:"varint,7,rep,packed,name=verdicts,proto3,enum=millrace_go_client.v1.Verdict_Kind" json:"verdicts,omitempty"`
+	// Only queues with dead letters.
+	WithDeadLetters bool `protobuf:"varint,8,opt,name=with_dead_letters,json=withDeadLetters,proto3" json:"with_dead_letters,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[24]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1666,7 +1761,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[24]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1679,7 +1774,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListRequest) GetKind() ListRequest_Kind {
@@ -1717,6 +1812,27 @@ func (x *ListRequest) GetWithDeclarations() bool {
 	return false
 }
 
+func (x *ListRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ListRequest) GetVerdicts() []Verdict_Kind {
+	if x != nil {
+		return x.Verdicts
+	}
+	return nil
+}
+
+func (x *ListRequest) GetWithDeadLetters() bool {
+	if x != nil {
+		return x.WithDeadLetters
+	}
+	return false
+}
+
 type ListResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In order of their addresses.
@@ -1732,7 +1848,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[25]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1744,7 +1860,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[25]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1757,7 +1873,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListResponse) GetItems() []*Summary {
@@ -1795,14 +1911,16 @@ type Summary struct {
 	// that counts, as in `DescribeResponse.declared_bindings`.
 	ClientBindings []*Binding `protobuf:"bytes,6,rep,name=client_bindings,json=clientBindings,proto3" json:"client_bindings,omitempty"`
 	// Only if the request asks for it.
-	Declared      *TopologyObject `protobuf:"bytes,7,opt,name=declared,proto3" json:"declared,omitempty"`
+	Declared *TopologyObject `protobuf:"bytes,7,opt,name=declared,proto3" json:"declared,omitempty"`
+	// If `stats` is unset because a shard does not answer, the verdict is `NO_LEADER`.
+	Activity      *Activity `protobuf:"bytes,8,opt,name=activity,proto3" json:"activity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Summary) Reset() {
 	*x = Summary{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[26]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1814,7 +1932,7 @@ func (x *Summary) String() string {
 func (*Summary) ProtoMessage() {}
 
 func (x *Summary) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[26]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1827,7 +1945,7 @@ func (x *Summary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Summary.ProtoReflect.Descriptor instead.
 func (*Summary) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Summary) GetAddress() string {
@@ -1890,6 +2008,13 @@ func (x *Summary) GetDeclared() *TopologyObject {
 	return nil
 }
 
+func (x *Summary) GetActivity() *Activity {
+	if x != nil {
+		return x.Activity
+	}
+	return nil
+}
+
 type isSummary_Stats interface {
 	isSummary_Stats()
 }
@@ -1931,7 +2056,7 @@ type QueueStats struct {
 
 func (x *QueueStats) Reset() {
 	*x = QueueStats{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[27]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1943,7 +2068,7 @@ func (x *QueueStats) String() string {
 func (*QueueStats) ProtoMessage() {}
 
 func (x *QueueStats) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[27]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1956,7 +2081,7 @@ func (x *QueueStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueStats.ProtoReflect.Descriptor instead.
 func (*QueueStats) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *QueueStats) GetReady() uint64 {
@@ -2050,7 +2175,7 @@ type RemovedMessages struct {
 
 func (x *RemovedMessages) Reset() {
 	*x = RemovedMessages{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[28]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2062,7 +2187,7 @@ func (x *RemovedMessages) String() string {
 func (*RemovedMessages) ProtoMessage() {}
 
 func (x *RemovedMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[28]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2075,7 +2200,7 @@ func (x *RemovedMessages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovedMessages.ProtoReflect.Descriptor instead.
 func (*RemovedMessages) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RemovedMessages) GetAccepted() uint64 {
@@ -2146,7 +2271,7 @@ type TopicStats struct {
 
 func (x *TopicStats) Reset() {
 	*x = TopicStats{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[29]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2158,7 +2283,7 @@ func (x *TopicStats) String() string {
 func (*TopicStats) ProtoMessage() {}
 
 func (x *TopicStats) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[29]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2171,7 +2296,7 @@ func (x *TopicStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicStats.ProtoReflect.Descriptor instead.
 func (*TopicStats) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TopicStats) GetPartitions() uint32 {
@@ -2204,7 +2329,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[30]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2216,7 +2341,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[30]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2229,7 +2354,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DescribeRequest) GetAddress() string {
@@ -2263,7 +2388,7 @@ type DescribeResponse struct {
 
 func (x *DescribeResponse) Reset() {
 	*x = DescribeResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[31]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2275,7 +2400,7 @@ func (x *DescribeResponse) String() string {
 func (*DescribeResponse) ProtoMessage() {}
 
 func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[31]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2288,7 +2413,7 @@ func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeResponse.ProtoReflect.Descriptor instead.
 func (*DescribeResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DescribeResponse) GetSummary() *Summary {
@@ -2376,7 +2501,7 @@ type QueueCondition struct {
 
 func (x *QueueCondition) Reset() {
 	*x = QueueCondition{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[32]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2388,7 +2513,7 @@ func (x *QueueCondition) String() string {
 func (*QueueCondition) ProtoMessage() {}
 
 func (x *QueueCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[32]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2401,7 +2526,7 @@ func (x *QueueCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueCondition.ProtoReflect.Descriptor instead.
 func (*QueueCondition) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *QueueCondition) GetPaused() Paused {
@@ -2431,14 +2556,22 @@ type ConsumerInfo struct {
 	InFlight  uint32                 `protobuf:"varint,2,opt,name=in_flight,json=inFlight,proto3" json:"in_flight,omitempty"`
 	Connected bool                   `protobuf:"varint,3,opt,name=connected,proto3" json:"connected,omitempty"`
 	// It gets no messages, because the queue has a single consumer and that is another one.
-	Waiting       bool `protobuf:"varint,4,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	Waiting bool `protobuf:"varint,4,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// The rest is known for connected consumers, from feature level 4 on.
+	Protocol  string `protobuf:"bytes,5,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	Principal string `protobuf:"bytes,6,opt,name=principal,proto3" json:"principal,omitempty"`
+	// `HOST:PORT`.
+	ClientAddress string                 `protobuf:"bytes,7,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
+	Since         *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=since,proto3" json:"since,omitempty"`
+	// Unset if it has settled nothing.
+	LastSettledAt *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=last_settled_at,json=lastSettledAt,proto3" json:"last_settled_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConsumerInfo) Reset() {
 	*x = ConsumerInfo{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[33]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2450,7 +2583,7 @@ func (x *ConsumerInfo) String() string {
 func (*ConsumerInfo) ProtoMessage() {}
 
 func (x *ConsumerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[33]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2463,7 +2596,7 @@ func (x *ConsumerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerInfo.ProtoReflect.Descriptor instead.
 func (*ConsumerInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ConsumerInfo) GetName() string {
@@ -2494,6 +2627,41 @@ func (x *ConsumerInfo) GetWaiting() bool {
 	return false
 }
 
+func (x *ConsumerInfo) GetProtocol() string {
+	if x != nil {
+		return x.Protocol
+	}
+	return ""
+}
+
+func (x *ConsumerInfo) GetPrincipal() string {
+	if x != nil {
+		return x.Principal
+	}
+	return ""
+}
+
+func (x *ConsumerInfo) GetClientAddress() string {
+	if x != nil {
+		return x.ClientAddress
+	}
+	return ""
+}
+
+func (x *ConsumerInfo) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *ConsumerInfo) GetLastSettledAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastSettledAt
+	}
+	return nil
+}
+
 // How far a queue has come with one partition of a topic it is bound to.
 type BindingInfo struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -2511,7 +2679,7 @@ type BindingInfo struct {
 
 func (x *BindingInfo) Reset() {
 	*x = BindingInfo{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[34]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2523,7 +2691,7 @@ func (x *BindingInfo) String() string {
 func (*BindingInfo) ProtoMessage() {}
 
 func (x *BindingInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[34]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2536,7 +2704,7 @@ func (x *BindingInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindingInfo.ProtoReflect.Descriptor instead.
 func (*BindingInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *BindingInfo) GetTopic() string {
@@ -2589,7 +2757,7 @@ type PartitionInfo struct {
 
 func (x *PartitionInfo) Reset() {
 	*x = PartitionInfo{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[35]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2601,7 +2769,7 @@ func (x *PartitionInfo) String() string {
 func (*PartitionInfo) ProtoMessage() {}
 
 func (x *PartitionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[35]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2614,7 +2782,7 @@ func (x *PartitionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionInfo.ProtoReflect.Descriptor instead.
 func (*PartitionInfo) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{35}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PartitionInfo) GetPartition() uint32 {
@@ -2681,14 +2849,18 @@ type StartRedriveRequest struct {
 	Note *string `protobuf:"bytes,8,opt,name=note,proto3,oneof" json:"note,omitempty"`
 	// Refuses the call with LIMIT_REACHED if another task is running for the queue. Otherwise a broker
 	// runs up to 10 for one queue.
-	Exclusive     bool `protobuf:"varint,9,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	Exclusive bool `protobuf:"varint,9,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	// `note` has to be the whole note.
+	WholeNote bool `protobuf:"varint,10,opt,name=whole_note,json=wholeNote,proto3" json:"whole_note,omitempty"`
+	// Only messages below this offset, such as those that `Messages.Causes` has counted.
+	Before        *uint64 `protobuf:"varint,11,opt,name=before,proto3,oneof" json:"before,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StartRedriveRequest) Reset() {
 	*x = StartRedriveRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[36]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2700,7 +2872,7 @@ func (x *StartRedriveRequest) String() string {
 func (*StartRedriveRequest) ProtoMessage() {}
 
 func (x *StartRedriveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[36]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2713,7 +2885,7 @@ func (x *StartRedriveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRedriveRequest.ProtoReflect.Descriptor instead.
 func (*StartRedriveRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{36}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *StartRedriveRequest) GetAddress() string {
@@ -2779,6 +2951,20 @@ func (x *StartRedriveRequest) GetExclusive() bool {
 	return false
 }
 
+func (x *StartRedriveRequest) GetWholeNote() bool {
+	if x != nil {
+		return x.WholeNote
+	}
+	return false
+}
+
+func (x *StartRedriveRequest) GetBefore() uint64 {
+	if x != nil && x.Before != nil {
+		return *x.Before
+	}
+	return 0
+}
+
 type Redrive struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Opaque.
@@ -2800,7 +2986,7 @@ type Redrive struct {
 
 func (x *Redrive) Reset() {
 	*x = Redrive{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2812,7 +2998,7 @@ func (x *Redrive) String() string {
 func (*Redrive) ProtoMessage() {}
 
 func (x *Redrive) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2825,7 +3011,7 @@ func (x *Redrive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redrive.ProtoReflect.Descriptor instead.
 func (*Redrive) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Redrive) GetId() string {
@@ -2897,7 +3083,7 @@ type RedriveTarget struct {
 
 func (x *RedriveTarget) Reset() {
 	*x = RedriveTarget{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2909,7 +3095,7 @@ func (x *RedriveTarget) String() string {
 func (*RedriveTarget) ProtoMessage() {}
 
 func (x *RedriveTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2922,7 +3108,7 @@ func (x *RedriveTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveTarget.ProtoReflect.Descriptor instead.
 func (*RedriveTarget) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{38}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RedriveTarget) GetAddress() string {
@@ -2958,7 +3144,7 @@ type ListRedrivesRequest struct {
 
 func (x *ListRedrivesRequest) Reset() {
 	*x = ListRedrivesRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2970,7 +3156,7 @@ func (x *ListRedrivesRequest) String() string {
 func (*ListRedrivesRequest) ProtoMessage() {}
 
 func (x *ListRedrivesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2983,7 +3169,7 @@ func (x *ListRedrivesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRedrivesRequest.ProtoReflect.Descriptor instead.
 func (*ListRedrivesRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{39}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListRedrivesRequest) GetAddress() string {
@@ -3013,7 +3199,7 @@ type ListRedrivesResponse struct {
 
 func (x *ListRedrivesResponse) Reset() {
 	*x = ListRedrivesResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3025,7 +3211,7 @@ func (x *ListRedrivesResponse) String() string {
 func (*ListRedrivesResponse) ProtoMessage() {}
 
 func (x *ListRedrivesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3038,7 +3224,7 @@ func (x *ListRedrivesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRedrivesResponse.ProtoReflect.Descriptor instead.
 func (*ListRedrivesResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{40}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ListRedrivesResponse) GetRedrives() []*Redrive {
@@ -3064,7 +3250,7 @@ type CancelRedriveRequest struct {
 
 func (x *CancelRedriveRequest) Reset() {
 	*x = CancelRedriveRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3076,7 +3262,7 @@ func (x *CancelRedriveRequest) String() string {
 func (*CancelRedriveRequest) ProtoMessage() {}
 
 func (x *CancelRedriveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3089,7 +3275,7 @@ func (x *CancelRedriveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRedriveRequest.ProtoReflect.Descriptor instead.
 func (*CancelRedriveRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{41}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CancelRedriveRequest) GetId() string {
@@ -3109,7 +3295,7 @@ type CancelRedriveResponse struct {
 
 func (x *CancelRedriveResponse) Reset() {
 	*x = CancelRedriveResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[42]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3121,7 +3307,7 @@ func (x *CancelRedriveResponse) String() string {
 func (*CancelRedriveResponse) ProtoMessage() {}
 
 func (x *CancelRedriveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[42]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3134,7 +3320,7 @@ func (x *CancelRedriveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRedriveResponse.ProtoReflect.Descriptor instead.
 func (*CancelRedriveResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{42}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CancelRedriveResponse) GetRedrive() *Redrive {
@@ -3160,7 +3346,7 @@ type PurgeRequest struct {
 
 func (x *PurgeRequest) Reset() {
 	*x = PurgeRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[43]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3172,7 +3358,7 @@ func (x *PurgeRequest) String() string {
 func (*PurgeRequest) ProtoMessage() {}
 
 func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[43]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3185,7 +3371,7 @@ func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{43}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PurgeRequest) GetAddress() string {
@@ -3227,7 +3413,7 @@ type PurgeResponse struct {
 
 func (x *PurgeResponse) Reset() {
 	*x = PurgeResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[44]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3239,7 +3425,7 @@ func (x *PurgeResponse) String() string {
 func (*PurgeResponse) ProtoMessage() {}
 
 func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[44]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3252,7 +3438,7 @@ func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeResponse.ProtoReflect.Descriptor instead.
 func (*PurgeResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{44}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PurgeResponse) GetRemoved() uint64 {
@@ -3280,7 +3466,7 @@ type PauseRequest struct {
 
 func (x *PauseRequest) Reset() {
 	*x = PauseRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[45]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3292,7 +3478,7 @@ func (x *PauseRequest) String() string {
 func (*PauseRequest) ProtoMessage() {}
 
 func (x *PauseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[45]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3305,7 +3491,7 @@ func (x *PauseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRequest.ProtoReflect.Descriptor instead.
 func (*PauseRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{45}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PauseRequest) GetAddress() string {
@@ -3330,7 +3516,7 @@ type PauseResponse struct {
 
 func (x *PauseResponse) Reset() {
 	*x = PauseResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[46]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3342,7 +3528,7 @@ func (x *PauseResponse) String() string {
 func (*PauseResponse) ProtoMessage() {}
 
 func (x *PauseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[46]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3355,7 +3541,7 @@ func (x *PauseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseResponse.ProtoReflect.Descriptor instead.
 func (*PauseResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{46}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{47}
 }
 
 type CancelRequest struct {
@@ -3369,7 +3555,7 @@ type CancelRequest struct {
 
 func (x *CancelRequest) Reset() {
 	*x = CancelRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[47]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3381,7 +3567,7 @@ func (x *CancelRequest) String() string {
 func (*CancelRequest) ProtoMessage() {}
 
 func (x *CancelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[47]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3394,7 +3580,7 @@ func (x *CancelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRequest.ProtoReflect.Descriptor instead.
 func (*CancelRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{47}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *CancelRequest) GetAddress() string {
@@ -3421,7 +3607,7 @@ type CancelResponse struct {
 
 func (x *CancelResponse) Reset() {
 	*x = CancelResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[48]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3433,7 +3619,7 @@ func (x *CancelResponse) String() string {
 func (*CancelResponse) ProtoMessage() {}
 
 func (x *CancelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[48]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3446,7 +3632,7 @@ func (x *CancelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResponse.ProtoReflect.Descriptor instead.
 func (*CancelResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{48}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CancelResponse) GetMissed() []uint64 {
@@ -3467,7 +3653,7 @@ type RetryRequest struct {
 
 func (x *RetryRequest) Reset() {
 	*x = RetryRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[49]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3479,7 +3665,7 @@ func (x *RetryRequest) String() string {
 func (*RetryRequest) ProtoMessage() {}
 
 func (x *RetryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[49]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3492,7 +3678,7 @@ func (x *RetryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
 func (*RetryRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{49}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RetryRequest) GetAddress() string {
@@ -3520,7 +3706,7 @@ type RetryResponse struct {
 
 func (x *RetryResponse) Reset() {
 	*x = RetryResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[50]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3532,7 +3718,7 @@ func (x *RetryResponse) String() string {
 func (*RetryResponse) ProtoMessage() {}
 
 func (x *RetryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[50]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3545,7 +3731,7 @@ func (x *RetryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResponse.ProtoReflect.Descriptor instead.
 func (*RetryResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{50}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RetryResponse) GetRetried() uint64 {
@@ -3575,7 +3761,7 @@ type SendRequest struct {
 
 func (x *SendRequest) Reset() {
 	*x = SendRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[51]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3587,7 +3773,7 @@ func (x *SendRequest) String() string {
 func (*SendRequest) ProtoMessage() {}
 
 func (x *SendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[51]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3600,7 +3786,7 @@ func (x *SendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendRequest.ProtoReflect.Descriptor instead.
 func (*SendRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{51}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SendRequest) GetAddress() string {
@@ -3634,7 +3820,7 @@ type SendResponse struct {
 
 func (x *SendResponse) Reset() {
 	*x = SendResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[52]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3646,7 +3832,7 @@ func (x *SendResponse) String() string {
 func (*SendResponse) ProtoMessage() {}
 
 func (x *SendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[52]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3659,7 +3845,7 @@ func (x *SendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendResponse.ProtoReflect.Descriptor instead.
 func (*SendResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{52}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SendResponse) GetSent() uint64 {
@@ -3677,7 +3863,7 @@ type TrimRequest_All struct {
 
 func (x *TrimRequest_All) Reset() {
 	*x = TrimRequest_All{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[53]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3689,7 +3875,7 @@ func (x *TrimRequest_All) String() string {
 func (*TrimRequest_All) ProtoMessage() {}
 
 func (x *TrimRequest_All) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[53]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3709,7 +3895,7 @@ var File_millrace_go_client_v1_admin_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"!millrace_go_client/v1/admin.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a$millrace_go_client/v1/topology.proto\"\xa8\x05\n" +
+	"!millrace_go_client/v1/admin.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a$millrace_go_client/v1/topology.proto\"\xa8\x05\n" +
 	"\x12ChangeTopicRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12#\n" +
 	"\n" +
@@ -3759,12 +3945,19 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\aremoved\x18\x02 \x03(\v2#.millrace_go_client.v1.QueueBindingR\aremoved\"^\n" +
 	"\fQueueBinding\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x128\n" +
-	"\abinding\x18\x02 \x01(\v2\x1e.millrace_go_client.v1.BindingR\abinding\"b\n" +
+	"\abinding\x18\x02 \x01(\v2\x1e.millrace_go_client.v1.BindingR\abinding\"|\n" +
 	"\fRouteRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x128\n" +
-	"\amessage\x18\x02 \x01(\v2\x1e.millrace_go_client.v1.MessageR\amessage\")\n" +
+	"\amessage\x18\x02 \x01(\v2\x1e.millrace_go_client.v1.MessageR\amessage\x12\x18\n" +
+	"\aexplain\x18\x03 \x01(\bR\aexplain\"\x90\x01\n" +
 	"\rRouteResponse\x12\x18\n" +
-	"\atargets\x18\x01 \x03(\tR\atargets\"\x83\x01\n" +
+	"\atargets\x18\x01 \x03(\tR\atargets\x12@\n" +
+	"\bbindings\x18\x02 \x03(\v2$.millrace_go_client.v1.TestedBindingR\bbindings\x12#\n" +
+	"\rmore_bindings\x18\x03 \x01(\x04R\fmoreBindings\"t\n" +
+	"\rTestedBinding\x12=\n" +
+	"\abinding\x18\x01 \x01(\v2#.millrace_go_client.v1.QueueBindingR\abinding\x12\x12\n" +
+	"\x04fits\x18\x02 \x01(\bR\x04fits\x12\x10\n" +
+	"\x03why\x18\x03 \x01(\tR\x03why\"\x83\x01\n" +
 	"\fBindResponse\x12:\n" +
 	"\bwarnings\x18( \x03(\v2\x1e.millrace_go_client.v1.WarningR\bwarnings\x127\n" +
 	"\areplays\x18) \x03(\v2\x1d.millrace_go_client.v1.ReplayR\areplays\"b\n" +
@@ -3823,14 +4016,17 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"QuotaLevel\x12\x12\n" +
 	"\x04used\x18\x01 \x01(\x04R\x04used\x12\x19\n" +
 	"\x05limit\x18\x02 \x01(\x04H\x00R\x05limit\x88\x01\x01B\b\n" +
-	"\x06_limit\"\x85\x02\n" +
+	"\x06_limit\"\x86\x03\n" +
 	"\vListRequest\x12;\n" +
 	"\x04kind\x18\x01 \x01(\x0e2'.millrace_go_client.v1.ListRequest.KindR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12+\n" +
-	"\x11with_declarations\x18\x05 \x01(\bR\x10withDeclarations\"2\n" +
+	"\x11with_declarations\x18\x05 \x01(\bR\x10withDeclarations\x12\x12\n" +
+	"\x04name\x18\x06 \x01(\tR\x04name\x12?\n" +
+	"\bverdicts\x18\a \x03(\x0e2#.millrace_go_client.v1.Verdict.KindR\bverdicts\x12*\n" +
+	"\x11with_dead_letters\x18\b \x01(\bR\x0fwithDeadLetters\"2\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05QUEUE\x10\x01\x12\t\n" +
@@ -3838,7 +4034,7 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\fListResponse\x124\n" +
 	"\x05items\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.SummaryR\x05items\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1a\n" +
-	"\bfiltered\x18F \x01(\bR\bfiltered\"\x8e\x03\n" +
+	"\bfiltered\x18F \x01(\bR\bfiltered\"\xcb\x03\n" +
 	"\aSummary\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1a\n" +
 	"\borphaned\x18\x02 \x01(\bR\borphaned\x129\n" +
@@ -3847,7 +4043,8 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\vdeclared_by\x18\x05 \x01(\x0e2!.millrace_go_client.v1.DeclaredByR\n" +
 	"declaredBy\x12G\n" +
 	"\x0fclient_bindings\x18\x06 \x03(\v2\x1e.millrace_go_client.v1.BindingR\x0eclientBindings\x12A\n" +
-	"\bdeclared\x18\a \x01(\v2%.millrace_go_client.v1.TopologyObjectR\bdeclaredB\a\n" +
+	"\bdeclared\x18\a \x01(\v2%.millrace_go_client.v1.TopologyObjectR\bdeclared\x12;\n" +
+	"\bactivity\x18\b \x01(\v2\x1f.millrace_go_client.v1.ActivityR\bactivityB\a\n" +
 	"\x05stats\"\xd6\x02\n" +
 	"\n" +
 	"QueueStats\x12\x14\n" +
@@ -3896,12 +4093,17 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\x0eQueueCondition\x125\n" +
 	"\x06paused\x18\x01 \x01(\x0e2\x1d.millrace_go_client.v1.PausedR\x06paused\x12\x18\n" +
 	"\ablocked\x18\x02 \x01(\x04R\ablocked\x12\x1a\n" +
-	"\bsuspects\x18\x03 \x01(\x04R\bsuspects\"w\n" +
+	"\bsuspects\x18\x03 \x01(\x04R\bsuspects\"\xce\x02\n" +
 	"\fConsumerInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tin_flight\x18\x02 \x01(\rR\binFlight\x12\x1c\n" +
 	"\tconnected\x18\x03 \x01(\bR\tconnected\x12\x18\n" +
-	"\awaiting\x18\x04 \x01(\bR\awaiting\"\x85\x01\n" +
+	"\awaiting\x18\x04 \x01(\bR\awaiting\x12\x1a\n" +
+	"\bprotocol\x18\x05 \x01(\tR\bprotocol\x12\x1c\n" +
+	"\tprincipal\x18\x06 \x01(\tR\tprincipal\x12%\n" +
+	"\x0eclient_address\x18\a \x01(\tR\rclientAddress\x120\n" +
+	"\x05since\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12B\n" +
+	"\x0flast_settled_at\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\rlastSettledAt\"\x85\x01\n" +
 	"\vBindingInfo\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x16\n" +
@@ -3914,7 +4116,7 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\aoffsets\x18\x03 \x01(\v2\".millrace_go_client.v1.OffsetRangeR\aoffsets\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x122\n" +
 	"\x06oldest\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x12\x1c\n" +
-	"\tcompacted\x18\x1e \x01(\x04R\tcompacted\"\x8a\x03\n" +
+	"\tcompacted\x18\x1e \x01(\x04R\tcompacted\"\xd1\x03\n" +
 	"\x13StartRedriveRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12&\n" +
@@ -3924,14 +4126,19 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\x06reason\x18\x06 \x01(\x0e2#.millrace_go_client.v1.Death.ReasonH\x02R\x06reason\x88\x01\x01\x12\x1d\n" +
 	"\asubject\x18\a \x01(\tH\x03R\asubject\x88\x01\x01\x12\x17\n" +
 	"\x04note\x18\b \x01(\tH\x04R\x04note\x88\x01\x01\x12\x1c\n" +
-	"\texclusive\x18\t \x01(\bR\texclusiveB\x0f\n" +
+	"\texclusive\x18\t \x01(\bR\texclusive\x12\x1d\n" +
+	"\n" +
+	"whole_note\x18\n" +
+	" \x01(\bR\twholeNote\x12\x1b\n" +
+	"\x06before\x18\v \x01(\x04H\x05R\x06before\x88\x01\x01B\x0f\n" +
 	"\r_messages_maxB\n" +
 	"\n" +
 	"\b_died_inB\t\n" +
 	"\a_reasonB\n" +
 	"\n" +
 	"\b_subjectB\a\n" +
-	"\x05_note\"\xe3\x03\n" +
+	"\x05_noteB\t\n" +
+	"\a_before\"\xe3\x03\n" +
 	"\aRedrive\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12D\n" +
 	"\arequest\x18\x02 \x01(\v2*.millrace_go_client.v1.StartRedriveRequestR\arequest\x12:\n" +
@@ -4029,7 +4236,7 @@ func file_millrace_go_client_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_millrace_go_client_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_millrace_go_client_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
+var file_millrace_go_client_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
 var file_millrace_go_client_v1_admin_proto_goTypes = []any{
 	(ListRequest_Kind)(0),           // 0: millrace_go_client.v1.ListRequest.Kind
 	(Redrive_State)(0),              // 1: millrace_go_client.v1.Redrive.State
@@ -4046,155 +4253,164 @@ var file_millrace_go_client_v1_admin_proto_goTypes = []any{
 	(*QueueBinding)(nil),            // 12: millrace_go_client.v1.QueueBinding
 	(*RouteRequest)(nil),            // 13: millrace_go_client.v1.RouteRequest
 	(*RouteResponse)(nil),           // 14: millrace_go_client.v1.RouteResponse
-	(*BindResponse)(nil),            // 15: millrace_go_client.v1.BindResponse
-	(*Replay)(nil),                  // 16: millrace_go_client.v1.Replay
-	(*ListConnectionsRequest)(nil),  // 17: millrace_go_client.v1.ListConnectionsRequest
-	(*ListConnectionsResponse)(nil), // 18: millrace_go_client.v1.ListConnectionsResponse
-	(*Connection)(nil),              // 19: millrace_go_client.v1.Connection
-	(*CloseConnectionRequest)(nil),  // 20: millrace_go_client.v1.CloseConnectionRequest
-	(*CloseConnectionResponse)(nil), // 21: millrace_go_client.v1.CloseConnectionResponse
-	(*QuotasRequest)(nil),           // 22: millrace_go_client.v1.QuotasRequest
-	(*QuotasResponse)(nil),          // 23: millrace_go_client.v1.QuotasResponse
-	(*NamespaceQuotas)(nil),         // 24: millrace_go_client.v1.NamespaceQuotas
-	(*QuotaLevel)(nil),              // 25: millrace_go_client.v1.QuotaLevel
-	(*ListRequest)(nil),             // 26: millrace_go_client.v1.ListRequest
-	(*ListResponse)(nil),            // 27: millrace_go_client.v1.ListResponse
-	(*Summary)(nil),                 // 28: millrace_go_client.v1.Summary
-	(*QueueStats)(nil),              // 29: millrace_go_client.v1.QueueStats
-	(*RemovedMessages)(nil),         // 30: millrace_go_client.v1.RemovedMessages
-	(*TopicStats)(nil),              // 31: millrace_go_client.v1.TopicStats
-	(*DescribeRequest)(nil),         // 32: millrace_go_client.v1.DescribeRequest
-	(*DescribeResponse)(nil),        // 33: millrace_go_client.v1.DescribeResponse
-	(*QueueCondition)(nil),          // 34: millrace_go_client.v1.QueueCondition
-	(*ConsumerInfo)(nil),            // 35: millrace_go_client.v1.ConsumerInfo
-	(*BindingInfo)(nil),             // 36: millrace_go_client.v1.BindingInfo
-	(*PartitionInfo)(nil),           // 37: millrace_go_client.v1.PartitionInfo
-	(*StartRedriveRequest)(nil),     // 38: millrace_go_client.v1.StartRedriveRequest
-	(*Redrive)(nil),                 // 39: millrace_go_client.v1.Redrive
-	(*RedriveTarget)(nil),           // 40: millrace_go_client.v1.RedriveTarget
-	(*ListRedrivesRequest)(nil),     // 41: millrace_go_client.v1.ListRedrivesRequest
-	(*ListRedrivesResponse)(nil),    // 42: millrace_go_client.v1.ListRedrivesResponse
-	(*CancelRedriveRequest)(nil),    // 43: millrace_go_client.v1.CancelRedriveRequest
-	(*CancelRedriveResponse)(nil),   // 44: millrace_go_client.v1.CancelRedriveResponse
-	(*PurgeRequest)(nil),            // 45: millrace_go_client.v1.PurgeRequest
-	(*PurgeResponse)(nil),           // 46: millrace_go_client.v1.PurgeResponse
-	(*PauseRequest)(nil),            // 47: millrace_go_client.v1.PauseRequest
-	(*PauseResponse)(nil),           // 48: millrace_go_client.v1.PauseResponse
-	(*CancelRequest)(nil),           // 49: millrace_go_client.v1.CancelRequest
-	(*CancelResponse)(nil),          // 50: millrace_go_client.v1.CancelResponse
-	(*RetryRequest)(nil),            // 51: millrace_go_client.v1.RetryRequest
-	(*RetryResponse)(nil),           // 52: millrace_go_client.v1.RetryResponse
-	(*SendRequest)(nil),             // 53: millrace_go_client.v1.SendRequest
-	(*SendResponse)(nil),            // 54: millrace_go_client.v1.SendResponse
-	(*TrimRequest_All)(nil),         // 55: millrace_go_client.v1.TrimRequest.All
-	(*durationpb.Duration)(nil),     // 56: google.protobuf.Duration
-	(Partitioner)(0),                // 57: millrace_go_client.v1.Partitioner
-	(*Label)(nil),                   // 58: millrace_go_client.v1.Label
-	(*TopicSpec_Compaction)(nil),    // 59: millrace_go_client.v1.TopicSpec.Compaction
-	(*TopologyObject)(nil),          // 60: millrace_go_client.v1.TopologyObject
-	(*Binding)(nil),                 // 61: millrace_go_client.v1.Binding
-	(*Message)(nil),                 // 62: millrace_go_client.v1.Message
-	(*timestamppb.Timestamp)(nil),   // 63: google.protobuf.Timestamp
-	(DeclaredBy)(0),                 // 64: millrace_go_client.v1.DeclaredBy
-	(Paused)(0),                     // 65: millrace_go_client.v1.Paused
-	(*OffsetRange)(nil),             // 66: millrace_go_client.v1.OffsetRange
-	(Death_Reason)(0),               // 67: millrace_go_client.v1.Death.Reason
-	(*Error)(nil),                   // 68: millrace_go_client.v1.Error
+	(*TestedBinding)(nil),           // 15: millrace_go_client.v1.TestedBinding
+	(*BindResponse)(nil),            // 16: millrace_go_client.v1.BindResponse
+	(*Replay)(nil),                  // 17: millrace_go_client.v1.Replay
+	(*ListConnectionsRequest)(nil),  // 18: millrace_go_client.v1.ListConnectionsRequest
+	(*ListConnectionsResponse)(nil), // 19: millrace_go_client.v1.ListConnectionsResponse
+	(*Connection)(nil),              // 20: millrace_go_client.v1.Connection
+	(*CloseConnectionRequest)(nil),  // 21: millrace_go_client.v1.CloseConnectionRequest
+	(*CloseConnectionResponse)(nil), // 22: millrace_go_client.v1.CloseConnectionResponse
+	(*QuotasRequest)(nil),           // 23: millrace_go_client.v1.QuotasRequest
+	(*QuotasResponse)(nil),          // 24: millrace_go_client.v1.QuotasResponse
+	(*NamespaceQuotas)(nil),         // 25: millrace_go_client.v1.NamespaceQuotas
+	(*QuotaLevel)(nil),              // 26: millrace_go_client.v1.QuotaLevel
+	(*ListRequest)(nil),             // 27: millrace_go_client.v1.ListRequest
+	(*ListResponse)(nil),            // 28: millrace_go_client.v1.ListResponse
+	(*Summary)(nil),                 // 29: millrace_go_client.v1.Summary
+	(*QueueStats)(nil),              // 30: millrace_go_client.v1.QueueStats
+	(*RemovedMessages)(nil),         // 31: millrace_go_client.v1.RemovedMessages
+	(*TopicStats)(nil),              // 32: millrace_go_client.v1.TopicStats
+	(*DescribeRequest)(nil),         // 33: millrace_go_client.v1.DescribeRequest
+	(*DescribeResponse)(nil),        // 34: millrace_go_client.v1.DescribeResponse
+	(*QueueCondition)(nil),          // 35: millrace_go_client.v1.QueueCondition
+	(*ConsumerInfo)(nil),            // 36: millrace_go_client.v1.ConsumerInfo
+	(*BindingInfo)(nil),             // 37: millrace_go_client.v1.BindingInfo
+	(*PartitionInfo)(nil),           // 38: millrace_go_client.v1.PartitionInfo
+	(*StartRedriveRequest)(nil),     // 39: millrace_go_client.v1.StartRedriveRequest
+	(*Redrive)(nil),                 // 40: millrace_go_client.v1.Redrive
+	(*RedriveTarget)(nil),           // 41: millrace_go_client.v1.RedriveTarget
+	(*ListRedrivesRequest)(nil),     // 42: millrace_go_client.v1.ListRedrivesRequest
+	(*ListRedrivesResponse)(nil),    // 43: millrace_go_client.v1.ListRedrivesResponse
+	(*CancelRedriveRequest)(nil),    // 44: millrace_go_client.v1.CancelRedriveRequest
+	(*CancelRedriveResponse)(nil),   // 45: millrace_go_client.v1.CancelRedriveResponse
+	(*PurgeRequest)(nil),            // 46: millrace_go_client.v1.PurgeRequest
+	(*PurgeResponse)(nil),           // 47: millrace_go_client.v1.PurgeResponse
+	(*PauseRequest)(nil),            // 48: millrace_go_client.v1.PauseRequest
+	(*PauseResponse)(nil),           // 49: millrace_go_client.v1.PauseResponse
+	(*CancelRequest)(nil),           // 50: millrace_go_client.v1.CancelRequest
+	(*CancelResponse)(nil),          // 51: millrace_go_client.v1.CancelResponse
+	(*RetryRequest)(nil),            // 52: millrace_go_client.v1.RetryRequest
+	(*RetryResponse)(nil),           // 53: millrace_go_client.v1.RetryResponse
+	(*SendRequest)(nil),             // 54: millrace_go_client.v1.SendRequest
+	(*SendResponse)(nil),            // 55: millrace_go_client.v1.SendResponse
+	(*TrimRequest_All)(nil),         // 56: millrace_go_client.v1.TrimRequest.All
+	(*durationpb.Duration)(nil),     // 57: google.protobuf.Duration
+	(Partitioner)(0),                // 58: millrace_go_client.v1.Partitioner
+	(*Label)(nil),                   // 59: millrace_go_client.v1.Label
+	(*TopicSpec_Compaction)(nil),    // 60: millrace_go_client.v1.TopicSpec.Compaction
+	(*TopologyObject)(nil),          // 61: millrace_go_client.v1.TopologyObject
+	(*Binding)(nil),                 // 62: millrace_go_client.v1.Binding
+	(*Message)(nil),                 // 63: millrace_go_client.v1.Message
+	(*timestamppb.Timestamp)(nil),   // 64: google.protobuf.Timestamp
+	(Verdict_Kind)(0),               // 65: millrace_go_client.v1.Verdict.Kind
+	(DeclaredBy)(0),                 // 66: millrace_go_client.v1.DeclaredBy
+	(*Activity)(nil),                // 67: millrace_go_client.v1.Activity
+	(Paused)(0),                     // 68: millrace_go_client.v1.Paused
+	(*OffsetRange)(nil),             // 69: millrace_go_client.v1.OffsetRange
+	(Death_Reason)(0),               // 70: millrace_go_client.v1.Death.Reason
+	(*Error)(nil),                   // 71: millrace_go_client.v1.Error
 }
 var file_millrace_go_client_v1_admin_proto_depIdxs = []int32{
-	56, // 0: millrace_go_client.v1.ChangeTopicRequest.retention_age:type_name -> google.protobuf.Duration
-	57, // 1: millrace_go_client.v1.ChangeTopicRequest.partitioner:type_name -> millrace_go_client.v1.Partitioner
-	58, // 2: millrace_go_client.v1.ChangeTopicRequest.labels:type_name -> millrace_go_client.v1.Label
-	59, // 3: millrace_go_client.v1.ChangeTopicRequest.compaction:type_name -> millrace_go_client.v1.TopicSpec.Compaction
-	55, // 4: millrace_go_client.v1.TrimRequest.all:type_name -> millrace_go_client.v1.TrimRequest.All
-	60, // 5: millrace_go_client.v1.DeclareRequest.objects:type_name -> millrace_go_client.v1.TopologyObject
+	57, // 0: millrace_go_client.v1.ChangeTopicRequest.retention_age:type_name -> google.protobuf.Duration
+	58, // 1: millrace_go_client.v1.ChangeTopicRequest.partitioner:type_name -> millrace_go_client.v1.Partitioner
+	59, // 2: millrace_go_client.v1.ChangeTopicRequest.labels:type_name -> millrace_go_client.v1.Label
+	60, // 3: millrace_go_client.v1.ChangeTopicRequest.compaction:type_name -> millrace_go_client.v1.TopicSpec.Compaction
+	56, // 4: millrace_go_client.v1.TrimRequest.all:type_name -> millrace_go_client.v1.TrimRequest.All
+	61, // 5: millrace_go_client.v1.DeclareRequest.objects:type_name -> millrace_go_client.v1.TopologyObject
 	8,  // 6: millrace_go_client.v1.DeclareResponse.warnings:type_name -> millrace_go_client.v1.Warning
 	12, // 7: millrace_go_client.v1.BindRequest.bindings:type_name -> millrace_go_client.v1.QueueBinding
 	12, // 8: millrace_go_client.v1.BindRequest.removed:type_name -> millrace_go_client.v1.QueueBinding
-	61, // 9: millrace_go_client.v1.QueueBinding.binding:type_name -> millrace_go_client.v1.Binding
-	62, // 10: millrace_go_client.v1.RouteRequest.message:type_name -> millrace_go_client.v1.Message
-	8,  // 11: millrace_go_client.v1.BindResponse.warnings:type_name -> millrace_go_client.v1.Warning
-	16, // 12: millrace_go_client.v1.BindResponse.replays:type_name -> millrace_go_client.v1.Replay
-	19, // 13: millrace_go_client.v1.ListConnectionsResponse.connections:type_name -> millrace_go_client.v1.Connection
-	63, // 14: millrace_go_client.v1.Connection.since:type_name -> google.protobuf.Timestamp
-	24, // 15: millrace_go_client.v1.QuotasResponse.namespaces:type_name -> millrace_go_client.v1.NamespaceQuotas
-	25, // 16: millrace_go_client.v1.NamespaceQuotas.bytes:type_name -> millrace_go_client.v1.QuotaLevel
-	25, // 17: millrace_go_client.v1.NamespaceQuotas.messages_per_second:type_name -> millrace_go_client.v1.QuotaLevel
-	25, // 18: millrace_go_client.v1.NamespaceQuotas.connections:type_name -> millrace_go_client.v1.QuotaLevel
-	0,  // 19: millrace_go_client.v1.ListRequest.kind:type_name -> millrace_go_client.v1.ListRequest.Kind
-	28, // 20: millrace_go_client.v1.ListResponse.items:type_name -> millrace_go_client.v1.Summary
-	29, // 21: millrace_go_client.v1.Summary.queue:type_name -> millrace_go_client.v1.QueueStats
-	31, // 22: millrace_go_client.v1.Summary.topic:type_name -> millrace_go_client.v1.TopicStats
-	64, // 23: millrace_go_client.v1.Summary.declared_by:type_name -> millrace_go_client.v1.DeclaredBy
-	61, // 24: millrace_go_client.v1.Summary.client_bindings:type_name -> millrace_go_client.v1.Binding
-	60, // 25: millrace_go_client.v1.Summary.declared:type_name -> millrace_go_client.v1.TopologyObject
-	63, // 26: millrace_go_client.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
-	30, // 27: millrace_go_client.v1.QueueStats.removed:type_name -> millrace_go_client.v1.RemovedMessages
-	28, // 28: millrace_go_client.v1.DescribeResponse.summary:type_name -> millrace_go_client.v1.Summary
-	60, // 29: millrace_go_client.v1.DescribeResponse.declared:type_name -> millrace_go_client.v1.TopologyObject
-	35, // 30: millrace_go_client.v1.DescribeResponse.consumers:type_name -> millrace_go_client.v1.ConsumerInfo
-	36, // 31: millrace_go_client.v1.DescribeResponse.bindings:type_name -> millrace_go_client.v1.BindingInfo
-	37, // 32: millrace_go_client.v1.DescribeResponse.partitions:type_name -> millrace_go_client.v1.PartitionInfo
-	34, // 33: millrace_go_client.v1.DescribeResponse.condition:type_name -> millrace_go_client.v1.QueueCondition
-	61, // 34: millrace_go_client.v1.DescribeResponse.declared_bindings:type_name -> millrace_go_client.v1.Binding
-	8,  // 35: millrace_go_client.v1.DescribeResponse.warnings:type_name -> millrace_go_client.v1.Warning
-	12, // 36: millrace_go_client.v1.DescribeResponse.exchange_bindings:type_name -> millrace_go_client.v1.QueueBinding
-	65, // 37: millrace_go_client.v1.QueueCondition.paused:type_name -> millrace_go_client.v1.Paused
-	66, // 38: millrace_go_client.v1.PartitionInfo.offsets:type_name -> millrace_go_client.v1.OffsetRange
-	63, // 39: millrace_go_client.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
-	67, // 40: millrace_go_client.v1.StartRedriveRequest.reason:type_name -> millrace_go_client.v1.Death.Reason
-	38, // 41: millrace_go_client.v1.Redrive.request:type_name -> millrace_go_client.v1.StartRedriveRequest
-	1,  // 42: millrace_go_client.v1.Redrive.state:type_name -> millrace_go_client.v1.Redrive.State
-	63, // 43: millrace_go_client.v1.Redrive.started_at:type_name -> google.protobuf.Timestamp
-	40, // 44: millrace_go_client.v1.Redrive.targets:type_name -> millrace_go_client.v1.RedriveTarget
-	68, // 45: millrace_go_client.v1.Redrive.error:type_name -> millrace_go_client.v1.Error
-	68, // 46: millrace_go_client.v1.RedriveTarget.error:type_name -> millrace_go_client.v1.Error
-	39, // 47: millrace_go_client.v1.ListRedrivesResponse.redrives:type_name -> millrace_go_client.v1.Redrive
-	39, // 48: millrace_go_client.v1.CancelRedriveResponse.redrive:type_name -> millrace_go_client.v1.Redrive
-	65, // 49: millrace_go_client.v1.PauseRequest.paused:type_name -> millrace_go_client.v1.Paused
-	26, // 50: millrace_go_client.v1.Admin.List:input_type -> millrace_go_client.v1.ListRequest
-	32, // 51: millrace_go_client.v1.Admin.Describe:input_type -> millrace_go_client.v1.DescribeRequest
-	6,  // 52: millrace_go_client.v1.Admin.Declare:input_type -> millrace_go_client.v1.DeclareRequest
-	9,  // 53: millrace_go_client.v1.Admin.Delete:input_type -> millrace_go_client.v1.DeleteRequest
-	11, // 54: millrace_go_client.v1.Admin.Bind:input_type -> millrace_go_client.v1.BindRequest
-	13, // 55: millrace_go_client.v1.Admin.Route:input_type -> millrace_go_client.v1.RouteRequest
-	22, // 56: millrace_go_client.v1.Admin.Quotas:input_type -> millrace_go_client.v1.QuotasRequest
-	17, // 57: millrace_go_client.v1.Admin.ListConnections:input_type -> millrace_go_client.v1.ListConnectionsRequest
-	20, // 58: millrace_go_client.v1.Admin.CloseConnection:input_type -> millrace_go_client.v1.CloseConnectionRequest
-	2,  // 59: millrace_go_client.v1.Admin.ChangeTopic:input_type -> millrace_go_client.v1.ChangeTopicRequest
-	4,  // 60: millrace_go_client.v1.Admin.Trim:input_type -> millrace_go_client.v1.TrimRequest
-	45, // 61: millrace_go_client.v1.Queues.Purge:input_type -> millrace_go_client.v1.PurgeRequest
-	47, // 62: millrace_go_client.v1.Queues.Pause:input_type -> millrace_go_client.v1.PauseRequest
-	49, // 63: millrace_go_client.v1.Queues.Cancel:input_type -> millrace_go_client.v1.CancelRequest
-	51, // 64: millrace_go_client.v1.Queues.Retry:input_type -> millrace_go_client.v1.RetryRequest
-	53, // 65: millrace_go_client.v1.Queues.Send:input_type -> millrace_go_client.v1.SendRequest
-	38, // 66: millrace_go_client.v1.Queues.StartRedrive:input_type -> millrace_go_client.v1.StartRedriveRequest
-	41, // 67: millrace_go_client.v1.Queues.ListRedrives:input_type -> millrace_go_client.v1.ListRedrivesRequest
-	43, // 68: millrace_go_client.v1.Queues.CancelRedrive:input_type -> millrace_go_client.v1.CancelRedriveRequest
-	27, // 69: millrace_go_client.v1.Admin.List:output_type -> millrace_go_client.v1.ListResponse
-	33, // 70: millrace_go_client.v1.Admin.Describe:output_type -> millrace_go_client.v1.DescribeResponse
-	7,  // 71: millrace_go_client.v1.Admin.Declare:output_type -> millrace_go_client.v1.DeclareResponse
-	10, // 72: millrace_go_client.v1.Admin.Delete:output_type -> millrace_go_client.v1.DeleteResponse
-	15, // 73: millrace_go_client.v1.Admin.Bind:output_type -> millrace_go_client.v1.BindResponse
-	14, // 74: millrace_go_client.v1.Admin.Route:output_type -> millrace_go_client.v1.RouteResponse
-	23, // 75: millrace_go_client.v1.Admin.Quotas:output_type -> millrace_go_client.v1.QuotasResponse
-	18, // 76: millrace_go_client.v1.Admin.ListConnections:output_type -> millrace_go_client.v1.ListConnectionsResponse
-	21, // 77: millrace_go_client.v1.Admin.CloseConnection:output_type -> millrace_go_client.v1.CloseConnectionResponse
-	3,  // 78: millrace_go_client.v1.Admin.ChangeTopic:output_type -> millrace_go_client.v1.ChangeTopicResponse
-	5,  // 79: millrace_go_client.v1.Admin.Trim:output_type -> millrace_go_client.v1.TrimResponse
-	46, // 80: millrace_go_client.v1.Queues.Purge:output_type -> millrace_go_client.v1.PurgeResponse
-	48, // 81: millrace_go_client.v1.Queues.Pause:output_type -> millrace_go_client.v1.PauseResponse
-	50, // 82: millrace_go_client.v1.Queues.Cancel:output_type -> millrace_go_client.v1.CancelResponse
-	52, // 83: millrace_go_client.v1.Queues.Retry:output_type -> millrace_go_client.v1.RetryResponse
-	54, // 84: millrace_go_client.v1.Queues.Send:output_type -> millrace_go_client.v1.SendResponse
-	39, // 85: millrace_go_client.v1.Queues.StartRedrive:output_type -> millrace_go_client.v1.Redrive
-	42, // 86: millrace_go_client.v1.Queues.ListRedrives:output_type -> millrace_go_client.v1.ListRedrivesResponse
-	44, // 87: millrace_go_client.v1.Queues.CancelRedrive:output_type -> millrace_go_client.v1.CancelRedriveResponse
-	69, // [69:88] is the sub-list for method output_type
-	50, // [50:69] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	62, // 9: millrace_go_client.v1.QueueBinding.binding:type_name -> millrace_go_client.v1.Binding
+	63, // 10: millrace_go_client.v1.RouteRequest.message:type_name -> millrace_go_client.v1.Message
+	15, // 11: millrace_go_client.v1.RouteResponse.bindings:type_name -> millrace_go_client.v1.TestedBinding
+	12, // 12: millrace_go_client.v1.TestedBinding.binding:type_name -> millrace_go_client.v1.QueueBinding
+	8,  // 13: millrace_go_client.v1.BindResponse.warnings:type_name -> millrace_go_client.v1.Warning
+	17, // 14: millrace_go_client.v1.BindResponse.replays:type_name -> millrace_go_client.v1.Replay
+	20, // 15: millrace_go_client.v1.ListConnectionsResponse.connections:type_name -> millrace_go_client.v1.Connection
+	64, // 16: millrace_go_client.v1.Connection.since:type_name -> google.protobuf.Timestamp
+	25, // 17: millrace_go_client.v1.QuotasResponse.namespaces:type_name -> millrace_go_client.v1.NamespaceQuotas
+	26, // 18: millrace_go_client.v1.NamespaceQuotas.bytes:type_name -> millrace_go_client.v1.QuotaLevel
+	26, // 19: millrace_go_client.v1.NamespaceQuotas.messages_per_second:type_name -> millrace_go_client.v1.QuotaLevel
+	26, // 20: millrace_go_client.v1.NamespaceQuotas.connections:type_name -> millrace_go_client.v1.QuotaLevel
+	0,  // 21: millrace_go_client.v1.ListRequest.kind:type_name -> millrace_go_client.v1.ListRequest.Kind
+	65, // 22: millrace_go_client.v1.ListRequest.verdicts:type_name -> millrace_go_client.v1.Verdict.Kind
+	29, // 23: millrace_go_client.v1.ListResponse.items:type_name -> millrace_go_client.v1.Summary
+	30, // 24: millrace_go_client.v1.Summary.queue:type_name -> millrace_go_client.v1.QueueStats
+	32, // 25: millrace_go_client.v1.Summary.topic:type_name -> millrace_go_client.v1.TopicStats
+	66, // 26: millrace_go_client.v1.Summary.declared_by:type_name -> millrace_go_client.v1.DeclaredBy
+	62, // 27: millrace_go_client.v1.Summary.client_bindings:type_name -> millrace_go_client.v1.Binding
+	61, // 28: millrace_go_client.v1.Summary.declared:type_name -> millrace_go_client.v1.TopologyObject
+	67, // 29: millrace_go_client.v1.Summary.activity:type_name -> millrace_go_client.v1.Activity
+	64, // 30: millrace_go_client.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
+	31, // 31: millrace_go_client.v1.QueueStats.removed:type_name -> millrace_go_client.v1.RemovedMessages
+	29, // 32: millrace_go_client.v1.DescribeResponse.summary:type_name -> millrace_go_client.v1.Summary
+	61, // 33: millrace_go_client.v1.DescribeResponse.declared:type_name -> millrace_go_client.v1.TopologyObject
+	36, // 34: millrace_go_client.v1.DescribeResponse.consumers:type_name -> millrace_go_client.v1.ConsumerInfo
+	37, // 35: millrace_go_client.v1.DescribeResponse.bindings:type_name -> millrace_go_client.v1.BindingInfo
+	38, // 36: millrace_go_client.v1.DescribeResponse.partitions:type_name -> millrace_go_client.v1.PartitionInfo
+	35, // 37: millrace_go_client.v1.DescribeResponse.condition:type_name -> millrace_go_client.v1.QueueCondition
+	62, // 38: millrace_go_client.v1.DescribeResponse.declared_bindings:type_name -> millrace_go_client.v1.Binding
+	8,  // 39: millrace_go_client.v1.DescribeResponse.warnings:type_name -> millrace_go_client.v1.Warning
+	12, // 40: millrace_go_client.v1.DescribeResponse.exchange_bindings:type_name -> millrace_go_client.v1.QueueBinding
+	68, // 41: millrace_go_client.v1.QueueCondition.paused:type_name -> millrace_go_client.v1.Paused
+	64, // 42: millrace_go_client.v1.ConsumerInfo.since:type_name -> google.protobuf.Timestamp
+	64, // 43: millrace_go_client.v1.ConsumerInfo.last_settled_at:type_name -> google.protobuf.Timestamp
+	69, // 44: millrace_go_client.v1.PartitionInfo.offsets:type_name -> millrace_go_client.v1.OffsetRange
+	64, // 45: millrace_go_client.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
+	70, // 46: millrace_go_client.v1.StartRedriveRequest.reason:type_name -> millrace_go_client.v1.Death.Reason
+	39, // 47: millrace_go_client.v1.Redrive.request:type_name -> millrace_go_client.v1.StartRedriveRequest
+	1,  // 48: millrace_go_client.v1.Redrive.state:type_name -> millrace_go_client.v1.Redrive.State
+	64, // 49: millrace_go_client.v1.Redrive.started_at:type_name -> google.protobuf.Timestamp
+	41, // 50: millrace_go_client.v1.Redrive.targets:type_name -> millrace_go_client.v1.RedriveTarget
+	71, // 51: millrace_go_client.v1.Redrive.error:type_name -> millrace_go_client.v1.Error
+	71, // 52: millrace_go_client.v1.RedriveTarget.error:type_name -> millrace_go_client.v1.Error
+	40, // 53: millrace_go_client.v1.ListRedrivesResponse.redrives:type_name -> millrace_go_client.v1.Redrive
+	40, // 54: millrace_go_client.v1.CancelRedriveResponse.redrive:type_name -> millrace_go_client.v1.Redrive
+	68, // 55: millrace_go_client.v1.PauseRequest.paused:type_name -> millrace_go_client.v1.Paused
+	27, // 56: millrace_go_client.v1.Admin.List:input_type -> millrace_go_client.v1.ListRequest
+	33, // 57: millrace_go_client.v1.Admin.Describe:input_type -> millrace_go_client.v1.DescribeRequest
+	6,  // 58: millrace_go_client.v1.Admin.Declare:input_type -> millrace_go_client.v1.DeclareRequest
+	9,  // 59: millrace_go_client.v1.Admin.Delete:input_type -> millrace_go_client.v1.DeleteRequest
+	11, // 60: millrace_go_client.v1.Admin.Bind:input_type -> millrace_go_client.v1.BindRequest
+	13, // 61: millrace_go_client.v1.Admin.Route:input_type -> millrace_go_client.v1.RouteRequest
+	23, // 62: millrace_go_client.v1.Admin.Quotas:input_type -> millrace_go_client.v1.QuotasRequest
+	18, // 63: millrace_go_client.v1.Admin.ListConnections:input_type -> millrace_go_client.v1.ListConnectionsRequest
+	21, // 64: millrace_go_client.v1.Admin.CloseConnection:input_type -> millrace_go_client.v1.CloseConnectionRequest
+	2,  // 65: millrace_go_client.v1.Admin.ChangeTopic:input_type -> millrace_go_client.v1.ChangeTopicRequest
+	4,  // 66: millrace_go_client.v1.Admin.Trim:input_type -> millrace_go_client.v1.TrimRequest
+	46, // 67: millrace_go_client.v1.Queues.Purge:input_type -> millrace_go_client.v1.PurgeRequest
+	48, // 68: millrace_go_client.v1.Queues.Pause:input_type -> millrace_go_client.v1.PauseRequest
+	50, // 69: millrace_go_client.v1.Queues.Cancel:input_type -> millrace_go_client.v1.CancelRequest
+	52, // 70: millrace_go_client.v1.Queues.Retry:input_type -> millrace_go_client.v1.RetryRequest
+	54, // 71: millrace_go_client.v1.Queues.Send:input_type -> millrace_go_client.v1.SendRequest
+	39, // 72: millrace_go_client.v1.Queues.StartRedrive:input_type -> millrace_go_client.v1.StartRedriveRequest
+	42, // 73: millrace_go_client.v1.Queues.ListRedrives:input_type -> millrace_go_client.v1.ListRedrivesRequest
+	44, // 74: millrace_go_client.v1.Queues.CancelRedrive:input_type -> millrace_go_client.v1.CancelRedriveRequest
+	28, // 75: millrace_go_client.v1.Admin.List:output_type -> millrace_go_client.v1.ListResponse
+	34, // 76: millrace_go_client.v1.Admin.Describe:output_type -> millrace_go_client.v1.DescribeResponse
+	7,  // 77: millrace_go_client.v1.Admin.Declare:output_type -> millrace_go_client.v1.DeclareResponse
+	10, // 78: millrace_go_client.v1.Admin.Delete:output_type -> millrace_go_client.v1.DeleteResponse
+	16, // 79: millrace_go_client.v1.Admin.Bind:output_type -> millrace_go_client.v1.BindResponse
+	14, // 80: millrace_go_client.v1.Admin.Route:output_type -> millrace_go_client.v1.RouteResponse
+	24, // 81: millrace_go_client.v1.Admin.Quotas:output_type -> millrace_go_client.v1.QuotasResponse
+	19, // 82: millrace_go_client.v1.Admin.ListConnections:output_type -> millrace_go_client.v1.ListConnectionsResponse
+	22, // 83: millrace_go_client.v1.Admin.CloseConnection:output_type -> millrace_go_client.v1.CloseConnectionResponse
+	3,  // 84: millrace_go_client.v1.Admin.ChangeTopic:output_type -> millrace_go_client.v1.ChangeTopicResponse
+	5,  // 85: millrace_go_client.v1.Admin.Trim:output_type -> millrace_go_client.v1.TrimResponse
+	47, // 86: millrace_go_client.v1.Queues.Purge:output_type -> millrace_go_client.v1.PurgeResponse
+	49, // 87: millrace_go_client.v1.Queues.Pause:output_type -> millrace_go_client.v1.PauseResponse
+	51, // 88: millrace_go_client.v1.Queues.Cancel:output_type -> millrace_go_client.v1.CancelResponse
+	53, // 89: millrace_go_client.v1.Queues.Retry:output_type -> millrace_go_client.v1.RetryResponse
+	55, // 90: millrace_go_client.v1.Queues.Send:output_type -> millrace_go_client.v1.SendResponse
+	40, // 91: millrace_go_client.v1.Queues.StartRedrive:output_type -> millrace_go_client.v1.Redrive
+	43, // 92: millrace_go_client.v1.Queues.ListRedrives:output_type -> millrace_go_client.v1.ListRedrivesResponse
+	45, // 93: millrace_go_client.v1.Queues.CancelRedrive:output_type -> millrace_go_client.v1.CancelRedriveResponse
+	75, // [75:94] is the sub-list for method output_type
+	56, // [56:75] is the sub-list for method input_type
+	56, // [56:56] is the sub-list for extension type_name
+	56, // [56:56] is the sub-list for extension extendee
+	0,  // [0:56] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_admin_proto_init() }
@@ -4202,6 +4418,7 @@ func file_millrace_go_client_v1_admin_proto_init() {
 	if File_millrace_go_client_v1_admin_proto != nil {
 		return
 	}
+	file_millrace_go_client_v1_activity_proto_init()
 	file_millrace_go_client_v1_error_proto_init()
 	file_millrace_go_client_v1_message_proto_init()
 	file_millrace_go_client_v1_topology_proto_init()
@@ -4210,20 +4427,20 @@ func file_millrace_go_client_v1_admin_proto_init() {
 		(*TrimRequest_Before)(nil),
 		(*TrimRequest_All_)(nil),
 	}
-	file_millrace_go_client_v1_admin_proto_msgTypes[14].OneofWrappers = []any{}
-	file_millrace_go_client_v1_admin_proto_msgTypes[23].OneofWrappers = []any{}
-	file_millrace_go_client_v1_admin_proto_msgTypes[26].OneofWrappers = []any{
+	file_millrace_go_client_v1_admin_proto_msgTypes[15].OneofWrappers = []any{}
+	file_millrace_go_client_v1_admin_proto_msgTypes[24].OneofWrappers = []any{}
+	file_millrace_go_client_v1_admin_proto_msgTypes[27].OneofWrappers = []any{
 		(*Summary_Queue)(nil),
 		(*Summary_Topic)(nil),
 	}
-	file_millrace_go_client_v1_admin_proto_msgTypes[36].OneofWrappers = []any{}
+	file_millrace_go_client_v1_admin_proto_msgTypes[37].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_admin_proto_rawDesc), len(file_millrace_go_client_v1_admin_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   54,
+			NumMessages:   55,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

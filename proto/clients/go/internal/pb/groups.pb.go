@@ -245,7 +245,8 @@ type GroupSummary struct {
 	Topics []*GroupTopic `protobuf:"bytes,9,rep,name=topics,proto3" json:"topics,omitempty"`
 	// The broker assigns the partitions, as for native readers and for Kafka's
 	// `group.protocol=consumer`. Otherwise one of the members does.
-	AssignedByBroker bool `protobuf:"varint,10,opt,name=assigned_by_broker,json=assignedByBroker,proto3" json:"assigned_by_broker,omitempty"`
+	AssignedByBroker bool      `protobuf:"varint,10,opt,name=assigned_by_broker,json=assignedByBroker,proto3" json:"assigned_by_broker,omitempty"`
+	Activity         *Activity `protobuf:"bytes,11,opt,name=activity,proto3" json:"activity,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -348,6 +349,13 @@ func (x *GroupSummary) GetAssignedByBroker() bool {
 		return x.AssignedByBroker
 	}
 	return false
+}
+
+func (x *GroupSummary) GetActivity() *Activity {
+	if x != nil {
+		return x.Activity
+	}
+	return nil
 }
 
 type GroupTopic struct {
@@ -1101,7 +1109,7 @@ var File_millrace_go_client_v1_groups_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_groups_proto_rawDesc = "" +
 	"\n" +
-	"\"millrace_go_client/v1/groups.proto\x12\x15millrace_go_client.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\"millrace_go_client/v1/stream.proto\"\xa4\x01\n" +
+	"\"millrace_go_client/v1/groups.proto\x12\x15millrace_go_client.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a\"millrace_go_client/v1/stream.proto\"\xa4\x01\n" +
 	"\x11ListGroupsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\tR\x05topic\x12\x1b\n" +
@@ -1113,7 +1121,7 @@ const file_millrace_go_client_v1_groups_proto_rawDesc = "" +
 	"\x12ListGroupsResponse\x12;\n" +
 	"\x06groups\x18\x01 \x03(\v2#.millrace_go_client.v1.GroupSummaryR\x06groups\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1a\n" +
-	"\bfiltered\x18\x03 \x01(\bR\bfiltered\"\xfe\x03\n" +
+	"\bfiltered\x18\x03 \x01(\bR\bfiltered\"\xbb\x04\n" +
 	"\fGroupSummary\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12?\n" +
@@ -1127,7 +1135,8 @@ const file_millrace_go_client_v1_groups_proto_rawDesc = "" +
 	"\x05shard\x18\b \x01(\rR\x05shard\x129\n" +
 	"\x06topics\x18\t \x03(\v2!.millrace_go_client.v1.GroupTopicR\x06topics\x12,\n" +
 	"\x12assigned_by_broker\x18\n" +
-	" \x01(\bR\x10assignedByBroker\"\x80\x01\n" +
+	" \x01(\bR\x10assignedByBroker\x12;\n" +
+	"\bactivity\x18\v \x01(\v2\x1f.millrace_go_client.v1.ActivityR\bactivity\"\x80\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vSTATE_EMPTY\x10\x01\x12\x11\n" +
@@ -1236,34 +1245,36 @@ var file_millrace_go_client_v1_groups_proto_goTypes = []any{
 	(*CursorReset)(nil),           // 12: millrace_go_client.v1.CursorReset
 	(*DeleteGroupRequest)(nil),    // 13: millrace_go_client.v1.DeleteGroupRequest
 	(*DeleteGroupResponse)(nil),   // 14: millrace_go_client.v1.DeleteGroupResponse
-	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
-	(*Position)(nil),              // 16: millrace_go_client.v1.Position
+	(*Activity)(nil),              // 15: millrace_go_client.v1.Activity
+	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
+	(*Position)(nil),              // 17: millrace_go_client.v1.Position
 }
 var file_millrace_go_client_v1_groups_proto_depIdxs = []int32{
 	3,  // 0: millrace_go_client.v1.ListGroupsResponse.groups:type_name -> millrace_go_client.v1.GroupSummary
 	0,  // 1: millrace_go_client.v1.GroupSummary.state:type_name -> millrace_go_client.v1.GroupSummary.State
 	4,  // 2: millrace_go_client.v1.GroupSummary.topics:type_name -> millrace_go_client.v1.GroupTopic
-	3,  // 3: millrace_go_client.v1.DescribeGroupResponse.summary:type_name -> millrace_go_client.v1.GroupSummary
-	7,  // 4: millrace_go_client.v1.DescribeGroupResponse.members:type_name -> millrace_go_client.v1.GroupMember
-	9,  // 5: millrace_go_client.v1.DescribeGroupResponse.cursors:type_name -> millrace_go_client.v1.GroupCursor
-	8,  // 6: millrace_go_client.v1.GroupMember.assigned:type_name -> millrace_go_client.v1.AssignedPartitions
-	8,  // 7: millrace_go_client.v1.GroupMember.target:type_name -> millrace_go_client.v1.AssignedPartitions
-	15, // 8: millrace_go_client.v1.GroupCursor.committed_at:type_name -> google.protobuf.Timestamp
-	16, // 9: millrace_go_client.v1.ResetGroupRequest.to:type_name -> millrace_go_client.v1.Position
-	12, // 10: millrace_go_client.v1.ResetGroupResponse.cursors:type_name -> millrace_go_client.v1.CursorReset
-	1,  // 11: millrace_go_client.v1.Groups.List:input_type -> millrace_go_client.v1.ListGroupsRequest
-	5,  // 12: millrace_go_client.v1.Groups.Describe:input_type -> millrace_go_client.v1.DescribeGroupRequest
-	10, // 13: millrace_go_client.v1.Groups.Reset:input_type -> millrace_go_client.v1.ResetGroupRequest
-	13, // 14: millrace_go_client.v1.Groups.Delete:input_type -> millrace_go_client.v1.DeleteGroupRequest
-	2,  // 15: millrace_go_client.v1.Groups.List:output_type -> millrace_go_client.v1.ListGroupsResponse
-	6,  // 16: millrace_go_client.v1.Groups.Describe:output_type -> millrace_go_client.v1.DescribeGroupResponse
-	11, // 17: millrace_go_client.v1.Groups.Reset:output_type -> millrace_go_client.v1.ResetGroupResponse
-	14, // 18: millrace_go_client.v1.Groups.Delete:output_type -> millrace_go_client.v1.DeleteGroupResponse
-	15, // [15:19] is the sub-list for method output_type
-	11, // [11:15] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	15, // 3: millrace_go_client.v1.GroupSummary.activity:type_name -> millrace_go_client.v1.Activity
+	3,  // 4: millrace_go_client.v1.DescribeGroupResponse.summary:type_name -> millrace_go_client.v1.GroupSummary
+	7,  // 5: millrace_go_client.v1.DescribeGroupResponse.members:type_name -> millrace_go_client.v1.GroupMember
+	9,  // 6: millrace_go_client.v1.DescribeGroupResponse.cursors:type_name -> millrace_go_client.v1.GroupCursor
+	8,  // 7: millrace_go_client.v1.GroupMember.assigned:type_name -> millrace_go_client.v1.AssignedPartitions
+	8,  // 8: millrace_go_client.v1.GroupMember.target:type_name -> millrace_go_client.v1.AssignedPartitions
+	16, // 9: millrace_go_client.v1.GroupCursor.committed_at:type_name -> google.protobuf.Timestamp
+	17, // 10: millrace_go_client.v1.ResetGroupRequest.to:type_name -> millrace_go_client.v1.Position
+	12, // 11: millrace_go_client.v1.ResetGroupResponse.cursors:type_name -> millrace_go_client.v1.CursorReset
+	1,  // 12: millrace_go_client.v1.Groups.List:input_type -> millrace_go_client.v1.ListGroupsRequest
+	5,  // 13: millrace_go_client.v1.Groups.Describe:input_type -> millrace_go_client.v1.DescribeGroupRequest
+	10, // 14: millrace_go_client.v1.Groups.Reset:input_type -> millrace_go_client.v1.ResetGroupRequest
+	13, // 15: millrace_go_client.v1.Groups.Delete:input_type -> millrace_go_client.v1.DeleteGroupRequest
+	2,  // 16: millrace_go_client.v1.Groups.List:output_type -> millrace_go_client.v1.ListGroupsResponse
+	6,  // 17: millrace_go_client.v1.Groups.Describe:output_type -> millrace_go_client.v1.DescribeGroupResponse
+	11, // 18: millrace_go_client.v1.Groups.Reset:output_type -> millrace_go_client.v1.ResetGroupResponse
+	14, // 19: millrace_go_client.v1.Groups.Delete:output_type -> millrace_go_client.v1.DeleteGroupResponse
+	16, // [16:20] is the sub-list for method output_type
+	12, // [12:16] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_groups_proto_init() }
@@ -1271,6 +1282,7 @@ func file_millrace_go_client_v1_groups_proto_init() {
 	if File_millrace_go_client_v1_groups_proto != nil {
 		return
 	}
+	file_millrace_go_client_v1_activity_proto_init()
 	file_millrace_go_client_v1_stream_proto_init()
 	file_millrace_go_client_v1_groups_proto_msgTypes[3].OneofWrappers = []any{}
 	file_millrace_go_client_v1_groups_proto_msgTypes[6].OneofWrappers = []any{}

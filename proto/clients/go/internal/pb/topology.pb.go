@@ -23,6 +23,57 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Whether a queue has time series of its own in the metrics.
+type QueueMetrics int32
+
+const (
+	// If it is in use, and as far as the broker's limit of series allows.
+	QueueMetrics_QUEUE_METRICS_UNSPECIFIED QueueMetrics = 0
+	QueueMetrics_ALWAYS                    QueueMetrics = 1
+	QueueMetrics_NEVER                     QueueMetrics = 2
+)
+
+// Enum value maps for QueueMetrics.
+var (
+	QueueMetrics_name = map[int32]string{
+		0: "QUEUE_METRICS_UNSPECIFIED",
+		1: "ALWAYS",
+		2: "NEVER",
+	}
+	QueueMetrics_value = map[string]int32{
+		"QUEUE_METRICS_UNSPECIFIED": 0,
+		"ALWAYS":                    1,
+		"NEVER":                     2,
+	}
+)
+
+func (x QueueMetrics) Enum() *QueueMetrics {
+	p := new(QueueMetrics)
+	*p = x
+	return p
+}
+
+func (x QueueMetrics) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (QueueMetrics) Descriptor() protoreflect.EnumDescriptor {
+	return file_millrace_go_client_v1_topology_proto_enumTypes[0].Descriptor()
+}
+
+func (QueueMetrics) Type() protoreflect.EnumType {
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[0]
+}
+
+func (x QueueMetrics) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use QueueMetrics.Descriptor instead.
+func (QueueMetrics) EnumDescriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{0}
+}
+
 // What is stopped in a queue.
 type Paused int32
 
@@ -62,11 +113,11 @@ func (x Paused) String() string {
 }
 
 func (Paused) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[0].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[1].Descriptor()
 }
 
 func (Paused) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[0]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[1]
 }
 
 func (x Paused) Number() protoreflect.EnumNumber {
@@ -75,7 +126,7 @@ func (x Paused) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Paused.Descriptor instead.
 func (Paused) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{1}
 }
 
 // The hash of a key's bytes that, modulo the number of partitions, is the key's partition.
@@ -115,11 +166,11 @@ func (x Partitioner) String() string {
 }
 
 func (Partitioner) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[1].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[2].Descriptor()
 }
 
 func (Partitioner) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[1]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[2]
 }
 
 func (x Partitioner) Number() protoreflect.EnumNumber {
@@ -128,7 +179,7 @@ func (x Partitioner) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Partitioner.Descriptor instead.
 func (Partitioner) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{2}
 }
 
 // What becomes of the messages when the resource is removed.
@@ -166,11 +217,11 @@ func (x DeletionPolicy) String() string {
 }
 
 func (DeletionPolicy) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[2].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[3].Descriptor()
 }
 
 func (DeletionPolicy) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[2]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[3]
 }
 
 func (x DeletionPolicy) Number() protoreflect.EnumNumber {
@@ -179,7 +230,7 @@ func (x DeletionPolicy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeletionPolicy.Descriptor instead.
 func (DeletionPolicy) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{3}
 }
 
 // Who declared a queue or topic.
@@ -222,11 +273,11 @@ func (x DeclaredBy) String() string {
 }
 
 func (DeclaredBy) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[3].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[4].Descriptor()
 }
 
 func (DeclaredBy) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[3]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[4]
 }
 
 func (x DeclaredBy) Number() protoreflect.EnumNumber {
@@ -235,7 +286,7 @@ func (x DeclaredBy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeclaredBy.Descriptor instead.
 func (DeclaredBy) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{4}
 }
 
 // What happens to a publish when the queue is full.
@@ -275,11 +326,11 @@ func (x QueueRules_Overflow) String() string {
 }
 
 func (QueueRules_Overflow) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[4].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[5].Descriptor()
 }
 
 func (QueueRules_Overflow) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[4]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[5]
 }
 
 func (x QueueRules_Overflow) Number() protoreflect.EnumNumber {
@@ -288,7 +339,7 @@ func (x QueueRules_Overflow) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use QueueRules_Overflow.Descriptor instead.
 func (QueueRules_Overflow) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{3, 0}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{4, 0}
 }
 
 // Which messages have to wait for each other.
@@ -323,11 +374,11 @@ func (x QueueRules_Ordering) String() string {
 }
 
 func (QueueRules_Ordering) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[5].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[6].Descriptor()
 }
 
 func (QueueRules_Ordering) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[5]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[6]
 }
 
 func (x QueueRules_Ordering) Number() protoreflect.EnumNumber {
@@ -336,7 +387,7 @@ func (x QueueRules_Ordering) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use QueueRules_Ordering.Descriptor instead.
 func (QueueRules_Ordering) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{3, 1}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{4, 1}
 }
 
 type Binding_Start int32
@@ -374,11 +425,11 @@ func (x Binding_Start) String() string {
 }
 
 func (Binding_Start) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[6].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[7].Descriptor()
 }
 
 func (Binding_Start) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[6]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[7]
 }
 
 func (x Binding_Start) Number() protoreflect.EnumNumber {
@@ -387,7 +438,7 @@ func (x Binding_Start) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Binding_Start.Descriptor instead.
 func (Binding_Start) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{5, 0}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{6, 0}
 }
 
 type Binding_Match int32
@@ -435,11 +486,11 @@ func (x Binding_Match) String() string {
 }
 
 func (Binding_Match) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[7].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[8].Descriptor()
 }
 
 func (Binding_Match) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[7]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[8]
 }
 
 func (x Binding_Match) Number() protoreflect.EnumNumber {
@@ -448,7 +499,7 @@ func (x Binding_Match) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Binding_Match.Descriptor instead.
 func (Binding_Match) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{5, 1}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{6, 1}
 }
 
 // How the pattern of a binding is compared with the subject of a message.
@@ -496,11 +547,11 @@ func (x Exchange_Type) String() string {
 }
 
 func (Exchange_Type) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[8].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[9].Descriptor()
 }
 
 func (Exchange_Type) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[8]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[9]
 }
 
 func (x Exchange_Type) Number() protoreflect.EnumNumber {
@@ -509,7 +560,7 @@ func (x Exchange_Type) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Exchange_Type.Descriptor instead.
 func (Exchange_Type) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{8, 0}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{9, 0}
 }
 
 type QueueSpec struct {
@@ -551,7 +602,10 @@ type QueueSpec struct {
 	UnusedTtl *durationpb.Duration `protobuf:"bytes,17,opt,name=unused_ttl,json=unusedTtl,proto3" json:"unused_ttl,omitempty"`
 	// Set by the broker alone: the only connection that may use the queue, other than by publishing.
 	// The queue is deleted when that connection ends.
-	Owner         *QueueOwner `protobuf:"bytes,18,opt,name=owner,proto3" json:"owner,omitempty"`
+	Owner *QueueOwner `protobuf:"bytes,18,opt,name=owner,proto3" json:"owner,omitempty"`
+	// Changes when the queue gets a verdict. This field and the next need feature level 4.
+	Alerts        *QueueAlerts `protobuf:"bytes,19,opt,name=alerts,proto3" json:"alerts,omitempty"`
+	Metrics       QueueMetrics `protobuf:"varint,20,opt,name=metrics,proto3,enum=millrace_go_client.v1.QueueMetrics" json:"metrics,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -698,6 +752,84 @@ func (x *QueueSpec) GetOwner() *QueueOwner {
 	return nil
 }
 
+func (x *QueueSpec) GetAlerts() *QueueAlerts {
+	if x != nil {
+		return x.Alerts
+	}
+	return nil
+}
+
+func (x *QueueSpec) GetMetrics() QueueMetrics {
+	if x != nil {
+		return x.Metrics
+	}
+	return QueueMetrics_QUEUE_METRICS_UNSPECIFIED
+}
+
+// With `oldest` or `backlog`, a growing backlog alone is no reason for `FALLS_BEHIND`.
+type QueueAlerts struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `FALLS_BEHIND` if a message has waited for longer than this, 1 s to 10 years.
+	Oldest *durationpb.Duration `protobuf:"bytes,1,opt,name=oldest,proto3" json:"oldest,omitempty"`
+	// `FALLS_BEHIND` if more messages wait than this; 0: no limit.
+	Backlog uint64 `protobuf:"varint,2,opt,name=backlog,proto3" json:"backlog,omitempty"`
+	// Verdicts that the queue never gets: `MISSED`, and `FULL` to `FALLS_BEHIND`.
+	Disabled      []Verdict_Kind `protobuf:"varint,3,rep,packed,name=disabled,proto3,enum=millrace_go_client.v1.Verdict_Kind" json:"disabled,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueueAlerts) Reset() {
+	*x = QueueAlerts{}
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueueAlerts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueueAlerts) ProtoMessage() {}
+
+func (x *QueueAlerts) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueueAlerts.ProtoReflect.Descriptor instead.
+func (*QueueAlerts) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *QueueAlerts) GetOldest() *durationpb.Duration {
+	if x != nil {
+		return x.Oldest
+	}
+	return nil
+}
+
+func (x *QueueAlerts) GetBacklog() uint64 {
+	if x != nil {
+		return x.Backlog
+	}
+	return 0
+}
+
+func (x *QueueAlerts) GetDisabled() []Verdict_Kind {
+	if x != nil {
+		return x.Disabled
+	}
+	return nil
+}
+
 // The connection that has a queue for itself.
 type QueueOwner struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -713,7 +845,7 @@ type QueueOwner struct {
 
 func (x *QueueOwner) Reset() {
 	*x = QueueOwner{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -725,7 +857,7 @@ func (x *QueueOwner) String() string {
 func (*QueueOwner) ProtoMessage() {}
 
 func (x *QueueOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -738,7 +870,7 @@ func (x *QueueOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueOwner.ProtoReflect.Descriptor instead.
 func (*QueueOwner) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *QueueOwner) GetNode() uint64 {
@@ -773,7 +905,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -785,7 +917,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -798,7 +930,7 @@ func (x *Label) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Label.ProtoReflect.Descriptor instead.
 func (*Label) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Label) GetName() string {
@@ -848,7 +980,7 @@ type QueueRules struct {
 
 func (x *QueueRules) Reset() {
 	*x = QueueRules{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -860,7 +992,7 @@ func (x *QueueRules) String() string {
 func (*QueueRules) ProtoMessage() {}
 
 func (x *QueueRules) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -873,7 +1005,7 @@ func (x *QueueRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRules.ProtoReflect.Descriptor instead.
 func (*QueueRules) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *QueueRules) GetPaused() Paused {
@@ -965,7 +1097,7 @@ type QueueLimits struct {
 
 func (x *QueueLimits) Reset() {
 	*x = QueueLimits{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -977,7 +1109,7 @@ func (x *QueueLimits) String() string {
 func (*QueueLimits) ProtoMessage() {}
 
 func (x *QueueLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -990,7 +1122,7 @@ func (x *QueueLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueLimits.ProtoReflect.Descriptor instead.
 func (*QueueLimits) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *QueueLimits) GetMaxMessages() uint64 {
@@ -1034,7 +1166,7 @@ type Binding struct {
 
 func (x *Binding) Reset() {
 	*x = Binding{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1046,7 +1178,7 @@ func (x *Binding) String() string {
 func (*Binding) ProtoMessage() {}
 
 func (x *Binding) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1059,7 +1191,7 @@ func (x *Binding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Binding.ProtoReflect.Descriptor instead.
 func (*Binding) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Binding) GetTopic() string {
@@ -1118,7 +1250,7 @@ type HeaderMatch struct {
 
 func (x *HeaderMatch) Reset() {
 	*x = HeaderMatch{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1130,7 +1262,7 @@ func (x *HeaderMatch) String() string {
 func (*HeaderMatch) ProtoMessage() {}
 
 func (x *HeaderMatch) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1143,7 +1275,7 @@ func (x *HeaderMatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeaderMatch.ProtoReflect.Descriptor instead.
 func (*HeaderMatch) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *HeaderMatch) GetName() string {
@@ -1207,7 +1339,7 @@ type TopicSpec struct {
 
 func (x *TopicSpec) Reset() {
 	*x = TopicSpec{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1219,7 +1351,7 @@ func (x *TopicSpec) String() string {
 func (*TopicSpec) ProtoMessage() {}
 
 func (x *TopicSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1232,7 +1364,7 @@ func (x *TopicSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicSpec.ProtoReflect.Descriptor instead.
 func (*TopicSpec) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TopicSpec) GetPartitions() uint32 {
@@ -1355,7 +1487,7 @@ type Exchange struct {
 
 func (x *Exchange) Reset() {
 	*x = Exchange{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1367,7 +1499,7 @@ func (x *Exchange) String() string {
 func (*Exchange) ProtoMessage() {}
 
 func (x *Exchange) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1380,7 +1512,7 @@ func (x *Exchange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exchange.ProtoReflect.Descriptor instead.
 func (*Exchange) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{8}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Exchange) GetType() Exchange_Type {
@@ -1444,7 +1576,7 @@ type TopologyObject struct {
 
 func (x *TopologyObject) Reset() {
 	*x = TopologyObject{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1456,7 +1588,7 @@ func (x *TopologyObject) String() string {
 func (*TopologyObject) ProtoMessage() {}
 
 func (x *TopologyObject) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1469,7 +1601,7 @@ func (x *TopologyObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopologyObject.ProtoReflect.Descriptor instead.
 func (*TopologyObject) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{9}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TopologyObject) GetAddress() string {
@@ -1547,7 +1679,7 @@ type QueueSpec_Delivery struct {
 
 func (x *QueueSpec_Delivery) Reset() {
 	*x = QueueSpec_Delivery{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1559,7 +1691,7 @@ func (x *QueueSpec_Delivery) String() string {
 func (*QueueSpec_Delivery) ProtoMessage() {}
 
 func (x *QueueSpec_Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1615,7 +1747,7 @@ type QueueSpec_Backoff struct {
 
 func (x *QueueSpec_Backoff) Reset() {
 	*x = QueueSpec_Backoff{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1627,7 +1759,7 @@ func (x *QueueSpec_Backoff) String() string {
 func (*QueueSpec_Backoff) ProtoMessage() {}
 
 func (x *QueueSpec_Backoff) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1688,7 +1820,7 @@ type QueueSpec_DeadLetter struct {
 
 func (x *QueueSpec_DeadLetter) Reset() {
 	*x = QueueSpec_DeadLetter{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1700,7 +1832,7 @@ func (x *QueueSpec_DeadLetter) String() string {
 func (*QueueSpec_DeadLetter) ProtoMessage() {}
 
 func (x *QueueSpec_DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1776,7 +1908,7 @@ type TopicSpec_Compaction struct {
 
 func (x *TopicSpec_Compaction) Reset() {
 	*x = TopicSpec_Compaction{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1788,7 +1920,7 @@ func (x *TopicSpec_Compaction) String() string {
 func (*TopicSpec_Compaction) ProtoMessage() {}
 
 func (x *TopicSpec_Compaction) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1801,7 +1933,7 @@ func (x *TopicSpec_Compaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicSpec_Compaction.ProtoReflect.Descriptor instead.
 func (*TopicSpec_Compaction) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{7, 0}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{8, 0}
 }
 
 func (x *TopicSpec_Compaction) GetTombstones() *durationpb.Duration {
@@ -1844,7 +1976,7 @@ type TopicSpec_Retention struct {
 
 func (x *TopicSpec_Retention) Reset() {
 	*x = TopicSpec_Retention{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1856,7 +1988,7 @@ func (x *TopicSpec_Retention) String() string {
 func (*TopicSpec_Retention) ProtoMessage() {}
 
 func (x *TopicSpec_Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1869,7 +2001,7 @@ func (x *TopicSpec_Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicSpec_Retention.ProtoReflect.Descriptor instead.
 func (*TopicSpec_Retention) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{7, 1}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{8, 1}
 }
 
 func (x *TopicSpec_Retention) GetAge() *durationpb.Duration {
@@ -1897,7 +2029,7 @@ var File_millrace_go_client_v1_topology_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\n" +
-	"$millrace_go_client/v1/topology.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\"\x86\f\n" +
+	"$millrace_go_client/v1/topology.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\"\x81\r\n" +
 	"\tQueueSpec\x12:\n" +
 	"\bbindings\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.BindingR\bbindings\x12E\n" +
 	"\bdelivery\x18\x02 \x01(\v2).millrace_go_client.v1.QueueSpec.DeliveryR\bdelivery\x12:\n" +
@@ -1920,7 +2052,9 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"autoDelete\x128\n" +
 	"\n" +
 	"unused_ttl\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\tunusedTtl\x127\n" +
-	"\x05owner\x18\x12 \x01(\v2!.millrace_go_client.v1.QueueOwnerR\x05owner\x1a\xd7\x01\n" +
+	"\x05owner\x18\x12 \x01(\v2!.millrace_go_client.v1.QueueOwnerR\x05owner\x12:\n" +
+	"\x06alerts\x18\x13 \x01(\v2\".millrace_go_client.v1.QueueAlertsR\x06alerts\x12=\n" +
+	"\ametrics\x18\x14 \x01(\x0e2#.millrace_go_client.v1.QueueMetricsR\ametrics\x1a\xd7\x01\n" +
 	"\bDelivery\x12<\n" +
 	"\fack_deadline\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\vackDeadline\x12\"\n" +
 	"\rmax_in_flight\x18\x02 \x01(\rR\vmaxInFlight\x12%\n" +
@@ -1941,7 +2075,11 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"by_subject\x18\b \x01(\bR\tbySubjectB\n" +
 	"\n" +
 	"\b_subjectB\x0e\n" +
-	"\f_replication\"V\n" +
+	"\f_replication\"\x9b\x01\n" +
+	"\vQueueAlerts\x121\n" +
+	"\x06oldest\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06oldest\x12\x18\n" +
+	"\abacklog\x18\x02 \x01(\x04R\abacklog\x12?\n" +
+	"\bdisabled\x18\x03 \x03(\x0e2#.millrace_go_client.v1.Verdict.KindR\bdisabled\"V\n" +
 	"\n" +
 	"QueueOwner\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x06R\x04node\x12\x14\n" +
@@ -2067,7 +2205,12 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"generation\x128\n" +
 	"\x05queue\x18\x04 \x01(\v2 .millrace_go_client.v1.QueueSpecH\x00R\x05queue\x128\n" +
 	"\x05topic\x18\x05 \x01(\v2 .millrace_go_client.v1.TopicSpecH\x00R\x05topicB\x06\n" +
-	"\x04spec*_\n" +
+	"\x04spec*D\n" +
+	"\fQueueMetrics\x12\x1d\n" +
+	"\x19QUEUE_METRICS_UNSPECIFIED\x10\x00\x12\n" +
+	"\n" +
+	"\x06ALWAYS\x10\x01\x12\t\n" +
+	"\x05NEVER\x10\x02*_\n" +
 	"\x06Paused\x12\x12\n" +
 	"\x0eNOTHING_PAUSED\x10\x00\x12\x15\n" +
 	"\x11PUBLISHING_PAUSED\x10\x01\x12\x13\n" +
@@ -2102,89 +2245,96 @@ func file_millrace_go_client_v1_topology_proto_rawDescGZIP() []byte {
 	return file_millrace_go_client_v1_topology_proto_rawDescData
 }
 
-var file_millrace_go_client_v1_topology_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_millrace_go_client_v1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_millrace_go_client_v1_topology_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
+var file_millrace_go_client_v1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_millrace_go_client_v1_topology_proto_goTypes = []any{
-	(Paused)(0),                   // 0: millrace_go_client.v1.Paused
-	(Partitioner)(0),              // 1: millrace_go_client.v1.Partitioner
-	(DeletionPolicy)(0),           // 2: millrace_go_client.v1.DeletionPolicy
-	(DeclaredBy)(0),               // 3: millrace_go_client.v1.DeclaredBy
-	(QueueRules_Overflow)(0),      // 4: millrace_go_client.v1.QueueRules.Overflow
-	(QueueRules_Ordering)(0),      // 5: millrace_go_client.v1.QueueRules.Ordering
-	(Binding_Start)(0),            // 6: millrace_go_client.v1.Binding.Start
-	(Binding_Match)(0),            // 7: millrace_go_client.v1.Binding.Match
-	(Exchange_Type)(0),            // 8: millrace_go_client.v1.Exchange.Type
-	(*QueueSpec)(nil),             // 9: millrace_go_client.v1.QueueSpec
-	(*QueueOwner)(nil),            // 10: millrace_go_client.v1.QueueOwner
-	(*Label)(nil),                 // 11: millrace_go_client.v1.Label
-	(*QueueRules)(nil),            // 12: millrace_go_client.v1.QueueRules
-	(*QueueLimits)(nil),           // 13: millrace_go_client.v1.QueueLimits
-	(*Binding)(nil),               // 14: millrace_go_client.v1.Binding
-	(*HeaderMatch)(nil),           // 15: millrace_go_client.v1.HeaderMatch
-	(*TopicSpec)(nil),             // 16: millrace_go_client.v1.TopicSpec
-	(*Exchange)(nil),              // 17: millrace_go_client.v1.Exchange
-	(*TopologyObject)(nil),        // 18: millrace_go_client.v1.TopologyObject
-	(*QueueSpec_Delivery)(nil),    // 19: millrace_go_client.v1.QueueSpec.Delivery
-	(*QueueSpec_Backoff)(nil),     // 20: millrace_go_client.v1.QueueSpec.Backoff
-	(*QueueSpec_DeadLetter)(nil),  // 21: millrace_go_client.v1.QueueSpec.DeadLetter
-	(*TopicSpec_Compaction)(nil),  // 22: millrace_go_client.v1.TopicSpec.Compaction
-	(*TopicSpec_Retention)(nil),   // 23: millrace_go_client.v1.TopicSpec.Retention
-	(*durationpb.Duration)(nil),   // 24: google.protobuf.Duration
-	(Durability)(0),               // 25: millrace_go_client.v1.Durability
-	(*timestamppb.Timestamp)(nil), // 26: google.protobuf.Timestamp
-	(*Header)(nil),                // 27: millrace_go_client.v1.Header
+	(QueueMetrics)(0),             // 0: millrace_go_client.v1.QueueMetrics
+	(Paused)(0),                   // 1: millrace_go_client.v1.Paused
+	(Partitioner)(0),              // 2: millrace_go_client.v1.Partitioner
+	(DeletionPolicy)(0),           // 3: millrace_go_client.v1.DeletionPolicy
+	(DeclaredBy)(0),               // 4: millrace_go_client.v1.DeclaredBy
+	(QueueRules_Overflow)(0),      // 5: millrace_go_client.v1.QueueRules.Overflow
+	(QueueRules_Ordering)(0),      // 6: millrace_go_client.v1.QueueRules.Ordering
+	(Binding_Start)(0),            // 7: millrace_go_client.v1.Binding.Start
+	(Binding_Match)(0),            // 8: millrace_go_client.v1.Binding.Match
+	(Exchange_Type)(0),            // 9: millrace_go_client.v1.Exchange.Type
+	(*QueueSpec)(nil),             // 10: millrace_go_client.v1.QueueSpec
+	(*QueueAlerts)(nil),           // 11: millrace_go_client.v1.QueueAlerts
+	(*QueueOwner)(nil),            // 12: millrace_go_client.v1.QueueOwner
+	(*Label)(nil),                 // 13: millrace_go_client.v1.Label
+	(*QueueRules)(nil),            // 14: millrace_go_client.v1.QueueRules
+	(*QueueLimits)(nil),           // 15: millrace_go_client.v1.QueueLimits
+	(*Binding)(nil),               // 16: millrace_go_client.v1.Binding
+	(*HeaderMatch)(nil),           // 17: millrace_go_client.v1.HeaderMatch
+	(*TopicSpec)(nil),             // 18: millrace_go_client.v1.TopicSpec
+	(*Exchange)(nil),              // 19: millrace_go_client.v1.Exchange
+	(*TopologyObject)(nil),        // 20: millrace_go_client.v1.TopologyObject
+	(*QueueSpec_Delivery)(nil),    // 21: millrace_go_client.v1.QueueSpec.Delivery
+	(*QueueSpec_Backoff)(nil),     // 22: millrace_go_client.v1.QueueSpec.Backoff
+	(*QueueSpec_DeadLetter)(nil),  // 23: millrace_go_client.v1.QueueSpec.DeadLetter
+	(*TopicSpec_Compaction)(nil),  // 24: millrace_go_client.v1.TopicSpec.Compaction
+	(*TopicSpec_Retention)(nil),   // 25: millrace_go_client.v1.TopicSpec.Retention
+	(*durationpb.Duration)(nil),   // 26: google.protobuf.Duration
+	(Durability)(0),               // 27: millrace_go_client.v1.Durability
+	(Verdict_Kind)(0),             // 28: millrace_go_client.v1.Verdict.Kind
+	(*timestamppb.Timestamp)(nil), // 29: google.protobuf.Timestamp
+	(*Header)(nil),                // 30: millrace_go_client.v1.Header
 }
 var file_millrace_go_client_v1_topology_proto_depIdxs = []int32{
-	14, // 0: millrace_go_client.v1.QueueSpec.bindings:type_name -> millrace_go_client.v1.Binding
-	19, // 1: millrace_go_client.v1.QueueSpec.delivery:type_name -> millrace_go_client.v1.QueueSpec.Delivery
-	13, // 2: millrace_go_client.v1.QueueSpec.limits:type_name -> millrace_go_client.v1.QueueLimits
-	21, // 3: millrace_go_client.v1.QueueSpec.dead_letter:type_name -> millrace_go_client.v1.QueueSpec.DeadLetter
-	2,  // 4: millrace_go_client.v1.QueueSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
-	24, // 5: millrace_go_client.v1.QueueSpec.dedup_window:type_name -> google.protobuf.Duration
-	25, // 6: millrace_go_client.v1.QueueSpec.durability:type_name -> millrace_go_client.v1.Durability
-	24, // 7: millrace_go_client.v1.QueueSpec.orphan_ttl:type_name -> google.protobuf.Duration
-	12, // 8: millrace_go_client.v1.QueueSpec.rules:type_name -> millrace_go_client.v1.QueueRules
-	24, // 9: millrace_go_client.v1.QueueSpec.receive_wait:type_name -> google.protobuf.Duration
-	11, // 10: millrace_go_client.v1.QueueSpec.labels:type_name -> millrace_go_client.v1.Label
-	24, // 11: millrace_go_client.v1.QueueSpec.unused_ttl:type_name -> google.protobuf.Duration
-	10, // 12: millrace_go_client.v1.QueueSpec.owner:type_name -> millrace_go_client.v1.QueueOwner
-	0,  // 13: millrace_go_client.v1.QueueRules.paused:type_name -> millrace_go_client.v1.Paused
-	24, // 14: millrace_go_client.v1.QueueRules.delay:type_name -> google.protobuf.Duration
-	24, // 15: millrace_go_client.v1.QueueRules.ttl:type_name -> google.protobuf.Duration
-	4,  // 16: millrace_go_client.v1.QueueRules.overflow:type_name -> millrace_go_client.v1.QueueRules.Overflow
-	5,  // 17: millrace_go_client.v1.QueueRules.ordering:type_name -> millrace_go_client.v1.QueueRules.Ordering
-	15, // 18: millrace_go_client.v1.Binding.headers:type_name -> millrace_go_client.v1.HeaderMatch
-	7,  // 19: millrace_go_client.v1.Binding.match:type_name -> millrace_go_client.v1.Binding.Match
-	6,  // 20: millrace_go_client.v1.Binding.start:type_name -> millrace_go_client.v1.Binding.Start
-	26, // 21: millrace_go_client.v1.Binding.start_at:type_name -> google.protobuf.Timestamp
-	27, // 22: millrace_go_client.v1.HeaderMatch.typed:type_name -> millrace_go_client.v1.Header
-	23, // 23: millrace_go_client.v1.TopicSpec.retention:type_name -> millrace_go_client.v1.TopicSpec.Retention
-	2,  // 24: millrace_go_client.v1.TopicSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
-	24, // 25: millrace_go_client.v1.TopicSpec.dedup_window:type_name -> google.protobuf.Duration
-	25, // 26: millrace_go_client.v1.TopicSpec.durability:type_name -> millrace_go_client.v1.Durability
-	24, // 27: millrace_go_client.v1.TopicSpec.orphan_ttl:type_name -> google.protobuf.Duration
-	1,  // 28: millrace_go_client.v1.TopicSpec.partitioner:type_name -> millrace_go_client.v1.Partitioner
-	11, // 29: millrace_go_client.v1.TopicSpec.labels:type_name -> millrace_go_client.v1.Label
-	17, // 30: millrace_go_client.v1.TopicSpec.exchange:type_name -> millrace_go_client.v1.Exchange
-	22, // 31: millrace_go_client.v1.TopicSpec.compaction:type_name -> millrace_go_client.v1.TopicSpec.Compaction
-	14, // 32: millrace_go_client.v1.TopicSpec.bindings:type_name -> millrace_go_client.v1.Binding
-	8,  // 33: millrace_go_client.v1.Exchange.type:type_name -> millrace_go_client.v1.Exchange.Type
-	9,  // 34: millrace_go_client.v1.TopologyObject.queue:type_name -> millrace_go_client.v1.QueueSpec
-	16, // 35: millrace_go_client.v1.TopologyObject.topic:type_name -> millrace_go_client.v1.TopicSpec
-	24, // 36: millrace_go_client.v1.QueueSpec.Delivery.ack_deadline:type_name -> google.protobuf.Duration
-	20, // 37: millrace_go_client.v1.QueueSpec.Delivery.backoff:type_name -> millrace_go_client.v1.QueueSpec.Backoff
-	24, // 38: millrace_go_client.v1.QueueSpec.Backoff.initial:type_name -> google.protobuf.Duration
-	24, // 39: millrace_go_client.v1.QueueSpec.Backoff.max:type_name -> google.protobuf.Duration
-	13, // 40: millrace_go_client.v1.QueueSpec.DeadLetter.limits:type_name -> millrace_go_client.v1.QueueLimits
-	24, // 41: millrace_go_client.v1.TopicSpec.Compaction.tombstones:type_name -> google.protobuf.Duration
-	24, // 42: millrace_go_client.v1.TopicSpec.Compaction.min_lag:type_name -> google.protobuf.Duration
-	24, // 43: millrace_go_client.v1.TopicSpec.Compaction.max_lag:type_name -> google.protobuf.Duration
-	24, // 44: millrace_go_client.v1.TopicSpec.Retention.age:type_name -> google.protobuf.Duration
-	45, // [45:45] is the sub-list for method output_type
-	45, // [45:45] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	16, // 0: millrace_go_client.v1.QueueSpec.bindings:type_name -> millrace_go_client.v1.Binding
+	21, // 1: millrace_go_client.v1.QueueSpec.delivery:type_name -> millrace_go_client.v1.QueueSpec.Delivery
+	15, // 2: millrace_go_client.v1.QueueSpec.limits:type_name -> millrace_go_client.v1.QueueLimits
+	23, // 3: millrace_go_client.v1.QueueSpec.dead_letter:type_name -> millrace_go_client.v1.QueueSpec.DeadLetter
+	3,  // 4: millrace_go_client.v1.QueueSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
+	26, // 5: millrace_go_client.v1.QueueSpec.dedup_window:type_name -> google.protobuf.Duration
+	27, // 6: millrace_go_client.v1.QueueSpec.durability:type_name -> millrace_go_client.v1.Durability
+	26, // 7: millrace_go_client.v1.QueueSpec.orphan_ttl:type_name -> google.protobuf.Duration
+	14, // 8: millrace_go_client.v1.QueueSpec.rules:type_name -> millrace_go_client.v1.QueueRules
+	26, // 9: millrace_go_client.v1.QueueSpec.receive_wait:type_name -> google.protobuf.Duration
+	13, // 10: millrace_go_client.v1.QueueSpec.labels:type_name -> millrace_go_client.v1.Label
+	26, // 11: millrace_go_client.v1.QueueSpec.unused_ttl:type_name -> google.protobuf.Duration
+	12, // 12: millrace_go_client.v1.QueueSpec.owner:type_name -> millrace_go_client.v1.QueueOwner
+	11, // 13: millrace_go_client.v1.QueueSpec.alerts:type_name -> millrace_go_client.v1.QueueAlerts
+	0,  // 14: millrace_go_client.v1.QueueSpec.metrics:type_name -> millrace_go_client.v1.QueueMetrics
+	26, // 15: millrace_go_client.v1.QueueAlerts.oldest:type_name -> google.protobuf.Duration
+	28, // 16: millrace_go_client.v1.QueueAlerts.disabled:type_name -> millrace_go_client.v1.Verdict.Kind
+	1,  // 17: millrace_go_client.v1.QueueRules.paused:type_name -> millrace_go_client.v1.Paused
+	26, // 18: millrace_go_client.v1.QueueRules.delay:type_name -> google.protobuf.Duration
+	26, // 19: millrace_go_client.v1.QueueRules.ttl:type_name -> google.protobuf.Duration
+	5,  // 20: millrace_go_client.v1.QueueRules.overflow:type_name -> millrace_go_client.v1.QueueRules.Overflow
+	6,  // 21: millrace_go_client.v1.QueueRules.ordering:type_name -> millrace_go_client.v1.QueueRules.Ordering
+	17, // 22: millrace_go_client.v1.Binding.headers:type_name -> millrace_go_client.v1.HeaderMatch
+	8,  // 23: millrace_go_client.v1.Binding.match:type_name -> millrace_go_client.v1.Binding.Match
+	7,  // 24: millrace_go_client.v1.Binding.start:type_name -> millrace_go_client.v1.Binding.Start
+	29, // 25: millrace_go_client.v1.Binding.start_at:type_name -> google.protobuf.Timestamp
+	30, // 26: millrace_go_client.v1.HeaderMatch.typed:type_name -> millrace_go_client.v1.Header
+	25, // 27: millrace_go_client.v1.TopicSpec.retention:type_name -> millrace_go_client.v1.TopicSpec.Retention
+	3,  // 28: millrace_go_client.v1.TopicSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
+	26, // 29: millrace_go_client.v1.TopicSpec.dedup_window:type_name -> google.protobuf.Duration
+	27, // 30: millrace_go_client.v1.TopicSpec.durability:type_name -> millrace_go_client.v1.Durability
+	26, // 31: millrace_go_client.v1.TopicSpec.orphan_ttl:type_name -> google.protobuf.Duration
+	2,  // 32: millrace_go_client.v1.TopicSpec.partitioner:type_name -> millrace_go_client.v1.Partitioner
+	13, // 33: millrace_go_client.v1.TopicSpec.labels:type_name -> millrace_go_client.v1.Label
+	19, // 34: millrace_go_client.v1.TopicSpec.exchange:type_name -> millrace_go_client.v1.Exchange
+	24, // 35: millrace_go_client.v1.TopicSpec.compaction:type_name -> millrace_go_client.v1.TopicSpec.Compaction
+	16, // 36: millrace_go_client.v1.TopicSpec.bindings:type_name -> millrace_go_client.v1.Binding
+	9,  // 37: millrace_go_client.v1.Exchange.type:type_name -> millrace_go_client.v1.Exchange.Type
+	10, // 38: millrace_go_client.v1.TopologyObject.queue:type_name -> millrace_go_client.v1.QueueSpec
+	18, // 39: millrace_go_client.v1.TopologyObject.topic:type_name -> millrace_go_client.v1.TopicSpec
+	26, // 40: millrace_go_client.v1.QueueSpec.Delivery.ack_deadline:type_name -> google.protobuf.Duration
+	22, // 41: millrace_go_client.v1.QueueSpec.Delivery.backoff:type_name -> millrace_go_client.v1.QueueSpec.Backoff
+	26, // 42: millrace_go_client.v1.QueueSpec.Backoff.initial:type_name -> google.protobuf.Duration
+	26, // 43: millrace_go_client.v1.QueueSpec.Backoff.max:type_name -> google.protobuf.Duration
+	15, // 44: millrace_go_client.v1.QueueSpec.DeadLetter.limits:type_name -> millrace_go_client.v1.QueueLimits
+	26, // 45: millrace_go_client.v1.TopicSpec.Compaction.tombstones:type_name -> google.protobuf.Duration
+	26, // 46: millrace_go_client.v1.TopicSpec.Compaction.min_lag:type_name -> google.protobuf.Duration
+	26, // 47: millrace_go_client.v1.TopicSpec.Compaction.max_lag:type_name -> google.protobuf.Duration
+	26, // 48: millrace_go_client.v1.TopicSpec.Retention.age:type_name -> google.protobuf.Duration
+	49, // [49:49] is the sub-list for method output_type
+	49, // [49:49] is the sub-list for method input_type
+	49, // [49:49] is the sub-list for extension type_name
+	49, // [49:49] is the sub-list for extension extendee
+	0,  // [0:49] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_topology_proto_init() }
@@ -2192,25 +2342,26 @@ func file_millrace_go_client_v1_topology_proto_init() {
 	if File_millrace_go_client_v1_topology_proto != nil {
 		return
 	}
+	file_millrace_go_client_v1_activity_proto_init()
 	file_millrace_go_client_v1_error_proto_init()
 	file_millrace_go_client_v1_message_proto_init()
 	file_millrace_go_client_v1_topology_proto_msgTypes[0].OneofWrappers = []any{}
-	file_millrace_go_client_v1_topology_proto_msgTypes[3].OneofWrappers = []any{}
-	file_millrace_go_client_v1_topology_proto_msgTypes[6].OneofWrappers = []any{}
+	file_millrace_go_client_v1_topology_proto_msgTypes[4].OneofWrappers = []any{}
 	file_millrace_go_client_v1_topology_proto_msgTypes[7].OneofWrappers = []any{}
-	file_millrace_go_client_v1_topology_proto_msgTypes[9].OneofWrappers = []any{
+	file_millrace_go_client_v1_topology_proto_msgTypes[8].OneofWrappers = []any{}
+	file_millrace_go_client_v1_topology_proto_msgTypes[10].OneofWrappers = []any{
 		(*TopologyObject_Queue)(nil),
 		(*TopologyObject_Topic)(nil),
 	}
-	file_millrace_go_client_v1_topology_proto_msgTypes[12].OneofWrappers = []any{}
 	file_millrace_go_client_v1_topology_proto_msgTypes[13].OneofWrappers = []any{}
+	file_millrace_go_client_v1_topology_proto_msgTypes[14].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_topology_proto_rawDesc), len(file_millrace_go_client_v1_topology_proto_rawDesc)),
-			NumEnums:      9,
-			NumMessages:   15,
+			NumEnums:      10,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
