@@ -43,7 +43,12 @@ struct Counted {
 
 /// Runs `millrace dead-letters`.
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
-    args.target.queue()?;
+    let address = args.target.address()?;
+    if !address.is_queue() {
+        return Err(Failure::usage(format_args!(
+            "{address} is a topic, and has no dead letters; name a queue that is bound to it"
+        )));
+    }
     let client = args.connection.client()?;
     let named = call::reach(&client, &args.target, Duration::ZERO).await?;
     let address = holder(&client, named).await?;

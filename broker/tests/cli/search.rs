@@ -82,3 +82,25 @@ fn dead_letters_are_counted_by_cause_and_one_cause_is_sent_back() {
     assert_eq!(node.consume("1"), [letter["payload"].as_str().unwrap()]);
     assert_eq!(counted()["causes"].as_array().unwrap().len(), 1);
 }
+
+#[test]
+fn a_search_crosses_the_offsets_that_a_restore_has_skipped() {
+    let node = Node::serving(TOPOLOGY);
+    let publish = ["publish", "topic/events", "--key", "k", "--lines"];
+    node.text(&publish, b"1\n2\n");
+    // A search waits for the feature level, which a restore needs as well.
+    text(&node, "search topic/events");
+    let control = node.broker().addresses().control;
+    text(&node, &format!("restore --control http://{control}"));
+    node.text(&publish, b"3\n");
+
+    let mut found = Vec::new();
+    for order in ["", " --oldest-first"] {
+        let lines = text(&node, &format!("search topic/events --json{order}"));
+        let parsed = lines.lines().map(serde_json::from_str::<Value>);
+        found.extend(parsed.map(Result::unwrap));
+    }
+    assert!(found[0]["offset"].as_u64() > Some(1 << 50), "{found:?}");
+    let payloads = found.iter().map(|it| it["payload"].as_str().unwrap());
+    assert_eq!(String::from_iter(payloads), "321123");
+}
