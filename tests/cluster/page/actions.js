@@ -8,30 +8,36 @@ const link = (scope, name) => scope.getByRole("link", { name, exact: true });
 const button = (page, name) => page.getByRole("button", { name, exact: true });
 
 /** Follows the links from the overview to a queue's dead letters, and expects these causes. */
-export async function findCauses({ queue, causes }) {
-  const page = await tabOf("on-call");
-  // Figures in lists are those of the last sample, and a leader may change meanwhile.
-  await eventually(async () => {
-    await open(page, "overview");
-    await page.locator("#sections").getByRole("link", { name: "Dead letters" }).click();
-    await heading(page, "Dead letters");
-    assert.equal(await page.locator("#content td").getByRole("link", { name: queue }).count(), 1);
-    await page.locator("#content td").getByRole("link", { name: queue }).click();
-    await page.locator("#causes").waitFor();
-    const rows = await page.locator("#causes tbody tr").evaluateAll((all) => {
-      return all.map(({ cells }) => [cells[0].innerText, Number(cells[2].innerText)]);
-    });
-    assert.deepEqual(Object.fromEntries(rows), causes);
+async function openCauses(page, { queue, causes }) {
+  await open(page, "overview");
+  await page.locator("#sections").getByRole("link", { name: "Dead letters" }).click();
+  await page.waitForURL(/dead-letters/);
+  const listed = page.locator("#content td").getByRole("link", { name: queue });
+  assert.equal(await listed.count(), 1, await page.innerText("#content"));
+  await listed.click();
+  await page.waitForURL(/tab=dead/);
+  const rows = await page.locator("#causes tbody tr").evaluateAll((all) => {
+    return all.map(({ cells }) => [cells[0].innerText, Number(cells[2].innerText)]);
   });
+  assert.deepEqual(Object.fromEntries(rows), causes);
 }
 
-export async function sendBack({ queue, causes, mended }) {
-  await findCauses({ queue, causes });
+// Looking is repeated, because lists show the last sample, and a leader may change meanwhile.
+export async function findCauses(story) {
   const page = await tabOf("on-call");
-  const row = page.locator("#causes tr", { has: page.getByText(mended, { exact: true }) });
-  await link(row, "Send back…").click();
-  const messages = `${causes[mended]} messages`;
-  await heading(page, `Dry run: ${messages} would go back`);
+  await eventually(() => openCauses(page, story));
+}
+
+export async function sendBack(story) {
+  const page = await tabOf("on-call");
+  const messages = `${story.causes[story.mended]} messages`;
+  await eventually(async () => {
+    await openCauses(page, story);
+    const has = page.getByText(story.mended, { exact: true });
+    await link(page.locator("#causes tr", { has }), "Send back…").click();
+    await page.waitForURL(/send-back/);
+    assert.match(await page.innerText("#content"), new RegExp(`Dry run: ${messages} would`));
+  });
   await button(page, `Send back ${messages}`).click();
   await heading(page, `Sent back ${messages}`);
 }

@@ -113,7 +113,7 @@ impl<'a> Surfaces<'a> {
         Ok(format!("{}\n{}", said.lines.join("\n"), said.stderr))
     }
 
-    /// The series about an object's verdict, unless they are right: exactly one of all brokers
+    /// The series about an object's verdict, unless they are right: exactly one running broker
     /// reports a verdict that is not good, and none reports a good one.
     async fn other_series(
         &self,
@@ -121,11 +121,7 @@ impl<'a> Surfaces<'a> {
         name: &str,
         wanted: Option<Kind>,
     ) -> Result<Option<Vec<String>>> {
-        let (metric, label) = match wanted {
-            // Only leaders report queues.
-            Some(Kind::NoLeader) => ("millrace_shard_leads{".to_owned(), String::new()),
-            _ => (format!("millrace_{noun}_verdict{{"), format!("\"{name}\"")),
-        };
+        let (metric, label) = (format!("millrace_{noun}_verdict{{"), format!("\"{name}\""));
         let mut series = Vec::new();
         for node in (0..NODES).filter(|node| self.nodes.broker(*node).is_ok()) {
             let text = self.nodes.metrics(node).await?;
@@ -134,7 +130,7 @@ impl<'a> Surfaces<'a> {
             series.extend(text.lines().filter(about).filter(is_set).map(str::to_owned));
         }
         let is_right = match (wanted, series.as_slice()) {
-            (None | Some(Kind::NoLeader), all) => all.is_empty(),
+            (None, all) => all.is_empty(),
             (Some(kind), [one]) => one.contains(&format!("verdict=\"{}\"", kind.name())),
             _ => false,
         };
