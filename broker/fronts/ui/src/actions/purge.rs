@@ -105,7 +105,10 @@ async fn page(visit: &Visit<'_>, fault: Option<Fault>) -> Result<Reply, Fault> {
                 } }
                 div.plan {
                     p.grow {
-                        "Consumers keep the " (counted(now.in_flight, "message")) " in flight."
+                        "This cannot be undone. "
+                        @if now.in_flight > 0 {
+                            "Consumers keep the " (counted(now.in_flight, "message")) " in flight."
+                        }
                     }
                     (target.cancel())
                     button.go.bad { "Purge " (messages) }

@@ -54,9 +54,9 @@ pub(super) async fn show(visit: &Visit<'_>) -> Result<Reply, Fault> {
                 div.plan { p.grow { "No such dead letter waits here." } (target.cancel()) }
             } @else {
                 (table(&found.causes, unlisted))
+                p.plan { "Each arrives once, in the queue where it died. Later ones stay." }
                 form.plan method="post" action=(action) {
-                    p.grow { "Each arrives once, in the queue where it died. Later ones stay." }
-                    label {
+                    label.grow {
                         "Messages a second "
                         input type="number" name="rate" min="1" placeholder="No limit";
                     }

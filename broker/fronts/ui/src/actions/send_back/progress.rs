@@ -47,7 +47,7 @@ pub(super) async fn show(visit: &Visit<'_>, address: &Address, id: &str) -> Resu
             form.plan method="post" action=(href(address, id)) {
                 progress value=(sent) max=(wanted.max(1)) aria-label="Messages sent" {}
                 p.grow {
-                    @if is_live { "Keep this page open if it takes longer than your token lasts." }
+                    @if is_live { "While this page is in view, the task gets your renewed token." }
                     @else if sent < wanted { "The others were not sent by this task." }
                     @else { "All are on their way, or have arrived." }
                 }
