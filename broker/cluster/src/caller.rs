@@ -60,6 +60,8 @@ pub struct Caller {
 pub(crate) struct ClientOrigin {
     pub(crate) protocol: String,
     pub(crate) address: SocketAddr,
+    /// The name that the client has given its connection; may be empty.
+    pub(crate) name: String,
 }
 
 /// Position of a call in a distributed trace, in the format of W3C Trace Context.

@@ -17,7 +17,7 @@ use millrace_proto::v1;
 use millrace_types::NodeId;
 use tracing::info;
 
-use crate::caller::Caller;
+use crate::caller::{Caller, ClientOrigin};
 use crate::cluster::Cluster;
 
 pub(crate) use everywhere::{ConnectionSearch, EndConnection, FindConnections};
@@ -224,9 +224,14 @@ impl Default for ConnectionTable {
 }
 
 impl ConnectionTable {
-    /// The protocol of the newest connection from an address.
-    pub(crate) fn protocol_of(&self, client: SocketAddr) -> Option<&'static str> {
-        Some(self.rows().by_client.get(&client)?.last()?.arrival.protocol)
+    /// The newest connection from an address.
+    pub(crate) fn origin_of(&self, address: SocketAddr) -> Option<ClientOrigin> {
+        let row = Arc::clone(self.rows().by_client.get(&address)?.last()?);
+        Some(ClientOrigin {
+            protocol: row.arrival.protocol.to_owned(),
+            address,
+            name: row.client_name.get().cloned().unwrap_or_default(),
+        })
     }
 
     fn rows(&self) -> MutexGuard<'_, ConnectionRows> {

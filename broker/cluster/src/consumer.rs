@@ -143,6 +143,7 @@ impl Cluster {
         let opening = Opening {
             open,
             user,
+            name: crate::watch::telling_name(&open.consumer, &caller),
             client,
             tasks,
         };

@@ -38,6 +38,7 @@ use tokio::sync::watch;
 
 use crate::cluster::Cluster;
 use crate::tasks::Kind;
+pub(crate) use clients::telling_name;
 pub use clients::{consumer_facts, consumer_info};
 pub use namespace::{WatchedNamespace, WatchedShard};
 pub use object::{ActivityDetail, WatchedName, WatchedObject};

@@ -20,10 +20,10 @@ use bytes::Bytes;
 use millrace_engine::command::{Command, LeaseId, Settle, Window};
 use millrace_engine::outcome::Delivery;
 use millrace_storage::{ReadError, StoredRecord};
-use millrace_types::{Refusal, SessionId, Wall};
+use millrace_types::{Address, Refusal, SessionId, Wall};
 
 use crate::activity::attendance::{Attendee, ConsumerClient};
-use crate::broker::api::{Credit, Delivered, OpenConsumer, SettleTag};
+use crate::broker::api::{Credit, Delivered, SettleTag};
 use crate::disk::bodies::Bodies;
 use crate::node::Node;
 use crate::node::options::ANSWER_BYTES_MAX;
@@ -106,9 +106,9 @@ impl Consumer {
     }
 
     /// Names the client in descriptions and samples of its queue, until this value is dropped.
-    pub fn introduce(&mut self, open: &OpenConsumer, mut client: ConsumerClient) {
+    pub fn introduce(&mut self, queue: &Address, name: &str, mut client: ConsumerClient) {
         client.since = self.node.system_time();
-        let (queue, name) = (open.address.clone(), open.consumer.clone());
+        let (queue, name) = (queue.clone(), name.to_owned());
         let attendee = Arc::new(Attendee::new(queue, self.session(), name, client));
         self.node.figures.attendance.enter(&attendee);
         self.attendee = Some(attendee);

@@ -27,7 +27,7 @@ pub const PRINCIPAL: &str = "millrace-principal";
 const GROUP: &str = "millrace-group";
 /// The mode in which the other node has decided about the call.
 const DECIDED: &str = "millrace-decided";
-/// Protocol and address of a consumer's connection, with a space between them.
+/// Protocol, address and name of a consumer's connection, with spaces between them.
 const ORIGIN: &str = "millrace-origin";
 const AUTHORIZATION: &str = "authorization";
 const TRACE_PARENT: &str = "traceparent";
@@ -67,11 +67,20 @@ pub(crate) fn token(headers: &HeaderMap) -> Option<&[u8]> {
 }
 
 fn origin(headers: &HeaderMap) -> Option<Arc<ClientOrigin>> {
-    let (protocol, address) = headers.get(ORIGIN)?.to_str().ok()?.split_once(' ')?;
+    let text = std::str::from_utf8(headers.get(ORIGIN)?.as_bytes()).ok()?;
+    let mut parts = text.splitn(3, ' ');
     Some(Arc::new(ClientOrigin {
-        protocol: protocol.to_owned(),
-        address: address.parse().ok()?,
+        protocol: parts.next()?.to_owned(),
+        address: parts.next()?.parse().ok()?,
+        name: parts.next().unwrap_or_default().to_owned(),
     }))
+}
+
+/// A name keeps only the characters that every header can carry.
+fn origin_header(origin: &ClientOrigin) -> Option<MetadataValue<Ascii>> {
+    let name = origin.name.replace(|it: char| !it.is_ascii_graphic(), " ");
+    let text = format!("{} {} {name}", origin.protocol, origin.address);
+    text.trim_end().parse().ok()
 }
 
 fn vouched_for(headers: &HeaderMap) -> Option<Arc<Principal>> {
@@ -158,9 +167,7 @@ pub(crate) fn request<T>(caller: &Caller, door: &Door, message: T) -> Request<T>
             if let Some(token) = token {
                 metadata.insert(AUTHORIZATION, token.clone());
             }
-            if let Some(origin) = &caller.origin
-                && let Ok(value) = format!("{} {}", origin.protocol, origin.address).parse()
-            {
+            if let Some(value) = caller.origin.as_deref().and_then(origin_header) {
                 metadata.insert(ORIGIN, value);
             }
             vouched = vouch(caller);
@@ -272,6 +279,22 @@ mod tests {
         assert!(control.principal().unwrap().is_control());
         let of_nobody = of_peer(&headers(&[(HOPS, "1")]));
         assert!(of_nobody.principal().is_none());
+    }
+
+    #[test]
+    fn only_the_peer_port_learns_how_a_consumer_is_connected() {
+        for (given, shown) in [("", ""), ("billing é 7", "billing   7")] {
+            let origin = |name: &str| ClientOrigin {
+                protocol: "amqp".into(),
+                address: "[::1]:40000".parse().unwrap(),
+                name: name.into(),
+            };
+            let client = Caller::anyone().coming_from(Some(Arc::new(origin(given))));
+            let passed_on = request(&client, &Door::Peers(None), ());
+            let passed_on = passed_on.metadata().as_ref();
+            assert_eq!(of_peer(passed_on).origin.as_deref(), Some(&origin(shown)));
+            assert_eq!(of_client(passed_on).origin, None);
+        }
     }
 
     #[test]

@@ -25,6 +25,8 @@ pub(super) struct Opening<'a> {
     pub(super) open: &'a OpenConsumer,
     /// The session has to belong to this user. A remote leader reads the name from the headers.
     pub(super) user: Option<&'a str>,
+    /// The name under which samples show the consumer.
+    pub(super) name: &'a str,
     pub(super) client: ConsumerClient,
     pub(super) tasks: &'a Tasks,
 }
@@ -35,7 +37,7 @@ impl AtLeader for Opening<'_> {
     async fn here(&mut self, broker: &Broker) -> Result<Self::Answer, Refusal> {
         let opening = broker.open_consumer_as(self.open.clone(), self.user);
         let (mut consumer, events) = opening.await?;
-        consumer.introduce(self.open, self.client.clone());
+        consumer.introduce(&self.open.address, self.name, self.client.clone());
         let opened = Opened {
             session: consumer.session(),
             session_ttl: consumer.session_ttl(),

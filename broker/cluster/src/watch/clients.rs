@@ -6,7 +6,7 @@ use std::sync::Arc;
 use millrace_node::{ConsumerClient, ConsumerFacts};
 use millrace_proto::v1;
 
-use crate::caller::{Caller, ClientOrigin};
+use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::wire::{timestamp, wall};
 
@@ -15,8 +15,7 @@ impl Cluster {
     pub(crate) fn introduced(&self, caller: &Caller) -> (Caller, ConsumerClient) {
         let own = || {
             let address = caller.source().address.filter(|_| !caller.is_of_node())?;
-            let protocol = self.connection_table().protocol_of(address)?.to_owned();
-            Some(Arc::new(ClientOrigin { protocol, address }))
+            self.connection_table().origin_of(address).map(Arc::new)
         };
         let origin = caller.origin().cloned().or_else(own);
         let client = ConsumerClient {
@@ -27,6 +26,15 @@ impl Cluster {
         };
         (caller.clone().coming_from(origin), client)
     }
+}
+
+/// The name of a consumer for people: that of its connection, if its own is empty or is a tag that
+/// a library for AMQP has generated.
+pub(crate) fn telling_name<'a>(consumer: &'a str, caller: &'a Caller) -> &'a str {
+    let own = consumer.strip_prefix("amq.").unwrap_or(consumer);
+    let origin = caller.origin().filter(|it| !it.name.is_empty());
+    let origin = origin.filter(|_| own.is_empty() || own.starts_with("ctag"));
+    origin.map_or(consumer, |origin| &origin.name)
 }
 
 /// Converts a session for the protocol.

@@ -107,9 +107,9 @@ fn unattended(it: &Situation<'_>) -> Option<String> {
         let protocol = words::protocol(&exit.client.protocol);
         let name = match (words::plain(&exit.name), protocol) {
             (name, protocol) if name.is_empty() && protocol.is_empty() => String::new(),
-            (name, protocol) if name.is_empty() => format!(" ({protocol})"),
+            (name, protocol) if name.is_empty() => format!(", over {protocol},"),
             (name, protocol) if protocol.is_empty() => format!(", {name},"),
-            (name, protocol) => format!(", {name} ({protocol}),"),
+            (name, protocol) => format!(", {name} over {protocol},"),
         };
         let how = if exit.is_lost {
             "lost its connection"
@@ -267,13 +267,14 @@ fn beyond_limit(it: &Situation<'_>) -> Option<String> {
 fn pace(it: &Situation<'_>) -> Option<String> {
     let rates = it.rates?;
     let (received, done) = (words::rate(rates.received), words::rate(rates.done));
+    let received = format!("{received} messages a second arrive");
     let consumers = consumers(it);
     Some(match it.seen.role {
         ObjectRole::Group => {
             let partitions = counted(it.seen.partitions, ["partition", "partitions"]);
-            format!("{received} a second arrive, {done} are read, by {consumers} for {partitions}.")
+            format!("{received} and {done} are read, with {consumers} for {partitions}.")
         }
-        _ => format!("{received} a second arrive, {done} are done, with {consumers}."),
+        _ => format!("{received} and {done} are done, with {consumers}."),
     })
 }
 

@@ -87,8 +87,8 @@ const FAULTS: [(&str, Fault, Kind, &str); 13] = [
         "the last consumer crashes",
         crash,
         Kind::NobodyConsumes,
-        "650 messages wait, the oldest for 65 s. The last consumer, billing-7f9 (AMQP), lost its \
-         connection 65 s ago. At this rate the queue is full in 2 h.",
+        "650 messages wait, the oldest for 65 s. The last consumer, billing-7f9 over AMQP, lost \
+         its connection 65 s ago. At this rate the queue is full in 2 h.",
     ),
     (
         "a poller stops",
@@ -155,8 +155,8 @@ const FAULTS: [(&str, Fault, Kind, &str); 13] = [
         "a message is too old",
         |seen, _| (seen.ready, seen.oldest, seen.alerts.oldest_ms) = (1, Some(at(0)), 10_000),
         Kind::FallsBehind,
-        "1 message waits, for 2 min. The limit alerts.oldest is 10 s. 10 a second arrive, 10 are \
-         done, with 2 consumers.",
+        "1 message waits, for 2 min. The limit alerts.oldest is 10 s. 10 messages a second \
+         arrive and 10 are done, with 2 consumers.",
     ),
     (
         "a group has no member",
@@ -257,8 +257,8 @@ fn a_backlog_falls_behind_after_five_minutes_of_growth() {
     assert_eq!((behind[0].0, behind[behind.len() - 1].0), (295, 425));
     assert_eq!(
         behind[0].2,
-        "The backlog has grown by 50 a second for 5 min, to 15,000 messages. 10 a second arrive, \
-         10 are done, with 2 consumers."
+        "The backlog has grown by 50 a second for 5 min, to 15,000 messages. 10 messages a second \
+         arrive and 10 are done, with 2 consumers."
     );
 }
 
