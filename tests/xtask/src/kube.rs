@@ -214,7 +214,7 @@ fn suite_command(house: &House, options: &Options) -> Result<Command> {
     }
     // Only one case runs this test program, and it takes long to build.
     let only = options.only.as_deref();
-    if has_nodes && only.is_none_or(|only| only.contains("verdict")) {
+    if options.suite != "keda" && has_nodes && only.is_none_or(|only| only.contains("verdict")) {
         suite.arg("--verdict").arg(test_program(house, "verdict")?);
     }
     match &options.image {

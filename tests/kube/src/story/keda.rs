@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use jiff::Timestamp;
 use millrace_client::Settle;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::change::numbered;
 use super::install::helm_install;
@@ -27,8 +27,13 @@ const OBJECTS: &str = include_str!("keda/objects.yaml");
 const SCALE_LIMIT: Duration = Duration::from_secs(240);
 /// One worker handles less than one a second, so most are left when five run.
 const MESSAGES: usize = 120;
-/// So long that only the stream can have told KEDA of a message.
-const RARE_POLLS_SECONDS: u32 = 3_600;
+/// Replaces waits of five minutes. Workers are then also stopped while they hold messages.
+const IMPATIENT: &str = "  cooldownPeriod: 10
+  advanced:
+    horizontalPodAutoscalerConfig: {behavior: {scaleDown: {stabilizationWindowSeconds: 0}}}
+  triggers:";
+/// Time limit until KEDA acts on a message; its own polls are 30 seconds apart.
+const TOLD_LIMIT_MS: i128 = 10_000;
 
 pub(super) const CASES: &[Case] = &[
     Case {
@@ -89,7 +94,8 @@ fn queue_scaled(world: &mut World) -> Result<Verdict> {
         let events = ["events", "-n", SHOP, "--for", "secret/billing-key"];
         Ok(world.shell.kubectl(&events)?.contains("AccessKeyAccepted"))
     })?;
-    world.shell.apply(SHOP, &block("yaml", 0)?)?;
+    let yaml = block("yaml", 0)?.replace("  triggers:", IMPATIENT);
+    world.shell.apply(SHOP, &yaml)?;
     let broker = connect(world)?;
     let (billing, done) = (
         format!("queue/{SHOP}/billing"),
@@ -99,7 +105,6 @@ fn queue_scaled(world: &mut World) -> Result<Verdict> {
     let mut sent = Vec::new();
     for (round, count, workers) in [("many", MESSAGES, 5), ("one", 1, 0)] {
         wait_replicas(world, "billing", "/spec/replicas", 0)?;
-        set_polling(world, RARE_POLLS_SECONDS)?;
         let lines = numbered(round, count);
         broker.left(&billing)?;
         let (audit, began) = (world.audit_bytes().ok(), Timestamp::now());
@@ -111,11 +116,11 @@ fn queue_scaled(world: &mut World) -> Result<Verdict> {
         if let Some(audit) = audit {
             let took = scaled_at(world, audit)?.duration_since(began).as_millis();
             println!("from the first message until KEDA has scaled: {took} ms");
+            ensure!(took < TOLD_LIMIT_MS, "the stream has not told KEDA");
         }
         if workers > 0 {
             wait_replicas(world, "billing", "/status/readyReplicas", workers)?;
         }
-        set_polling(world, 3)?;
         wait_replicas(world, "billing", "/spec/replicas", 0)?;
         wait_replicas(world, "billing", "/status/replicas", 0)?;
         let left = broker.left(&billing)?;
@@ -190,29 +195,6 @@ fn run_line(world: &World, line: &str) -> Result<()> {
         .env("PATH", env::join_paths(folders)?)
         .env("KUBECONFIG", world.shell.kubeconfig());
     shell::run(command.args(["-c", line])).map(drop)
-}
-
-/// Shortens KEDA's other waits, too, and returns when KEDA has polled with the new settings.
-fn set_polling(world: &World, seconds: u32) -> Result<()> {
-    let behavior = json!({ "scaleDown": { "stabilizationWindowSeconds": 0 } });
-    let patch = json!({ "spec": {
-        "pollingInterval": seconds,
-        "cooldownPeriod": 10,
-        "advanced": { "horizontalPodAutoscalerConfig": { "behavior": behavior } },
-    }});
-    let (object, patch) = ("scaledobject/billing", patch.to_string());
-    let reset = r#"{"status": {"conditions": null}}"#;
-    let merge = ["patch", "-n", SHOP, object, "--type=merge", "-p"];
-    for more in [&[reset, "--subresource=status"][..], &[patch.as_str()][..]] {
-        world.shell.kubectl(&[&merge[..], more].concat())?;
-    }
-    wait::until_true("KEDA has polled", SCALE_LIMIT, || {
-        let status = world.get(SHOP, object)?["status"].clone();
-        let mut conditions = status["conditions"].as_array().into_iter().flatten();
-        let has_polled = conditions.any(|it| it["type"] == "Active" && it["status"] != "Unknown");
-        ensure!(has_polled, "{status}");
-        Ok(true)
-    })
 }
 
 fn replicas(world: &World, deployment: &str, field: &str) -> Result<u64> {
