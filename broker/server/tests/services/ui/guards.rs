@@ -170,7 +170,8 @@ async fn a_visitor_learns_no_name_or_figure_of_another_namespace() {
         "queue?ns=test&name=orders",
     ] {
         let page = get(&node, path, ANN).await;
-        page.is(200, "<h1");
+        // The disks and shards of brokers have figures of all namespaces.
+        page.is(if path == "brokers" { 403 } else { 200 }, "<h1");
         for secret in ["covert", ">987<", "<dd>990 ", "purge?", "publish?"] {
             assert!(!page.body.contains(secret), "{secret} in {path}: {page:?}");
         }
