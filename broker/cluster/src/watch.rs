@@ -42,6 +42,7 @@ pub(crate) use clients::telling_name;
 pub use clients::{consumer_facts, consumer_info};
 pub use namespace::{WatchedNamespace, WatchedShard};
 pub use object::{ActivityDetail, WatchedName, WatchedObject};
+pub(crate) use observation::INFLOWS_MAX;
 pub(crate) use queues::declared_inflows;
 pub use sums::{activity_rank, add_activity, add_totals};
 use timing::Timing;

@@ -19,7 +19,7 @@ use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::operation::{Operation, Place};
 use crate::overview::{ReplyBudget, conceal_figures, keep_inflows, unreported};
-use crate::watch::{ActivityDetail, WatchedName};
+use crate::watch::{ActivityDetail, INFLOWS_MAX, WatchedName};
 
 const PAGE_SIZE: Bounded = Bounded {
     field: "page_size",
@@ -107,7 +107,15 @@ impl Operation for ListGroups {
         for (group, facts) in groups.iter_mut().zip(found) {
             let name = WatchedName::Group(facts.name);
             let activity = watched.activity(shard, &name, ActivityDetail::List);
-            group.activity = Some(budget.fit(activity.unwrap_or_else(unreported)));
+            let mut activity = activity.unwrap_or_else(unreported);
+            // The first node needs all topics to apply rights, and then removes the further ones.
+            let object = watched.shards.get(&shard).and_then(|it| it.object(&name));
+            let further = object.iter().flat_map(|it| it.sources().skip(INFLOWS_MAX));
+            activity.inflows.extend(further.map(|topic| v1::Inflow {
+                topic: topic.clone(),
+                ..v1::Inflow::default()
+            }));
+            group.activity = Some(budget.fit(activity));
         }
         Ok(v1::ListGroupsResponse {
             groups,
@@ -280,6 +288,7 @@ impl Cluster {
             if keep_inflows(activity, |topic| !hidden.contains(topic)) {
                 conceal_figures(activity);
             }
+            activity.inflows.truncate(INFLOWS_MAX);
         }
     }
 

@@ -229,11 +229,9 @@ impl ShardReport {
             return;
         };
         for group in visible(&part.groups, sight.names(Resource::Groups, namespace)) {
-            let Some(lag) = group.lag.filter(|lag| *lag > 0) else {
-                continue;
-            };
-            let inflows = group.activity(ActivityDetail::List).inflows;
-            if !inflows.iter().all(|it| sight.covers_text(&it.topic)) {
+            if let Some(lag) = group.lag.filter(|lag| *lag > 0)
+                && !group.sources().all(|topic| sight.covers_text(topic))
+            {
                 totals.lag = totals.lag.saturating_sub(lag);
             }
         }

@@ -76,6 +76,8 @@ impl FoundGroup {
             }
             if seen.inflows.len() < INFLOWS_MAX {
                 seen.inflows.push(inflow);
+            } else {
+                seen.further_sources.push(inflow.topic);
             }
         }
         (seen, next)

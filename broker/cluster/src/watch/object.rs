@@ -67,6 +67,7 @@ pub struct WatchedObject {
     pub(super) trend: Option<Box<Trend>>,
     pub(super) late_by_ms: Option<u64>,
     pub(super) inflows: Vec<v1::Inflow>,
+    pub(super) further_sources: Vec<String>,
     pub(super) kinds: Vec<v1::ConsumerCount>,
     pub(super) departure: Option<Box<v1::Departure>>,
 }
@@ -114,6 +115,7 @@ impl WatchedObject {
             trend: None,
             late_by_ms: None,
             inflows: Vec::new(),
+            further_sources: Vec::new(),
             kinds: Vec::new(),
             departure: None,
         }
@@ -166,6 +168,12 @@ impl WatchedObject {
             dead_letters: self.dead_letters,
             lag: self.lag.unwrap_or(0),
         }
+    }
+
+    /// All topics that a group reads, also beyond those that its activity lists.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = &String> {
+        let listed = self.inflows.iter().map(|inflow| &inflow.topic);
+        listed.chain(&self.further_sources)
     }
 
     /// Sorts the worst verdict first, then the busiest object, then the largest backlog.

@@ -8,7 +8,7 @@ use millrace_types::{LogId, Wall};
 use super::timing::Timing;
 
 /// Upper bound of the topics and exchanges that are shown for one queue or group.
-pub(super) const INFLOWS_MAX: usize = 16;
+pub(crate) const INFLOWS_MAX: usize = 16;
 
 /// The times of one sample of a shard.
 #[derive(Clone, Copy, Debug)]
@@ -85,6 +85,8 @@ pub(super) struct Observation {
     pub(super) partitions: u64,
     /// Their `copied` counts from the previous sample; `rate` is set if that count is known.
     pub(super) inflows: Vec<v1::Inflow>,
+    /// The topics of a group that have no place in `inflows`.
+    pub(super) further_sources: Vec<String>,
 }
 
 /// Why a binding does not copy.

@@ -112,6 +112,7 @@ impl ObjectTracker {
             trend: before.trend.clone(),
             late_by_ms,
             inflows: seen.inflows,
+            further_sources: seen.further_sources,
             kinds: seen.audience.kinds,
             departure: self.departure(),
         };
