@@ -12,6 +12,9 @@ use super::rounded::Figures;
 use crate::condition::cut;
 use crate::topology::declared::ResourceKind;
 
+/// The feature level from which brokers give verdicts.
+const VERDICTS_LEVEL: i32 = 4;
+
 /// What the brokers say about the messages of a queue or topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Findings {
@@ -35,6 +38,14 @@ impl Findings {
             figures: Figures::nothing(kind),
             verdict: named(Kind::Idle),
         }
+    }
+
+    /// These findings, without a verdict unless the cluster is known to give verdicts.
+    pub(crate) fn at_level(mut self, feature_level: Option<i32>) -> Self {
+        if feature_level < Some(VERDICTS_LEVEL) {
+            self.verdict = VerdictStatus::default();
+        }
+        self
     }
 
     /// Reads a line of the brokers' list; returns it with the address. `None` for an orphan.

@@ -9,7 +9,7 @@ use millrace_crds::VerdictStatus;
 
 use super::door::Door;
 use super::findings::Findings;
-use super::worth::{is_verdict_worth, is_worth};
+use super::worth::write_reason;
 use crate::names::ClusterKey;
 
 /// The last figures of one queue or topic.
@@ -123,13 +123,8 @@ impl Samples {
                     findings = findings.or_earlier(shown.clone());
                 }
                 let before = before.map(|sample| &sample.findings);
-                let (figures, verdict) =
-                    (before.map(|it| &it.figures), before.map(|it| &it.verdict));
-                if is_worth(&shown.figures, figures, &findings.figures)
-                    || is_verdict_worth(&shown.verdict, verdict, &findings.verdict)
-                {
-                    let can_wait = shown.verdict.severity == findings.verdict.severity;
-                    worth.push((can_wait, address <= sampled.turn, address.clone()));
+                if let Some(reason) = write_reason(&shown, before, &findings) {
+                    worth.push((reason, address <= sampled.turn, address.clone()));
                 }
             }
             let sample = Sample {

@@ -3,15 +3,43 @@
 use millrace_crds::{Quantity, VerdictStatus};
 use millrace_proto::v1::verdict::Severity;
 
-use super::findings::kind_of;
+use super::findings::{Findings, kind_of};
 use super::rounded::Figures;
 
 /// A figure that keeps changing is written when it differs by more than one part in this many.
 const PARTS: u64 = 4;
 
+/// The order in which writes are granted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum WriteReason {
+    /// A problem or a pause begins or ends, or the verdict is lost.
+    Severity,
+    Figures,
+    /// Any other change of the verdict. After an upgrade, every resource has one.
+    Verdict,
+}
+
+/// Why a status is to be written; `None` if it can stay.
+pub(super) fn write_reason(
+    shown: &Findings,
+    before: Option<&Findings>,
+    now: &Findings,
+) -> Option<WriteReason> {
+    let severity = |it: &Findings| kind_of(&it.verdict).severity();
+    let (was, is) = (severity(shown), severity(now));
+    if was != is && (was, is) != (Severity::Unspecified, Severity::Good) {
+        Some(WriteReason::Severity)
+    } else if is_worth(&shown.figures, before.map(|it| &it.figures), &now.figures) {
+        Some(WriteReason::Figures)
+    } else {
+        let before = before.map(|it| &it.verdict);
+        is_verdict_worth(&shown.verdict, before, &now.verdict).then_some(WriteReason::Verdict)
+    }
+}
+
 /// Whether the figures in status are to be replaced. Figures that have stopped changing are written
 /// exactly; others only when they differ by more than 1/[`PARTS`].
-pub(super) fn is_worth(shown: &Figures, before: Option<&Figures>, now: &Figures) -> bool {
+fn is_worth(shown: &Figures, before: Option<&Figures>, now: &Figures) -> bool {
     if shown == now {
         return false;
     }
@@ -23,7 +51,7 @@ pub(super) fn is_worth(shown: &Figures, before: Option<&Figures>, now: &Figures)
 /// Whether the verdict in status is to be replaced. A problem is written when it begins or ends. A
 /// change from one good verdict to the other, or of the words of the evidence, is written when it
 /// has lasted for two looks, and a change of the numbers in the evidence never.
-pub(super) fn is_verdict_worth(
+fn is_verdict_worth(
     shown: &VerdictStatus,
     before: Option<&VerdictStatus>,
     now: &VerdictStatus,
@@ -56,6 +84,23 @@ mod tests {
 
     use super::*;
     use crate::figures::named;
+
+    #[test]
+    fn the_first_good_verdict_waits_behind_problems_and_figures() {
+        let found = |messages: &str, kind| Findings {
+            figures: holding(messages),
+            verdict: named(kind),
+        };
+        let shown = found("0", Kind::Idle).at_level(Some(3));
+        for (now, expected) in [
+            (found("0", Kind::Full), Some(WriteReason::Severity)),
+            (found("9", Kind::KeepsUp), Some(WriteReason::Figures)),
+            (found("0", Kind::Idle), Some(WriteReason::Verdict)),
+            (found("0", Kind::Unspecified), None),
+        ] {
+            assert_eq!(write_reason(&shown, None, &now), expected, "{now:?}");
+        }
+    }
 
     #[test]
     fn a_verdict_is_written_when_it_changes_and_not_when_its_numbers_do() {

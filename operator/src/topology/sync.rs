@@ -317,11 +317,13 @@ async fn freeze(
 
 /// Records that new queues and topics are empty, so that their first status shows figures.
 fn made_empty(ctx: &Context, key: &ClusterKey, before: &BrokerTopology, after: &BrokerTopology) {
+    let cluster = ctx.stores.clusters.get(&key.object_ref());
+    let level = cluster.and_then(|it| it.0.as_ref().ok()?.status.as_ref()?.feature_level);
     let made = after.objects.keys();
     let made = made.filter(|address| !before.objects.contains_key(*address));
     let nothing = |address: &String| {
         let kind = resource_of(address)?.kind;
-        Some((address.clone(), Findings::nothing(kind)))
+        Some((address.clone(), Findings::nothing(kind).at_level(level)))
     };
     ctx.samples.made(key, made.filter_map(nothing));
 }

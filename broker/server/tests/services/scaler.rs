@@ -10,10 +10,11 @@ use millrace_cluster::{Caller, GroupName, NewCursor};
 use millrace_proto::v1;
 use millrace_proto::v1::queues_client::QueuesClient;
 use millrace_proto::v1::settlement::Outcome;
+use millrace_server::Config;
 use millrace_types::Offset;
 use tonic::Code;
 
-use crate::elsewhere::{QUEUE, TOPIC, three};
+use crate::elsewhere::{QUEUE, TOPIC, declared, founders};
 use crate::exchanges::{about, binding, node};
 use crate::support::*;
 use keda::Keda;
@@ -259,7 +260,8 @@ async fn streams_leave_room_on_their_connection_and_end_well_with_a_drain() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_broker_tells_of_the_first_message_and_none_guesses_without_a_majority() {
-    let mut nodes = three().await;
+    let brief = |config: &mut Config| config.drain_timeout = Duration::from_millis(100);
+    let mut nodes = declared(founders(brief).await).await;
     let mut streams = Vec::new();
     for node in &nodes {
         let keda = Keda::new(node.clients().await, &[ORDERS]);
