@@ -144,12 +144,16 @@ if (button) {
 }
 
 // On a phone, the parts that scroll sideways begin with what matters most.
-for (const [area, part] of [["#sections", "[aria-current]"], ["#tabs", "[aria-current]"],
-  ["#flow", "text:nth-of-type(3)"]]) {
+for (const [area, part] of [
+  ["#sections", "[aria-current]"],
+  ["#tabs", "[aria-current]"],
+  ["#flow", "text:nth-of-type(3)"],
+]) {
   const scroller = document.querySelector(area);
   const left = scroller?.querySelector(part)?.getBoundingClientRect().left ?? 0;
   if (left > innerWidth / 2) scroller.scrollLeft = left - 60;
 }
+document.querySelector("#content > #rates")?.scrollBy(innerWidth, 0);
 
 const menu = document.getElementById("namespaces");
 document.addEventListener("click", (event) => {

@@ -11,6 +11,15 @@ use crate::layout;
 use crate::text::Plain;
 use crate::visit::Visit;
 
+/// Fields that have another name in a query than in the call that refuses them.
+const FIELD_NAMES: [(&str, &str); 5] = [
+    ("page_token", "after"),
+    ("header_value", "value"),
+    ("cause.queue", "queue"),
+    ("cause.reason", "reason"),
+    ("cause.note", "note"),
+];
+
 /// A whole HTTP response.
 #[derive(Clone, Debug)]
 pub(crate) struct Reply {
@@ -115,6 +124,25 @@ impl From<Refusal> for Fault {
             (_, 13) => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::CONFLICT,
         };
-        Self::new(status, refusal.message)
+        let mut renamed = FIELD_NAMES.into_iter().filter_map(|(in_call, in_query)| {
+            let why = refusal.message.strip_prefix(in_call)?.strip_prefix(": ")?;
+            Some(format!("{in_query}: {why}"))
+        });
+        let text = renamed.next();
+        Self::new(status, text.unwrap_or(refusal.message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_cluster::argument::invalid;
+
+    use super::*;
+
+    #[test]
+    fn a_refused_field_has_the_name_that_the_query_gives_it() {
+        let fault = Fault::from(invalid("page_token", "is no token"));
+        assert_eq!(fault.status, 400);
+        assert_eq!(fault.text, "after: is no token");
     }
 }

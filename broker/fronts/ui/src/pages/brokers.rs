@@ -60,8 +60,14 @@ pub(super) fn broker_name(broker: &v1::BrokerState) -> &str {
     }
 }
 
+/// The name of the broker with this id; a short id for a caller that may not see the brokers.
+pub(super) fn name_of<'a>(id: &'a str, brokers: &'a [v1::BrokerState]) -> &'a str {
+    let found = brokers.iter().find(|it| it.id == id);
+    found.map_or(short_id(id), broker_name)
+}
+
 /// The first digits of a node's id, which commands and filters accept.
-pub(super) fn short_id(id: &str) -> &str {
+fn short_id(id: &str) -> &str {
     id.get(..8).unwrap_or(id)
 }
 
@@ -108,7 +114,7 @@ fn disk(figures: Option<&Figures>) -> Markup {
 
 fn shards(all: &v1::BrokersResponse) -> Markup {
     let find = |id: &str| all.brokers.iter().find(|it| it.id == id);
-    let name = |id: &str| find(id).map_or(short_id(id), broker_name).to_owned();
+    let name = |id: &str| name_of(id, &all.brokers).to_owned();
     let answers = |id: &str| find(id).is_some_and(|it| it.figures.is_some());
     let rows = html! {
         @for shard in &all.shards {

@@ -18,6 +18,9 @@ const LEFT: f64 = 40.0;
 const TOP: f64 = 34.0;
 const BOTTOM: f64 = 150.0;
 
+/// The baselines of the words of the newest events.
+const EVENT_ROWS: [f64; 2] = [11.0, 26.0];
+
 /// One line of a chart.
 pub(super) struct Series<'a> {
     pub(super) label: &'static str,
@@ -173,18 +176,19 @@ fn chart<'a>(history: &'a v1::History, all: &[Series<'a>], title: &str, width: f
 fn events(history: &v1::History, scale: &Scale, start: i64) -> Markup {
     let all = history.events.iter().rev();
     let all = all.filter_map(|it| Some((it.at?.seconds, it.text.as_str())));
+    let all: Vec<(i64, &str)> = all.filter(|(at, _)| *at >= start).collect();
+    let x = |at: i64| scale.x((at - start) as f64 / 60.0).min(scale.x.end).round();
     html! {
-        @for (index, (at, text)) in all.filter(|(at, _)| *at >= start).enumerate() {
-            @let x = scale.x((at - start) as f64 / 60.0).min(scale.x.end).round();
-            @let y = if index == 0 { 11 } else if index == 1 { 26 } else { 148 };
-            @let is_left = x > scale.x.end / 2.0;
-            path.cut.dim d=(format!("M{x} {}V{BOTTOM}", y - 8)) {
-                title { (minute(at)) " " (Plain(text)) }
+        @for (index, (at, text)) in all.iter().enumerate() {
+            @let top = EVENT_ROWS.get(index).map_or(BOTTOM - 10.0, |y| y - 8.0);
+            path.cut.dim d=(format!("M{} {top}V{BOTTOM}", x(*at))) {
+                title { (minute(*at)) " " (Plain(text)) }
             }
-            @if index < 2 {
-                text.event.r[is_left] x=(if is_left { x - 6.0 } else { x + 6.0 }) y=(y) {
-                    (minute(at)) " " (Short(text, 30))
-                }
+        }
+        @for ((at, text), y) in all.iter().zip(EVENT_ROWS) {
+            @let is_left = x(*at) > scale.x.end / 2.0;
+            text.event.r[is_left] x=(x(*at) + if is_left { -6.0 } else { 6.0 }) y=(y) {
+                (minute(*at)) " " (Short(text, 30))
             }
         }
     }

@@ -1,10 +1,11 @@
 //! The connections of clients, of all protocols and at all brokers.
 
+use futures::future::join;
 use maud::{Markup, html};
 use millrace_proto::v1;
 
 use super::Page;
-use super::brokers::short_id;
+use super::brokers::name_of;
 use super::parts::{
     ROWS_MAX, aside, carried, field, known, nothing, or_dash, pager, protocol_name, table,
 };
@@ -29,8 +30,11 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
         page_size: ROWS_MAX,
         page_token: query.text("after").to_owned(),
     };
-    let listed = visit.cluster.connections(&visit.caller, request).await?;
-    let silent: Vec<&str> = listed.silent_nodes.iter().map(|it| short_id(it)).collect();
+    let listed = visit.cluster.connections(&visit.caller, request);
+    let (listed, brokers) = join(listed, visit.cluster.brokers(&visit.caller)).await;
+    let (listed, brokers) = (listed?, brokers.unwrap_or_default().brokers);
+    let silent = listed.silent_nodes.iter();
+    let silent: Vec<&str> = silent.map(|id| name_of(id, &brokers)).collect();
     let content = html! {
         header { div {
             h1 { "Connections" }
@@ -39,7 +43,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
         @if !silent.is_empty() {
             section.why.warn {
                 h2.is { "The list is not complete" }
-                p { "These brokers do not answer: " (silent.join(", ")) "." }
+                p { "These brokers do not answer: " (Plain(&silent.join(", "))) "." }
             }
         }
         section id="list" tabindex="0" {
@@ -59,14 +63,14 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
                 @if listed.filtered { (aside("Only those of your own user")) }
             }
             @if listed.connections.is_empty() { (nothing("No connection is to be seen.")) }
-            @else { (listing(&listed.connections)) }
+            @else { (listing(&listed.connections, &brokers)) }
             (pager(visit, Href::to("connections"), &listed.next_page_token))
         }
     };
     Ok(Page::live("Connections", content))
 }
 
-fn listing(connections: &[v1::Connection]) -> Markup {
+fn listing(connections: &[v1::Connection], brokers: &[v1::BrokerState]) -> Markup {
     let rows = html! {
         @for connection in connections {
             tr {
@@ -77,7 +81,7 @@ fn listing(connections: &[v1::Connection]) -> Markup {
                 }
                 td.l { (or_dash(user_name(&connection.user))) }
                 td.l { (or_dash(&connection.client_address)) }
-                td.l { code { (short_id(&connection.node)) } }
+                td.l { (or_dash(name_of(&connection.node, brokers))) }
                 td { (known(connection.since.map(age))) }
                 td { (count(connection.requests)) }
                 td { (bytes(connection.received_bytes)) }

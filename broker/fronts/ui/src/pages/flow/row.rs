@@ -95,7 +95,13 @@ impl FlowRow {
         let (activity, stats) = (queue.activity.as_ref(), queue_stats(queue));
         let title = titled(address.namespace(), address.name(), scope);
         let object = Tile::new(links::object(&address), title, "Queue");
-        let backlog = stats.map(|it| format!("{} waiting", count(it.ready)));
+        let failed = rates(activity).map_or(0.0, |it| it.failed);
+        let backlog = stats.map(|it| match kind(activity) {
+            Kind::Failing if failed > 0.0 => format!("{} a second fail", rate(failed)),
+            _ if it.parked > 0 => format!("{} parked", count(it.parked)),
+            _ if it.ready == 0 && it.delayed > 0 => format!("{} delayed", count(it.delayed)),
+            _ => format!("{} waiting", count(it.ready)),
+        });
         let consumers = links::tab(&address, "consumers");
         let consumers = consumer_tile(consumers, activity, stats.map(|it| it.consumers));
         let mut row = Self::new(object, backlog, activity, consumers);
@@ -173,7 +179,9 @@ impl FlowRow {
             inputs: inflows.into_iter().map(input).collect(),
             object,
             output: match (kind, Stream::of(done)) {
-                (Kind::NobodyConsumes | Kind::ConsumersStuck, Stream::Still) => Stream::Cut,
+                (Kind::NobodyConsumes | Kind::ConsumersStuck | Kind::Failing, Stream::Still) => {
+                    Stream::Cut
+                }
                 (_, stream) => stream,
             },
             done: per_second(done),
@@ -245,7 +253,10 @@ fn consumer_tile(href: Href, activity: Option<&v1::Activity>, sessions: Option<u
         // Libraries for AMQP make up consumer tags such as `ctag1.f822…`, which say nothing.
         let is_telling = |name: &&str| !name.is_empty() && !name.contains("ctag");
         let name = names.into_iter().find(is_telling);
-        let mut line = format!("{} × {}", most.count, protocol_name(&most.protocol));
+        let mut line = match protocol_name(&most.protocol) {
+            "" => counted(most.count.into(), "client"),
+            protocol => format!("{} × {protocol}", most.count),
+        };
         let others: u64 = all[1..].iter().map(|it| u64::from(it.count)).sum();
         if others > 0 {
             line = format!("{line}, and {}", counted(others, "other"));
