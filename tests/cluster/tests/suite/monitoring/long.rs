@@ -25,7 +25,8 @@ const LIMIT: Duration = Duration::from_secs(240);
 const PAUSE: Duration = Duration::from_secs(1);
 const SCHEMA: &str = "tests/cluster/monitoring";
 /// These alerts fire after ten seconds, which is longer than a change of leader.
-const SHORTENED: &str = "ClusterDown ShardWithoutLeader BrokerMissing PublishesRefused QueueNeedsALook GroupFallsBehind";
+const SHORTENED: &str = "ClusterDown ShardWithoutLeader BrokerMissing PublishesRefused \
+                         QueueNeedsALook GroupFallsBehind";
 const ACCESS: &str = "{mode: Open, quotas: {default: {bytes: 1Gi}}}";
 /// The name of the last queue needs escapes in a scrape.
 const TOPOLOGY: &str = r#"
