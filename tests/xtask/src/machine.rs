@@ -126,6 +126,11 @@ impl<'a> Machine<'a> {
                 cargo.args(["install", "--quiet", "--locked", "--debug", package]);
                 announced(cargo.arg("--root").arg(&root))
             }
+            Source::GoInstall(package) => {
+                let mut go = self.house.command("go");
+                go.env("GOBIN", self.house.compiled_tools().join("bin"));
+                announced(go.args(["install", package]))
+            }
         }
     }
 

@@ -1,7 +1,7 @@
 //! What tests and builds need of a machine, how to find out whether it is there, and where it can
 //! be installed from.
 
-use self::Source::{Cargo, Conda, Debian, Unpacked};
+use self::Source::{Cargo, Conda, Debian, GoInstall, Unpacked};
 
 /// A program, a right, or a feature of the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +51,8 @@ pub(crate) enum Source {
     Unpacked(&'static str),
     /// `NAME@VERSION` of a crate. It is compiled into the cache.
     Cargo(&'static str),
+    /// `PACKAGE@VERSION` of a program in Go. It is compiled into the cache.
+    GoInstall(&'static str),
 }
 
 static RECIPES: [Recipe; 19] = [
@@ -69,7 +71,10 @@ static RECIPES: [Recipe; 19] = [
         "Go 1.21 or newer (https://go.dev/doc/install)",
         r"go version | grep -E ' go1\.(2[1-9]|[3-9][0-9])'",
     ),
-    Recipe::programs(Need::Helm, "Helm", "command -v helm").from(&[Conda("kubernetes-helm=4.0.5")]),
+    Recipe::programs(Need::Helm, "Helm", "command -v helm").from(&[
+        Conda("kubernetes-helm=4.0.5"),
+        GoInstall("helm.sh/helm/v4/cmd/helm@v4.0.5"),
+    ]),
     Recipe::programs(
         Need::Java,
         "a JDK with Maven",
