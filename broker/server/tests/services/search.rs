@@ -366,11 +366,8 @@ async fn exactly_the_counted_letters_of_one_cause_go_back_once() {
     let left = causes(&node, 0).await.unwrap().causes;
     assert_eq!(Vec::from_iter(left.iter().map(|it| it.letters)), [600, 1]);
     let held = node.receive(DEAD, 1).await;
-    assert_eq!(
-        causes(&node, 0).await.unwrap().others,
-        1,
-        "a held letter has no cause"
-    );
+    let others = causes(&node, 0).await.unwrap().others;
+    assert_eq!(others, 1, "a held letter has no cause");
     settle(&node, Outcome::Release, "", &held).await;
     assert_eq!(causes(&node, 0).await.unwrap().causes, left);
     let taken = node.receive(DEAD, 1).await;
