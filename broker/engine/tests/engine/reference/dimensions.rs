@@ -151,8 +151,10 @@ impl Row {
                 excludes_in_flight: self.has(D::Counted),
                 auto_delete: self.pick(D::Life, &[false, true, false]),
                 unused_ttl_ms: self.pick(D::Life, &[None, None, Some(15)]),
-                // A data shard decides nothing by the owner.
+                // A data shard decides nothing by these.
                 owner: None,
+                alerts: Default::default(),
+                observability: Default::default(),
             },
         }
     }
