@@ -81,16 +81,24 @@ export async function tour(state) {
   await page.goto("about:blank");
 }
 
-/** The words of an object's verdict in its list and on its own page. */
+/**
+ * The words of an object's verdict in its list and on its own page. The pages are only parsed,
+ * because drawing them would take much of the minute that is measured.
+ */
 export async function readVerdict({ noun, name }) {
   const page = await tabOf("worker");
-  await open(page, href(`${noun}s`, { ns: "shop" }));
-  const link = page.getByRole("link", { name, exact: true });
-  const listed = await page.locator("tr", { has: link }).locator(".is").allInnerTexts();
-  await open(page, href(noun, { ns: "shop", name }), 200, 503);
-  const own = await page.locator("#why h2").allInnerTexts();
-  await page.goto("about:blank");
-  return [listed.join(), own.join()];
+  if (!page.url().endsWith("/logout")) await open(page, "logout");
+  const paths = [href(`${noun}s`, { ns: "shop" }), href(noun, { ns: "shop", name })];
+  return page.evaluate(async (paths) => {
+    const parse = async (path) => {
+      return new DOMParser().parseFromString(await (await fetch(path)).text(), "text/html");
+    };
+    const [list, own] = await Promise.all(paths.map(parse));
+    const row = list.querySelector(`td a[href="${paths[1]}"]`)?.closest("tr");
+    return [row?.querySelector(".is"), own.querySelector("#why h2")].map((verdict) => {
+      return verdict?.textContent ?? "";
+    });
+  }, paths);
 }
 
 async function inspect(page, state, name) {

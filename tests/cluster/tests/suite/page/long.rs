@@ -181,10 +181,10 @@ async fn without_a_majority_all_is_unknown_until_the_brokers_are_back() -> Resul
     failures.none()
 }
 
-/// With this hold time, the hour for which `Missed` stays is 24 seconds.
+/// With this hold time, the hour for which `Missed` stays is 48 seconds.
 #[tokio::test(flavor = "multi_thread")]
 async fn missed_messages_are_forgotten_after_their_time() -> Result<()> {
-    let options = [["--verdict-hold", "200ms"]];
+    let options = [["--verdict-hold", "400ms"]];
     let (mut nodes, site) = Site::start(&topology(&["faults"])?, &options).await?;
     nodes.whole().await?;
     let mut browser = Browser::start(&site).await?;

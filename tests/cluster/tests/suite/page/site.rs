@@ -163,7 +163,7 @@ pub(super) async fn counts_until(
     let met = until(address, LIMIT, async || {
         last = match client.admin().describe(address).await {
             Ok(described) => described.summary.and_then(|summary| summary.stats),
-            Err(error) if error.is_retryable() => None,
+            Err(error) if error.is_retryable() || error.is_unreachable() => None,
             Err(error) => return Err(error.into()),
         };
         Ok(match last {

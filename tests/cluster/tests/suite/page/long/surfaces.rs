@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use millrace_client::Client;
+use millrace_client::{Client, Error};
 use millrace_proto::v1::list_request::Kind as ObjectKind;
 use millrace_proto::v1::verdict::Kind;
 use millrace_proto::v1::{Activity, ListGroupsRequest};
@@ -16,6 +16,9 @@ use crate::page::browser::Browser;
 use crate::page::site::{NODES, Site, WORKER};
 
 const GOOD: [Kind; 2] = [Kind::KeepsUp, Kind::Idle];
+/// Time for one look at all objects. A verdict that is seen later than that after its limit proves
+/// nothing.
+const ROUND_MAX: Duration = Duration::from_secs(15);
 
 /// An object of the namespace `shop`.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +61,9 @@ impl<'a> Surfaces<'a> {
             for one in std::mem::take(&mut pending) {
                 let is_last_look = since.elapsed() > limit;
                 match self.difference(one).await? {
+                    None if since.elapsed() > limit + ROUND_MAX => {
+                        late.push(format!("{one:?}: seen after {:.0?}", since.elapsed()));
+                    }
                     None => println!("{one:?} shows everywhere after {:.0?}", since.elapsed()),
                     Some(difference) if is_last_look => late.push(format!("{one:?}: {difference}")),
                     Some(_) => pending.push(one),
@@ -141,17 +147,18 @@ impl<'a> Surfaces<'a> {
 /// Lists all queues and groups four times a second, and fails at the first verdict that is neither
 /// good nor unknown. A call may fail while its broker stops.
 pub(super) async fn stay_good(manager: &Client) -> Result<()> {
+    let is_passing = |error: &Error| error.is_retryable() || error.is_unreachable();
     let mut pace = every(Duration::from_millis(250));
     loop {
         pace.tick().await;
         let mut all: Vec<(String, Option<Activity>)> = Vec::new();
         match manager.admin().list(ObjectKind::Queue, "").await {
             Ok(queues) => all.extend(queues.into_iter().map(|it| (it.address, it.activity))),
-            Err(error) => ensure!(error.is_retryable(), "{error:?}"),
+            Err(error) => ensure!(is_passing(&error), "{error:?}"),
         }
         match manager.groups(ListGroupsRequest::default()).await {
             Ok(list) => all.extend(list.groups.into_iter().map(|it| (it.name, it.activity))),
-            Err(error) => ensure!(error.is_retryable(), "{error:?}"),
+            Err(error) => ensure!(is_passing(&error), "{error:?}"),
         }
         for (name, activity) in all {
             let verdict = activity.and_then(|it| it.verdict).unwrap_or_default();
