@@ -141,7 +141,7 @@ fn boxes(row: &FlowRow, y: usize) -> Markup {
 /// A box whose middle is at `y`. Its texts are cut by the usual width of a character.
 fn tile(tile: &Tile, Column(x, width): Column, y: usize) -> Markup {
     let room = width - 24;
-    let title_chars = room.saturating_sub(tile.figure.len() * 7) * 10 / 74;
+    let title_chars = room.saturating_sub(tile.figure.len() * 7) * 10 / 84;
     let is_marked = tile.tone != Tone::Calm;
     html! {
         a.(tile.tone.class()).gone[tile.is_absent] href=(tile.href)

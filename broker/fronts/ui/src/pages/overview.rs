@@ -136,7 +136,10 @@ fn figures(all: &v1::OverviewResponse) -> Markup {
     let worst = all.queues.first().map(|it| it.activity.as_ref());
     let worst = Tone::of(super::parts::kind(worst.flatten())).or_calm();
     let is_dying = history.dead.iter().any(|it| *it > 0.0);
-    let dying = if is_dying { Tone::Warning } else { Tone::Calm };
+    let (dying, remark) = match is_dying {
+        true => (Tone::Warning, "the line shows new ones"),
+        false => (Tone::Calm, ""),
+    };
     let (published, done) = (rates.map(|it| it.received), rates.map(|it| it.done));
     let (ready, dead) = (totals.map(|it| it.ready), totals.map(|it| it.dead_letters));
     html! {
@@ -146,7 +149,7 @@ fn figures(all: &v1::OverviewResponse) -> Markup {
             (figure_above("Done or read", done.map(rate), "a second",
                 line(&history.done, Tone::Calm)))
             (figure_above("Waiting", ready.map(count), "in queues", line(&history.backlog, worst)))
-            (figure_above("Dead letters", dead.map(count), "the line shows new ones",
+            (figure_above("Dead letters", dead.map(count), remark,
                 line(&history.dead, dying)))
         }
     }
