@@ -64,8 +64,11 @@ impl ObjectFilter {
     /// list.
     pub(super) fn keeps(&self, row: &v1::Summary) -> bool {
         let verdict = row.activity.as_ref().and_then(|it| it.verdict.as_ref());
+        let recent = row.activity.as_ref().map_or(0, |it| it.recent_dead_letters);
         let has_dead_letters = match &row.stats {
-            Some(v1::summary::Stats::Queue(stats)) => stats.dead_lettered + stats.dying > 0,
+            Some(v1::summary::Stats::Queue(stats)) => {
+                stats.dead_lettered + stats.dying + recent > 0
+            }
             _ => true,
         };
         self.wants(verdict.map_or(Kind::Unspecified, v1::Verdict::kind))

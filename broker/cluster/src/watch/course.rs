@@ -6,6 +6,10 @@ use millrace_types::Wall;
 
 use super::flows::Flows;
 use super::observation::{BindingBlockage, ObjectRole, Observation, SampleTime};
+use super::timing::HOUR_MS;
+
+/// The arrivals of so long a time share an entry.
+const ARRIVALS_MS: u64 = 300_000;
 
 /// The recent past of one object, as far as this leader has seen it.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +23,10 @@ pub(super) struct Course {
     pub(super) exit: Option<Box<ConsumerExit>>,
     /// True once clients or bindings have brought messages, as opposed to other queues.
     pub(super) is_fed: bool,
+    /// True once a message has left it as a dead letter.
+    pub(super) has_buried: bool,
+    /// The dead letters that other queues have sent within the last hour, the oldest first.
+    pub(super) arrivals: Vec<(Wall, u64)>,
     /// Since when there have been consumers and messages, and no settlement.
     pub(super) stalled_since: Option<Wall>,
     /// Leases that have lapsed in that time.
@@ -87,6 +95,8 @@ impl Course {
             let before = self.missed.map_or(0, |(before, _)| before);
             self.missed = Some((before.saturating_add(missed), now));
         }
+        self.has_buried |= flows.dead > 0;
+        self.add_arrivals(seen, time);
         self.add_failures(seen, flows, time);
         self.add_backlog(seen.waiting(), time);
         self.add_blockage(seen, time);
@@ -94,6 +104,18 @@ impl Course {
             let before = self.generation.replace(seen.generation);
             (self.rebalances).retain(|at| !timing.has_passed(timing.growth, *at, now));
             (self.rebalances).extend(when(before.is_some_and(|it| it != seen.generation)));
+        }
+    }
+
+    fn add_arrivals(&mut self, seen: &Observation, time: &SampleTime) {
+        let (now, timing, count) = (time.now, time.timing, seen.counts[Counted::Arrived]);
+        (self.arrivals).retain(|(at, _)| !timing.has_passed(HOUR_MS, *at, now));
+        if count == 0 || seen.role != ObjectRole::DeadLetters {
+            return;
+        }
+        match self.arrivals.last_mut() {
+            Some((at, sum)) if !timing.has_passed(ARRIVALS_MS, *at, now) => *sum += count,
+            _ => self.arrivals.push((now, count)),
         }
     }
 

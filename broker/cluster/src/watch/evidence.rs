@@ -53,6 +53,7 @@ pub(super) fn of_calm(it: &Situation<'_>) -> String {
         None if seen.role == ObjectRole::Group && seen.partitions == 0 => {
             Some("It has not committed a position.".to_owned())
         }
+        None if seen.in_flight > 0 && it.is_silent_for(it.time.timing.quiet) => Some(stuck(it)),
         None if !is_idle => Some("Nothing waits.".to_owned()),
         backlog => backlog,
     };

@@ -70,7 +70,7 @@ impl WatchedNamespace {
             };
             list.push(Arc::clone(object));
             add_totals(&mut namespace.sums, &object.totals(ActivityDetail::List));
-            if object.dead_letters > 0 {
+            if object.dead_letters + object.recent_dead_letters > 0 {
                 namespace.dead_letters.push(Arc::clone(object));
             }
         }

@@ -50,7 +50,8 @@ pub struct WatchedObject {
     pub delayed: u64,
     /// Messages in the implicit dead-letter queue.
     pub dead_letters: u64,
-    /// The dead letters that came within the last hour.
+    /// The dead letters that came within the last hour. Without any of its own: those that it keeps
+    /// for other queues.
     pub recent_dead_letters: u64,
     /// Unread messages of a group; `None` if they are not known, and for other objects.
     pub lag: Option<u64>,

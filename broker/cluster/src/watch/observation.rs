@@ -58,6 +58,8 @@ pub(super) struct Observation {
     pub(super) bytes: u64,
     pub(super) dead_letters: u64,
     pub(super) recent_dead_letters: u64,
+    /// True if the queue makes dead letters of its messages after a time to live.
+    pub(super) expires: bool,
     /// Since when the oldest message has been waiting.
     pub(super) oldest: Option<Wall>,
     /// Connected consumers, or members of a group.

@@ -94,6 +94,7 @@ impl FoundQueue {
             bytes: stats.bytes,
             dead_letters: sample.dead_letters,
             recent_dead_letters: sample.recent_dead_letters,
+            expires: spec.rules.ttl_ms.is_some() && spec.rules.buries_expired,
             oldest: stats.waiting_since,
             consumers: stats.consumers,
             audience: self.audience,

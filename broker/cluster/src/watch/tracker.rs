@@ -5,12 +5,12 @@ use std::sync::Arc;
 use millrace_node::Counted;
 use millrace_proto::v1;
 use millrace_proto::v1::verdict::{Kind, Severity};
-use millrace_types::{LogId, Wall};
+use millrace_types::{Address, LogId, Wall};
 
 use super::course::Course;
 use super::flows::{Flows, rate};
 use super::hold::HeldCauses;
-use super::object::WatchedObject;
+use super::object::{WatchedName, WatchedObject};
 use super::observation::{ObjectRole, Observation, SampleTime};
 use super::timing::HOUR_MS;
 use super::trend::{Trend, TrendLevels};
@@ -90,6 +90,11 @@ impl ObjectTracker {
         let lag = (is_group && !seen.is_lag_unknown).then_some(seen.ready);
         let is_current = lag == Some(0) && seen.partitions > 0;
         let late_by_ms = lag.and(situation.age_ms()).or(is_current.then_some(0));
+        let recent_dead_letters = match self.object.name {
+            // These letters count at the queue in which they died.
+            WatchedName::Address(Address::DeadLetter { .. }) => 0,
+            _ => situation.recent_dead_letters(),
+        };
         self.plan(&seen, judgement.kind, time);
         let before = &self.object;
         let mut object = WatchedObject {
@@ -100,7 +105,7 @@ impl ObjectTracker {
             in_flight: seen.in_flight,
             delayed: seen.delayed,
             dead_letters: seen.dead_letters,
-            recent_dead_letters: seen.recent_dead_letters,
+            recent_dead_letters,
             lag,
             consumers,
             is_recent: timing.is_within(HOUR_MS, self.used, now),

@@ -8,6 +8,7 @@ use millrace_types::Wall;
 
 use super::course::{BacklogGrowth, Course};
 use super::observation::{BindingBlockage, ObjectRole, Observation, SampleTime};
+use super::timing::HOUR_MS;
 
 /// The verdicts that have a cause. Of several, the first one is shown.
 pub(super) const CAUSES: [Kind; 9] = [
@@ -23,6 +24,8 @@ pub(super) const CAUSES: [Kind; 9] = [
 ];
 /// Fewer failed deliveries say nothing about most of them.
 const FAILURES_MIN: u64 = 5;
+/// A consumer that holds more messages is taken to buffer some, rather than to work on all.
+const AT_WORK_MAX: u64 = 32;
 /// Rebalances within a minute, and within five, that are more than the start of some members.
 const REBALANCES_MIN: [usize; 2] = [3, 8];
 
@@ -85,6 +88,27 @@ impl Situation<'_> {
         self.seen.role == ObjectRole::DeadLetters && !self.course.is_fed
     }
 
+    /// The dead letters of the last hour in its own dead-letter queue. If that is empty, those of
+    /// other queues that wait here for a person.
+    pub(super) fn recent_dead_letters(&self) -> u64 {
+        let seen = self.seen;
+        let is_passage = seen.expires || self.course.has_buried || self.has_consumers();
+        if seen.dead_letters > 0 || !self.keeps_dead_letters() || is_passage {
+            return seen.recent_dead_letters;
+        }
+        if self.is_within(HOUR_MS, seen.oldest) {
+            return seen.waiting();
+        }
+        let arrived = self.course.arrivals.iter().map(|(_, count)| count);
+        seen.waiting().min(arrived.sum())
+    }
+
+    /// True if there have been consumers and messages for `span`, and no settlement.
+    pub(super) fn is_silent_for(&self, span: u64) -> bool {
+        let (timing, since) = (self.time.timing, self.course.stalled_since);
+        since.is_some_and(|since| timing.has_passed(span, since, self.time.now))
+    }
+
     pub(super) fn is_at_limit(&self) -> bool {
         self.seen.lacks_room
             || matches!(self.course.blockage, Some((BindingBlockage::Waits, _)))
@@ -142,14 +166,18 @@ impl Situation<'_> {
         has_messages && self.seen.consumers == 0 && !is_heard && !self.keeps_dead_letters()
     }
 
-    /// Long work is no cause as long as no message waits behind it, and no lease lapses.
+    /// Long work is no cause as long as no message waits behind it, and no lease lapses. Messages
+    /// also wait in the buffer of a consumer. These count later, since a client may hold them on
+    /// purpose, as Celery does with tasks that are not due.
     fn is_stuck(&self) -> bool {
         let (seen, timing) = (self.seen, self.time.timing);
-        let since = self.course.stalled_since;
-        let is_silent = since.is_some_and(|it| timing.has_passed(timing.quiet, it, self.time.now));
         // Messages may wait behind one with their key that is parked or delayed.
         let could_move = seen.in_flight > 0 || seen.delayed == 0;
-        is_silent && (self.course.lapsed > 0 || (seen.waiting() > 0 && could_move))
+        let is_held_up = self.course.lapsed > 0 || (seen.waiting() > 0 && could_move);
+        let buffers =
+            seen.consumers > 0 && seen.in_flight > AT_WORK_MAX * u64::from(seen.consumers);
+        (is_held_up && self.is_silent_for(timing.quiet))
+            || (buffers && self.is_silent_for(timing.growth - timing.hold))
     }
 
     fn keeps_rebalancing(&self) -> bool {

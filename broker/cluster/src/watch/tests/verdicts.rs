@@ -263,6 +263,39 @@ fn a_backlog_falls_behind_after_five_minutes_of_growth() {
 }
 
 #[test]
+fn a_consumer_that_buffers_all_messages_is_stuck_after_five_minutes() {
+    let fault: Fault = |seen, second| {
+        (seen.counts[Counted::Accepted], seen.in_flight) = (0, 10 * (second + STEP));
+    };
+    let found = verdicts(fault, 400);
+    let said = "Nothing has been settled for 60 s, with 2 consumers holding 650 messages.";
+    assert!(found[12].2.ends_with(said), "{:?}", found[12]);
+    let stuck = found.iter().filter(|it| it.1 == Kind::ConsumersStuck);
+    let seconds: Vec<u64> = stuck.map(|it| it.0).collect();
+    assert_eq!((seconds[0], seconds[seconds.len() - 1]), (300, 425));
+}
+
+#[test]
+fn a_shared_dead_letter_queue_counts_the_letters_that_wait_for_a_person() {
+    let letters = |oldest: u64, arrived: u64| {
+        let mut seen = waiting(7);
+        (seen.role, seen.oldest) = (ObjectRole::DeadLetters, Some(at(oldest)));
+        seen.counts[Counted::Arrived] = arrived;
+        seen
+    };
+    let (mut handled, mut retried) = (letters(7_000, 7), letters(7_000, 7));
+    (handled.consumers, retried.expires) = (1, true);
+    let mut script = Script::new();
+    let all = [letters(7_000, 0), letters(0, 2), handled, retried];
+    script.sample(7_200, (1..).zip(all));
+    let recent = |script: &Script, number| script.object(number).unwrap().recent_dead_letters;
+    assert_eq!([1, 2, 3, 4].map(|it| recent(&script, it)), [7, 2, 0, 0]);
+    assert_eq!(script.published.namespaces["shop"].dead_letters.len(), 2);
+    script.sample(10_800, [(1, letters(7_000, 0)), (2, letters(0, 0))]);
+    assert_eq!([1, 2].map(|it| recent(&script, it)), [0, 0]);
+}
+
+#[test]
 fn messages_that_wait_for_their_next_attempt_keep_failing() {
     let fault: Fault = |seen, second| {
         (seen.counts, seen.delayed) = (Default::default(), 100);

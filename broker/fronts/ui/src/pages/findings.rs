@@ -8,7 +8,7 @@ use millrace_proto::v1::verdict::Kind;
 use millrace_types::Address;
 
 use super::brokers::broker_name;
-use super::parts::{Tone, kind};
+use super::parts::{Tone, kind, letters_tab};
 use crate::format::{bytes, count, counted};
 use crate::links::{self, Href};
 use crate::text::Short;
@@ -168,7 +168,7 @@ fn of_dead_letters(queue: &v1::Summary, cause: Option<String>) -> Option<Finding
             address.name()
         ),
         text: cause.unwrap_or_else(|| "They have died within the last hour.".to_owned()),
-        href: links::tab(&address, "dead"),
+        href: links::tab(&address, letters_tab(queue)),
         link: "Look at them",
     })
 }
@@ -185,11 +185,15 @@ fn of_cluster(all: &v1::OverviewResponse) -> Option<Finding> {
         (Tone::Warning, title, text.to_owned())
     } else {
         let title = match all.silent_shards.as_slice() {
-            [shard] => format!("Shard {shard} has no leader"),
-            shards => format!("{} shards have no leader", shards.len()),
+            [shard] => format!("Shard {shard} has no leader that answers"),
+            shards => format!("{} shards have no leader that answers", shards.len()),
         };
         let effect = match all.silent_shards.as_slice() {
             [0] => "Queues and topics cannot be declared or changed.",
+            _ if missing == 0 => {
+                "The queues, topics and groups there have no figures. If their leader is only \
+                 overloaded, clients are still served."
+            }
             _ => "The queues, topics and groups there do not work, and have no figures.",
         };
         let (serving, brokers) = (all.brokers_serving, all.brokers);

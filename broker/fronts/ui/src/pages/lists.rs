@@ -8,8 +8,8 @@ use millrace_proto::v1::verdict::Kind;
 use millrace_types::Address;
 
 use super::parts::{
-    ROWS_MAX, Tone, aside, card, carried, field, kind, known, link, nothing, pager, queue_stats,
-    rates, reason, table, verdict,
+    ROWS_MAX, Tone, aside, card, carried, field, keeps_letters, kind, known, letters_tab, link,
+    nothing, pager, queue_stats, rates, reason, table, verdict,
 };
 use super::{Page, tables};
 use crate::format::{count, rate};
@@ -210,15 +210,20 @@ fn dead_letter_table(queues: &[v1::Summary], scope: &str) -> Markup {
         @for queue in queues {
             @if let Ok(address) = queue.address.parse::<Address>() {
                 @let (activity, stats) = (queue.activity.as_ref(), queue_stats(queue));
-                @let href = links::tab(&address, "dead");
+                @let href = links::tab(&address, letters_tab(queue));
+                @let letters = |it: v1::QueueStats| match keeps_letters(queue) {
+                    true => it.ready,
+                    false => it.dead_lettered,
+                };
                 @let recent = stats.and(activity).map(|it| count(it.recent_dead_letters));
                 tr {
                     td { (link(&href, address.namespace(), address.name(), scope)) }
                     td.l { (verdict(activity)) }
-                    td { (known(stats.map(|it| count(it.dead_lettered)))) }
+                    td { (known(stats.map(|it| count(letters(it))))) }
                     td { (known(recent)) }
                     td { (known(rates(activity).map(|it| rate(it.dead)))) }
-                    td { a.button href=(href) { "By cause" } }
+                    @let action = if keeps_letters(queue) { "Look" } else { "By cause" };
+                    td { a.button href=(href) { (action) } }
                 }
             }
         }

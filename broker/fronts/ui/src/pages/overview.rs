@@ -13,7 +13,9 @@ use tokio::time::timeout;
 use super::chart::spark;
 use super::findings::Findings;
 use super::flow::{FLOW_ROWS_MAX, Flow, FlowRow, Tile};
-use super::parts::{Tone, aside, card, death_words, figure_above, nothing, protocol_name, table};
+use super::parts::{
+    Tone, aside, card, death_words, figure_above, keeps_letters, nothing, protocol_name, table,
+};
 use super::{Page, brokers, tables};
 use crate::format::{count, counted, rate};
 use crate::links::Href;
@@ -248,7 +250,11 @@ async fn main_cause(visit: &Visit<'_>, all: &v1::OverviewResponse) -> Option<Str
     if queue.activity.as_ref()?.recent_dead_letters == 0 {
         return None;
     }
-    let letters = queue.address.parse::<Address>().ok()?.dead_letter()?;
+    let address: Address = queue.address.parse().ok()?;
+    let letters = match keeps_letters(queue) {
+        true => address,
+        false => address.dead_letter()?,
+    };
     let key = format!("{} {letters}", all.cluster_id);
     let lock = || CAUSES.lock().unwrap_or_else(PoisonError::into_inner);
     {

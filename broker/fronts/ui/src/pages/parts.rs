@@ -89,6 +89,21 @@ pub(super) fn queue_stats(summary: &v1::Summary) -> Option<v1::QueueStats> {
     }
 }
 
+/// True if the new dead letters of a queue are its messages: other queues have sent them.
+pub(super) fn keeps_letters(queue: &v1::Summary) -> bool {
+    let recent = (queue.activity.as_ref()).map_or(0, |it| it.recent_dead_letters);
+    recent > 0 && queue_stats(queue).is_some_and(|it| it.dead_lettered == 0 && it.ready > 0)
+}
+
+/// The tab of a queue that has its dead letters.
+pub(super) fn letters_tab(queue: &v1::Summary) -> &'static str {
+    if keeps_letters(queue) {
+        "messages"
+    } else {
+        "dead"
+    }
+}
+
 pub(super) fn topic_stats(summary: &v1::Summary) -> Option<v1::TopicStats> {
     match summary.stats.as_ref()? {
         Stats::Topic(stats) => Some(*stats),
