@@ -42,6 +42,9 @@ pub(super) fn of_calm(it: &Situation<'_>) -> String {
         let letters = counted(seen.ready, ["dead letter", "dead letters"]);
         return format!("It keeps {letters}.");
     }
+    if seen.role == ObjectRole::Group && seen.partitions == 0 {
+        return "It has not committed a position, so its traffic and lag are not known.".into();
+    }
     let is_idle = it.calm() == Kind::Idle;
     let traffic = match seen.role {
         _ if is_idle => Some(NO_TRAFFIC.to_owned()),
@@ -50,9 +53,6 @@ pub(super) fn of_calm(it: &Situation<'_>) -> String {
         _ => pace(it),
     };
     let backlog = match waiting(it) {
-        None if seen.role == ObjectRole::Group && seen.partitions == 0 => {
-            Some("It has not committed a position.".to_owned())
-        }
         None if seen.in_flight > 0 && it.is_silent_for(it.time.timing.quiet) => Some(stuck(it)),
         None if !is_idle => Some("Nothing waits.".to_owned()),
         backlog => backlog,

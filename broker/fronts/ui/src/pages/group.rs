@@ -198,5 +198,25 @@ fn lag_of(member: &v1::GroupMember, cursors: &[v1::GroupCursor]) -> Option<u64> 
         let mut assigned = member.assigned.iter();
         assigned.any(|it| it.topic == cursor.topic && it.partitions.contains(&cursor.partition))
     });
-    owned.map(|it| it.lag).sum()
+    let lags: Vec<_> = owned.map(|it| it.lag).collect();
+    let reads = member.assigned.iter().any(|it| !it.partitions.is_empty());
+    if reads && lags.is_empty() {
+        return None;
+    }
+    lags.into_iter().sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lag_without_a_cursor_is_not_known() {
+        assert_eq!(group_lag(&v1::GroupSummary::default()), None);
+        let mut member = v1::GroupMember::default();
+        assert_eq!(lag_of(&member, &[]), Some(0));
+        member.assigned.push(Default::default());
+        member.assigned[0].partitions.push(0);
+        assert_eq!(lag_of(&member, &[]), None);
+    }
 }

@@ -118,11 +118,11 @@ pub(super) fn consumer_count(summary: &v1::Summary) -> Option<u64> {
     queue_stats(summary).map(|it| seen.max(u64::from(it.consumers)))
 }
 
-/// The lag in all topics; `None` if a part is not known.
+/// The lag in all topics; `None` if a part is not known, or the group has no cursor to show.
 pub(super) fn group_lag(group: &v1::GroupSummary) -> Option<u64> {
     let is_known = kind(group.activity.as_ref()) != Kind::NoLeader;
     let lag: Option<u64> = group.topics.iter().map(|it| it.lag).sum();
-    lag.filter(|_| is_known)
+    lag.filter(|_| is_known && !group.topics.is_empty())
 }
 
 pub(super) fn state(tone: Tone, words: &str) -> Markup {
