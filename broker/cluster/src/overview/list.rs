@@ -2,6 +2,7 @@
 //! its row.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures::future::join;
 use millrace_access::Mode;
@@ -9,6 +10,7 @@ use millrace_node::{List, MESSAGES_MAX, Summary};
 use millrace_proto::v1;
 use millrace_proto::v1::list_request::Kind;
 use millrace_types::{Address, NAME_BYTES_MAX, Refusal, ShardId};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::activities::{keep_inflows, shards_of};
 use super::filter::ObjectFilter;
@@ -25,6 +27,10 @@ const PAGE_SIZE: Bounded = Bounded {
     default: 100,
     max: MESSAGES_MAX,
 };
+/// A shard refuses reads while its leader hands over, so it is asked again for this long. A silent
+/// shard uses this time up in the first attempt.
+const FIGURES_WITHIN: Duration = Duration::from_millis(1_500);
+const FIGURES_PAUSE: Duration = Duration::from_millis(100);
 
 impl Cluster {
     /// A page of the queues and topics that are declared or kept, as far as the caller may browse
@@ -81,9 +87,22 @@ impl Cluster {
             let object = view.lookup(address);
             object.is_some_and(|it| shards_of(&it).into_iter().all(is_asked))
         });
+        let end = Instant::now() + FIGURES_WITHIN;
+        let keyed = |summary: Summary| (summary.address.clone(), summary);
         let page = broker.page(asked, addresses.len()).await;
-        let found = page.items.into_iter();
-        let mut found: BTreeMap<_, _> = found.map(|it| (it.address.clone(), it)).collect();
+        let mut found: BTreeMap<_, _> = page.items.into_iter().map(keyed).collect();
+        while Instant::now() + FIGURES_PAUSE < end {
+            let refused = found.values().filter(|it| it.kind.is_none());
+            let mut refused: Vec<Address> = refused.map(|it| it.address.clone()).collect();
+            refused.retain(|address| view.topology().is_ok_and(|it| it.is_applied(address)));
+            if refused.is_empty() {
+                break;
+            }
+            sleep(FIGURES_PAUSE).await;
+            if let Ok(page) = timeout_at(end, broker.page(refused, addresses.len())).await {
+                found.extend(page.items.into_iter().map(keyed));
+            }
+        }
         let summaries = addresses.iter().filter_map(|address| {
             let found = found.remove(address);
             found.or_else(|| broker.declared_summary(address))
