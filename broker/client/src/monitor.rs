@@ -72,9 +72,31 @@ impl Admin {
 fn fits(request: &ListRequest, item: &Summary) -> bool {
     let name = item.address.split('/').nth(2).unwrap_or_default();
     let name = name.replace("%2F", "/").replace("%25", "%");
+    let activity = item.activity.as_ref();
+    let recent = activity.map_or(0, |it| it.recent_dead_letters);
     let may_have_dead_letters = match &item.stats {
-        Some(Stats::Queue(stats)) => stats.dead_lettered + stats.dying > 0,
+        Some(Stats::Queue(stats)) => stats.dead_lettered + stats.dying + recent > 0,
         _ => item.address.starts_with("queue/"),
     };
     name.contains(&request.name) && (may_have_dead_letters || !request.with_dead_letters)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_with_the_new_dead_letters_of_others_fits_their_filter() {
+        let request = ListRequest {
+            with_dead_letters: true,
+            ..ListRequest::default()
+        };
+        let mut item = Summary {
+            stats: Some(Stats::Queue(Default::default())),
+            ..Summary::default()
+        };
+        assert!(!fits(&request, &item));
+        item.activity.get_or_insert_default().recent_dead_letters = 3;
+        assert!(fits(&request, &item));
+    }
 }
