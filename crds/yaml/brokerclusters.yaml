@@ -1445,8 +1445,8 @@ spec:
               replicas:
                 default: 1
                 description: |-
-                  Broker pods, 1 to 9, default 1. Three survive the loss of one, five of two; an even number
-                  survives no more than the odd one below it. Can be raised and lowered at any time.
+                  Broker pods, 1 to 9, default 1. Three survive the loss of one. To survive that of two, five
+                  also need `config.replication: 5`. Can be raised and lowered at any time.
                 format: int32
                 maximum: 9.0
                 minimum: 1.0
