@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use futures::FutureExt as _;
 use futures::future::try_join_all;
 use millrace_client::{Client, ConsumerOptions, GroupOptions, Message, Paused, PublisherOptions};
+use millrace_proto::v1::TransferLeaderRequest;
 use millrace_proto::v1::summary::Stats;
 use millrace_proto::v1::verdict::Kind;
 use millrace_test_kit::nodes::Nodes;
@@ -222,6 +223,23 @@ pub(super) async fn outrun_a_binding(client: &Client) -> Result<()> {
         let described = client.admin().describe(READINGS).await.ok();
         let stats = described.and_then(|it| it.summary?.stats);
         Ok(matches!(stats, Some(Stats::Topic(it)) if it.messages < 400).then_some(()))
+    })
+    .await
+}
+
+/// Makes each leader the preferred one of its shard. Otherwise a new cluster moves its leaders
+/// after some seconds, and `Missed` ends with its leader.
+pub(super) async fn keep_leaders(nodes: &Nodes) -> Result<()> {
+    nodes.whole().await?;
+    let control = nodes.broker(0)?.control("")?;
+    until("the leaders to be the preferred ones", LIMIT, async || {
+        let mut stay = true;
+        for found in control.shards().await?.shards {
+            let (shard, node_id) = (found.shard, found.leader);
+            let order = control.transfer_leader(TransferLeaderRequest { shard, node_id });
+            stay &= order.await.is_ok();
+        }
+        Ok(stay.then_some(()))
     })
     .await
 }
