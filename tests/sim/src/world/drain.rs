@@ -297,6 +297,14 @@ fn take(client: &Client, object: usize, dead: bool) {
     });
 }
 
+/// True if a partition of a topic may be out of service. The topic then has no figures.
+fn may_lack_a_partition(client: &Client, address: &Address) -> bool {
+    let exists =
+        |partition: &u32| !address.is_queue() && client.shard(address, *partition).is_some();
+    let mut partitions = (0..).take_while(exists);
+    partitions.any(|partition| client.may_be_missed(address, partition))
+}
+
 /// Describes messages that are still on their way, or not settled.
 async fn rest(client: &Client) -> Option<String> {
     let asked = client.events();
@@ -338,7 +346,8 @@ async fn rest(client: &Client) -> Option<String> {
                 if let Some(behind) = behind {
                     return Some(format!("{address} lags: {behind:?}"));
                 }
-                if description.summary.kind.is_none() && client.place.alone {
+                let has_figures = description.summary.kind.is_some();
+                if !has_figures && client.place.alone && !may_lack_a_partition(client, &address) {
                     return Some(format!("{address} has no figures"));
                 }
             }
