@@ -51,6 +51,7 @@ pub(crate) fn delivered(delivery: encoded::Delivery) -> Delivered {
         tag: delivery.tag,
         offset: Offset::new(delivery.offset),
         attempts: delivery.attempts,
+        is_last_attempt: delivery.last_attempt,
         acquired: delivery.acquired,
         lease: delivery.lease.map_or(Duration::MAX, duration_of),
         time_left: delivery.time_left.map(duration_of),

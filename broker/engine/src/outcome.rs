@@ -109,6 +109,9 @@ pub struct Delivery {
     /// Time of day at which the message expires; `None` if it never does.
     #[serde(skip)]
     pub expires: Option<millrace_types::Wall>,
+    /// True if one more failure brings the message to the queue's limit of deliveries.
+    #[serde(skip)]
+    pub is_last_attempt: bool,
 }
 
 /// A lease that is about to end.

@@ -359,6 +359,10 @@ pub struct Delivery {
     /// below feature level 4.
     #[prost(message, optional, tag = "30")]
     pub first_delivered_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// If this delivery fails, the message has reached `max_deliveries` of its queue and is not retried.
+    /// Brokers before version 0.3.0 never set it.
+    #[prost(bool, tag = "41")]
+    pub last_attempt: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConsumeReply {

@@ -203,6 +203,7 @@ mod tests {
             stored_at: Wall::default(),
             message: vec![0; bytes].into(),
             first_delivered_at: None,
+            is_last_attempt: false,
         }
     }
 

@@ -349,6 +349,7 @@ impl MemoryState {
             tag: tag.encode(),
             offset: delivery.offset,
             attempts: delivery.attempts,
+            is_last_attempt: delivery.is_last_attempt,
             acquired: delivery.acquired,
             lease: Duration::from_millis(delivery.lease_ms),
             time_left: delivery.expires.map(left).map(Duration::from_millis),

@@ -217,6 +217,7 @@ impl Queue {
             expires: self.ledger.expiry(taker.offset),
             lease_ms,
             first_delivered: leased.first_delivered(),
+            is_last_attempt: self.is_last_attempt(&leased),
         }
     }
 
@@ -339,6 +340,7 @@ impl Queue {
                 lease_ms: lease.lease_ms,
                 first_delivered: exception.first_delivered(),
                 expires: self.expiry_of(offset, &exception),
+                is_last_attempt: self.is_last_attempt(&exception),
             });
         }
         if !again.is_empty() {

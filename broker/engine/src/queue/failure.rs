@@ -205,9 +205,19 @@ impl Queue {
 
     /// True if a message has failed as often as the queue allows.
     pub(super) fn is_at_limit(&self, exception: &Exception) -> bool {
+        self.reaches_limit(exception.attempts)
+    }
+
+    /// True if a message is at the limit after one more failure.
+    pub(super) fn is_last_attempt(&self, exception: &Exception) -> bool {
+        self.reaches_limit(exception.attempts.saturating_add(1))
+    }
+
+    fn reaches_limit(&self, attempts: u32) -> bool {
         let limit = self.spec.deliveries_max;
-        let has_limit = self.dead_letters != DeadLetters::Dropped || self.spec.rules.drops_dead;
-        has_limit && exception.attempts >= limit && limit < u32::MAX
+        attempts >= limit
+            && limit < u32::MAX
+            && (self.dead_letters != DeadLetters::Dropped || self.spec.rules.drops_dead)
     }
 
     /// True if a message dies instead of being delivered again.

@@ -290,6 +290,7 @@ impl Queue {
                 attempts: exception.attempts,
                 expires: self.expiry_of(*offset, exception),
                 lease_ms: lease.deadline.millis_since(now),
+                is_last_attempt: self.is_last_attempt(exception),
                 first_delivered: exception.first_delivered(),
             })
         };

@@ -294,6 +294,21 @@ fn a_message_keeps_the_time_of_its_first_delivery_also_as_a_dead_letter() {
 }
 
 #[test]
+fn the_last_attempt_is_the_one_whose_failure_ends_the_message() {
+    let mut story = Story::with_limit(2);
+    story.0.publish(1);
+    let release = Settle::Release { delay_ms: 0 };
+    // A release is no failure, so the last attempt can come more than once.
+    for (is_last, settle) in [(false, retry()), (true, release), (true, retry())] {
+        let got = story.receive_beside(0, 1, Suspect, 1);
+        assert_eq!(got[0].is_last_attempt, is_last);
+        assert!(story.settle(1, &[0], &settle));
+        story.pass(BACKOFF_MS);
+    }
+    assert_eq!(story.states(), [(MessageState::Dying, 2)]);
+}
+
+#[test]
 fn a_retry_or_release_may_name_ten_years() {
     let delay_ms = RETRY_DELAY_MS_MAX;
     for settle in [retry_in(delay_ms), Settle::Release { delay_ms }] {

@@ -103,6 +103,7 @@ pub(crate) fn delivery(delivered: Delivered) -> encoded::Delivery {
         tag: delivered.tag,
         offset: delivered.offset.get(),
         attempts: delivered.attempts,
+        last_attempt: delivered.is_last_attempt,
         acquired: delivered.acquired,
         enqueued_at: Some(timestamp(delivered.stored_at)),
         lease: ends.then(|| duration(delivered.lease)),

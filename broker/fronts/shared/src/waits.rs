@@ -79,6 +79,7 @@ mod tests {
             time_left: None,
             stored_at: Wall::from_millis(stored_ms),
             first_delivered_at: None,
+            is_last_attempt: false,
             message: Bytes::new(),
         }
     }

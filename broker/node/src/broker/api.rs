@@ -143,6 +143,8 @@ pub struct Delivered {
     pub offset: Offset,
     /// Failed deliveries before this one.
     pub attempts: u32,
+    /// True if one more failure brings the message to the queue's limit of deliveries.
+    pub is_last_attempt: bool,
     /// Number of deliveries, including this one.
     pub acquired: u32,
     /// Length of the lease.

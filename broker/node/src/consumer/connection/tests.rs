@@ -36,6 +36,7 @@ fn delivery(offset: u64) -> Delivery {
         attempts: 0,
         lease_ms: 1_000,
         first_delivered: None,
+        is_last_attempt: false,
     }
 }
 
