@@ -298,6 +298,7 @@ impl Model {
     fn lease(&mut self, holder: Consumer, got: &Delivery) -> Checked {
         let (offset, length) = (got.offset.get(), self.spec.lease_ms);
         let is_exhausted = self.is_exhausted(self.find(offset).unwrap());
+        let is_last = self.is_last_attempt(self.find(offset).unwrap());
         let (until, blame) = (self.now.elapsed + length, Blame::Undecided);
         let message = self.message(offset);
         require!(!is_exhausted, "no delivery beyond the limit", "{message:?}");
@@ -311,7 +312,8 @@ impl Model {
         message.deliveries += 1;
         message.policy = holder.policy;
         let told = (got.acquired, got.attempts, got.lease_ms);
-        let is_true = told == (message.deliveries, message.failures, length);
+        let is_true = told == (message.deliveries, message.failures, length)
+            && got.is_last_attempt == is_last;
         require!(
             is_true,
             "a delivery tells the truth",

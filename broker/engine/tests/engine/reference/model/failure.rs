@@ -17,9 +17,17 @@ impl Model {
         message.policy == Count && self.is_at_limit(message)
     }
 
+    /// True if the next failure of the message is its last.
+    pub(super) fn is_last_attempt(&self, message: &Message) -> bool {
+        self.has_limit() && message.failures + 1 >= self.spec.deliveries_max
+    }
+
     fn is_at_limit(&self, message: &Message) -> bool {
-        let has_limit = self.dead_letters != DeadLetters::Dropped || self.spec.rules.drops_dead;
-        has_limit && message.failures >= self.spec.deliveries_max
+        self.has_limit() && message.failures >= self.spec.deliveries_max
+    }
+
+    fn has_limit(&self) -> bool {
+        self.dead_letters != DeadLetters::Dropped || self.spec.rules.drops_dead
     }
 
     /// Ends a message that was rejected or has failed too often.
