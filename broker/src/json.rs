@@ -270,6 +270,7 @@ mod tests {
             tag: Default::default(),
             offset: 7,
             attempts: 1,
+            last_attempt: false,
             acquired: 2,
             enqueued_at: SystemTime::UNIX_EPOCH,
             lease: Default::default(),

@@ -61,7 +61,10 @@ impl Client {
 
     /// Removes messages that were never delivered, such as delayed ones, or that are parked. Their
     /// offsets are in the acknowledgements of their publishes. Returns the offsets of messages that
-    /// were delivered or removed before.
+    /// were delivered or removed before, also by an earlier call. Needs the right `manage`.
+    ///
+    /// The offsets must come from publishes to this queue. An offset of a topic names another
+    /// message here; [`Publisher::cancel`](crate::Publisher::cancel) rules that out.
     ///
     /// # Errors
     /// When the queue does not exist, there are more than 1000 offsets, or no server can be

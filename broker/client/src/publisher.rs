@@ -8,6 +8,7 @@
 //! is kept, except for those that the server refused temporarily.
 
 mod batch;
+mod delay;
 mod driver;
 mod producer;
 mod stopped_keys;
@@ -112,6 +113,7 @@ pub struct Ack {
 #[derive(Clone, Debug)]
 pub struct Publisher {
     client: Client,
+    address: Arc<str>,
     inbox: mpsc::UnboundedSender<Item>,
     room: Arc<Semaphore>,
     room_bytes: u32,
@@ -140,10 +142,12 @@ impl Publisher {
         let room = Arc::new(Semaphore::new(room_bytes as usize));
         let is_keyed = address.starts_with("topic/") && partition.is_none();
         let patience = options.give_up_after;
+        let shared_address = Arc::from(address.as_str());
         let driver = PublishDriver::new(client.clone(), address, options, items, room.clone());
         task::spawn(driver.with_partition(partition).run());
         Self {
             client,
+            address: shared_address,
             inbox,
             room,
             room_bytes,

@@ -85,6 +85,9 @@ pub struct Received {
     pub offset: u64,
     /// How often the delivery of the message has failed so far.
     pub attempts: u32,
+    /// True if one more failure ends the deliveries of the message. Always false with brokers that
+    /// do not report it.
+    pub last_attempt: bool,
     /// How often the message was delivered, including this time.
     pub acquired: u32,
     /// When the message arrived in the queue.
@@ -100,6 +103,7 @@ impl From<v1::Delivery> for Received {
             tag: wire.tag,
             offset: wire.offset,
             attempts: wire.attempts,
+            last_attempt: wire.last_attempt,
             acquired: wire.acquired,
             enqueued_at: timestamp(wire.enqueued_at),
             lease: duration(wire.lease),

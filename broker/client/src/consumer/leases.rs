@@ -156,6 +156,7 @@ mod tests {
             tag: Bytes::from_static(tag.as_bytes()),
             offset: 0,
             attempts: 0,
+            last_attempt: false,
             acquired: 1,
             enqueued_at: SystemTime::UNIX_EPOCH,
             lease,

@@ -31,6 +31,7 @@ mod rabbitmq_clients;
 mod recorded;
 mod released;
 mod replicated;
+mod rust_client;
 mod sharing;
 mod sqs;
 mod sqs_clients;

@@ -254,7 +254,7 @@ impl Repository {
 }
 
 /// The code blocks of a page in one language.
-fn blocks(page: &str, language: &str) -> Vec<String> {
+pub(crate) fn blocks(page: &str, language: &str) -> Vec<String> {
     let opening = format!("```{language}\n");
     let starts = page.split(&opening).skip(1);
     let code = starts.filter_map(|rest| Some(rest.split_once("```")?.0.to_owned()));
@@ -300,7 +300,8 @@ async fn the_page_shows_the_ten_tasks_of_each_program() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_tasks_work_in_rust() -> Result<()> {
     let tasks = Command::new(program::workspace_binary("millrace-tasks")?);
-    Stage::new().await?.run(tasks, None).await
+    let readme = Command::new(program::workspace_binary("millrace-example-worker")?);
+    Stage::new().await?.run(tasks, Some(readme)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
