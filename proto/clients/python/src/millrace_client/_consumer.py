@@ -86,6 +86,11 @@ class Delivery(Content):
         return int(self._wire.attempts)
 
     @property
+    def last_attempt(self) -> bool:
+        """True if one more failure ends the deliveries. False if the broker does not report it."""
+        return bool(self._wire.last_attempt)
+
+    @property
     def enqueued_at(self) -> datetime:
         """Time at which the queue received the message."""
         return _wire.time(self._wire.enqueued_at)

@@ -114,12 +114,18 @@ class Core:
         await self.routing.close()
 
     async def call(
-        self, method: str, request: Any, reply: Any, about: tuple[str, int] | None = None
+        self,
+        method: str,
+        request: Any,
+        reply: Any,
+        about: tuple[str, int] | None = None,
+        *,
+        on_repeat: Callable[[MillraceError], None] | None = None,
     ) -> Any:
         """Calls a method and returns the reply. Repeats the call after transient errors.
 
         It goes to the leader of an address and partition, or to the configured server. Runs on the
-        client's thread.
+        client's thread. `on_repeat` gets the error of each attempt that is repeated.
         """
         loop = asyncio.get_running_loop()
         end = loop.time() + self.options.call_seconds
@@ -136,6 +142,8 @@ class Core:
                 pause = 0.0 if is_detour else max(backoff.delay(), error.retry_after or 0.0)
                 if not error.passes() or loop.time() + pause >= end:
                     raise
+                if on_repeat is not None:
+                    on_repeat(error)
             else:
                 self.routing.succeeded(route)
                 return answer

@@ -11,7 +11,7 @@ import socket
 import weakref
 from typing import TYPE_CHECKING, Any
 
-from . import _address, _arguments, _group, _routing
+from . import _address, _arguments, _cancel, _group, _routing
 from ._consumer import Delivery, Session
 from ._core import Core
 from ._health import Health, observe
@@ -161,6 +161,10 @@ class Base:
         publisher = self._publisher_of(address)
         message = encode(payload, **fields)
         return self._core.submit(self._requests.ask(publisher, message, timeout))
+
+    def _cancelling(self, address: str, offset: int | None) -> concurrent.futures.Future[bool]:
+        request = _cancel.request(address, self._namespace, offset)
+        return self._core.submit(_cancel.cancel(self._core, request))
 
     def _closing(self) -> list[Any]:
         """Ends publishers and sessions. Their results must be awaited before the thread ends."""

@@ -68,6 +68,9 @@ ConsumeFrame = _message("millrace.v1.ConsumeFrame")
 ConsumeReply = _message("millrace.v1.ConsumeReply")
 Settlement = _message("millrace.v1.Settlement")
 
+CancelRequest = _message("millrace.v1.CancelRequest")
+CancelResponse = _message("millrace.v1.CancelResponse")
+
 ReadRequest = _message("millrace.v1.ReadRequest")
 ReadResponse = _message("millrace.v1.ReadResponse")
 SubscribeFrame = _message("millrace.v1.SubscribeFrame")

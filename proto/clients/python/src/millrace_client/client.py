@@ -57,13 +57,22 @@ class Client(Base):
     ) -> Receipt:
         """Publishes a message, and returns when it is stored.
 
-        `fields` are those of `message.Fields`, such as key, subject, headers, type, priority and
-        ttl.
+        `fields` are those of `message.Fields`, such as key, subject, headers, type, priority, ttl
+        and delay.
         """
         publishing = self._publisher_of(address)
         encoded = _message.encode(payload, **fields)
         await _ready(publishing, encoded)
         return await publishing.add(encoded)
+
+    async def cancel(self, address: str, offset: int | None) -> bool:
+        """Removes a message that was never delivered, such as a delayed one, or that is parked.
+
+        `offset` is from the receipt of a publish to this queue, not to a topic. Returns False if
+        the message was delivered or removed before, also by an earlier call. Raises `MillraceError`
+        with `applied` "unknown" if a lost reply leaves that open. Needs the right `manage`.
+        """
+        return await asyncio.wrap_future(self._cancelling(address, offset))
 
     async def request(
         self,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypedDict
 
 from . import _arguments, _headers, _wire
@@ -77,6 +77,8 @@ class Fields(TypedDict, total=False):
     """Time in seconds until the message expires."""
     deliver_at: datetime | None
     """Queues do not deliver the message before this time."""
+    delay: float | timedelta | None
+    """Sets `deliver_at` to this many seconds after the call, by the clock of this machine."""
     produced_at: datetime | None
     origin: Origin | None
 
@@ -116,6 +118,8 @@ def encode(payload: Payload | None, **fields: Unpack[Fields]) -> Any:
     else:
         kind = type(payload).__name__
         raise TypeError(f"the payload is a {kind}: want bytes or text, such as that of json.dumps")
+    if fields.get("delay") is not None and fields.get("deliver_at") is not None:
+        raise ValueError("delay and deliver_at: a message can have only one of them")
     for name, value in fields.items():
         # Most messages have few fields, and setting one costs more than everything else here.
         if value is None or value == "":
@@ -129,7 +133,7 @@ def encode(payload: Payload | None, **fields: Unpack[Fields]) -> Any:
             else:
                 _write(message, name, value)
         except (TypeError, AttributeError) as error:
-            if name in ("headers", "ttl") and isinstance(error, TypeError):
+            if name in ("headers", "ttl", "delay") and isinstance(error, TypeError):
                 raise
             wanted = Fields.__annotations__[name].__forward_arg__
             raise _arguments.wrong(name, value, wanted) from error
@@ -145,10 +149,22 @@ def _write(message: Any, name: str, value: Any) -> None:
     elif name == "ttl":
         message.ttl.SetInParent()
         _wire.set_seconds(message.ttl, _arguments.seconds(name, value) or 0.0)
+    elif name == "delay":
+        _wire.set_time(message.deliver_at, _due_time(value))
     elif name in ("deliver_at", "produced_at"):
         _wire.set_time(getattr(message, name), value)
     else:
         message.origin.protocol, message.origin.header = value.protocol, value.header
+
+
+def _due_time(delay: object) -> datetime:
+    seconds = _arguments.seconds("delay", delay) or 0.0
+    if seconds < 0:
+        raise ValueError(f"delay {delay}: at least 0")
+    try:
+        return datetime.now(timezone.utc) + timedelta(seconds=seconds)
+    except OverflowError:
+        raise ValueError(f"delay {delay}: must end before the year 10000") from None
 
 
 def key_of(message: Any) -> bytes | None:

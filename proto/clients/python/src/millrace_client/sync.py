@@ -59,6 +59,10 @@ class Client(Base):
         _ready(publishing, encoded)
         return publishing.add(encoded).result()
 
+    def cancel(self, address: str, offset: int | None) -> bool:
+        """Removes a message that was never delivered, like `cancel` of the asyncio client."""
+        return self._cancelling(address, offset).result()
+
     def request(
         self,
         address: str,
