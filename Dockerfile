@@ -49,10 +49,8 @@ mkdir /out
 target=$(. /etc/build.env && echo "$CARGO_BUILD_TARGET")
 cargo run --locked --quiet --package millrace-xtask -- licences --target "$target" /out/LICENSES.txt
 . /etc/build.env
-# Three quarters of the bytes are debug data. Names of functions stay, for backtraces.
-export CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=debuginfo
-cargo build --locked --release --package millrace --package millrace-operator
-cp target/"$CARGO_BUILD_TARGET"/release/millrace target/"$CARGO_BUILD_TARGET"/release/millrace-operator /out/
+cargo build --locked --profile dist --package millrace --package millrace-operator
+cp target/"$CARGO_BUILD_TARGET"/dist/millrace target/"$CARGO_BUILD_TARGET"/dist/millrace-operator /out/
 RUN
 
 FROM scratch AS compiled-binaries
