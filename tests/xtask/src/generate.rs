@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, bail};
 use crate::house::{House, succeed};
 use crate::machine::Machine;
 use crate::needs::Need;
+use crate::version;
 
 /// Directory of the chart with copies of the resource definitions.
 const CHART_CRDS: &str = "charts/millrace/charts/crds/templates";
@@ -70,6 +71,7 @@ const PRODUCTS: [Product; 7] = [
 /// # Errors
 /// When a generator fails, or a file cannot be written.
 pub(crate) fn run(house: &House) -> Result<()> {
+    version::write(house.root())?;
     for product in PRODUCTS {
         let fresh = Fresh::make(house, &product)?;
         let committed = house.root().join(product.committed);
@@ -92,7 +94,7 @@ pub(crate) fn run(house: &House) -> Result<()> {
 /// # Errors
 /// When a generator fails.
 pub(crate) fn drift(house: &House) -> Result<Vec<String>> {
-    let mut drifted = Vec::new();
+    let mut drifted = version::drift(house.root())?;
     for product in PRODUCTS {
         let fresh = Fresh::make(house, &product)?;
         let committed = house.root().join(product.committed);

@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::house::House;
 
 /// Packages whose binaries are released.
-const SHIPPED: [&str; 2] = ["millrace", "millrace-operator"];
+const SHIPPED: [&str; 3] = ["millrace", "millrace-kubectl", "millrace-operator"];
 /// Names of files with licence texts, in capitals.
 const NAMES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "NOTICE", "UNLICENSE"];
 /// Licence texts of glibc, which is also linked, on Debian.
@@ -36,12 +36,20 @@ pub(crate) struct Options {
 /// Each text with the names of everything that it applies to.
 type Texts = BTreeMap<String, BTreeSet<String>>;
 
-/// Writes the file.
+/// Writes the file that the options name.
+///
+/// # Errors
+/// As [`write()`].
+pub(crate) fn run(house: &House, options: &Options) -> Result<()> {
+    let triple = options.target.as_deref().unwrap_or(house.triple());
+    write(house, triple, &options.out)
+}
+
+/// Writes the texts for binaries of the target `triple` to the file `out`.
 ///
 /// # Errors
 /// When cargo cannot list the packages, or a text cannot be read.
-pub(crate) fn run(house: &House, options: &Options) -> Result<()> {
-    let triple = options.target.as_deref().unwrap_or(house.triple());
+pub(crate) fn write(house: &House, triple: &str, out: &Path) -> Result<()> {
     let mut cargo = house.command("cargo");
     cargo.args(["metadata", "--locked", "--format-version=1"]);
     cargo.args(["--filter-platform", triple]);
@@ -56,8 +64,8 @@ pub(crate) fn run(house: &House, options: &Options) -> Result<()> {
     }
     let own = house.root().join("LICENSE");
     let own = fs::read_to_string(&own).with_context(|| format!("no {}", own.display()))?;
-    fs::write(&options.out, document(&own, &texts))
-        .with_context(|| format!("cannot write {}", options.out.display()))
+    fs::write(out, document(&own, &texts))
+        .with_context(|| format!("cannot write {}", out.display()))
 }
 
 /// The packages of other projects that are linked into the binaries.

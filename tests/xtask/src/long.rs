@@ -9,7 +9,7 @@ use crate::needs::Need;
 use crate::nextest::{self, Group};
 use crate::report::Report;
 use crate::tally::Tally;
-use crate::{clients, fuzz, kube, processes, rabbitmq, released, sim};
+use crate::{clients, fuzz, kube, package, processes, rabbitmq, released, sim};
 
 /// Faults that hit one of three nodes, in groups that share a run.
 const FAULTS: [&str; 4] = [
@@ -50,6 +50,8 @@ pub(crate) enum Area {
     Page,
     /// Prometheus scrapes three brokers: alerts from real faults, and the dashboard's queries
     Monitoring,
+    /// The packages of a release, installed outside the clone, and the workflow that makes them
+    Packages,
     /// Every kind of fault on real processes, with the ledger and a check of linearizability
     Faults,
     /// The simulator, with 3000 further seeds
@@ -111,6 +113,7 @@ impl Area {
             Self::Monitoring => {
                 report.run("monitoring", &[], || nextest::run(house, Group::Monitoring));
             }
+            Self::Packages => package::test(house, report),
             Self::Faults => faults(house, report),
             Self::Simulation => {
                 let seeds = sim::Options::of_seeds(400..3_400);

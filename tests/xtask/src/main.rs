@@ -18,6 +18,7 @@ mod long;
 mod machine;
 mod needs;
 mod nextest;
+mod package;
 mod passed;
 mod processes;
 mod rabbitmq;
@@ -27,6 +28,7 @@ mod sim;
 mod suite;
 mod tally;
 mod verify;
+mod version;
 
 use std::process::ExitCode;
 
@@ -52,10 +54,12 @@ enum Command {
     Verify,
     /// Fix what `verify` checks, as far as possible: format, lints, generated files
     Fix,
-    /// Write all generated files: protocol code, resource definitions, copies in the charts
+    /// Write all generated files: protocol code, resource definitions, copies in charts, versions
     Generate,
     /// Write the licence texts of everything that is part of the binaries
     Licences(licences::Options),
+    /// Make the files of a release: binaries, charts and clients, with checksums and licences
+    Package(package::Options),
     /// Disturb real broker processes under load, and check that no message is lost
     Cluster(processes::Options),
     /// Test this broker together with each released one, on one disk and in one cluster
@@ -100,6 +104,7 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Fix => fix::run(&house).map(|()| ExitCode::SUCCESS),
         Command::Generate => generate::run(&house).map(|()| ExitCode::SUCCESS),
         Command::Licences(options) => licences::run(&house, &options).map(|()| ExitCode::SUCCESS),
+        Command::Package(options) => package::run(&house, &options).map(|()| ExitCode::SUCCESS),
         Command::Cluster(options) => Ok(processes::run(&house, &options)?.exit_code()),
         Command::Released(options) if options.record => {
             released::record(&house).map(|()| ExitCode::SUCCESS)

@@ -6,6 +6,7 @@ use self::Source::{Cargo, Conda, Debian, GoInstall, Unpacked};
 /// A program, a right, or a feature of the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
+    Actionlint,
     Apt,
     Chromium,
     Cxx,
@@ -55,7 +56,11 @@ pub(crate) enum Source {
     GoInstall(&'static str),
 }
 
-static RECIPES: [Recipe; 19] = [
+static RECIPES: [Recipe; 20] = [
+    Recipe::programs(Need::Actionlint, "actionlint", "command -v actionlint").from(&[
+        Conda("actionlint=1.7.12"),
+        GoInstall("github.com/rhysd/actionlint/cmd/actionlint@v1.7.12"),
+    ]),
     Recipe::programs(Need::Apt, "Debian's apt-get", "command -v apt-get"),
     Recipe::programs(
         Need::Chromium,
