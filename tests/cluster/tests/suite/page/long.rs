@@ -124,7 +124,7 @@ async fn a_rolling_restart_raises_no_verdict_and_counts_equal_the_ledgers() -> R
 #[tokio::test(flavor = "multi_thread")]
 async fn each_verdict_shows_everywhere_within_a_minute_and_goes_when_mended() -> Result<()> {
     let (mut nodes, site) = Site::start(&topology(&["traffic", "faults"])?, &[]).await?;
-    faults::keep_leaders(&nodes).await?;
+    faults::leaders_settle(&nodes).await?;
     let mut browser = Browser::start(&site).await?;
     let (traffic, faults) = (Traffic::new(&site).await?, Faults::new(&mut nodes, &site)?);
     let mut failures = Failures::default();
@@ -186,9 +186,10 @@ async fn without_a_majority_all_is_unknown_until_the_brokers_are_back() -> Resul
 async fn missed_messages_are_forgotten_after_their_time() -> Result<()> {
     let options = [["--verdict-hold", "400ms"]];
     let (mut nodes, site) = Site::start(&topology(&["faults"])?, &options).await?;
-    faults::keep_leaders(&nodes).await?;
+    faults::leaders_settle(&nodes).await?;
     let mut browser = Browser::start(&site).await?;
     let client = site.client(WORKER)?;
+    let begun = Instant::now();
     faults::outrun_a_binding(&client).await?;
     let mut surfaces = Surfaces::new(&nodes, &site, &mut browser);
     let watched = async {
@@ -202,6 +203,8 @@ async fn missed_messages_are_forgotten_after_their_time() -> Result<()> {
         failed = accept_for_ever(&client, MISSED) => failed?,
         watched = watched => watched?,
     }
+    let lasted = begun.elapsed();
+    ensure!(lasted.as_secs() >= 47, "`Missed` ended after {lasted:?}");
     browser.close().await?;
     nodes.all_run()
 }

@@ -4,13 +4,12 @@
 use std::fs;
 use std::future::{pending, ready};
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use futures::FutureExt as _;
 use futures::future::try_join_all;
 use millrace_client::{Client, ConsumerOptions, GroupOptions, Message, Paused, PublisherOptions};
-use millrace_proto::v1::TransferLeaderRequest;
 use millrace_proto::v1::summary::Stats;
 use millrace_proto::v1::verdict::Kind;
 use millrace_test_kit::nodes::Nodes;
@@ -36,6 +35,8 @@ const ABANDONED: &str = "forecast";
 const STOCK: &str = "topic/shop/stock";
 /// The topic of [`MISSED`], which keeps few messages.
 const READINGS: &str = "topic/shop/readings";
+/// A leader on another node than the preferred one hands over after 5 s, and tries again every 2 s.
+const SETTLED_AFTER: Duration = Duration::from_secs(12);
 
 pub(super) const FAULTS: [(Subject, Kind); 10] = [
     (Queue(MISSED), Kind::Missed),
@@ -227,19 +228,22 @@ pub(super) async fn outrun_a_binding(client: &Client) -> Result<()> {
     .await
 }
 
-/// Makes each leader the preferred one of its shard. Otherwise a new cluster moves its leaders
-/// after some seconds, and `Missed` ends with its leader.
-pub(super) async fn keep_leaders(nodes: &Nodes) -> Result<()> {
+/// Waits until a new cluster has moved its leaders to the preferred nodes, since `Missed` ends with
+/// its leader. Transfers cannot keep the leaders in place: the cluster spreads them evenly again.
+pub(super) async fn leaders_settle(nodes: &Nodes) -> Result<()> {
     nodes.whole().await?;
     let control = nodes.broker(0)?.control("")?;
-    until("the leaders to be the preferred ones", LIMIT, async || {
-        let mut stay = true;
-        for found in control.shards().await?.shards {
-            let (shard, node_id) = (found.shard, found.leader);
-            let order = control.transfer_leader(TransferLeaderRequest { shard, node_id });
-            stay &= order.await.is_ok();
+    let (mut known, mut since) = (Vec::new(), Instant::now());
+    until("the leaders to stay in place", LIMIT, async || {
+        let Ok(said) = control.shards().await else {
+            return Ok(None);
+        };
+        let is_led = said.shards.iter().all(|it| !it.leader.is_empty());
+        let terms: Vec<u64> = said.shards.iter().map(|it| it.term).collect();
+        if !is_led || terms != known {
+            (known, since) = (terms, Instant::now());
         }
-        Ok(stay.then_some(()))
+        Ok((since.elapsed() >= SETTLED_AFTER).then_some(()))
     })
     .await
 }
