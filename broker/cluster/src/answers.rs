@@ -167,8 +167,8 @@ impl Cluster {
         }
     }
 
-    /// Publishes answers to a client, and returns one result for each entry. Whoever knows the
-    /// address may do that.
+    /// Publishes answers to a client, and returns one result for each entry. The address is the
+    /// only right that a caller needs.
     pub async fn answer(
         &self,
         caller: &Caller,

@@ -48,8 +48,8 @@ pub enum DemandMetric {
 pub enum GroupStart {
     /// All messages of the partition are work.
     Earliest,
-    /// The members skip what is there. One of them has to run until it has stored a cursor, or the
-    /// group would skip the next messages, too.
+    /// The group skips the messages that the partition already has. One member has to run until a
+    /// cursor is stored, or the group would skip the next messages, too.
     Latest,
 }
 

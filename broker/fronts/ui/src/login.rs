@@ -1,4 +1,4 @@
-//! Finds out who a visitor is: by a cookie, a `Bearer` token or a certificate. A header that only
+//! Authenticates a visitor by a cookie, a `Bearer` token or a certificate. A header that only
 //! names a user is never believed. Also serves `login` and `logout`.
 
 use bytes::Bytes;
