@@ -26,6 +26,8 @@ pub enum Environment {
     Kubernetes,
     /// pika, a client of RabbitMQ.
     Pika,
+    /// A client for each protocol, for the demonstration.
+    Demo,
 }
 
 impl Environment {
@@ -42,6 +44,7 @@ impl Environment {
             Self::Celery => "celery",
             Self::Kubernetes => "kubernetes",
             Self::Pika => "pika",
+            Self::Demo => "demo",
         };
         let requirements = format!("tests/cluster/python/requirements/{name}.txt");
         let install = async |folder: &Path| {

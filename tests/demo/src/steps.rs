@@ -1,17 +1,20 @@
-//! The steps of the demonstration. Each checks its result, and prints it.
+//! The demonstration with one broker and the command line. A topic routes lines into two queues, a
+//! message that fails twice becomes a dead letter, and a broker that is killed under load still has
+//! everything that it acknowledged.
 
 use std::io::{self, Write};
 use std::process::Stdio;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use millrace_test_kit::broker::{Broker, Node};
 use millrace_test_kit::ledger::Lines;
+use millrace_test_kit::ports;
 use millrace_test_kit::process::Process;
 
-use crate::Args;
 use crate::command_line::CommandLine;
+use crate::output::{show, tell};
 use crate::packages::{self, LockedPackage};
+use crate::{Args, SHOP, page, traffic};
 
 /// The topology file, relative to the clone.
 const TOPOLOGY: &str = "crds/examples/dependencies.yaml";
@@ -21,8 +24,6 @@ const PUBLISH: &str =
 const REGISTRY: &str = "registry";
 const WORKSPACE: &str = "workspace";
 const DEAD: &str = "queue/default/workspace/dead";
-/// Pause between two checks whether a broker that stays is still there.
-const PAUSE: Duration = Duration::from_millis(200);
 
 /// Runs the demonstration.
 ///
@@ -30,35 +31,30 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// When a step has the wrong result.
 pub(crate) async fn run(args: &Args) -> Result<()> {
     let packages = packages::read()?;
-    let mut node = Node::new(&std::fs::read_to_string(TOPOLOGY).context(TOPOLOGY)?)?;
+    let topology = std::fs::read_to_string(TOPOLOGY).context(TOPOLOGY)?;
+    let page = ports::free()?;
+    let mut node = Node::new(&format!("{topology}---\n{SHOP}"))?;
+    node.set(["--ui-listen", &page.to_string()]);
     let broker = node.start().await?;
-    let url = broker.url();
+    let server = broker.url();
+    page::announce(page).await?;
     tell(&format!(
-        "A node serves at {url}, on a disk of its own, with {TOPOLOGY}:"
+        "A broker serves at {server}, with {TOPOLOGY} and tests/demo/orders.yaml:"
     ));
-    let millrace = CommandLine {
-        server: url.clone(),
-    };
+    let millrace = CommandLine { server };
     show(millrace.run("list").await?);
     routing(&millrace, &packages).await?;
     dead_letter(&millrace, &packages).await?;
     let mut broker = killed_under_load(&millrace, &mut node, broker, &packages).await?;
     nothing_is_lost(&millrace, &packages).await?;
     if args.stay {
-        tell(&format!(
-            "The node goes on serving at {url}, its files in {}; Ctrl-C stops it.",
-            node.file("").display()
-        ));
-        while !broker.has_ended()? {
-            tokio::time::sleep(PAUSE).await; // polls
-        }
-        let status = broker.wait().await?;
-        ensure!(status.success(), "the node: {status}\n{}", broker.log());
-        return Ok(());
+        return traffic::run(&millrace, page, || {
+            ensure!(!broker.has_ended()?, "the broker has ended");
+            Ok(())
+        })
+        .await;
     }
-    broker.stop().await?;
-    tell("The node was asked to stop, drained and exited; its files are removed. That was it.");
-    Ok(())
+    broker.stop().await
 }
 
 /// Publishes a message for every package, and shows the queues that received them.
@@ -126,7 +122,7 @@ async fn killed_under_load(
     broker.kill();
     pipe.write_all(text_of(after).as_bytes())?;
     drop(pipe);
-    tell("The same lines again. Under way, the node is killed (kill -9), then started anew:");
+    tell("The same lines again. Under way, the broker is killed (kill -9), then started anew:");
     let broker = node.start().await?;
     let said = io::read_to_string(publisher.stderr.take().context("stderr is piped")?)?;
     let status = publisher.ended().await?;
@@ -171,16 +167,4 @@ fn ready(table: &[String], queue: &str) -> usize {
     let row = table.iter().find(|line| line.contains(&name));
     let mut words = row.into_iter().flat_map(|row| row.split_whitespace());
     words.find_map(|word| word.parse().ok()).unwrap_or(0)
-}
-
-/// Prints the title of a step.
-fn tell(text: &str) {
-    println!("\n{text}");
-}
-
-/// Prints the indented output of a program.
-fn show(lines: impl IntoIterator<Item = impl AsRef<str>>) {
-    for line in lines {
-        println!("    {}", line.as_ref());
-    }
 }

@@ -133,7 +133,10 @@ const ALLOWED: [(&str, &[&str]); 26] = [
             "millrace-types",
         ],
     ),
-    ("millrace-demo", &["millrace-test-kit"]),
+    (
+        "millrace-demo",
+        &["millrace-cluster-tests", "millrace-test-kit"],
+    ),
     ("millrace-tidy", &[]),
     ("millrace-xtask", &[]),
 ];

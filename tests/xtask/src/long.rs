@@ -9,7 +9,7 @@ use crate::needs::Need;
 use crate::nextest::{self, Group};
 use crate::report::Report;
 use crate::tally::Tally;
-use crate::{clients, fuzz, kube, package, processes, rabbitmq, released, sim};
+use crate::{clients, demo, fuzz, kube, package, processes, rabbitmq, released, sim};
 
 /// Faults that hit one of three nodes, in groups that share a run.
 const FAULTS: [&str; 4] = [
@@ -40,6 +40,8 @@ pub(crate) enum Area {
     Versions,
     /// Every conformance scenario with each of the five clients
     Clients,
+    /// `demo` and `demo --protocols`, each also with `--stay` and Ctrl-C
+    Demo,
     /// Kafka's own tools, and its clients in other languages
     Kafka,
     /// The SDKs for SQS in other languages, Celery, and Moto's tests
@@ -95,6 +97,7 @@ impl Area {
                     report.run(&name, needs, || clients::run(house, &options));
                 }
             }
+            Self::Demo => demo::test(house, report),
             Self::Kafka => {
                 report.run("kafka", &[], || nextest::run(house, Group::KafkaClients));
             }
