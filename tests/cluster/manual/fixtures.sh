@@ -115,7 +115,7 @@ holds() { [ "$(millrace peek "$1" --count 10000 | wc -l)" = "$2" ]; }
 # long_topic NAME: four partitions, of which number 2 has 2000 messages.
 long_topic() { millrace declare "$1" --partitions 4 && fill "$1" 2000 --partition 2; }
 
-has_no_members() { says '"members": ?(\[\]|0)' groups describe "$1" -o json; }
+has_no_members() { says '"members": 0' groups describe "$1" -o json; }
 
 # The queue `invoices`, whose message 17 is parked.
 broker_with_parked_message() {
@@ -140,8 +140,11 @@ three_verdicts() {
 
 # Sets CONNECTION to the id of a consumer's connection.
 open_connection() {
-  millrace consume queue/billing &
-  await says . connections -o json
+  fill queue/billing 1
+  millrace consume queue/billing >.consumed &
+  await test -s .consumed || return
+  # shellcheck disable=SC2034 # The marks use it.
+  CONNECTION=$(millrace connections | awk 'NR == 2 { print $1 }')
 }
 
 rabbitmq_definitions() {
