@@ -84,16 +84,24 @@ pub fn source(name: &str) -> PathBuf {
 /// # Errors
 /// When they cannot be fetched.
 pub async fn java_with(project: &str) -> Result<Command> {
+    let mut java = Command::new("java");
+    java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"]);
+    java.arg(libraries(project).await?.join("*"));
+    Ok(java)
+}
+
+/// The directory with the jars that `tests/cluster/kafka/PROJECT/pom.xml` names.
+///
+/// # Errors
+/// When they cannot be fetched.
+pub async fn libraries(project: &str) -> Result<PathBuf> {
     let pom = format!("tests/cluster/kafka/{project}/pom.xml");
     let install = async |folder: &Path| {
         fs::copy(cache::source(&pom), folder.join("pom.xml"))?;
         java::maven(folder, "dependency:copy-dependencies -DoutputDirectory=lib").await
     };
     let folder = cache::prepared(&format!("kafka-{project}"), &[&pom], install).await?;
-    let mut java = Command::new("java");
-    java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"]);
-    java.arg(folder.join("lib/*"));
-    Ok(java)
+    Ok(folder.join("lib"))
 }
 
 /// Runs a class below `org.apache.kafka.tools`. `line` is its name and its arguments, separated by

@@ -52,6 +52,8 @@ pub(crate) enum Area {
     Page,
     /// Prometheus scrapes three brokers: alerts from real faults, and the dashboard's queries
     Monitoring,
+    /// The `console` blocks of the README and the guides, against real brokers
+    Manual,
     /// The packages of a release, installed outside the clone, and the workflow that makes them
     Packages,
     /// Every kind of fault on real processes, with the ledger and a check of linearizability
@@ -117,6 +119,10 @@ impl Area {
                 report.run("monitoring", &[], || nextest::run(house, Group::Monitoring));
             }
             Self::Packages => package::test(house, report),
+            Self::Manual => {
+                let needs = [Need::Python, Need::Java, Need::Namespaces];
+                report.run("manual", &needs, || nextest::run(house, Group::Manual));
+            }
             Self::Faults => faults(house, report),
             Self::Simulation => {
                 let seeds = sim::Options::of_seeds(400..3_400);

@@ -25,6 +25,8 @@ pub(crate) enum Group {
     Page,
     /// Alerts and the dashboard with a running Prometheus.
     Monitoring,
+    /// The `console` blocks of the README and the guides.
+    Manual,
     /// The benchmarks at a small size. They keep all cores busy.
     Benchmarks,
     /// Installing, compiling and linting what is not Rust.
@@ -57,6 +59,7 @@ const GROUPS: &[(Group, &str)] = &[
         Group::Benchmarks,
         "kind(test) & package(millrace-bench) | test(/::ten_thousand_bound_queues_/)",
     ),
+    (Group::Manual, "binary(suite) & test(/^manual::/)"),
     (Group::Languages, "binary(suite) & test(/^prepare::/)"),
     (
         Group::Clients,

@@ -19,6 +19,7 @@ mod java_client;
 mod journey;
 mod kafka_clients;
 mod lifecycle;
+mod manual;
 mod monitoring;
 mod node_client;
 mod page;

@@ -22,7 +22,7 @@ pub(super) const INFRA: &str = "millrace-test-platform";
 /// Namespace of the queue `orders`, and of its admin.
 pub(super) const TEAM: &str = "millrace-test-squad";
 /// The admin. The manual's recipes have her name.
-const ADMIN: &str = "ann";
+const ADMIN: &str = "engineer";
 /// Time limit for everything that the operator and the kubelet do at their next look.
 pub(super) const LIMIT: Duration = Duration::from_secs(180);
 
