@@ -234,8 +234,11 @@ type Delivery struct {
 	// When the message was delivered first. Unset at its first delivery in a stream, and if that was
 	// below feature level 4.
 	FirstDeliveredAt *timestamppb.Timestamp `protobuf:"bytes,30,opt,name=first_delivered_at,json=firstDeliveredAt,proto3" json:"first_delivered_at,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// If this delivery fails, the message has reached `max_deliveries` of its queue and is not retried.
+	// Brokers before version 0.3.0 never set it.
+	LastAttempt   bool `protobuf:"varint,41,opt,name=last_attempt,json=lastAttempt,proto3" json:"last_attempt,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Delivery) Reset() {
@@ -329,6 +332,13 @@ func (x *Delivery) GetFirstDeliveredAt() *timestamppb.Timestamp {
 		return x.FirstDeliveredAt
 	}
 	return nil
+}
+
+func (x *Delivery) GetLastAttempt() bool {
+	if x != nil {
+		return x.LastAttempt
+	}
+	return false
 }
 
 type ConsumeFrame struct {
@@ -1859,7 +1869,7 @@ var File_millrace_go_client_v1_consumer_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"\n" +
-	"$millrace_go_client/v1/consumer.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a%millrace_go_client/v1/publisher.proto\"\x96\x03\n" +
+	"$millrace_go_client/v1/consumer.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a%millrace_go_client/v1/publisher.proto\"\xb9\x03\n" +
 	"\bDelivery\x128\n" +
 	"\amessage\x18\x01 \x01(\v2\x1e.millrace_go_client.v1.MessageR\amessage\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x16\n" +
@@ -1870,7 +1880,8 @@ const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"enqueuedAt\x12/\n" +
 	"\x05lease\x18\a \x01(\v2\x19.google.protobuf.DurationR\x05lease\x126\n" +
 	"\ttime_left\x18( \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\x12H\n" +
-	"\x12first_delivered_at\x18\x1e \x01(\v2\x1a.google.protobuf.TimestampR\x10firstDeliveredAt\"\xc9\x03\n" +
+	"\x12first_delivered_at\x18\x1e \x01(\v2\x1a.google.protobuf.TimestampR\x10firstDeliveredAt\x12!\n" +
+	"\flast_attempt\x18) \x01(\bR\vlastAttempt\"\xc9\x03\n" +
 	"\fConsumeFrame\x128\n" +
 	"\x04open\x18\x01 \x01(\v2\".millrace_go_client.v1.ConsumeOpenH\x00R\x04open\x12>\n" +
 	"\x06credit\x18\x02 \x01(\v2$.millrace_go_client.v1.ConsumeCreditH\x00R\x06credit\x12<\n" +

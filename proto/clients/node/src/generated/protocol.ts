@@ -1030,6 +1030,7 @@ export interface Delivery {
   lease: Duration | undefined;
   firstDeliveredAt: Timestamp | undefined;
   timeLeft: Duration | undefined;
+  lastAttempt: boolean;
 }
 
 export function readDelivery(from: Reader, end: number): Delivery {
@@ -1043,6 +1044,7 @@ export function readDelivery(from: Reader, end: number): Delivery {
     lease: undefined,
     firstDeliveredAt: undefined,
     timeLeft: undefined,
+    lastAttempt: false,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -1074,6 +1076,9 @@ export function readDelivery(from: Reader, end: number): Delivery {
       case 322:
         made.timeLeft = readDuration(from, from.end());
         break;
+      case 328:
+        made.lastAttempt = from.boolean();
+        break;
       default:
         from.skip(tag);
     }
@@ -1083,6 +1088,9 @@ export function readDelivery(from: Reader, end: number): Delivery {
 }
 
 export function writeDelivery(to: Writer, message: Draft<Delivery>): void {
+  if (message.lastAttempt) {
+    to.boolean(328, message.lastAttempt);
+  }
   if (message.timeLeft !== undefined) {
     const before = to.length;
     writeDuration(to, message.timeLeft);

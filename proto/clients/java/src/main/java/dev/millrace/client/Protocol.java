@@ -687,6 +687,7 @@ final class Protocol {
     Duration lease;
     Instant firstDeliveredAt;
     Duration timeLeft;
+    boolean lastAttempt;
 
     static Delivery read(WireReader from, int end) {
       Delivery made = new Delivery();
@@ -702,6 +703,7 @@ final class Protocol {
           case 58 -> made.lease = from.duration();
           case 242 -> made.firstDeliveredAt = from.instant();
           case 322 -> made.timeLeft = from.duration();
+          case 328 -> made.lastAttempt = from.bool();
           default -> from.skip(tag);
         }
       }
@@ -711,6 +713,9 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (lastAttempt) {
+        to.bool(328, lastAttempt);
+      }
       if (timeLeft != null) {
         to.duration(322, timeLeft);
       }
