@@ -6,10 +6,10 @@ for program in cargo docker helm kind kubectl minikube mvn npm pip sudo systemct
   eval "$program() { echo '$program is not run here: the command needs the mark \"not run\"'; return 127; }"
 done
 
-# Kafka's scripts only start these classes.
-kafka-console-producer.sh() { kafka_tool ConsoleProducer "$@"; }
-kafka-console-consumer.sh() { kafka_tool consumer.ConsoleConsumer "$@"; }
-kafka_tool() { java -XX:TieredStopAtLevel=1 -cp "$KAFKA_JARS/*" "org.apache.kafka.tools.$1" "${@:2}"; }
+# Kafka's script only starts this class.
+kafka-console-consumer.sh() {
+  java -XX:TieredStopAtLevel=1 -cp "$KAFKA_JARS/*" org.apache.kafka.tools.consumer.ConsoleConsumer "$@"
+}
 
 # await COMMAND...: repeats the command until it succeeds, for a minute at most.
 await() { await_job $$ "$@"; }
@@ -115,6 +115,7 @@ holds() { [ "$(millrace peek "$1" --count 10000 | wc -l)" = "$2" ]; }
 # long_topic NAME: four partitions, of which number 2 has 2000 messages.
 long_topic() { millrace declare "$1" --partitions 4 && fill "$1" 2000 --partition 2; }
 
+has_cursor() { says '"committed_at": "' groups describe "$1" -o json; }
 has_no_members() { says '"members": 0' groups describe "$1" -o json; }
 
 # The queue `invoices`, whose message 17 is parked.
@@ -142,9 +143,13 @@ three_verdicts() {
 open_connection() {
   fill queue/billing 1
   millrace consume queue/billing >.consumed &
-  await test -s .consumed || return
-  # shellcheck disable=SC2034 # The marks use it.
-  CONNECTION=$(millrace connections | awk 'NR == 2 { print $1 }')
+  await test -s .consumed && await find_connection
+}
+
+# The older of two connections is the consumer's, and the other one that of the listing itself.
+find_connection() {
+  CONNECTION=$(millrace connections | awk 'NR == 2 { id = $1 } END { if (NR == 3) print id }')
+  [ -n "$CONNECTION" ]
 }
 
 rabbitmq_definitions() {

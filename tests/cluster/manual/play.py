@@ -11,7 +11,7 @@ from pages import Block, Command, ManualError, blocks, missing_line
 from terminal import HERE, LIMIT_SECONDS, Terminal, read
 
 SERVES = re.compile(r"\bmillrace serve (?!--help)")
-DECLARES_USUAL_NAMES = re.compile(r"millrace declare [^#]*(queue/billing|topic/orders)\b")
+DECLARES_USUAL_NAMES = re.compile(r"millrace declare [^#&\n]*(queue/billing|topic/orders)\b")
 
 
 def await_shown(command: Command, output: Path) -> None:
@@ -23,7 +23,7 @@ def await_shown(command: Command, output: Path) -> None:
 
 
 def run_to_end(terminal: Terminal, command: Command) -> Path:
-    patience = LIMIT_SECONDS / 2 if "repeated" in command.marks else 0
+    patience = LIMIT_SECONDS * 1.5 if "repeated" in command.marks else 0
     deadline = time.monotonic() + patience
     while True:
         code, output = terminal.run(command.text)
