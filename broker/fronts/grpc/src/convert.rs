@@ -1,6 +1,7 @@
 //! Converts between the wire format and the types of the cluster: requests are decoded, answers
 //! encoded. Stored messages stay encoded. Pure.
 
+mod advice;
 pub(crate) mod bounded;
 pub(crate) mod durability;
 pub(crate) mod facts;
@@ -25,7 +26,7 @@ const TAG_BYTES_MAX: usize = 64;
 
 /// Encodes a refusal, cut to a length that clients accept.
 pub(crate) fn error(refusal: Refusal) -> v1::Error {
-    let refusal = bounded::refusal(refusal);
+    let refusal = bounded::refusal(advice::added(refusal));
     let applied = match refusal.applied {
         Applied::No => v1::Applied::NotApplied,
         Applied::Yes => v1::Applied::Applied,
