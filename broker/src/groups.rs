@@ -17,7 +17,7 @@ use crate::exit::Failure;
 use crate::list::ListFormat;
 use crate::{activity, output, read, target, tell, terminal};
 
-pub(crate) use shown::{groups_table, summary_json};
+pub(crate) use shown::{groups_table, summary_json, total_lag};
 
 /// What `millrace groups` does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -26,7 +26,6 @@ pub(crate) fn groups_table(groups: &[GroupSummary]) -> String {
         "DONE/S",
     ];
     rows(&head, groups, |group| {
-        let lags = group.topics.iter().map(|topic| topic.lag);
         let [verdict, received, done] = activity::cells(group.activity.as_ref());
         vec![
             format!("{}/{}", group.namespace, group.name),
@@ -35,12 +34,19 @@ pub(crate) fn groups_table(groups: &[GroupSummary]) -> String {
             cell(Some(&group.protocol).filter(|it| !it.is_empty())),
             group.generation.to_string(),
             group.topics.len().to_string(),
-            cell(lags.sum::<Option<u64>>()),
+            cell(total_lag(group)),
             verdict,
             received,
             done,
         ]
     })
+}
+
+/// `None` if a partition does not answer, or if the group has no cursor to measure the lag from.
+pub(crate) fn total_lag(group: &GroupSummary) -> Option<u64> {
+    let lags = group.topics.iter().map(|topic| topic.lag);
+    lags.sum::<Option<u64>>()
+        .filter(|_| !group.topics.is_empty())
 }
 
 pub(super) fn group_text(found: &DescribeGroupResponse) -> String {
@@ -184,5 +190,18 @@ fn rows<T>(head: &[&str], items: &[T], row: impl Fn(&T) -> Vec<String>) -> Strin
     match items {
         [] => String::new(),
         items => table(head, &items.iter().map(row).collect::<Vec<_>>()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_without_cursors_has_no_lag() {
+        let table = groups_table(&[GroupSummary::default()]);
+        let row = table.lines().nth(1).unwrap();
+        let cells: Vec<&str> = row.split_whitespace().collect();
+        assert_eq!(cells[5..7], ["0", "-"], "{table}");
     }
 }

@@ -9,6 +9,7 @@ use millrace_proto::v1::{BrokerState, BrokersResponse, GroupSummary, OverviewRes
 use super::findings::Diagnosis;
 use crate::activity::{self, UNKNOWN, cells};
 use crate::describe::FieldTable;
+use crate::groups::total_lag;
 use crate::table::{age, bytes, table};
 
 /// Number of the digits of its id by which a broker is shown.
@@ -93,11 +94,10 @@ fn group_row(group: &GroupSummary) -> Vec<String> {
     let mut row = vec![format!("{}/{}", group.namespace, group.name)];
     row.extend(cells(activity));
     if activity::kind(activity) != Kind::NoLeader {
-        let lags = group.topics.iter().map(|topic| topic.lag);
         let late_by = activity.and_then(activity::late_by);
         row.extend([
             group.members.to_string(),
-            known(lags.sum::<Option<u64>>()),
+            known(total_lag(group)),
             known(late_by.map(|seconds| format!("{seconds:.0}s"))),
         ]);
     }
