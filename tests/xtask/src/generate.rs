@@ -1,12 +1,14 @@
-//! Writes generated files: protocol code from `proto/`, resource definitions from `crds/`, and the
-//! copies in charts and clients. All of them are committed. [`run`] writes them, and [`drift`]
-//! lists those that are out of date.
+//! Writes generated files: protocol code from `proto/`, resource definitions from `crds/`, the
+//! copies in charts and clients, and the reference of fields. All of them are committed. [`run`]
+//! writes them, and [`drift`] lists those that are out of date.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 
+use crate::fields;
 use crate::house::{House, succeed};
 use crate::machine::Machine;
 use crate::needs::Need;
@@ -35,7 +37,7 @@ const NODE_CLIENT: &str = "proto/clients/node/src/generated";
 /// The client for Java has the protocol's messages as classes, in a file among its own.
 const JAVA_CLIENT: &str = "proto/clients/java/src/main/java/dev/millrace/client";
 
-const PRODUCTS: [Product; 7] = [
+const PRODUCTS: [Product; 8] = [
     Product {
         committed: "proto/src/generated",
         write: write_proto,
@@ -64,6 +66,10 @@ const PRODUCTS: [Product; 7] = [
         committed: CLUSTER_CHART,
         write: write_values_schema,
     },
+    Product {
+        committed: "docs",
+        write: write_field_reference,
+    },
 ];
 
 /// Writes all generated files.
@@ -71,8 +77,24 @@ const PRODUCTS: [Product; 7] = [
 /// # Errors
 /// When a generator fails, or a file cannot be written.
 pub(crate) fn run(house: &House) -> Result<()> {
-    version::write(house.root())?;
-    for product in PRODUCTS {
+    write(house, None)
+}
+
+/// Writes the generated files of one directory, or of all.
+///
+/// # Errors
+/// As [`run`]; when the directory has no generated files.
+pub(crate) fn write(house: &House, only: Option<&str>) -> Result<()> {
+    let is_chosen =
+        |it: &Product| only.is_none_or(|only| Path::new(only) == Path::new(it.committed));
+    if !PRODUCTS.iter().any(is_chosen) {
+        let directories = PRODUCTS.map(|it| it.committed).join(", ");
+        bail!("generated files are only in {directories}");
+    }
+    if only.is_none() {
+        version::write(house.root())?;
+    }
+    for product in PRODUCTS.into_iter().filter(is_chosen) {
         let fresh = Fresh::make(house, &product)?;
         let committed = house.root().join(product.committed);
         for name in fresh.changed(&committed)? {
@@ -256,6 +278,27 @@ fn write_values_schema(house: &House, out: &Path) -> Result<()> {
     copy_committed(house, CLUSTER_CHART, out)?;
     house.build(&["generate-values"])?;
     succeed(house.command(house.binary("generate-values")).arg(out))
+}
+
+fn write_field_reference(house: &House, out: &Path) -> Result<()> {
+    copy_committed(house, "docs", out)?;
+    let directory = house.root().join("crds/yaml");
+    let mut definitions = Vec::new();
+    // In reverse order, the short definitions that most readers look for come first.
+    for name in names(&directory)?
+        .into_iter()
+        .collect::<BTreeSet<_>>()
+        .iter()
+        .rev()
+    {
+        let yaml = fs::read_to_string(directory.join(name))?;
+        let definition = serde_saphyr::from_str(&yaml);
+        definitions.push(definition.map_err(|error| anyhow!("crds/yaml/{name}: {error}"))?);
+    }
+    Ok(fs::write(
+        out.join("fields.md"),
+        fields::page(&definitions),
+    )?)
 }
 
 fn chart_template(yaml: &str) -> Result<String> {

@@ -6,6 +6,7 @@ mod clients;
 mod compile;
 mod demo;
 mod failures;
+mod fields;
 mod figures;
 mod fix;
 mod fuzz;
@@ -55,7 +56,10 @@ enum Command {
     /// Fix what `verify` checks, as far as possible: format, lints, generated files
     Fix,
     /// Write all generated files: protocol code, resource definitions, copies in charts, versions
-    Generate,
+    Generate {
+        /// Write only the files of this directory, such as docs
+        directory: Option<String>,
+    },
     /// Write the licence texts of everything that is part of the binaries
     Licences(licences::Options),
     /// Make the files of a release: binaries, charts and clients, with checksums and licences
@@ -102,7 +106,9 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Test(options) => suite::run(&house, &options),
         Command::Verify => Ok(verify::run(&house)),
         Command::Fix => fix::run(&house).map(|()| ExitCode::SUCCESS),
-        Command::Generate => generate::run(&house).map(|()| ExitCode::SUCCESS),
+        Command::Generate { directory } => {
+            generate::write(&house, directory.as_deref()).map(|()| ExitCode::SUCCESS)
+        }
         Command::Licences(options) => licences::run(&house, &options).map(|()| ExitCode::SUCCESS),
         Command::Package(options) => package::run(&house, &options).map(|()| ExitCode::SUCCESS),
         Command::Cluster(options) => Ok(processes::run(&house, &options)?.exit_code()),
