@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use millrace_proto::v1::topic_spec::Compaction;
 
+use super::setting::{Setting, older_flag, span_text};
 use super::span;
 use crate::cli::duration;
 
@@ -30,6 +31,31 @@ pub(crate) struct CompactionOptions {
 }
 
 impl CompactionOptions {
+    /// The given options as fields of a Topic.
+    pub(super) fn settings(&self) -> Vec<Setting> {
+        let span = |option, path, it: Option<Duration>| older_flag(option, path, it.map(span_text));
+        let all = [
+            older_flag("--compact", "compaction", self.compact.then_some("{}")),
+            span("--tombstones", "compaction.tombstones", self.tombstones),
+            span(
+                "--min-compaction-lag",
+                "compaction.minLag",
+                self.min_compaction_lag,
+            ),
+            span(
+                "--max-compaction-lag",
+                "compaction.maxLag",
+                self.max_compaction_lag,
+            ),
+            older_flag(
+                "--dirty-percent",
+                "compaction.dirtyPercent",
+                self.dirty_percent,
+            ),
+        ];
+        all.into_iter().flatten().collect()
+    }
+
     /// `None` if no option is given.
     pub(crate) fn wire(&self) -> Option<Compaction> {
         let wire = Compaction {

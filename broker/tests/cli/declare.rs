@@ -72,6 +72,42 @@ fn exported_yaml_adopts_the_queue_with_its_messages() {
 }
 
 #[test]
+fn settings_have_the_names_of_yaml_and_are_compared_only_if_given() {
+    let node = Node::without_yaml();
+    let run = |line: &str| node.run(&line.split(' ').collect::<Vec<_>>(), b"");
+    let (code, _, stderr) = run("publish queue/q --message 1");
+    assert_eq!(code, Some(4), "{stderr}");
+    assert!(
+        stderr.contains("`millrace declare queue/default/q`"),
+        "{stderr}"
+    );
+
+    for (settings, code, said) in [
+        (
+            "--ordering Key --set delivery.backoff.max=1m --set alerts.disabled=Full,Failing",
+            0,
+            "is declared",
+        ),
+        ("--set delivery.singleConsumer=false", 0, "is declared"),
+        (
+            "--set delivery.backoff.max=5m",
+            1,
+            "delivery.backoff.max 60s",
+        ),
+        ("--ordering None", 1, "exists with ordering \"Key\""),
+        ("--set paused=Delivery", 2, "millrace pause"),
+    ] {
+        let (ended, _, stderr) = run(&format!("declare queue/q {settings}"));
+        assert_eq!(ended, Some(code), "{settings}: {stderr}");
+        assert!(stderr.contains(said), "{settings}: {stderr}");
+    }
+    let yaml = node.text(&["export"], b"");
+    for field in ["ordering: Key", "max: 1m", "- Failing"] {
+        assert!(yaml.contains(field), "{yaml}");
+    }
+}
+
+#[test]
 fn a_broker_with_a_topology_file_says_how_to_allow_declarations() {
     let node = Node::serving(TOPOLOGY);
     let (code, _, stderr) = node.run(&["declare", "queue/new"], b"");
