@@ -1,0 +1,66 @@
+"""Runs the examples of the README. Its first one, the worker, runs with the ten tasks."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+from broker import Broker
+
+CERTIFICATE = (
+    "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=broker "
+    "-keyout tls.key -out ca.crt -addext subjectAltName=IP:127.0.0.1"
+)
+ACCESS = """
+users: [{name: billing, tokenFile: token}]
+rights:
+- users: [billing]
+  verbs: [publish, consume, manage]
+  queues: [default/*]
+  topics: [default/*]
+  consumerGroups: [default/*]
+"""
+
+
+def test_the_examples_work_with_tls_and_a_token(
+    broker: Broker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    broker.kill()
+    subprocess.run(CERTIFICATE.split(), cwd=tmp_path, check=True)
+    (tmp_path / "access.yaml").write_text(ACCESS)
+    (tmp_path / "token").write_text("0123456789abcdef" * 4)
+    monkeypatch.setenv("MILLRACE_TOKEN_FILE", str(tmp_path / "token"))
+    files = {"auth": "access.yaml", "tls-certificate": "ca.crt", "tls-key": "tls.key"}
+    broker.options = [f"--{flag}={tmp_path / name}" for flag, name in files.items()]
+    broker.start()
+
+    printed: list[tuple[object, ...]] = []
+    has_printed = asyncio.Event()
+
+    def record(*words: object) -> None:
+        printed.append(words)
+        has_printed.set()
+
+    readme = (Path(__file__).parent.parent / "README.md").read_text()
+    examples: dict[str, Any] = {"print": record}
+    for block in re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[1:]:
+        exec(block, examples)
+
+    async def story() -> None:
+        url = broker.url.replace("http:", "https:")
+        async with examples["connect_securely"](url, tmp_path) as client:
+            assert not await examples["send_invoice"](client)
+            assert await examples["send_invoice"](client)
+            assert await examples["schedule_and_cancel"](client)
+            await client.publish("queue/billing", b"9 XYZ")
+            await client.work("queue/billing", examples["convert"], until=has_printed)
+            has_printed.clear()
+            await client.publish("topic/orders", b"7 EUR")
+            await examples["audit"](client, has_printed)
+
+    asyncio.run(asyncio.wait_for(story(), 60))
+    assert printed == [("giving up after", 2, "failures"), ("saw", "7 EUR")]
