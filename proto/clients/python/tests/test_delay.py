@@ -39,7 +39,7 @@ def test_only_the_delivery_before_the_dead_letter_is_the_last_attempt(broker: Br
         seen = []
         for order in client.consume(QUEUE, limit=3, wait=60):
             seen.append((order.attempts, order.last_attempt))
-            order.retry("the bank is closed")
+            order.retry()
         assert seen == [(0, False), (1, False), (2, True)]
         [letter] = client.consume(f"{QUEUE}/dead", limit=1, wait=60)
         assert letter.payload == b"5 EUR"

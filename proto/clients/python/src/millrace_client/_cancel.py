@@ -12,7 +12,9 @@ from .errors import MillraceError
 def request(address: str, namespace: str, offset: int | None) -> Any:
     """Checks the arguments of `cancel`, and returns its request."""
     if address.startswith(("topic/", "exchange/")):
-        raise ValueError(f"{address}: only a message that was published to a queue can be cancelled")
+        raise ValueError(
+            f"{address}: only a message that was published to a queue can be cancelled"
+        )
     queue = _address.complete(address, namespace, kinds=("queue",))
     if offset is None:
         raise ValueError("offset None: want that of a delayed message, whose receipt has one")
