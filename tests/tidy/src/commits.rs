@@ -33,7 +33,8 @@ pub fn unclear_subjects<'a>(subjects: impl IntoIterator<Item = &'a str>) -> Vec<
 /// Whether the first word can be an imperative: not `Added`, `Adding` or `Adds`.
 fn is_imperative(subject: &str) -> bool {
     let text = subject.split_once(": ").map_or(subject, |(_, text)| text);
-    let verb = text.split(' ').next().unwrap_or_default().to_lowercase();
+    let first = text.split(' ').next().unwrap_or_default();
+    let verb = first.strip_suffix(',').unwrap_or(first).to_lowercase();
     let is_other_form = ["ed", "ing", "s"]
         .iter()
         .any(|ending| verb.ends_with(ending));
@@ -50,6 +51,7 @@ mod tests {
         let subjects = [
             "Add a client for Go",
             "node, server: process requests in order",
+            "Delay, cancel and list messages",
         ];
         assert_eq!(unclear_subjects(subjects), Vec::<String>::new());
     }
@@ -58,6 +60,7 @@ mod tests {
     fn other_subjects_are_found() {
         let subjects = [
             "Adds a client",
+            "Adds, then removes a client",
             "docs: added a page",
             "Fix it.",
             "",
