@@ -1,3 +1,5 @@
+//! Parts of a billing service.
+
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,11 +8,11 @@ use millrace_client::{
     Client, ClientOptions, Error, GroupOptions, Message, Publisher, PublisherOptions, StoredMessage,
 };
 
-fn billing(client: &Client) -> Publisher {
+pub(crate) fn billing(client: &Client) -> Publisher {
     client.publisher("queue/default/billing", PublisherOptions::default())
 }
 
-async fn send_invoice(billing: &Publisher) -> Result<bool, Error> {
+pub(crate) async fn send_invoice(billing: &Publisher) -> Result<bool, Error> {
     let invoice = Message {
         payload: "5 EUR".into(),
         key: "customer-7".into(),
@@ -20,7 +22,7 @@ async fn send_invoice(billing: &Publisher) -> Result<bool, Error> {
     Ok(billing.publish(invoice).await?.duplicate)
 }
 
-async fn schedule_and_cancel(billing: &Publisher) -> Result<bool, Error> {
+pub(crate) async fn schedule_and_cancel(billing: &Publisher) -> Result<bool, Error> {
     let fee = Message {
         payload: "2 EUR".into(),
         ..Message::default()
@@ -31,7 +33,7 @@ async fn schedule_and_cancel(billing: &Publisher) -> Result<bool, Error> {
     billing.cancel(&ack).await
 }
 
-async fn audit(client: &Client, stop: impl Future) -> Result<(), Error> {
+pub(crate) async fn audit(client: &Client, stop: impl Future) -> Result<(), Error> {
     let record = |order: Arc<StoredMessage>| async move {
         println!("saw {}", std::str::from_utf8(&order.message.payload)?);
         Ok(())
@@ -42,7 +44,7 @@ async fn audit(client: &Client, stop: impl Future) -> Result<(), Error> {
         .await
 }
 
-fn connect_securely(url: &str, secrets: &Path) -> Result<Client, Error> {
+pub(crate) fn connect_securely(url: &str, secrets: &Path) -> Result<Client, Error> {
     let options = ClientOptions {
         token_file: Some(secrets.join("token")),
         ..ClientOptions::new(url)

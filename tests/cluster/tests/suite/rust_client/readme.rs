@@ -1,5 +1,8 @@
 //! Runs the examples of the Rust client's README. Its worker runs with the ten tasks.
 
+#[path = "../../../../../docs/examples/rust/service.rs"]
+mod service;
+
 use std::fs;
 
 use anyhow::{Result, ensure};
@@ -8,10 +11,9 @@ use millrace_proto::v1::DescribeGroupRequest;
 use millrace_test_kit::broker::Node;
 use millrace_test_kit::wait;
 
+use self::service::{audit, billing, connect_securely, schedule_and_cancel, send_invoice};
 use crate::given::{self, SOON};
 use crate::tasks;
-
-include!("../../../../../docs/examples/rust/service.rs");
 
 const ACCESS: &str = "
 users: [{name: billing, tokenFile: token}]
