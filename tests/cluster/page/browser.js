@@ -82,6 +82,14 @@ export async function newTab(options = {}) {
   return page;
 }
 
+/**
+ * Closes a tab with its profile. `page.close()` can wait for ever: Chromium drops the request if a
+ * navigation commits at the same time (crbug.com/536385539).
+ */
+export function closeTab(page) {
+  return page.context().close();
+}
+
 /** A new tab in which a user has logged in. */
 export async function loggedIn(user, home = HOME, options = {}) {
   const page = await newTab(options);

@@ -6,6 +6,7 @@ import { readFile } from "node:fs/promises";
 import { request } from "node:http";
 
 import {
+  closeTab,
   eventually,
   heading,
   HOME,
@@ -68,7 +69,7 @@ export async function foreignRequests() {
     await late.context().addCookies([{ ...cookie, value }]);
     await open(late, "overview", status);
   }
-  await late.close();
+  await closeTab(late);
 
   // Another port of the same host is the same site, so the browser sends the cookie along.
   const form = `<link rel="icon" href="data:,"><form method="post" action="${HOME}${PAUSE}">
@@ -80,7 +81,7 @@ export async function foreignRequests() {
     await page.getByRole("button").click();
     assert.equal((await refused).status(), 403);
   });
-  await page.close();
+  await closeTab(page);
 
   const authorization = `Bearer ${await readFile(settings.tokens["on-call"], "utf8")}`;
   for (const [host, status] of [
@@ -100,7 +101,7 @@ export async function foreignRequests() {
   await heading(leaving, "Logged out");
   await leaving.context().addCookies(before);
   await open(leaving, "overview", 401);
-  await leaving.close();
+  await closeTab(leaving);
 }
 
 /** `finance` has the queue `salaries` with 777 messages, and the topic `bonuses`. */

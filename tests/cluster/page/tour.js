@@ -5,7 +5,17 @@ import { join } from "node:path";
 
 import axe from "axe-core";
 
-import { DESKTOP, href, newTab, open, problems, queuePage, settings, tabOf } from "./browser.js";
+import {
+  closeTab,
+  DESKTOP,
+  href,
+  newTab,
+  open,
+  problems,
+  queuePage,
+  settings,
+  tabOf,
+} from "./browser.js";
 
 const PHONE = { width: 390, height: 844 };
 
@@ -73,7 +83,7 @@ export async function tour(state) {
     const unknown = await newTab();
     await open(unknown, "overview", 401);
     await inspect(unknown, state, "login");
-    await unknown.close();
+    await closeTab(unknown);
   }
   await open(page, "overview", ...statuses);
   const headline = await page.innerText("h1");

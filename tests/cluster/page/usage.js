@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { request } from "node:http";
 
 import {
+  closeTab,
   eventually,
   heading,
   HOME,
@@ -134,6 +135,6 @@ async function workAt(folder, text) {
   await page.goto(folder, { waitUntil: "commit" });
   await page.locator("#live").waitFor();
   assert.equal(page.url(), `${folder}/`);
-  await page.close();
+  await closeTab(page);
   problems.length = 0;
 }
