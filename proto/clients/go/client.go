@@ -255,6 +255,13 @@ func (client *Client) nextServer(failed int) {
 
 // call calls a method and returns its reply. After a transient error, it tries the next server.
 func (client *Client) call(ctx context.Context, method string, request, reply proto.Message) error {
+	return client.callObserved(ctx, method, request, reply, func(error) {})
+}
+
+// callObserved is call, and passes the error of each failed attempt to `failed`.
+func (client *Client) callObserved(
+	ctx context.Context, method string, request, reply proto.Message, failed func(error),
+) error {
 	ctx, cancel := context.WithTimeout(ctx, client.timeout)
 	defer cancel()
 	var delays delays
@@ -268,6 +275,7 @@ func (client *Client) call(ctx context.Context, method string, request, reply pr
 			return nil
 		}
 		client.failed(given, err)
+		failed(err)
 		if !isTransient(err) {
 			return err
 		}

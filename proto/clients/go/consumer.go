@@ -19,6 +19,9 @@ type Delivery struct {
 	Attempts   uint32 // number of failed deliveries so far
 	EnqueuedAt time.Time
 	Death      *Death // only for dead letters, otherwise nil
+	// LastAttempt is true if the queue does not retry the message after one more failure. Brokers before version
+	// 0.3.0 never set it.
+	LastAttempt bool
 
 	session *session
 	tag     string

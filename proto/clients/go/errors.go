@@ -128,6 +128,8 @@ func withApplied(err error, applied Applied) error {
 	return &changed
 }
 
+func errInvalid(text string) error { return &Error{Reason: "INVALID_ARGUMENT", Message: text} }
+
 func errClosed() error { return &Error{Reason: Closed, Message: "the client is closed"} }
 
 // errOutdated ends a stream that another one replaces at once.

@@ -1,6 +1,7 @@
 package millrace
 
 import (
+	"fmt"
 	"time"
 	"unicode/utf8"
 
@@ -31,6 +32,7 @@ type Message struct {
 	Priority        uint32        // 0 to 255; messages with a higher priority are delivered first
 	TTL             time.Duration // time until the message expires; 0 if it does not
 	DeliverAt       time.Time     // queues do not deliver the message earlier; zero if not set
+	Delay           time.Duration // sets DeliverAt to this long after Publish or Send; 0 in received messages
 	ProducedAt      time.Time     // time of the sender's clock; zero if not set
 	Origin          *Origin       // only for messages that arrived over another protocol
 }
@@ -87,12 +89,16 @@ func toWire(message *Message) (*pb.Message, error) {
 	if err != nil {
 		return nil, err
 	}
+	deliverAt, err := message.deliveryTime()
+	if err != nil {
+		return nil, err
+	}
 	wire := &pb.Message{
 		Payload: message.Payload, NoPayload: message.NoPayload, Key: message.Key, Subject: message.Subject,
 		Headers: headers, Id: message.ID, Type: message.Type, ContentType: message.ContentType,
 		ContentEncoding: message.ContentEncoding, CorrelationId: message.CorrelationID, ReplyTo: message.ReplyTo,
 		AppId: message.AppID, UserId: message.UserID, Traceparent: message.TraceParent, DedupId: message.DedupID,
-		DeliverAt: toWireTime(message.DeliverAt), ProducedAt: toWireTime(message.ProducedAt),
+		DeliverAt: toWireTime(deliverAt), ProducedAt: toWireTime(message.ProducedAt),
 	}
 	// Other keys need the newer binary field. Texts use the field that all brokers and clients support.
 	if message.Key == "" && message.EmptyKey || len(message.Key) > textKeyBytesMax || !utf8.ValidString(message.Key) {
@@ -108,6 +114,19 @@ func toWire(message *Message) (*pb.Message, error) {
 		wire.Origin = &pb.Origin{Protocol: message.Origin.Protocol, Header: message.Origin.Header}
 	}
 	return wire, nil
+}
+
+// deliveryTime returns DeliverAt, or the time at which a Delay that starts now ends.
+func (message *Message) deliveryTime() (time.Time, error) {
+	switch {
+	case message.Delay == 0:
+		return message.DeliverAt, nil
+	case message.Delay < 0:
+		return time.Time{}, errInvalid(fmt.Sprintf("Delay %v: must not be negative", message.Delay))
+	case !message.DeliverAt.IsZero():
+		return time.Time{}, errInvalid("a message has Delay or DeliverAt, not both")
+	}
+	return time.Now().Add(message.Delay), nil
 }
 
 func toWireTime(moment time.Time) *timestamppb.Timestamp {

@@ -508,6 +508,8 @@ func (session *session) delivered(wire *pb.Delivery) {
 	delivery := &Delivery{
 		Message: fromWireMessage(wire.GetMessage()), Offset: wire.GetOffset(), Attempts: wire.GetAttempts(),
 		EnqueuedAt: wire.GetEnqueuedAt().AsTime(), Death: fromWireDeath(wire.GetMessage().GetDeath()),
+		LastAttempt: wire.GetLastAttempt(),
+
 		session: session, tag: tag, size: size, since: now, slowAt: now.Add(slowAfter), lost: make(chan struct{}),
 	}
 	if left := wire.GetTimeLeft(); left != nil {

@@ -39,7 +39,9 @@ public final class Generate {
           "PublishRequest",
           "PublishResponse",
           "OpenAnswersRequest",
-          "AnswersReply");
+          "AnswersReply",
+          "CancelRequest",
+          "CancelResponse");
 
   /**
    * Fields with bytes that serve as names. They become strings with one character for each byte,

@@ -26,6 +26,8 @@ const ROOTS = [
   "PublishResponse",
   "OpenAnswersRequest",
   "AnswersReply",
+  "CancelRequest",
+  "CancelResponse",
 ];
 
 /**

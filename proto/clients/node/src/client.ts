@@ -2,6 +2,7 @@ import { hostname } from "node:os";
 
 import { type Kind, complete } from "./address";
 import { span, wrong } from "./arguments";
+import { cancel } from "./cancel";
 import { Connection, servers } from "./connection";
 import type { Delivery } from "./delivery";
 import { called, closed } from "./errors";
@@ -134,6 +135,21 @@ export class Client {
     const publisher = this.#publishers.get(whole) ?? this.publisher(whole);
     this.#publishers.set(whole, publisher);
     return await called(publisher.publish(payload, fields));
+  }
+
+  /**
+   * Removes a message that was never delivered, such as a delayed one, or that is parked. Takes the
+   * receipt of its publish to this queue, or the offset in it, and needs the right `manage`.
+   * Resolves to `false` if the message was delivered or removed before, or does not exist.
+   *
+   * If the reply to an attempt is lost and the next attempt finds no message, the error has
+   * `applied: "unknown"`. The receipt of a topic does not name the copies in its queues: the same
+   * offset is another message there.
+   */
+  async cancel(queue: string, message: Receipt | bigint): Promise<boolean> {
+    this.#checkOpen();
+    const whole = this.#address(queue, "queue");
+    return await called(cancel(this.#connection, whole, message, this.#timeout));
   }
 
   /** Returns a publisher for many messages. Its `flush` waits for all of them. */

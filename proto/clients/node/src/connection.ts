@@ -111,12 +111,16 @@ export class Connection {
     return stream;
   }
 
-  /** Calls a method and returns the reply. Repeats the call after transient errors. */
+  /**
+   * Calls a method and returns the reply. Repeats the call after transient errors, and passes each
+   * of these to `repeating`.
+   */
   async call<Request, Reply>(
     method: Method<Request, Reply>,
     request: Draft<Request>,
     timeout: number,
     subject?: Subject,
+    repeating?: (error: MillraceError) => void,
   ): Promise<Reply> {
     const end = performance.now() + timeout;
     const backoff = new Backoff();
@@ -136,6 +140,7 @@ export class Connection {
         if (!isTransient(error) || performance.now() + delay >= end) {
           throw error;
         }
+        repeating?.(error);
         await this.#routing.pause(route, delay);
       }
     }

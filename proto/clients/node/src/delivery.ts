@@ -33,6 +33,11 @@ export class Delivery extends Message {
   readonly offset: bigint;
   /** Number of failed deliveries so far; 0 at the first delivery. */
   readonly attempts: number;
+  /**
+   * Whether the queue stops retrying the message if this delivery fails. Always `false` with
+   * brokers before version 0.3.0.
+   */
+  readonly lastAttempt: boolean;
   /** Time at which the queue received the message. */
   readonly enqueuedAt: Date;
   /** Why the message is a dead letter; missing for other messages. */
@@ -46,6 +51,7 @@ export class Delivery extends Message {
     super(message);
     this.offset = wire.offset;
     this.attempts = wire.attempts;
+    this.lastAttempt = wire.lastAttempt;
     this.enqueuedAt = date(wire.enqueuedAt);
     this.death = deathFromWire(message.death);
     this.#lease = lease;

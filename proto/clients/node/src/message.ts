@@ -46,6 +46,8 @@ export interface Fields {
   ttl?: number | undefined;
   /** Earliest time at which queues deliver the message. */
   deliverAt?: Date | undefined;
+  /** Sets `deliverAt` to this many milliseconds after the call of `publish` or `send`. */
+  delay?: number | undefined;
   /** Time at which the message was created, by the publisher's clock. */
   producedAt?: Date | undefined;
   origin?: Origin | undefined;
@@ -179,7 +181,16 @@ const TEXT_FIELDS = [
   "traceparent",
   "dedupId",
 ] as const;
-const OTHER_FIELDS = ["key", "headers", "priority", "ttl", "deliverAt", "producedAt", "origin"];
+const OTHER_FIELDS = [
+  "key",
+  "headers",
+  "priority",
+  "ttl",
+  "deliverAt",
+  "delay",
+  "producedAt",
+  "origin",
+];
 /** The other properties of a received message, which a program may pass on as the fields. */
 const RECEIVED = new Set([
   "payload",
@@ -187,6 +198,7 @@ const RECEIVED = new Set([
   "partition",
   "offset",
   "attempts",
+  "lastAttempt",
   "enqueuedAt",
   "storedAt",
   "death",
@@ -202,7 +214,11 @@ export function toWire(payload: Payload | null, fields: Fields): Draft<protocol.
   const message: Draft<protocol.Message> = body === null ? { noPayload: true } : { payload: body };
   for (const [name, value] of Object.entries<unknown>({ ...fields })) {
     if (value !== undefined && value !== null) {
-      Object.assign(message, fieldToWire(name, value));
+      const field = fieldToWire(name, value);
+      if (field.deliverAt !== undefined && message.deliverAt !== undefined) {
+        throw new TypeError("a message has `delay` or `deliverAt`, not both");
+      }
+      Object.assign(message, field);
     }
   }
   return message;
@@ -226,6 +242,13 @@ function fieldToWire(name: string, value: unknown): Draft<protocol.Message> {
     }
     case "ttl":
       return { ttl: duration(check.span(name, value) ?? 0) };
+    case "delay": {
+      const delay = check.span(name, value) ?? 0;
+      if (delay < 0) {
+        throw check.wrong(name, value, "must not be negative");
+      }
+      return { deliverAt: timestamp(new Date(Date.now() + Math.ceil(delay))) };
+    }
     case "deliverAt":
     case "producedAt":
       return { [name]: timestamp(check.moment(name, value)) };

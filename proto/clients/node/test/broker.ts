@@ -37,6 +37,7 @@ export const WITH_BROKER = {
 export class Broker {
   readonly place = mkdtempSync(join(tmpdir(), "millrace-"));
   readonly options: string[] = [];
+  topology = TOPOLOGY;
   #listen = "";
   #metrics = "";
   #process: ChildProcess | undefined;
@@ -74,7 +75,7 @@ export class Broker {
       `--ready-file=${ready}`,
       ...this.options,
     ];
-    writeFileSync(join(this.place, "topology.yaml"), TOPOLOGY);
+    writeFileSync(join(this.place, "topology.yaml"), this.topology);
     this.#process = spawn(BINARY ?? "", ["serve", ...flags], { stdio: ["ignore", log, log] });
     closeSync(log);
     const end = performance.now() + 30_000;

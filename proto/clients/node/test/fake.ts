@@ -26,6 +26,7 @@ export interface Answers {
   consume?: Answer<protocol.ConsumeFrame, protocol.ConsumeReply>;
   subscribe?: Answer<protocol.SubscribeFrame, protocol.SubscribeReply>;
   request?: Answer<protocol.OpenAnswersRequest, protocol.AnswersReply>;
+  cancel?: Answer<protocol.CancelRequest, protocol.CancelResponse>;
 }
 
 export class FakeBroker {
@@ -43,12 +44,14 @@ export class FakeBroker {
     const consume = method(protocol.readConsumeFrame, protocol.writeConsumeReply);
     const subscribe = method(protocol.readSubscribeFrame, protocol.writeSubscribeReply);
     const request = method(protocol.readOpenAnswersRequest, protocol.writeAnswersReply);
+    const cancel = method(protocol.readCancelRequest, protocol.writeCancelResponse);
     this.#server.addService(
       {
         publish: { ...publish, path: "/millrace.v1.Publisher/PublishStream" },
         consume: { ...consume, path: "/millrace.v1.Consumer/Consume" },
         subscribe: { ...subscribe, path: "/millrace.v1.StreamReader/Subscribe" },
         request: { ...request, path: "/millrace.v1.Answers/Open" },
+        cancel: { ...cancel, path: "/millrace.v1.Queues/Cancel" },
       },
       {
         publish: serve(this.publishing, answers.publish, {
@@ -57,6 +60,7 @@ export class FakeBroker {
         consume: serve(this.consuming, answers.consume, undefined),
         subscribe: serve(this.reading, answers.subscribe, undefined),
         request: serve(this.requesting, answers.request, undefined, true),
+        cancel: serve([], answers.cancel, undefined, true),
       },
     );
     if (answers.routing !== undefined) {

@@ -329,6 +329,80 @@ export function writeAssigned(to: Writer, message: Draft<Assigned>): void {
   }
 }
 
+export interface CancelRequest {
+  address: string;
+  offsets: bigint[];
+}
+
+export function readCancelRequest(from: Reader, end: number): CancelRequest {
+  const made: CancelRequest = {
+    address: "",
+    offsets: [],
+  };
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      case 10:
+        made.address = from.string();
+        break;
+      case 16:
+        made.offsets.push(from.big());
+        break;
+      case 18:
+        for (const last = from.end(); from.at < last; ) {
+          made.offsets.push(from.big());
+        }
+        break;
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeCancelRequest(to: Writer, message: Draft<CancelRequest>): void {
+  for (const one of (message.offsets ?? []).toReversed()) {
+    to.big(16, one);
+  }
+  if (message.address) {
+    to.string(10, message.address);
+  }
+}
+
+export interface CancelResponse {
+  missed: bigint[];
+}
+
+export function readCancelResponse(from: Reader, end: number): CancelResponse {
+  const made: CancelResponse = {
+    missed: [],
+  };
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      case 8:
+        made.missed.push(from.big());
+        break;
+      case 10:
+        for (const last = from.end(); from.at < last; ) {
+          made.missed.push(from.big());
+        }
+        break;
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeCancelResponse(to: Writer, message: Draft<CancelResponse>): void {
+  for (const one of (message.missed ?? []).toReversed()) {
+    to.big(8, one);
+  }
+}
+
 export interface Commit {
   cursors: PartitionCursor[];
 }

@@ -1,6 +1,7 @@
 package dev.millrace.client;
 
 import io.grpc.MethodDescriptor;
+import java.util.function.Consumer;
 
 /** Calls methods of brokers and waits for the replies. */
 final class Calls {
@@ -15,6 +16,16 @@ final class Calls {
       MethodDescriptor<Wire.Sized<F>, Wire.Sized<R>> method,
       F question,
       long deadline) {
+    return call(connection, method, question, deadline, failure -> {});
+  }
+
+  /** Calls a method, and passes each error after which it retries to {@code repeating}. */
+  static <F extends WireWriter.Part, R extends WireWriter.Part> R call(
+      Connection connection,
+      MethodDescriptor<Wire.Sized<F>, Wire.Sized<R>> method,
+      F question,
+      long deadline,
+      Consumer<MillraceException> repeating) {
     Backoff backoff = new Backoff();
     while (true) {
       try {
@@ -24,6 +35,7 @@ final class Calls {
         if (!failure.isTransient() || System.nanoTime() + delay - deadline > 0) {
           throw failure;
         }
+        repeating.accept(failure);
         connection.loop().execute(() -> connection.failed(null, failure));
         Waits.sleep(delay);
       }

@@ -106,6 +106,29 @@ public final class Client implements AutoCloseable {
     return receipt;
   }
 
+  /**
+   * Calls {@link #cancel(String, long)} for the receipt of a publish to this queue. The receipt of
+   * a topic does not name the copies in its queues: the same offset is another message there.
+   *
+   * @throws IllegalArgumentException if the receipt has no offset
+   */
+  public boolean cancel(String queue, Receipt receipt) {
+    return cancel(queue, Cancellation.offset(receipt));
+  }
+
+  /**
+   * Removes a message that was never delivered, such as a delayed one, or that is parked. Needs the
+   * right {@code manage}.
+   *
+   * @return false if the message was delivered or removed before, or does not exist
+   * @throws MillraceException with {@link Applied#UNKNOWN} if the reply to an attempt is lost, and
+   *     the next attempt finds no message
+   */
+  public boolean cancel(String queue, long offset) {
+    checkOpen();
+    return new Cancellation(complete(queue, "queue"), offset).run(connection, options.timeout);
+  }
+
   /** Returns a publisher for many messages. Closing it waits for all of them. */
   public Publisher publisher(String address) {
     checkOpen();

@@ -35,6 +35,14 @@ public final class Delivery extends Message {
     return delivered.attempts;
   }
 
+  /**
+   * Whether the queue stops retrying the message if this delivery fails. Always false with brokers
+   * before version 0.3.0.
+   */
+  public boolean isLastAttempt() {
+    return delivered.lastAttempt;
+  }
+
   /** Time at which the queue received the message. */
   public Instant enqueuedAt() {
     return delivered.enqueuedAt == null ? Instant.EPOCH : delivered.enqueuedAt;

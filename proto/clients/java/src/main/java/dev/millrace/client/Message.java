@@ -16,10 +16,24 @@ import java.util.function.Consumer;
  * new one. Fields that are not set are empty, never null.
  */
 public class Message {
+  /** Ten thousand years, the longest duration of the protocol. */
+  private static final Duration DELAY_MAX = Duration.ofDays(3_652_500);
+
   final Protocol.Message wire;
 
+  /** Null if there is none. The protocol has only {@code deliverAt}; see {@link #scheduled}. */
+  private final Duration delay;
+
   Message(Protocol.Message wire) {
+    this(wire, null);
+  }
+
+  private Message(Protocol.Message wire, Duration delay) {
+    if (delay != null && wire.deliverAt != null) {
+      throw new IllegalArgumentException("a message has a delay or deliverAt, not both");
+    }
     this.wire = wire;
+    this.delay = delay;
   }
 
   /** Creates a message with these bytes, which must not change afterwards. */
@@ -150,6 +164,23 @@ public class Message {
   /** Sets the earliest time at which queues deliver the message. */
   public final Message withDeliverAt(Instant deliverAt) {
     return with(made -> made.deliverAt = requireNonNull(deliverAt));
+  }
+
+  /** Removes {@link #deliverAt}, so that a message that was received can get a new delay. */
+  public final Message withoutDeliverAt() {
+    return with(made -> made.deliverAt = null);
+  }
+
+  /**
+   * Sets {@link #deliverAt} to this long after each call that publishes the message.
+   *
+   * @throws IllegalArgumentException if the delay is negative, or the message has {@code deliverAt}
+   */
+  public final Message withDelay(Duration delay) {
+    if (delay.isNegative() || delay.compareTo(DELAY_MAX) > 0) {
+      throw new IllegalArgumentException("delay " + delay + ": from 0 to 10000 years");
+    }
+    return new Message(copy(), delay);
   }
 
   /** Sets the time at which the message was created, by the publisher's clock. */
@@ -321,7 +352,18 @@ public class Message {
     return wire.death == null ? this : with(made -> {});
   }
 
+  /** Returns the message with the time at which its delay ends if it starts now. */
+  final Message scheduled() {
+    return delay == null ? this : new Message(wire).withDeliverAt(Instant.now().plus(delay));
+  }
+
   private Message with(Consumer<Protocol.Message> change) {
+    Protocol.Message made = copy();
+    change.accept(made);
+    return new Message(made, delay);
+  }
+
+  private Protocol.Message copy() {
     Protocol.Message made = new Protocol.Message();
     made.payload = wire.payload;
     made.noPayload = wire.noPayload;
@@ -344,7 +386,6 @@ public class Message {
     made.replyTo = wire.replyTo;
     made.traceparent = wire.traceparent;
     made.dedupId = wire.dedupId;
-    change.accept(made);
-    return new Message(made);
+    return made;
   }
 }

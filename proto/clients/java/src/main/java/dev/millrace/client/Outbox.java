@@ -134,7 +134,8 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
   /**
    * Adds a message to the buffer. Waits while the buffer is full, except in callbacks on the loop.
    */
-  void add(Message message, CompletableFuture<Receipt> receipt) throws InterruptedException {
+  void add(Message given, CompletableFuture<Receipt> receipt) throws InterruptedException {
+    Message message = given.scheduled();
     level.check(
         partition == null ? FeatureLevel.newerField(message.wire) : "the choice of a partition");
     if (tracing == null) {

@@ -203,6 +203,69 @@ final class Protocol {
     }
   }
 
+  static final class CancelRequest implements WireWriter.Part {
+    String address = "";
+    final List<Long> offsets = new ArrayList<>();
+
+    static CancelRequest read(WireReader from, int end) {
+      CancelRequest made = new CancelRequest();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          case 10 -> made.address = from.string();
+          case 16 -> made.offsets.add(from.number());
+          case 18 -> {
+            for (int last = from.end(); from.at() < last; ) {
+              made.offsets.add(from.number());
+            }
+          }
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {
+      for (int place = offsets.size() - 1; place >= 0; place--) {
+        to.number(16, offsets.get(place));
+      }
+      if (!address.isEmpty()) {
+        to.string(10, address);
+      }
+    }
+  }
+
+  static final class CancelResponse implements WireWriter.Part {
+    final List<Long> missed = new ArrayList<>();
+
+    static CancelResponse read(WireReader from, int end) {
+      CancelResponse made = new CancelResponse();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          case 8 -> made.missed.add(from.number());
+          case 10 -> {
+            for (int last = from.end(); from.at() < last; ) {
+              made.missed.add(from.number());
+            }
+          }
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {
+      for (int place = missed.size() - 1; place >= 0; place--) {
+        to.number(8, missed.get(place));
+      }
+    }
+  }
+
   static final class Commit implements WireWriter.Part {
     final List<PartitionCursor> cursors = new ArrayList<>();
 

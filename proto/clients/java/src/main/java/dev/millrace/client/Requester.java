@@ -108,7 +108,7 @@ final class Requester {
     }
     Protocol.PublishRequest request = new Protocol.PublishRequest();
     request.address = question.replyTo();
-    request.messages.add(answer.withCorrelationId(question.correlationId()).wire);
+    request.messages.add(answer.withCorrelationId(question.correlationId()).scheduled().wire);
     try {
       long deadline = System.nanoTime() + REPLY_NANOS;
       Protocol.PublishResponse response = Calls.call(connection, PUBLISH, request, deadline);

@@ -25,7 +25,11 @@ final class Broker {
   private final String address;
 
   Broker(Path folder, String... options) throws IOException, InterruptedException {
-    Files.writeString(folder.resolve("topology.yaml"), TOPOLOGY);
+    this(TOPOLOGY, folder, options);
+  }
+
+  Broker(String topology, Path folder, String... options) throws IOException, InterruptedException {
+    Files.writeString(folder.resolve("topology.yaml"), topology);
     Path ready = folder.resolve("ready.json");
     Path log = folder.resolve("log");
     ProcessBuilder serve =

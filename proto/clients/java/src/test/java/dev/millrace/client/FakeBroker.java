@@ -125,6 +125,10 @@ final class FakeBroker implements AutoCloseable {
       call.sendMessage(new Wire.Sized<>(reply, 0));
     }
 
+    synchronized void end() {
+      call.close(Status.OK, new Metadata());
+    }
+
     /** Ends the call like a broker that crashes. */
     synchronized void fail() {
       call.close(Status.UNAVAILABLE.withDescription("gone"), new Metadata());
