@@ -42,7 +42,7 @@ pub(crate) async fn run(
     let peek = "peek queue/default/mails/dead --format raw";
     millrace.until(peek, |it| it.contains(&rejected)).await?;
     tell(&format!(
-        "About {BATCH} orders a second now go through topic/orders to billing, shipping and mails.\n\
+        "About {BATCH} orders a second go through topic/orders to billing, shipping and mails.\n\
          One mail in a hundred becomes a dead letter. In another shell, try:"
     ));
     let program = millrace_test_kit::program::path()?.display();
