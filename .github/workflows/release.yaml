@@ -39,7 +39,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: proto/clients/go/go.mod
+          go-version: "1.26"
           cache: false
       - uses: actions/setup-java@v5
         with:
@@ -55,7 +55,7 @@ jobs:
       - uses: actions/upload-artifact@v4
         with:
           name: packages-${{ runner.arch }}
-          path: dist
+          path: target/packages
           if-no-files-found: error
 
   image:

@@ -30,9 +30,9 @@ const NO_LOOKUPS: [(&str, &str); 4] = [
 /// Options of `cargo xtask package`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Directory for the packages; it must be empty or not exist
-    #[arg(long, value_name = "DIRECTORY", default_value = "dist")]
-    out: PathBuf,
+    /// Directory for the packages; it must be empty or not exist [default: target/packages]
+    #[arg(long, value_name = "DIRECTORY")]
+    out: Option<PathBuf>,
     /// Take millrace and kubectl-millrace from this directory instead of compiling them. They must
     /// be static, of this version and for this machine; their copies are stripped
     #[arg(long, value_name = "DIRECTORY")]
@@ -59,7 +59,10 @@ pub(crate) struct Scratch(PathBuf);
 /// # Errors
 /// When a package cannot be made, or fails its check.
 pub(crate) fn run(house: &House, options: &Options) -> Result<()> {
-    let out = std::path::absolute(&options.out)?;
+    let out = match &options.out {
+        Some(directory) => std::path::absolute(directory)?,
+        None => house.root().join("target/packages"),
+    };
     make(house, options.binaries.as_deref(), &out)?;
     if options.check {
         Machine::of(house).require(Need::Go)?;
