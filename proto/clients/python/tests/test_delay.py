@@ -11,7 +11,7 @@ import grpc
 import pytest
 from broker import Broker
 
-from millrace_client import MillraceError, _wire, message, sync
+from millrace_client import MillraceError, Receipt, _wire, message, sync
 
 QUEUE = "queue/billing"
 
@@ -26,9 +26,9 @@ def test_a_delayed_message_waits_and_can_be_cancelled_until_it_is_delivered(brok
         assert order.payload == b"soon"
         assert order.deliver_at is not None
         assert before <= order.deliver_at - timedelta(seconds=0.05) <= after
-        assert not client.cancel(QUEUE, soon.offset)
-        assert client.cancel(QUEUE, late.offset)
-        assert not client.cancel(QUEUE, late.offset)
+        assert not client.cancel(QUEUE, soon)
+        assert client.cancel(QUEUE, late)
+        assert not client.cancel(QUEUE, late)
         with pytest.raises(MillraceError, match="NO_SUCH_QUEUE"):
             client.cancel("queue/missing", 0)
 
@@ -96,15 +96,16 @@ def test_a_removal_after_a_lost_reply_is_a_success(loses_first_reply: str) -> No
 
 
 @pytest.mark.parametrize(
-    ("address", "offset", "complaint"),
+    ("address", "receipt", "complaint"),
     [
         ("topic/orders", 0, "published to a queue"),
-        (QUEUE, None, "offset None"),
+        (QUEUE, Receipt(0, None, "replicated", 3, duplicate=False), "offset None"),
+        (QUEUE, Receipt(2, 0, "synced", 3, duplicate=False), "partition 2"),
         (QUEUE, -1, "at least 0"),
     ],
 )
 def test_cancel_needs_a_queue_and_an_offset(
-    loses_first_reply: str, address: str, offset: int | None, complaint: str
+    loses_first_reply: str, address: str, receipt: Receipt | int, complaint: str
 ) -> None:
     with sync.Client(loses_first_reply) as client, pytest.raises(ValueError, match=complaint):
-        client.cancel(address, offset)
+        client.cancel(address, receipt)

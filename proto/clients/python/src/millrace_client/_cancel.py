@@ -7,15 +7,19 @@ from typing import Any
 from . import _address, _arguments, _wire
 from ._core import Core
 from .errors import MillraceError
+from .message import Receipt
 
 
-def request(address: str, namespace: str, offset: int | None) -> Any:
+def request(address: str, namespace: str, receipt: Receipt | int) -> Any:
     """Checks the arguments of `cancel`, and returns its request."""
     if address.startswith(("topic/", "exchange/")):
         raise ValueError(
             f"{address}: only a message that was published to a queue can be cancelled"
         )
     queue = _address.complete(address, namespace, kinds=("queue",))
+    if isinstance(receipt, Receipt) and receipt.partition != 0:
+        raise ValueError(f"receipt of partition {receipt.partition}: want one of {queue}")
+    offset = receipt.offset if isinstance(receipt, Receipt) else receipt
     if offset is None:
         raise ValueError("offset None: want that of a delayed message, whose receipt has one")
     _arguments.count("offset", offset, least=0)

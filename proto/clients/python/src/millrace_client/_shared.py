@@ -22,7 +22,7 @@ from ._reader import Position, Reading
 from ._requests import Requests
 from ._tls import File, Tls
 from .errors import MillraceError, PublishError
-from .message import Answer, Fields, Payload, encode
+from .message import Answer, Fields, Payload, Receipt, encode
 
 if TYPE_CHECKING:
     from opentelemetry.trace import Tracer
@@ -162,8 +162,8 @@ class Base:
         message = encode(payload, **fields)
         return self._core.submit(self._requests.ask(publisher, message, timeout))
 
-    def _cancelling(self, address: str, offset: int | None) -> concurrent.futures.Future[bool]:
-        request = _cancel.request(address, self._namespace, offset)
+    def _cancelling(self, address: str, receipt: Receipt | int) -> concurrent.futures.Future[bool]:
+        request = _cancel.request(address, self._namespace, receipt)
         return self._core.submit(_cancel.cancel(self._core, request))
 
     def _closing(self) -> list[Any]:

@@ -65,14 +65,15 @@ class Client(Base):
         await _ready(publishing, encoded)
         return await publishing.add(encoded)
 
-    async def cancel(self, address: str, offset: int | None) -> bool:
+    async def cancel(self, address: str, receipt: Receipt | int) -> bool:
         """Removes a message that was never delivered, such as a delayed one, or that is parked.
 
-        `offset` is from the receipt of a publish to this queue, not to a topic. Returns False if
-        the message was delivered or removed before, also by an earlier call. Raises `MillraceError`
-        with `applied` "unknown" if a lost reply leaves that open. Needs the right `manage`.
+        `receipt` is that of a publish to this queue, not to a topic, or its offset. Returns False
+        if the message was delivered or removed before, also by an earlier call. Raises
+        `MillraceError` with `applied` "unknown" if a lost reply leaves that open. Needs the right
+        `manage`.
         """
-        return await asyncio.wrap_future(self._cancelling(address, offset))
+        return await asyncio.wrap_future(self._cancelling(address, receipt))
 
     async def request(
         self,

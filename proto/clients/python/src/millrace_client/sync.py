@@ -59,9 +59,9 @@ class Client(Base):
         _ready(publishing, encoded)
         return publishing.add(encoded).result()
 
-    def cancel(self, address: str, offset: int | None) -> bool:
+    def cancel(self, address: str, receipt: Receipt | int) -> bool:
         """Removes a message that was never delivered, like `cancel` of the asyncio client."""
-        return self._cancelling(address, offset).result()
+        return self._cancelling(address, receipt).result()
 
     def request(
         self,
