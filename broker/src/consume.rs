@@ -116,8 +116,8 @@ When a message counts as done:
     126, 127   the command cannot be run: the message goes back to the queue, and consume stops
     others     the message has failed: it comes back after the queue's backoff
   The command finds the message on its stdin, as --format writes it, and more in its environment:
-  MILLRACE_MESSAGE_KEY, _SUBJECT, _ID, _OFFSET and _ATTEMPTS. `millrace` in the command talks to the
-  same cluster.
+  MILLRACE_MESSAGE_KEY, _SUBJECT, _ID, _OFFSET, _ATTEMPTS and _LAST_ATTEMPT (1 or 0). `millrace` in
+  the command talks to the same cluster.
 
   With --reply, what the command prints is the answer to the message, without the last line end. It
   is sent when the command has succeeded, and before the message is accepted. `millrace request` and

@@ -203,12 +203,14 @@ fn answer(stdout: ChildStdout) -> io::Result<Message> {
 
 fn environment(delivery: &Delivery) -> impl Iterator<Item = (&'static str, OsString)> {
     let message = &delivery.message;
+    let is_last = u8::from(delivery.last_attempt);
     let variables = [
         ("MILLRACE_MESSAGE_KEY", message.key.clone()),
         ("MILLRACE_MESSAGE_SUBJECT", message.subject.clone()),
         ("MILLRACE_MESSAGE_ID", message.id.clone()),
         ("MILLRACE_MESSAGE_OFFSET", delivery.offset.to_string()),
         ("MILLRACE_MESSAGE_ATTEMPTS", delivery.attempts.to_string()),
+        ("MILLRACE_MESSAGE_LAST_ATTEMPT", is_last.to_string()),
     ];
     // An environment variable cannot contain a NUL.
     let variables = variables.map(|(name, value)| (name, value.replace('\0', "\u{fffd}")));

@@ -111,6 +111,19 @@ fn a_command_accepts_rejects_or_fails_its_message_by_its_exit_status() {
 }
 
 #[test]
+fn a_command_learns_which_attempt_is_the_last() {
+    let twice = "spec: {delivery: {maxDeliveries: 2}}";
+    let node = Node::serving(&TOPOLOGY.replace("spec: {}", twice));
+    node.text(&["publish", "queue/q", "--message", "x"], b"");
+    let command = "echo $MILLRACE_MESSAGE_LAST_ATTEMPT; exit 3";
+    let arguments = ["consume", "queue/q", "--count", "2", "--exec", command];
+    let (_, stdout, stderr) = node.run(&arguments, b"");
+    assert_eq!(String::from_utf8(stdout).unwrap(), "0\n1\n", "{stderr}");
+    let dead = node.text(&["consume", DEAD, "--count", "1"], b"");
+    assert!(dead.contains("MAX_DELIVERIES"), "{dead}");
+}
+
+#[test]
 fn a_command_may_take_longer_than_the_lease() {
     let short = TOPOLOGY.replace("spec: {}", "spec: {delivery: {ackDeadline: 1s}}");
     let node = Node::serving(&short);
