@@ -10,9 +10,9 @@ import (
 // Cancel is CancelOffset for the receipt of a publish to this queue. It refuses a receipt without an offset, which a
 // queue gives if it acknowledges messages before they are on disk.
 //
-// The receipt of a topic does not name the copies in its queues: the same offset is another message there.
+// It also refuses the receipt of a topic or exchange: the same offset is another message in a bound queue.
 func (client *Client) Cancel(ctx context.Context, queue string, receipt Receipt) (bool, error) {
-	if receipt.Partition != 0 {
+	if receipt.isOfTopic || receipt.Partition != 0 {
 		return false, errInvalid("the receipt is from a topic: only messages published to a queue can be cancelled")
 	}
 	if receipt.Offset == 0 && !receipt.Synced {

@@ -44,7 +44,9 @@ func TestADelayedMessageIsCancelledOnce(test *testing.T) {
 	if _, err := client.Cancel(ctx, "topic/orders", receipts[0]); !errors.Is(err, errInvalid) {
 		test.Errorf("a topic: %v", err)
 	}
-	for _, wrong := range []millrace.Receipt{{}, {Partition: 1, Synced: true}} {
+	ofTopic, err := client.Publish(ctx, "topic/orders", millrace.Message{Delay: time.Hour})
+	check(test, err)
+	for _, wrong := range []millrace.Receipt{{}, {Partition: 1, Synced: true}, ofTopic} {
 		if _, err := client.Cancel(ctx, "queue/billing", wrong); !errors.Is(err, errInvalid) {
 			test.Errorf("%+v: %v", wrong, err)
 		}

@@ -60,6 +60,8 @@ type Receipt struct {
 	Replicas  uint32 // number of voting replicas at that time
 	Synced    bool   // whether a majority of them has synced the message to disk
 	Duplicate bool   // whether an earlier attempt had already stored the message
+
+	isOfTopic bool // the offset names no message of a queue
 }
 
 // Death describes why and where a message became a dead letter.

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"hash/crc32"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -481,10 +482,11 @@ func (publisher *Publisher) decide(decision *pb.PublishDecision) error {
 
 func (publisher *Publisher) acknowledged(batch *batch, ack *pb.Acknowledgement) {
 	delete(publisher.undecided, batch.number)
+	isOfTopic := !strings.HasPrefix(publisher.address, "queue/")
 	for place, item := range batch.items {
 		receipt := Receipt{
 			Partition: ack.GetPartition(), Replicas: ack.GetReplicas(), Duplicate: ack.GetDuplicate(),
-			Synced: ack.GetDurability() == pb.Durability_MAJORITY_SYNCED,
+			Synced: ack.GetDurability() == pb.Durability_MAJORITY_SYNCED, isOfTopic: isOfTopic,
 		}
 		if ack.GetOffsets() != nil {
 			receipt.Offset = ack.GetOffsets().GetFirst() + uint64(place)

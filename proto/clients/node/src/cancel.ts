@@ -13,6 +13,13 @@ const CANCEL: Method<protocol.CancelRequest, protocol.CancelResponse> = {
   read: protocol.readCancelResponse,
 };
 
+const OF_TOPIC = Symbol("of a topic");
+
+/** Marks the receipt of a topic or exchange. Comparisons and JSON do not see the mark. */
+export function ofTopic(receipt: Receipt): Receipt {
+  return Object.defineProperty(receipt, OF_TOPIC, { value: true });
+}
+
 /** Returns whether the message was removed, and fails if that is not known. */
 export async function cancel(
   connection: Connection,
@@ -46,7 +53,7 @@ export async function cancel(
 function offsetOf(message: unknown): bigint {
   let offset = message;
   if (typeof message === "object" && message !== null && "partition" in message) {
-    if (message.partition !== 0) {
+    if (OF_TOPIC in message || message.partition !== 0) {
       throw new TypeError(
         "the receipt is from a topic: only messages published to a queue can be cancelled",
       );

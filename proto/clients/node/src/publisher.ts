@@ -4,6 +4,7 @@ import { randomBytes } from "node:crypto";
 
 import { Backlog, type Batch, Credit, type Item, toWire as batchToWire } from "./batch";
 import { Backoff } from "./backoff";
+import { ofTopic } from "./cancel";
 import type { Connection } from "./connection";
 import {
   CLOSED,
@@ -357,10 +358,12 @@ export class Publisher {
   #acknowledged(batch: Batch, ack: protocol.Acknowledgement): void {
     const { partition, replicas, duplicate, offsets } = ack;
     const durability = DURABILITY.get(ack.durability) ?? "received";
+    const isQueue = this.#address.startsWith("queue/");
     this.#backlog.decided(batch);
     for (const [place, item] of batch.items.entries()) {
       const offset = offsets && offsets.first + BigInt(place);
-      item.decided({ partition, offset, durability, replicas, duplicate });
+      const receipt = { partition, offset, durability, replicas, duplicate };
+      item.decided(isQueue ? receipt : ofTopic(receipt));
     }
     this.#free(batch.items);
   }

@@ -27,6 +27,8 @@ test("a delayed message is cancelled once", WITH_BROKER, async (context) => {
   await client.publish(QUEUE, "", { delay: 3_600_000 });
   const receipt = await client.publish(QUEUE, "", { delay: 3_600_000 });
   await assert.rejects(client.cancel("topic/orders", receipt), /write queue/);
+  const ofTopic = await client.publish("topic/orders", "", { delay: 3_600_000 });
+  await assert.rejects(client.cancel(QUEUE, ofTopic), /from a topic/);
   await assert.rejects(client.cancel(QUEUE, { ...receipt, partition: 1 }), /from a topic/);
   await assert.rejects(client.cancel(QUEUE, { ...receipt, offset: undefined }), /no offset/);
   await assert.rejects(client.cancel(QUEUE, -1n), /offset -1n/);

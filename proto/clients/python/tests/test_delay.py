@@ -27,6 +27,8 @@ def test_a_delayed_message_waits_and_can_be_cancelled_until_it_is_delivered(brok
         assert order.deliver_at is not None
         assert before <= order.deliver_at - timedelta(seconds=0.05) <= after
         assert not client.cancel(QUEUE, soon)
+        with pytest.raises(ValueError, match="receipt of topic/"):
+            client.cancel(QUEUE, client.publish("topic/orders", b"copied", delay=3600))
         assert client.cancel(QUEUE, late)
         assert not client.cancel(QUEUE, late)
         with pytest.raises(MillraceError, match="NO_SUCH_QUEUE"):

@@ -17,6 +17,8 @@ def request(address: str, namespace: str, receipt: Receipt | int) -> Any:
             f"{address}: only a message that was published to a queue can be cancelled"
         )
     queue = _address.complete(address, namespace, kinds=("queue",))
+    if isinstance(receipt, Receipt) and receipt.address not in ("", queue):
+        raise ValueError(f"receipt of {receipt.address}: want one of {queue}")
     if isinstance(receipt, Receipt) and receipt.partition != 0:
         raise ValueError(f"receipt of partition {receipt.partition}: want one of {queue}")
     offset = receipt.offset if isinstance(receipt, Receipt) else receipt

@@ -352,7 +352,9 @@ class Publisher:
         durability = _DURABILITY.get(ack.durability, "received")
         for place, item in enumerate(batch.items):
             offset = None if first is None else first + place
-            receipt = Receipt(ack.partition, offset, durability, ack.replicas, ack.duplicate)
+            receipt = Receipt(
+                ack.partition, offset, durability, ack.replicas, ack.duplicate, self.address
+            )
             item.outcome.decide(receipt)
         self._free(batch.items)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypedDict
 
@@ -29,6 +29,8 @@ class Receipt:
     replicas: int
     duplicate: bool
     """Whether an earlier attempt had already stored the message."""
+    address: str = field(default="", compare=False, repr=False)
+    """The queue or topic that the message was published to."""
 
 
 @dataclass(frozen=True, slots=True)

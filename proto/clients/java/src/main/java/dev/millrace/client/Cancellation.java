@@ -28,18 +28,6 @@ final class Cancellation {
     request.offsets.add(offset);
   }
 
-  static long offset(Receipt receipt) {
-    if (receipt.partition() != 0) {
-      throw new IllegalArgumentException(
-          "the receipt is from a topic: only messages published to a queue can be cancelled");
-    }
-    if (receipt.offset().isEmpty()) {
-      throw new IllegalArgumentException(
-          "the receipt has no offset: the queue acknowledges messages before they are on disk");
-    }
-    return receipt.offset().getAsLong();
-  }
-
   /** Returns whether the message was removed, and fails if that is not known. */
   boolean run(Connection connection, Duration timeout) {
     long deadline = System.nanoTime() + Mailbox.nanos(timeout);

@@ -107,19 +107,11 @@ public final class Client implements AutoCloseable {
   }
 
   /**
-   * Calls {@link #cancel(String, long)} for the receipt of a publish to this queue. The receipt of
-   * a topic does not name the copies in its queues: the same offset is another message there.
-   *
-   * @throws IllegalArgumentException if the receipt has no offset
-   */
-  public boolean cancel(String queue, Receipt receipt) {
-    return cancel(queue, Cancellation.offset(receipt));
-  }
-
-  /**
    * Removes a message that was never delivered, such as a delayed one, or that is parked. Needs the
    * right {@code manage}.
    *
+   * @param offset from the receipt of a publish to this queue. The offset in the receipt of a topic
+   *     is another message in a bound queue.
    * @return false if the message was delivered or removed before, or does not exist
    * @throws MillraceException with {@link Applied#UNKNOWN} if the reply to an attempt is lost, and
    *     the next attempt finds no message

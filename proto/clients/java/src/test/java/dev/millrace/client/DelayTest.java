@@ -8,7 +8,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
-import java.util.OptionalLong;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -62,14 +61,11 @@ class DelayTest {
   void delayedMessageIsCancelledOnce() {
     Message message = Message.of("").withDelay(Duration.ofHours(1));
     client.publish(QUEUE, message);
-    Receipt receipt = client.publish(QUEUE, message);
-    assertRefused(() -> client.cancel("topic/orders", receipt));
-    assertRefused(() -> client.cancel(QUEUE, new Receipt(1, receipt.offset(), true, 1, false)));
-    assertRefused(
-        () -> client.cancel(QUEUE, new Receipt(0, OptionalLong.empty(), false, 1, false)));
+    long offset = client.publish(QUEUE, message).offset().orElseThrow();
+    assertRefused(() -> client.cancel("topic/orders", offset));
     assertRefused(() -> client.cancel(QUEUE, -1));
-    assertTrue(client.cancel(QUEUE, receipt));
-    assertFalse(client.cancel(QUEUE, receipt));
+    assertTrue(client.cancel(QUEUE, offset));
+    assertFalse(client.cancel(QUEUE, offset));
     assertTrue(client.cancel(QUEUE, 0));
   }
 
