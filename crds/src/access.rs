@@ -160,8 +160,8 @@ pub struct ClientAuthority {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trust_domain: Option<String>,
     /// Beginning of the names of users and groups that other certificates prove: a certificate with
-    /// `CN=ann, O=staff` is the user `tls:ann` in the group `tls:staff`. It ends with a colon, and
-    /// no other authority has it. Default: `tls:`.
+    /// `CN=billing, O=staff` is the user `tls:billing` in the group `tls:staff`. It ends with a
+    /// colon, and no other authority has it. Default: `tls:`.
     #[serde(default = "prefix")]
     pub prefix: String,
 }

@@ -73,8 +73,8 @@ spec:
                           type: string
                         secretName:
                           description: |-
-                            Name of the Secret. A certificate with `CN=ann, O=staff` is the user `tls:SECRET:ann` in the
-                            group `tls:SECRET:staff`.
+                            Name of the Secret. A certificate with `CN=billing, O=staff` is the user
+                            `tls:SECRET:billing` in the group `tls:SECRET:staff`.
                           maxLength: 253
                           minLength: 1
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
@@ -676,8 +676,8 @@ spec:
                         type: integer
                       payloads:
                         description: |-
-                          Whether the page shows the content of messages to those who may browse them. The brokers
-                          restart when it changes. Default: true.
+                          Whether the page shows the content of messages to users with the right to browse. The
+                          brokers restart when it changes. Default: true.
                         type: boolean
                       port:
                         description: >-

@@ -100,8 +100,8 @@ pub struct AccountTokens {
         .message("needs either secretName or configMapName")
 )]
 pub struct CertificateAuthority {
-    /// Name of the Secret. A certificate with `CN=ann, O=staff` is the user `tls:SECRET:ann` in the
-    /// group `tls:SECRET:staff`.
+    /// Name of the Secret. A certificate with `CN=billing, O=staff` is the user
+    /// `tls:SECRET:billing` in the group `tls:SECRET:staff`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = SUBDOMAIN_PATTERN))]
     pub secret_name: Option<String>,

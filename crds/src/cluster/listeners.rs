@@ -64,8 +64,8 @@ pub struct Listener {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 9))]
     pub brokers: Vec<BrokerOverride>,
-    /// Whether the page shows the content of messages to those who may browse them. The brokers
-    /// restart when it changes. Default: true.
+    /// Whether the page shows the content of messages to users with the right to browse. The
+    /// brokers restart when it changes. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payloads: Option<bool>,
     /// DNS names and IP addresses under which the page answers, such as that of an Ingress, besides

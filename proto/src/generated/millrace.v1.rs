@@ -10758,14 +10758,13 @@ pub struct RoutingRequest {}
 pub struct RoutingState {
     #[prost(string, tag = "1")]
     pub cluster_id: ::prost::alloc::string::String,
-    /// Who says it.
+    /// The node that answers.
     #[prost(string, tag = "2")]
     pub node_id: ::prost::alloc::string::String,
-    /// Those of which it is known where clients find them; the one that is asked is there, too, if it
-    /// has been told.
+    /// The nodes whose addresses for clients are known, which may include the node that answers.
     #[prost(message, repeated, tag = "3")]
     pub nodes: ::prost::alloc::vec::Vec<RoutingNode>,
-    /// Shards that somebody leads, in order of their numbers.
+    /// The shards that have a leader, in order of their numbers.
     #[prost(message, repeated, tag = "4")]
     pub leaders: ::prost::alloc::vec::Vec<ShardLeader>,
     /// What all nodes of the cluster support: see docs/upgrading.md. 0 until every node of a new cluster

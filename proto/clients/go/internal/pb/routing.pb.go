@@ -60,12 +60,11 @@ func (*RoutingRequest) Descriptor() ([]byte, []int) {
 type RoutingState struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// Who says it.
+	// The node that answers.
 	NodeId string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Those of which it is known where clients find them; the one that is asked is there, too, if it
-	// has been told.
+	// The nodes whose addresses for clients are known, which may include the node that answers.
 	Nodes []*RoutingNode `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	// Shards that somebody leads, in order of their numbers.
+	// The shards that have a leader, in order of their numbers.
 	Leaders []*ShardLeader `protobuf:"bytes,4,rep,name=leaders,proto3" json:"leaders,omitempty"`
 	// What all nodes of the cluster support: see docs/upgrading.md. 0 until every node of a new cluster
 	// has said what it does. Brokers of version 0.1.0 leave it unset.
