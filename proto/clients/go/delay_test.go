@@ -46,6 +46,7 @@ func TestADelayedMessageIsCancelledOnce(test *testing.T) {
 	}
 	ofTopic, err := client.Publish(ctx, "topic/orders", millrace.Message{Delay: time.Hour})
 	check(test, err)
+	ofTopic.Partition = 0 // as in the receipt of a queue
 	for _, wrong := range []millrace.Receipt{{}, {Partition: 1, Synced: true}, ofTopic} {
 		if _, err := client.Cancel(ctx, "queue/billing", wrong); !errors.Is(err, errInvalid) {
 			test.Errorf("%+v: %v", wrong, err)
