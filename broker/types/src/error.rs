@@ -104,11 +104,15 @@ pub enum ErrorCode {
     InUse,
     /// No binding of an exchange matches a message that has to be routed.
     Unroutable,
+    /// The exchange has no session with this client id.
+    NoSuchSession,
+    /// A later connection has the client id.
+    SessionTakenOver,
 }
 
 impl ErrorCode {
     /// All codes, in the order of the documentation.
-    pub const ALL: [Self; 38] = [
+    pub const ALL: [Self; 40] = [
         Self::InvalidArgument,
         Self::NoSuchQueue,
         Self::NoSuchTopic,
@@ -147,6 +151,8 @@ impl ErrorCode {
         Self::NoSuchGroup,
         Self::InUse,
         Self::Unroutable,
+        Self::NoSuchSession,
+        Self::SessionTakenOver,
     ];
 
     /// The stable name of the reason, as clients receive it.
@@ -191,6 +197,8 @@ impl ErrorCode {
             Self::NoSuchGroup => "NO_SUCH_GROUP",
             Self::InUse => "IN_USE",
             Self::Unroutable => "UNROUTABLE",
+            Self::NoSuchSession => "NO_SUCH_SESSION",
+            Self::SessionTakenOver => "SESSION_TAKEN_OVER",
         }
     }
 
@@ -203,6 +211,7 @@ impl ErrorCode {
             | Self::NoSuchTopic
             | Self::NoSuchPartition
             | Self::NoSuchNode
+            | Self::NoSuchSession
             | Self::NoSuchGroup => 5,
             Self::DeclaredDifferently => 6,
             Self::NotAllowed => 7,
@@ -222,6 +231,7 @@ impl ErrorCode {
             | Self::StaleProducer
             | Self::InUse
             | Self::Unroutable
+            | Self::SessionTakenOver
             | Self::RetryTooLate => 9,
             Self::RevisionConflict => 10,
             Self::OffsetOutOfRange => 11,
@@ -276,6 +286,8 @@ impl ErrorCode {
             | Self::InUse
             | Self::Unroutable
             | Self::NoSuchGroup
+            | Self::NoSuchSession
+            | Self::SessionTakenOver
             | Self::Forbidden => false,
         }
     }

@@ -5,21 +5,25 @@ extern crate alloc;
 
 mod address;
 mod error;
+mod filter;
 mod founding;
 mod id;
 mod incarnation;
 mod limits;
+mod live;
 pub mod mutant;
 mod subject;
 mod time;
 
 pub use address::{Address, AddressError, FILE_UID_PREFIX};
 pub use error::{Applied, ErrorCode, Refusal};
+pub use filter::{FilterError, FilterIndex, FilterWord, SubjectFilter, swap_separators};
 pub use founding::{Founder, Founding, FoundingDraft, FoundingError};
 pub use id::{
     Count, DedupKey, LogId, LogIndex, NodeId, Offset, ReplicaId, SessionId, ShardId, Term,
 };
 pub use incarnation::Incarnation;
 pub use limits::*;
+pub use live::{LiveSource, Qos, SubjectSubscription};
 pub use subject::{SUBJECT_WORD_BYTES_MAX, is_subject_word, never_matches};
 pub use time::{Elapsed, Stamp, Wall};

@@ -41,6 +41,8 @@ pub const GROUPS_LEVEL: u32 = 4;
 /// Feature level from which on topics can be exchanges, and queues have the settings that clients
 /// of AMQP ask for.
 pub const EXCHANGES_LEVEL: u32 = 4;
+/// Feature level from which on exchanges have watchers, last values and sessions of clients.
+pub const LIVE_LEVEL: u32 = 4;
 /// Highest priority that queues tell apart. Ten levels, as in JMS and Celery.
 pub const PRIORITY_MAX: u8 = 9;
 /// Feature level from which on messages have binary and empty keys, no payload, nested headers, a

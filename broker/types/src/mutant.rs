@@ -109,6 +109,14 @@ pub enum Mutant {
     RestoredVotes,
     /// A node routes by its view of the catalogue without a lease, so it can miss a binding.
     RoutedByOutdatedView,
+    /// A connection is not told that a later one has taken its client id.
+    TakeoverNotTold,
+    /// A lasting session forgets the packet id of a QoS 2 message that it has accepted.
+    PacketIdForgotten,
+    /// A retained message is routed before its last value is committed.
+    RoutedBeforeRetained,
+    /// The wills of a node's connections are dropped when the node is gone.
+    WillLostWithNode,
 }
 
 impl Mutant {
@@ -145,6 +153,13 @@ impl Mutant {
         Self::OldGenerationCommits,
         Self::NumberAcceptedTwice,
         Self::TwoOwners,
+    ];
+    /// Bugs that the seeds with sessions of clients find.
+    pub const CLIENTS: [Self; 4] = [
+        Self::TakeoverNotTold,
+        Self::PacketIdForgotten,
+        Self::RoutedBeforeRetained,
+        Self::WillLostWithNode,
     ];
     /// Bugs that the simulation of replicas (`broker/replica/tests`) finds.
     pub const REPLICA: [Self; 11] = [

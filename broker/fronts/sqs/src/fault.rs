@@ -232,6 +232,8 @@ impl From<Refusal> for Fault {
             | ErrorCode::StaleProducer
             | ErrorCode::NoSuchGroup
             | ErrorCode::Unroutable
+            | ErrorCode::NoSuchSession
+            | ErrorCode::SessionTakenOver
             | ErrorCode::NodeInUse => Shape::InternalFailure,
         };
         let is_without_leader = refusal.code == ErrorCode::NotLeader
