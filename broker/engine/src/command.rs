@@ -9,6 +9,8 @@
 mod compact;
 mod consumers;
 mod dedup;
+mod leases;
+mod manage;
 mod part;
 mod produced;
 mod source;
@@ -19,8 +21,7 @@ use alloc::vec::Vec;
 
 use millrace_types::{
     Address, COMPACTION_LEVEL, Count, EXCHANGES_LEVEL, GROUPS_LEVEL, LogId, Offset, PATTERNS_LEVEL,
-    RESTORE_LEVEL, RULES_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL, SUSPECTS_LEVEL, SessionId,
-    Stamp, Wall,
+    RESTORE_LEVEL, RULES_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL, SessionId, Stamp, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -32,11 +33,13 @@ use crate::marks::{Details, Marks};
 use crate::policy::{FailurePolicy, Gone};
 use crate::routing::Scan;
 use crate::semantics::Semantics;
-use crate::spec::{DeadLetters, PartitionSpec, Paused, QueueSpec};
+use crate::spec::{DeadLetters, PartitionSpec, QueueSpec};
 
 pub use compact::{CompactionAction, CompactionStep, PassEnd, Superseded};
 pub use consumers::{Settle, Settlement, Sharing, Usage};
 pub use dedup::{Dedup, DedupId, OrderedBatch, SEQUENCE_MAX};
+pub use leases::{Blame, LeaseId, SentLeases, Window};
+pub use manage::{Change, PurgeExtras};
 pub use part::{PUBLISH_PARTS_MAX, PublishPart};
 pub use produced::ProducedTimes;
 pub use source::{queue_of_source, returning_source};
@@ -447,61 +450,6 @@ impl Command {
     }
 }
 
-/// A change of one queue that a client requests and that is not part of the queue's declaration.
-/// New kinds of changes get a field of their own in `Command::Manage`, because earlier brokers
-/// cannot read them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Change {
-    /// Removes all messages that no consumer holds.
-    Purge,
-    /// Sets what is paused in the queue, in addition to the pauses in its declaration.
-    Pause(Paused),
-    /// Removes a message that was never delivered, or one that is parked.
-    Cancel {
-        /// Offset of the message.
-        offset: Offset,
-    },
-    /// Starts to move messages to another queue, in the order given. The leader then proposes
-    /// `AcceptDead` there, with `returning_source` as the source. Messages that a consumer holds
-    /// stay. The outcome says how many messages are being moved.
-    Send {
-        /// Log id of the queue that receives the messages.
-        to: LogId,
-        /// The messages.
-        offsets: Vec<Offset>,
-    },
-    /// Removes moved messages that have arrived in the queue to which they were sent.
-    Arrived {
-        /// The queue in which the messages have arrived.
-        to: LogId,
-        /// One past the number of the last message that has arrived.
-        number: u64,
-    },
-    /// Returns messages to this queue because the queue they were being moved to was removed.
-    TakeBack {
-        /// The removed queue.
-        to: LogId,
-        /// One past the number of the last message that had arrived.
-        arrived: u64,
-    },
-    /// Delivers parked messages again, as if they had never failed.
-    Retry {
-        /// The message; `None`: all that are parked now. The outcome says how many these are.
-        offset: Option<Offset>,
-    },
-}
-
-/// The things that a plain purge spares, and that a `Command::Purge` removes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PurgeExtras {
-    /// The messages that consumers hold; their leases end.
-    pub in_flight: bool,
-    /// The dedup ids that publishers gave their messages.
-    pub dedup_ids: bool,
-    /// For bound partitions, the offset below which no more messages are copied.
-    pub copies_below: Vec<(LogId, Offset)>,
-}
-
 /// Length of leases that last as long as their session.
 pub const LEASE_UNTIMED: u64 = u64::MAX;
 
@@ -532,66 +480,4 @@ numbered! { struct BatchHeader {
     20: details since RULES_LEVEL,
     90: produced since STREAMS_LEVEL,
     140: is_packed since STREAMS_LEVEL,
-} }
-
-/// Upper bound of what a session has in flight.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Window {
-    /// Number of messages; 0 stops deliveries.
-    pub messages: Count,
-    /// Bytes of the messages; a single message may exceed it when nothing else is in flight.
-    pub bytes: u64,
-}
-
-/// Identifies one lease, as its holder does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct LeaseId {
-    /// Offset of the leased message.
-    pub offset: Offset,
-    /// How often the message has been delivered, including this time. Distinguishes this lease from
-    /// others of the same message.
-    pub acquired: u32,
-}
-
-/// Leases that one connection of a session has sent to its client.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SentLeases {
-    /// The session that owns the leases.
-    pub session: SessionId,
-    /// Epoch of the connection. Leases of an earlier epoch than the present one are ignored.
-    pub epoch: u32,
-    /// The leases that were sent.
-    pub held: Vec<LeaseId>,
-    /// The queue of these leases if they belong to a `Receive` call, which has no session;
-    /// `session` is the call's id then.
-    #[serde(skip)]
-    pub queue: Option<LogId>,
-    /// What the end of these leases means.
-    #[serde(skip)]
-    pub blame: Blame,
-}
-
-/// The meaning of a lease's end for a message that the consumer has not settled. The leader decides
-/// this when the lease is about to end, or when it loses the consumer's connection.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Blame {
-    /// Not decided. As in version 0.1.0, the delivery has failed if the lease ends by time, and has
-    /// not failed if the session ends.
-    #[default]
-    Undecided,
-    /// The delivery has failed: the consumer had begun to handle the message.
-    Failed,
-    /// The delivery has not failed: the consumer had not begun to handle the message, or it was the
-    /// broker that lost the connection.
-    Spared,
-    /// The consumer had several messages and did not say which of them it had begun to handle. The
-    /// delivery has not failed, and the message is a *suspect*: from now on it is delivered alone.
-    /// From feature level 4 on, the queue spares a message the first time, and other policies than
-    /// `FailurePolicy::Suspect` count a failure.
-    Suspected,
-}
-
-numbered! { struct SentLeases {
-    1: queue since SUSPECTS_LEVEL,
-    2: blame since SUSPECTS_LEVEL,
 } }

@@ -17,6 +17,7 @@ mod dedup;
 pub mod exchange;
 pub mod group;
 mod guard;
+mod held;
 mod limits;
 mod log;
 pub mod marks;
@@ -43,6 +44,7 @@ pub use codec::DecodeError;
 pub use codec::fields::Needs;
 pub use dedup::DedupReach;
 pub use guard::{ClockGuard, Skip};
+pub use held::{HELD_LOG, HeldBodies};
 pub use limits::{
     ACQUIRE_MESSAGES_MAX, CONFIGURE_BYTES_MAX, DEDUP_IDS_MAX, DEDUP_IDS_OF_SHARD_MAX,
     DELIVERIES_MAX, DETACHED_MAX, KEY_BATCH_MAX, LEAVING_BYTES_MAX, LEAVING_MAX,

@@ -26,6 +26,7 @@ use crate::chunks::Chunks;
 use crate::command::{Command, Entry, SentLeases};
 use crate::group::GroupTable;
 use crate::guard::ClockGuard;
+use crate::held::HeldBodies;
 use crate::limits::{DETACHED_MAX, EXPIRIES_MAX};
 use crate::outcome::{Applied, BodyChange, Effect, Outcome};
 use crate::partition::Partition;
@@ -66,6 +67,7 @@ pub struct Shard {
     /// The dead letters that have arrived in removed dead-letter queues, until `ForgetDead`.
     departed: BTreeMap<LogId, Arrivals>,
     groups: GroupTable,
+    held: HeldBodies,
     /// The queue of each session. Computed, not stored.
     sessions: BTreeMap<SessionId, LogId>,
     /// The next deadline of each queue that has one. Computed, not stored.
@@ -115,6 +117,7 @@ impl Shard {
             detaching: None,
             departed: BTreeMap::new(),
             groups: GroupTable::new(),
+            held: HeldBodies::default(),
             sessions: BTreeMap::new(),
             deadlines: Schedule::new(),
             appointments: Schedule::new(),

@@ -30,6 +30,7 @@ mod disk;
 #[doc(hidden)]
 pub mod fuzz;
 mod groups;
+mod held;
 mod host;
 mod marks;
 mod node;

@@ -8,7 +8,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    GROUPS_LEVEL, LogId, LogIndex, RULES_LEVEL, STREAMS_LEVEL, SessionId, ShardId, Stamp,
+    GROUPS_LEVEL, LIVE_LEVEL, LogId, LogIndex, RULES_LEVEL, STREAMS_LEVEL, SessionId, ShardId,
+    Stamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,7 @@ use crate::codec::fields::numbered;
 use crate::codec::{self, DecodeError};
 use crate::group::{GroupMap, GroupTable};
 use crate::guard::ClockGuard;
+use crate::held::HeldBodies;
 use crate::partition::Partition;
 use crate::producers::OrderedProducers;
 use crate::queue::{Arrivals, Queue};
@@ -46,6 +48,8 @@ pub struct FrozenShard {
     pub(super) groups: GroupMap,
     #[serde(skip)]
     pub(super) producers: OrderedProducers,
+    #[serde(skip)]
+    pub(super) held: HeldBodies,
 }
 
 numbered! { struct FrozenShard {
@@ -55,6 +59,7 @@ numbered! { struct FrozenShard {
     40: guard since RULES_LEVEL,
     85: groups since GROUPS_LEVEL,
     90: producers since STREAMS_LEVEL,
+    230: held since LIVE_LEVEL,
 } }
 
 impl FrozenShard {
@@ -93,6 +98,7 @@ impl FrozenShard {
         shard.producers = self.producers;
         shard.schedule_producers();
         shard.groups = GroupTable::thaw(self.groups);
+        shard.held = self.held.thaw()?;
         let mut partitions = self.partitions;
         for (log, partition) in partitions.iter_mut() {
             let partition = Arc::make_mut(partition);

@@ -7,6 +7,7 @@ use millrace_types::{Address, Elapsed, LogId, LogIndex, SessionId, ShardId, Stam
 use super::{FrozenShard, Shard};
 use crate::codec::DecodeError;
 use crate::group::GroupTable;
+use crate::held::HeldBodies;
 use crate::outcome::DueLease;
 use crate::partition::Partition;
 use crate::queue::{Queue, QueueWork};
@@ -112,6 +113,12 @@ impl Shard {
         &self.groups
     }
 
+    /// The bodies of last values, inboxes, wills and the outbox.
+    #[must_use]
+    pub const fn held(&self) -> &HeldBodies {
+        &self.held
+    }
+
     /// All queues, in order of log id.
     pub fn queues(&self) -> impl Iterator<Item = &Queue> {
         self.queues.values().map(|queue| &**queue)
@@ -170,6 +177,7 @@ impl Shard {
             departed: self.departed.clone(),
             groups: self.groups.freeze(),
             semantics: self.semantics,
+            held: self.held.clone(),
         }
     }
 

@@ -71,6 +71,18 @@ impl Store {
         });
     }
 
+    /// Size of the frames that a log has on disk, with the discarded messages in them; `None` while
+    /// thinned bodies of the log wait for a checkpoint.
+    #[must_use]
+    pub fn unthinned_bytes(&self, log: LogId) -> Option<u64> {
+        let Some(log) = self.log(log) else {
+            return Some(0);
+        };
+        let state = log.lock();
+        let sizes = state.runs.iter().map(|run| u64::from(run.bytes));
+        state.thinned.is_none().then(|| sizes.sum())
+    }
+
     fn change_thinned(&self, id: LogId, change: impl FnOnce(&mut LogState)) {
         if let Some(log) = self.log(id) {
             change(&mut log.lock());

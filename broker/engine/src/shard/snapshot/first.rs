@@ -42,6 +42,7 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
         groups: BTreeMap::new(),
         semantics: crate::Semantics::Legacy,
         guard: Default::default(),
+        held: Default::default(),
     };
     Ok((now, left))
 }

@@ -1,0 +1,85 @@
+//! The node's side of the bodies that a shard holds for last values, inboxes, wills and the outbox:
+//! checks their records, reads them, and decides when their segments are worth rewriting.
+
+use bytes::Bytes;
+use millrace_engine::HELD_LOG;
+use millrace_storage::{ReadError, records};
+use millrace_types::{ErrorCode, Offset, Refusal, ShardId};
+
+use crate::node::Node;
+use crate::node::options::ANSWER_BYTES_MAX;
+use crate::shards::data_state::DataState;
+
+/// The log is rewritten if its frames take more than this many times the size of its live bodies.
+const SPARSE_FACTOR: u64 = 3;
+/// Size of released bodies that may stay on disk besides. Rewriting also copies the messages of the
+/// queues that share a segment with them, so it has to be worth it.
+pub(crate) const SPARED_BYTES_MAX: u64 = 4 << 20;
+/// Estimate of what a frame adds to a body that is alone in it.
+const FRAME_BYTES: u64 = 64;
+
+impl Node {
+    /// Reads held bodies from this node's replica: one result for each offset, `None` for a body
+    /// that was released meanwhile. The caller bounds the size by its choice of offsets.
+    ///
+    /// # Errors
+    /// `SHARD_UNAVAILABLE` if a body cannot be read; `NOT_LEADER` without a replica.
+    pub(crate) async fn read_held_records(
+        &self,
+        shard: ShardId,
+        offsets: &[Offset],
+    ) -> Result<Vec<Option<Bytes>>, Refusal> {
+        let bodies = self.bodies(shard)?;
+        // In ascending order each read continues where the last one has ended.
+        let mut order: Vec<usize> = (0..offsets.len()).collect();
+        order.sort_unstable_by_key(|at| offsets[*at]);
+        let (mut found, mut left) = (vec![None; offsets.len()], order.as_slice());
+        while !left.is_empty() {
+            let wanted = left.iter().map(|at| offsets[*at]).collect();
+            let read = bodies.each(HELD_LOG, wanted, ANSWER_BYTES_MAX).await;
+            let (places, rest) = left.split_at(read.len());
+            for (at, record) in places.iter().zip(read) {
+                match record {
+                    Ok(record) => found[*at] = Some(record.message),
+                    // A store does not remember where a log without bodies has ended.
+                    Err(ReadError::Discarded { .. } | ReadError::Missing { .. }) => {}
+                    Err(error) => return Err(bodies.unreadable(&error)),
+                }
+            }
+            left = rest;
+        }
+        Ok(found)
+    }
+}
+
+/// Checks that the body of an entry consists of records of these sizes, on which the store relies.
+///
+/// # Errors
+/// `INVALID_ARGUMENT`.
+pub(crate) fn check_records(
+    sizes: impl IntoIterator<Item = u32>,
+    body: &[u8],
+) -> Result<(), Refusal> {
+    let (mut found, mut bytes) = (records::borrowed(body), 0);
+    let are_equal = sizes.into_iter().all(|size| {
+        bytes += records::framed_bytes(size as usize);
+        found.next().is_some_and(|it| it.len() == size as usize)
+    });
+    if are_equal && bytes == body.len() {
+        return Ok(());
+    }
+    let message = "the records do not match their command";
+    Err(Refusal::new(ErrorCode::InvalidArgument, message))
+}
+
+/// True if the held bodies on disk are mostly released ones. The store cannot tell: it estimates
+/// what is alive by the number of messages, and a few small values can outlive many large ones.
+pub(crate) fn is_sparse(state: &DataState) -> bool {
+    let held = state.shard.held();
+    if held.end() == Offset::default() {
+        return false;
+    }
+    let live = held.bytes() + FRAME_BYTES * held.len() as u64;
+    let on_disk = state.store.unthinned_bytes(HELD_LOG);
+    on_disk.is_some_and(|bytes| bytes > SPARSE_FACTOR * live + SPARED_BYTES_MAX)
+}
