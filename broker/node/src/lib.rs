@@ -13,6 +13,7 @@
 //! - `disk`: recovery, checkpoints, and reading records and message bodies
 //! - `consumer`: consumers' connections, leases and tags
 //! - `pumps`: carry messages from topics into bound queues, and from queues into dead-letter queues
+//! - `live`: watchers, and the way of messages to them and to inboxes
 //! - `groups`: the coordinator of consumer groups, a pure value
 //! - `activity`: what a leader counts for each queue, and the clients that consume
 //! - `marks`: what messages ask of a queue
@@ -32,6 +33,7 @@ pub mod fuzz;
 mod groups;
 mod held;
 mod host;
+mod live;
 mod marks;
 mod node;
 mod peers;
@@ -87,6 +89,8 @@ pub use groups::calls::{
 };
 pub use groups::subscription::assigned_partitions;
 pub use host::{Host, Join, SystemHost};
+pub use live::delivery::LiveDelivery;
+pub use live::message::LiveMessage;
 pub use millrace_engine::catalogue::{Hosting, Leading, NODE_ADDRESSES_MAX, NodeAddress};
 pub use millrace_engine::command::Change;
 pub use millrace_engine::{BrowseCursor, PageSize, ReadOrder};

@@ -176,7 +176,7 @@ fn wall(time: prost_types::Timestamp) -> Wall {
     Wall::from_millis(rounded_up(time.seconds, time.nanos))
 }
 
-fn millis(duration: prost_types::Duration) -> u64 {
+pub(crate) fn millis(duration: prost_types::Duration) -> u64 {
     rounded_up(duration.seconds, duration.nanos)
 }
 
