@@ -89,6 +89,7 @@ impl Ahead {
             | Command::Settle { .. }
             | Command::Trim { .. }
             | Command::Compact { .. }
+            | Command::Outbox { .. }
             | Command::Lead
             | Command::BeginAnew { .. }
             | Command::RecallDead { .. }

@@ -20,8 +20,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, COMPACTION_LEVEL, Count, EXCHANGES_LEVEL, GROUPS_LEVEL, LogId, Offset, PATTERNS_LEVEL,
-    RESTORE_LEVEL, RULES_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL, SessionId, Stamp, Wall,
+    Address, COMPACTION_LEVEL, Count, EXCHANGES_LEVEL, GROUPS_LEVEL, LIVE_LEVEL, LogId, Offset,
+    PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL, SessionId,
+    Stamp, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +31,7 @@ use crate::codec::with::with_fields;
 use crate::group::{GroupChange, GroupName};
 use crate::guard::ClockGuard;
 use crate::marks::{Details, Marks};
+use crate::outbox::OutboxChange;
 use crate::policy::{FailurePolicy, Gone};
 use crate::routing::Scan;
 use crate::semantics::Semantics;
@@ -42,7 +44,7 @@ pub use leases::{Blame, LeaseId, SentLeases, Window};
 pub use manage::{Change, PurgeExtras};
 pub use part::{PUBLISH_PARTS_MAX, PublishPart};
 pub use produced::ProducedTimes;
-pub use source::{queue_of_source, returning_source};
+pub use source::{is_outbox_source, outbox_source, queue_of_source, returning_source};
 
 /// A command and the time at which it was proposed; together they are the whole header of an entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -153,6 +155,7 @@ pub enum Command {
     /// which have arrived (`Outcome::Numbered`). A `number` higher than the expected one is
     /// accepted: the dead letters between went to another queue, which was the dead-letter queue at
     /// that time. A proposer must therefore send the batches of one source one after the other.
+    /// The lanes of a shard's outbox travel the same way (`outbox_source`), also to partitions.
     AcceptDead {
         /// The dead-letter queue.
         queue: LogId,
@@ -403,6 +406,12 @@ pub enum Command {
         #[serde(skip)]
         step: Option<Box<CompactionStep>>,
     },
+    /// Records how far messages of the shard's outbox have come.
+    Outbox {
+        /// The step; every broker of the cluster has to know this command.
+        #[serde(skip)]
+        outbox_change: Option<Box<OutboxChange>>,
+    },
 }
 
 numbered! { enum Command {
@@ -432,6 +441,7 @@ numbered! { enum Command {
     Advance { 160: scan since RULES_LEVEL },
     PublishMany { 160: parts },
     Compact { 130: step since COMPACTION_LEVEL },
+    Outbox { 240: outbox_change since LIVE_LEVEL },
 } }
 with_fields!(Command);
 

@@ -21,6 +21,7 @@ mod held;
 mod limits;
 mod log;
 pub mod marks;
+pub mod outbox;
 pub mod outcome;
 mod partition;
 mod partitioner;

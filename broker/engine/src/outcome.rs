@@ -196,6 +196,11 @@ pub enum Effect {
         /// Log id of the queue or partition.
         log: LogId,
     },
+    /// Pass on the messages in the shard's outbox.
+    OutboxDue {
+        /// The target whose lane has messages; `None` for the messages that are not routed yet.
+        lane: Option<LogId>,
+    },
 }
 
 /// A dead letter in the outbox of its queue.

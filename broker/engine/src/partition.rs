@@ -12,7 +12,7 @@ use alloc::format;
 use core::ops::Range;
 
 use millrace_types::{
-    Address, COMPACTION_LEVEL, LogId, Offset, RESTORE_LEVEL, Refusal, Stamp, Wall,
+    Address, COMPACTION_LEVEL, LIVE_LEVEL, LogId, Offset, RESTORE_LEVEL, Refusal, Stamp, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +22,7 @@ use crate::command::BatchHeader;
 use crate::dedup::Seen;
 use crate::log::{self, Log, check_batch};
 use crate::outcome::{BodyChange, Outcome};
+use crate::queue::{ArrivalRefusal, Arrivals};
 use crate::refusal;
 use crate::shard::Changes;
 use crate::spans::{PageSize, Spans};
@@ -60,6 +61,9 @@ pub struct Partition {
     skips: Skips,
     #[serde(skip)]
     compacted: Compacted,
+    /// The numbers that have arrived from the outboxes of shards.
+    #[serde(skip)]
+    arrivals: Arrivals,
 }
 
 numbered! { struct Partition {
@@ -67,6 +71,7 @@ numbered! { struct Partition {
     2: skips since RESTORE_LEVEL,
     90: spans,
     130: compacted since COMPACTION_LEVEL,
+    240: arrivals since LIVE_LEVEL,
 } }
 
 /// The declared state of a partition, as in `Command::ConfigurePartition`.
@@ -92,6 +97,7 @@ impl Partition {
             seen: Seen::default(),
             skips: Skips::default(),
             compacted: Compacted::default(),
+            arrivals: Arrivals::default(),
         }
     }
 
@@ -110,6 +116,27 @@ impl Partition {
             self.spec = configuration.spec.clone();
             self.frozen = false;
         }
+    }
+
+    /// Appends messages of a shard's outbox, unless one of their numbers has arrived before.
+    pub(crate) fn accept_numbered(
+        &mut self,
+        source: LogId,
+        number: u64,
+        batch: &BatchHeader,
+        stamp: Stamp,
+        changes: &mut Changes,
+    ) -> Outcome {
+        // A cluster has far fewer shards than a log may have sources.
+        if let Err(ArrivalRefusal::Before(arrived)) = self.arrivals.check(source, number) {
+            return Outcome::Numbered(arrived);
+        }
+        if let Err(refusal) = self.check_publish(batch) {
+            return Outcome::Refused(refusal);
+        }
+        let end = number.saturating_add(batch.count.into());
+        self.arrivals.take(source, end);
+        self.append(batch, stamp, changes)
     }
 
     /// Removes all messages below `first`. It is no error if they were removed before.

@@ -64,7 +64,7 @@ use refused::RefusedKeys;
 
 pub use admission::Way;
 pub(crate) use append::Move;
-pub(crate) use arrivals::Arrivals;
+pub(crate) use arrivals::{ArrivalRefusal, Arrivals};
 pub(crate) use calls::AcquireLimits;
 pub(crate) use consume::SessionOwner;
 pub(crate) use first::QueueV1;

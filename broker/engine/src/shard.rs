@@ -23,11 +23,12 @@ use alloc::vec::Vec;
 use millrace_types::{Elapsed, LogId, LogIndex, Offset, SessionId, ShardId, Stamp, Wall};
 
 use crate::chunks::Chunks;
-use crate::command::{Command, Entry, SentLeases};
+use crate::command::{Command, Entry, SentLeases, is_outbox_source};
 use crate::group::GroupTable;
 use crate::guard::ClockGuard;
 use crate::held::HeldBodies;
 use crate::limits::{DETACHED_MAX, EXPIRIES_MAX};
+use crate::outbox::Outbox;
 use crate::outcome::{Applied, BodyChange, Effect, Outcome};
 use crate::partition::Partition;
 use crate::pool::Pool;
@@ -39,6 +40,7 @@ use crate::semantics::Semantics;
 use crate::spec::QueueSpec;
 
 use clock::OverdueQueues;
+pub(crate) use restored::NUMBERS_PER_MS;
 use schedule::Schedule;
 pub use snapshot::FrozenShard;
 
@@ -67,6 +69,7 @@ pub struct Shard {
     /// The dead letters that have arrived in removed dead-letter queues, until `ForgetDead`.
     departed: BTreeMap<LogId, Arrivals>,
     groups: GroupTable,
+    outbox: Outbox,
     held: HeldBodies,
     /// The queue of each session. Computed, not stored.
     sessions: BTreeMap<SessionId, LogId>,
@@ -117,6 +120,7 @@ impl Shard {
             detaching: None,
             departed: BTreeMap::new(),
             groups: GroupTable::new(),
+            outbox: Outbox::default(),
             held: HeldBodies::default(),
             sessions: BTreeMap::new(),
             deadlines: Schedule::new(),
@@ -206,6 +210,11 @@ impl Shard {
             Command::Compact { partition, step } => {
                 self.compact(*partition, step.as_deref(), changes)
             }
+            Command::Outbox { outbox_change } => {
+                let change = outbox_change.as_deref();
+                self.outbox
+                    .apply(change, stamp.wall, &mut self.held, changes)
+            }
             Command::Lead => {
                 self.leaders = self.leaders.saturating_add(1);
                 self.detaching = Some(SessionId::default());
@@ -280,9 +289,17 @@ impl Shard {
                 source,
                 number,
                 batch,
-            } => self.on_queue(*queue, changes, |q, changes| {
-                q.accept_dead(*source, *number, batch, stamp, changes)
-            }),
+            } => {
+                let stored = self.partition_stamp();
+                if is_outbox_source(*source)
+                    && let Some(partition) = own(&mut self.partitions, *queue)
+                {
+                    return partition.accept_numbered(*source, *number, batch, stored, changes);
+                }
+                self.on_queue(*queue, changes, |q, changes| {
+                    q.accept_dead(*source, *number, batch, stamp, changes)
+                })
+            }
             Command::ConfirmDead { queue, number } => {
                 self.on_queue(*queue, changes, |q, _| q.confirm_dead(*number, &[]))
             }
@@ -487,6 +504,9 @@ impl Shard {
         let mut queues = self.queues.after(after).peekable();
         let mut partitions = self.partitions.after(after).peekable();
         let (mut effects, mut last, mut left) = (Vec::new(), None, max);
+        if after.is_none() {
+            self.outbox.outstanding(&mut effects);
+        }
         while left > 0 {
             left -= 1;
             let queue = queues.peek().map(|(log, _)| **log);

@@ -1,13 +1,15 @@
-//! Pumps move messages between logs: from topics into bound queues, and from queues into their
-//! dead-letter queues. Effects wake a pump. It runs until it has caught up or cannot go on, and
-//! then ends. All state is in the engine (cursors, numbers), so a pump can be lost at any point and
-//! started again.
+//! Pumps move messages between logs: from topics into bound queues, from queues into their
+//! dead-letter queues, and from the outbox of a shard to exchanges. Effects wake a pump. It runs
+//! until it has caught up or cannot go on, and then ends. All state is in the engine (cursors,
+//! numbers), so a pump can be lost at any point and started again.
 
 pub(crate) mod compact;
 mod dead;
 mod death_counts;
 mod forget;
 mod message;
+mod numbered;
+mod outbox;
 mod remove;
 mod transfer;
 
@@ -76,6 +78,12 @@ pub(super) enum Job {
         /// The shard of the queue.
         shard: ShardId,
         queue: LogId,
+    },
+    /// Pass on the wills and messages in the outbox of this shard.
+    Outbox {
+        shard: ShardId,
+        /// The target whose lane the pump empties; `None` for the pump that routes the messages.
+        lane: Option<LogId>,
     },
 }
 
@@ -172,6 +180,7 @@ impl Job {
             | Self::Shared { shard, .. }
             | Self::Dead { shard, .. }
             | Self::Remove { shard, .. }
+            | Self::Outbox { shard, .. }
             | Self::Forget { shard, .. } => shard,
         }
     }
@@ -413,9 +422,11 @@ async fn run(node: Arc<Node>, job: Job) {
                 () = remove::await_outbox(&node, shard, queue) => {}
             }
         }
-        // The semaphore is never closed.
-        let Ok(_permit) = node.pumps.permits.acquire().await else {
-            return;
+        let _permit = match job {
+            // There is one for each shard, and wills must not wait for pumps whose target is away.
+            Job::Outbox { lane: None, .. } => None,
+            // The semaphore is never closed.
+            _ => node.pumps.permits.acquire().await.ok(),
         };
         let stops = node.pumps.stops(job);
         let ended = tokio::select! {
@@ -437,5 +448,6 @@ async fn step(node: &Arc<Node>, job: Job) -> PumpEnd {
         Job::Dead { shard, queue } => dead::run(node, shard, queue).await,
         Job::Forget { shard, queue } => forget::run(node, shard, queue).await,
         Job::Remove { shard, queue } => remove::run(node, shard, queue).await,
+        Job::Outbox { shard, lane } => outbox::run(node, shard, lane).await,
     }
 }

@@ -1,6 +1,6 @@
-//! The two sources under which a queue numbers the messages that it sends to other queues.
+//! The sources under which queues and shards number the messages that they send to other logs.
 
-use millrace_types::LogId;
+use millrace_types::{LogId, ShardId};
 
 /// The source under which a queue numbers messages that it sends to other queues on request. Dead
 /// letters have another source. Log ids are counted up from 1, so the highest bit is free.
@@ -15,4 +15,17 @@ pub const fn queue_of_source(source: LogId) -> LogId {
     LogId::new(source.get() & !RETURNING)
 }
 
+/// The source under which the outbox of a shard numbers its messages for queues and partitions.
+#[must_use]
+pub const fn outbox_source(shard: ShardId) -> LogId {
+    LogId::new(shard.get() as u64 | OUTBOX)
+}
+
+/// True for the source of a shard's outbox, and false for those of a queue.
+#[must_use]
+pub const fn is_outbox_source(source: LogId) -> bool {
+    source.get() & OUTBOX != 0
+}
+
 const RETURNING: u64 = 1 << 63;
+const OUTBOX: u64 = 1 << 62;

@@ -39,6 +39,7 @@ impl From<PartitionV1> for Partition {
             seen: Seen::default(),
             skips: Skips::default(),
             compacted: Compacted::default(),
+            arrivals: Default::default(),
         }
     }
 }

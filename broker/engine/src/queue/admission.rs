@@ -5,7 +5,7 @@
 use millrace_types::{LogId, Refusal, Stamp, Wall};
 
 use super::Queue;
-use crate::command::{BatchHeader, queue_of_source};
+use crate::command::{BatchHeader, is_outbox_source, queue_of_source};
 use crate::limits::{LEAVING_BYTES_MAX, LEAVING_MAX};
 use crate::log::check_batch;
 use crate::outcome::{DeathCause, Room};
@@ -18,7 +18,7 @@ use crate::semantics::Semantics;
 pub enum Way {
     /// A client publishes them to the queue.
     Publish,
-    /// A binding copies them from a topic.
+    /// A binding copies them from a topic, or they come from the outbox of a shard.
     Copy,
     /// They died in another queue.
     DeadLetter,
@@ -31,6 +31,7 @@ impl Way {
     #[must_use]
     pub fn of_source(source: LogId) -> Self {
         match queue_of_source(source) == source {
+            true if is_outbox_source(source) => Self::Copy,
             true => Self::DeadLetter,
             false => Self::Redrive,
         }

@@ -11,7 +11,7 @@ use crate::producers::OrderedProducers;
 /// After a restore, offsets and numbers of dead letters continue at the time of the restore in
 /// milliseconds, times this factor. No log gets more messages per millisecond in the long run, so a
 /// later restore begins with higher numbers, even if it uses the same backup.
-const NUMBERS_PER_MS: u64 = 1_000;
+pub(crate) const NUMBERS_PER_MS: u64 = 1_000;
 
 impl Shard {
     /// Skips all numbers that may have been given before the restore. Examines every queue and
@@ -22,6 +22,7 @@ impl Shard {
         self.producers = OrderedProducers::new();
         self.schedule_producers();
         self.groups.begin_anew(self.stamp.elapsed);
+        self.outbox.begin_anew(at);
         let partitions: Vec<LogId> = self.partitions.keys().copied().collect();
         for log in partitions {
             if let Some(partition) = own(&mut self.partitions, log) {

@@ -19,6 +19,7 @@ use crate::codec::{self, DecodeError};
 use crate::group::{GroupMap, GroupTable};
 use crate::guard::ClockGuard;
 use crate::held::HeldBodies;
+use crate::outbox::Outbox;
 use crate::partition::Partition;
 use crate::producers::OrderedProducers;
 use crate::queue::{Arrivals, Queue};
@@ -50,6 +51,8 @@ pub struct FrozenShard {
     pub(super) producers: OrderedProducers,
     #[serde(skip)]
     pub(super) held: HeldBodies,
+    #[serde(skip)]
+    pub(super) outbox: Outbox,
 }
 
 numbered! { struct FrozenShard {
@@ -60,6 +63,7 @@ numbered! { struct FrozenShard {
     85: groups since GROUPS_LEVEL,
     90: producers since STREAMS_LEVEL,
     230: held since LIVE_LEVEL,
+    240: outbox since LIVE_LEVEL,
 } }
 
 impl FrozenShard {
@@ -94,6 +98,7 @@ impl FrozenShard {
         (shard.leaders, shard.detaching) = (self.leaders, self.detaching);
         shard.semantics = self.semantics;
         shard.departed = self.departed;
+        shard.outbox = self.outbox;
         self.producers.check()?;
         shard.producers = self.producers;
         shard.schedule_producers();

@@ -8,6 +8,7 @@ use super::{FrozenShard, Shard};
 use crate::codec::DecodeError;
 use crate::group::GroupTable;
 use crate::held::HeldBodies;
+use crate::outbox::Outbox;
 use crate::outcome::DueLease;
 use crate::partition::Partition;
 use crate::queue::{Queue, QueueWork};
@@ -119,6 +120,12 @@ impl Shard {
         &self.held
     }
 
+    /// The wills and messages of sessions that the shard still has to pass on.
+    #[must_use]
+    pub const fn outbox(&self) -> &Outbox {
+        &self.outbox
+    }
+
     /// All queues, in order of log id.
     pub fn queues(&self) -> impl Iterator<Item = &Queue> {
         self.queues.values().map(|queue| &**queue)
@@ -176,6 +183,7 @@ impl Shard {
             producers: self.producers.clone(),
             departed: self.departed.clone(),
             groups: self.groups.freeze(),
+            outbox: self.outbox.clone(),
             semantics: self.semantics,
             held: self.held.clone(),
         }

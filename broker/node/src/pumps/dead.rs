@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_engine::Way;
-use millrace_engine::command::{BatchHeader, Change, Command, returning_source};
+use millrace_engine::command::{Change, Command, returning_source};
 use millrace_engine::outcome::{DeadLetter, Outcome, Room};
 use millrace_engine::spec::DeadLetters;
 use millrace_storage::records::{framed_bytes, push_record};
@@ -24,6 +24,7 @@ use millrace_storage::{ReadError, StoredRecord};
 use millrace_types::{Address, Count, ErrorCode, LogId, MESSAGE_LEVEL, Refusal, ShardId};
 
 use super::message::{self, History};
+use super::numbered::accept;
 use super::{Job, PumpEnd, Pumps, STEP_BYTES_MAX};
 use crate::node::Node;
 use crate::peers::leaders::Led;
@@ -264,7 +265,13 @@ async fn send(node: &Node, place: (ShardId, LogId), outbox: &Outbox) -> Result<(
     let (records, count) = encode(outbox, bodies, room, history)?;
     let number = outbox.letters.first().map_or(0, |letter| letter.number);
     Pumps::wait_for_room(node, home).await;
-    let next = accept(node, (home, target), outbox, (number, count, records)).await?;
+    let next = accept(
+        node,
+        (home, target),
+        outbox.source,
+        (number, count, records),
+    )
+    .await?;
     if let Reason::Sent(to) = outbox.reason {
         return manage(node, place, Change::Arrived { to, number: next }).await;
     }
@@ -280,46 +287,6 @@ async fn manage(node: &Node, place: (ShardId, LogId), change: Change) -> Result<
     let change = Some(change);
     let ordered = order(node, shard, Command::Manage { queue, change });
     ordered.await.map(|_| ())
-}
-
-/// Proposes letters to the dead-letter queue. Returns one past the number of the last letter that
-/// has arrived.
-async fn accept(
-    node: &Node,
-    (home, target): (ShardId, LogId),
-    outbox: &Outbox,
-    (number, count, records): (u64, Count, Vec<u8>),
-) -> Result<u64, PumpEnd> {
-    let batch = BatchHeader {
-        count,
-        bytes: records.len() as u64,
-        // The shard of the target adds the marks.
-        ..BatchHeader::default()
-    };
-    let command = Command::AcceptDead {
-        queue: target,
-        source: outbox.source,
-        number,
-        batch,
-    };
-    let body = records.into_boxed_slice().into();
-    match node.order(home, command, body).await {
-        // Some letters had arrived before a restart. The next step sends the others.
-        Ok(Outcome::Numbered(next)) => Ok(next),
-        Ok(_) => {
-            if outbox.reason == Reason::Died {
-                node.figures.dead_lettered_messages.add(u64::from(count));
-            }
-            Ok(number + u64::from(count))
-        }
-        Err(refusal) => Err(match refusal.code {
-            ErrorCode::QueueFull
-            | ErrorCode::Paused
-            | ErrorCode::Orphaned
-            | ErrorCode::NoSuchQueue => PumpEnd::Full(refusal.message),
-            _ => PumpEnd::refused(&refusal),
-        }),
-    }
 }
 
 /// Encodes as many letters as fit into a step and into the room of the target. If the target has no

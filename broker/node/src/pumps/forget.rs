@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::command::{Command, queue_of_source};
+use millrace_engine::command::{Command, is_outbox_source, queue_of_source};
 use millrace_types::{LogId, Refusal, ShardId};
 
 use super::PumpEnd;
@@ -72,6 +72,10 @@ async fn ask(
 /// Whether a queue still has to record the arrivals of a source, because the source may send it
 /// dead letters. True in case of doubt: the source can be forgotten later.
 async fn sends(node: &Node, source: LogId, queue: LogId, departed: bool) -> Result<bool, PumpEnd> {
+    if is_outbox_source(source) {
+        // A shard never goes away, and its outbox asks nothing of a removed queue.
+        return Ok(!departed);
+    }
     let is_sent_on_request = source != queue_of_source(source);
     let source = queue_of_source(source);
     let view = node.catalogue.view.borrow().clone();

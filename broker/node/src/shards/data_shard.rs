@@ -422,6 +422,7 @@ impl DataShard {
                 Pumps::wake(&self.node, Job::Dead { shard, queue });
             }
             Effect::Abandoned { queue } => Pumps::wake(&self.node, Job::Remove { shard, queue }),
+            Effect::OutboxDue { lane } => Pumps::wake(&self.node, Job::Outbox { shard, lane }),
             Effect::Reconfigured { log } => self.reconfigured(log),
         }
     }

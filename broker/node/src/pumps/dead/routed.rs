@@ -10,18 +10,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use millrace_engine::Way;
 use millrace_engine::catalogue::DeadRoute;
 use millrace_engine::command::{BatchHeader, Command, Dedup, DedupId};
+use millrace_engine::outbox::{LaneTarget, TargetKind};
 use millrace_proto::v1::Message;
 use millrace_proto::v1::header::Value;
-use millrace_storage::records::{framed_bytes, push_record};
-use millrace_types::{Address, Count, ErrorCode, LogId, Refusal, ShardId};
+use millrace_storage::records::push_record;
+use millrace_types::{Address, ErrorCode, LogId, Refusal, ShardId};
 use prost::Message as _;
 
 use super::super::death_counts::{is_cycle, routing_headers};
+use super::super::numbered::{self, Halt};
 use super::super::{Job, PumpEnd, Pumps, STEP_BYTES_MAX, message};
-use super::{Outbox, accept, order};
+use super::{Outbox, order};
 use crate::catalogue::view::{CatalogueView, Object};
 use crate::node::Node;
 
@@ -37,9 +38,6 @@ struct Letter {
     key: Option<Vec<u8>>,
     targets: Vec<Address>,
 }
-
-/// The number of the first letter that a target does not have, and the reason.
-type Halt = (u64, PumpEnd);
 
 /// Routes the first letters of an outbox, and removes those that are done.
 pub(super) async fn send(
@@ -190,40 +188,21 @@ fn targets(
     Ok(targets.into_iter().cloned().collect())
 }
 
-/// Sends a queue its letters, in batches of consecutive numbers that fit into its room. Without
-/// room a single letter is tried, because the queue may have it already.
 async fn to_queue(
     node: &Node,
-    (home, target): (ShardId, LogId),
+    (home, log): (ShardId, LogId),
     outbox: &Outbox,
-    mut letters: &[&Letter],
+    letters: &[&Letter],
 ) -> Result<(), Halt> {
-    while let Some(first) = letters.first().map(|letter| letter.number) {
-        let room = node.room(home, target, Way::DeadLetter).await;
-        let room = room.map_err(|refusal| (first, refused(refusal)))?;
-        let (messages_max, bytes_max) = room.map_or((0, 0), |room| (room.messages, room.bytes));
-        let (mut records, mut count): (_, Count) = (Vec::new(), 0);
-        for letter in letters {
-            let bytes = (records.len() + framed_bytes(letter.record.len())) as u64;
-            let fits = letter.number == first + u64::from(count)
-                && u64::from(count) < messages_max
-                && bytes <= bytes_max.min(STEP_BYTES_MAX);
-            if !fits && count > 0 {
-                break;
-            }
-            push_record(&mut records, &letter.record);
-            count += 1;
-        }
-        Pumps::wait_for_room(node, home).await;
-        let next = accept(node, (home, target), outbox, (first, count, records)).await;
-        let next = next.map_err(|why| (first, why))?;
-        if next <= first {
-            let text = "the letters were recalled from their target".to_owned();
-            return Err((first, PumpEnd::Away(text)));
-        }
-        letters = &letters[letters.partition_point(|letter| letter.number < next)..];
-    }
-    Ok(())
+    let numbered = letters.iter().map(|it| (it.number, it.record.clone()));
+    let (letters, kind) = (Vec::from_iter(numbered), TargetKind::Queue);
+    numbered::send(
+        node,
+        LaneTarget { log, home, kind },
+        outbox.source,
+        &letters,
+    )
+    .await
 }
 
 /// Publishes a letter to a stored topic, with the queue as the producer.

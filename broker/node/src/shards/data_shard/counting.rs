@@ -1,7 +1,7 @@
 //! Counts what the commands of a leader do to each queue and partition, for samples. Runs once for
 //! each command, not for each message.
 
-use millrace_engine::command::{Command, Settle, Settlement};
+use millrace_engine::command::{Command, Settle, Settlement, is_outbox_source};
 use millrace_engine::outcome::Outcome;
 use millrace_types::{ErrorCode, LogId, Refusal};
 use tokio::sync::oneshot;
@@ -43,8 +43,12 @@ impl DataShard {
                 tally.counts[Counted::Copied] += copies;
                 *tally.copies.entry(*partition).or_default() += copies;
             }
-            (Command::AcceptDead { queue, .. }, Outcome::Appended(offsets)) => {
-                tallies.add(*queue, Counted::Arrived, offsets.start.until(offsets.end));
+            (Command::AcceptDead { queue, source, .. }, Outcome::Appended(offsets)) => {
+                let event = match is_outbox_source(*source) {
+                    true => Counted::Published,
+                    false => Counted::Arrived,
+                };
+                tallies.add(*queue, event, offsets.start.until(offsets.end));
             }
             (Command::Acquire { queue, .. }, Outcome::Acquired(deliveries)) => {
                 tallies.delivered(*queue, deliveries);

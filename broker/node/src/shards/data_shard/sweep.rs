@@ -146,6 +146,10 @@ impl DataShard {
                 Pumps::retry(&self.node, Job::Dead { shard, queue });
                 true
             }
+            Effect::OutboxDue { lane } => {
+                Pumps::retry(&self.node, Job::Outbox { shard, lane });
+                true
+            }
             Effect::Abandoned { queue } => {
                 Pumps::retry(&self.node, Job::Remove { shard, queue });
                 true

@@ -177,6 +177,7 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::ConfirmRouted { .. }, Command::Advance { .. }, Command::PublishMany { .. },
             Command::Group { .. },
             Command::Compact { .. },
+            Command::Outbox { .. },
             Command::OpenSession { sharing: Sharing { is_exclusive: true, .. }, .. },
             Command::OpenSession { sharing: Sharing { priority: ..=-1 | 1.., .. }, .. },
             Command::NoteUse { usage: Some(Usage::Cancelled(_)), .. }, Command::NoteUse { .. },

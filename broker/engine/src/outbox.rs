@@ -1,0 +1,253 @@
+//! The outbox of a shard: wills, and QoS 2 messages of lasting sessions, on their way to their
+//! exchange. A message enters in the entry that decides about it, so no crash loses or doubles it.
+//!
+//! It first waits under a number, until last values, watchers and inboxes have it. Then it joins a
+//! lane for each bound queue or partition, so a full queue delays only its own lane. Every receiver
+//! skips the numbers that it has passed, and any leader may repeat any step.
+
+mod change;
+mod lanes;
+#[cfg(test)]
+mod tests;
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, Stamp, Wall};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::chunks::Chunks;
+use crate::held::HeldBodies;
+use crate::outcome::{Effect, Outcome};
+use crate::refusal::QUEUE_FULL_RETRY_MS;
+use crate::shard::{Changes, NUMBERS_PER_MS};
+use lanes::Lanes;
+
+pub use change::{LaneShare, LaneTarget, OutboxChange, TargetKind};
+pub use lanes::{LANE_BYTES_MAX, LANE_MESSAGES_MAX, LaneMessage};
+
+/// Upper bound of the messages that are not routed yet, for publishers. It leaves room beside the
+/// wills of 100 000 sessions.
+pub const UNROUTED_MAX: u64 = 200_000;
+/// Upper bound of all messages, each counted once for each lane: about 50 MB of memory.
+pub const OUTBOX_MESSAGES_MAX: u64 = 1_000_000;
+/// Upper bound of their bytes, which are on disk.
+pub const OUTBOX_BYTES_MAX: u64 = 4 << 30;
+
+/// The messages that a shard still has to pass on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outbox {
+    /// No later message gets a lower number.
+    next: u64,
+    unrouted: Chunks<u64, Unrouted>,
+    unrouted_bytes: u64,
+    lanes: Lanes,
+    wills_dropped: u64,
+}
+
+/// A message that enters the outbox.
+pub(crate) struct Outgoing<'a> {
+    pub(crate) exchange: Address,
+    /// The id of the client that publishes; `None` for a will.
+    pub(crate) sender: Option<&'a str>,
+    pub(crate) body: Offset,
+    pub(crate) bytes: u32,
+}
+
+/// A message that has not been routed yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unrouted {
+    /// The exchange that it is published to.
+    pub exchange: Address,
+    /// Its offset among the shard's held bodies.
+    pub body: Offset,
+    /// Size of the body.
+    pub bytes: u32,
+    cause: Cause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Cause {
+    /// A will, which became due at this time.
+    Will(Wall),
+    /// A publish of the session with this hash.
+    Publish(u64),
+}
+
+impl Unrouted {
+    /// The time at which a will became due; `None` for other messages.
+    #[must_use]
+    pub const fn will_due(&self) -> Option<Wall> {
+        match self.cause {
+            Cause::Will(due) => Some(due),
+            Cause::Publish(_) => None,
+        }
+    }
+}
+
+impl Outbox {
+    /// The first messages that have to be routed, with their numbers. There are none while the
+    /// lanes hold twice their limit, which many targets for each message can bring about.
+    pub fn unrouted(&self) -> impl Iterator<Item = (u64, &Unrouted)> {
+        let has_room = self.lanes.messages() < 2 * OUTBOX_MESSAGES_MAX;
+        let unrouted = self.unrouted.iter().take_while(move |_| has_room);
+        unrouted.map(|(number, message)| (*number, message))
+    }
+
+    /// The target of a lane and its first `max` messages; `None` if nothing waits for this log.
+    #[must_use]
+    pub fn lane(&self, log: LogId, max: usize) -> Option<(LaneTarget, Vec<LaneMessage>)> {
+        self.lanes.first(log, max)
+    }
+
+    /// Number of messages that wait, each counted once for each lane.
+    #[must_use]
+    pub fn messages(&self) -> u64 {
+        self.unrouted.len() as u64 + self.lanes.messages()
+    }
+
+    /// Number of wills that a queue did not get, because its lane and the outbox were full.
+    #[must_use]
+    pub const fn wills_dropped(&self) -> u64 {
+        self.wills_dropped
+    }
+
+    /// Checks whether a session may add a message.
+    ///
+    /// # Errors
+    /// `QUEUE_FULL` if the outbox is full, or if the session has added to a lane that still is.
+    pub fn admit(&self, exchange: &Address, client_id: &str) -> Result<(), Refusal> {
+        let text = if self.is_full() || self.unrouted.len() as u64 >= UNROUTED_MAX {
+            format!("too many messages of sessions wait for {exchange} and its queues")
+        } else if self.lanes.holds_back(|| session_hash(exchange, client_id)) {
+            format!("too many messages of sessions wait for a full queue of {exchange}")
+        } else {
+            return Ok(());
+        };
+        Err(Refusal::new(ErrorCode::QueueFull, text)
+            .with("address", format!("{exchange}"))
+            .retry_after_millis(QUEUE_FULL_RETRY_MS))
+    }
+
+    /// Adds a message, and takes over one reference to its body.
+    pub(crate) fn push(&mut self, message: Outgoing<'_>, stamp: Stamp, changes: &mut Changes) {
+        if self.unrouted.is_empty() {
+            changes.effects.push(Effect::OutboxDue { lane: None });
+        }
+        let cause = match message.sender {
+            Some(client_id) => Cause::Publish(session_hash(&message.exchange, client_id)),
+            None => Cause::Will(stamp.wall),
+        };
+        let number = self.next.max(number_at(stamp.wall));
+        self.next = number.saturating_add(1);
+        self.unrouted_bytes += u64::from(message.bytes);
+        let message = Unrouted {
+            exchange: message.exchange,
+            body: message.body,
+            bytes: message.bytes,
+            cause,
+        };
+        self.unrouted.insert(number, message);
+    }
+
+    /// Applies `Command::Outbox`.
+    pub(crate) fn apply(
+        &mut self,
+        change: Option<&OutboxChange>,
+        wall: Wall,
+        held: &mut HeldBodies,
+        changes: &mut Changes,
+    ) -> Outcome {
+        match change {
+            None => {}
+            Some(OutboxChange::Routed { first, end, shares }) => {
+                // Positions in the shares are only valid for the step that the pump has read.
+                if self.unrouted.first_key() == Some(*first) {
+                    self.route(*end, shares, wall, (held, changes));
+                }
+            }
+            Some(OutboxChange::Arrived { log, end }) => {
+                for body in self.lanes.remove(*log, *end) {
+                    held.release(body, changes);
+                }
+            }
+        }
+        Outcome::Done
+    }
+
+    /// Skips the numbers that lanes may have given in entries which a restore has lost.
+    pub(crate) fn begin_anew(&mut self, at: Wall) {
+        self.lanes.skip_to(number_at(at));
+    }
+
+    /// Adds the effects that start a pump for everything that waits.
+    pub(crate) fn outstanding(&self, effects: &mut Vec<Effect>) {
+        let unrouted = (!self.unrouted.is_empty()).then_some(None);
+        let lanes = unrouted.into_iter().chain(self.lanes.logs().map(Some));
+        effects.extend(lanes.map(|lane| Effect::OutboxDue { lane }));
+    }
+
+    /// The body of each reference that the outbox has.
+    pub fn bodies(&self) -> impl Iterator<Item = Offset> {
+        let unrouted = self.unrouted.values().map(|message| message.body);
+        unrouted.chain(self.lanes.bodies())
+    }
+
+    fn route(
+        &mut self,
+        end: u64,
+        shares: &[LaneShare],
+        wall: Wall,
+        (held, changes): (&mut HeldBodies, &mut Changes),
+    ) {
+        let is_full = self.is_full();
+        let mut routed = Vec::new();
+        while let Some(number) = self.unrouted.first_key().filter(|number| *number < end) {
+            routed.extend(self.unrouted.remove(&number));
+        }
+        for share in shares {
+            let log = share.target.log;
+            for message in share
+                .positions
+                .iter()
+                .filter_map(|at| routed.get(usize::from(*at)))
+            {
+                match (message.cause, self.lanes.is_full(log)) {
+                    // Nobody can be told to wait with a will.
+                    (Cause::Will(_), true) if is_full => {
+                        self.wills_dropped += 1;
+                        continue;
+                    }
+                    (Cause::Publish(session), true) => self.lanes.hold_back(log, session),
+                    _ => {}
+                }
+                held.hold(message.body);
+                self.lanes
+                    .push(share.target, message, number_at(wall), changes);
+            }
+        }
+        for message in routed {
+            self.unrouted_bytes = self.unrouted_bytes.saturating_sub(message.bytes.into());
+            held.release(message.body, changes);
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.messages() >= OUTBOX_MESSAGES_MAX
+            || self.unrouted_bytes.saturating_add(self.lanes.bytes()) >= OUTBOX_BYTES_MAX
+    }
+}
+
+/// Numbers follow the time, so that a shard which was restored from a backup, or has begun empty,
+/// gives none that a receiver has passed.
+const fn number_at(wall: Wall) -> u64 {
+    wall.as_millis().saturating_mul(NUMBERS_PER_MS)
+}
+
+/// The hash is cryptographic, so that no client can have another one held back.
+fn session_hash(exchange: &Address, client_id: &str) -> u64 {
+    let hash = Sha256::digest(format!("{exchange}\0{client_id}"));
+    let first = hash.iter().take(size_of::<u64>());
+    first.fold(0, |sum, byte| sum << 8 | u64::from(*byte))
+}

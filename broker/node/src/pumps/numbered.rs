@@ -1,0 +1,102 @@
+//! Sends numbered messages to a queue or partition, which refuses the numbers that it has passed
+//! for their source. So a step can be repeated by any leader, and nothing arrives twice.
+
+use bytes::Bytes;
+use millrace_engine::Way;
+use millrace_engine::command::{BatchHeader, Command};
+use millrace_engine::outbox::{LaneTarget, TargetKind};
+use millrace_engine::outcome::Outcome;
+use millrace_storage::records::{framed_bytes, push_record};
+use millrace_types::{BATCH_MESSAGES_MAX, Count, ErrorCode, LogId, Refusal, ShardId};
+
+use super::{PumpEnd, Pumps, STEP_BYTES_MAX};
+use crate::node::Node;
+
+/// The number of the first message that a target does not have, and the reason.
+pub(super) type Halt = (u64, PumpEnd);
+
+/// Sends records with ascending numbers, in batches of consecutive numbers that fit into the room
+/// of the target. Without room a single one is tried, because the target may have it already.
+pub(super) async fn send(
+    node: &Node,
+    target: LaneTarget,
+    source: LogId,
+    mut messages: &[(u64, Bytes)],
+) -> Result<(), Halt> {
+    while let Some(&(first, _)) = messages.first() {
+        let room = room(node, target, source).await;
+        let (messages_max, bytes_max) = room.map_err(|it| (first, PumpEnd::refused(&it)))?;
+        let (mut records, mut count): (_, Count) = (Vec::new(), 0);
+        for (number, record) in messages {
+            let bytes = (records.len() + framed_bytes(record.len())) as u64;
+            let fits = *number == first + u64::from(count)
+                && u64::from(count) < messages_max.min(BATCH_MESSAGES_MAX.into())
+                && bytes <= bytes_max.min(STEP_BYTES_MAX);
+            if !fits && count > 0 {
+                break;
+            }
+            push_record(&mut records, record);
+            count += 1;
+        }
+        Pumps::wait_for_room(node, target.home).await;
+        let place = (target.home, target.log);
+        let next = accept(node, place, source, (first, count, records)).await;
+        let next = next.map_err(|why| (first, why))?;
+        if next <= first {
+            let text = "the letters were recalled from their target".to_owned();
+            return Err((first, PumpEnd::Away(text)));
+        }
+        messages = &messages[messages.partition_point(|(number, _)| *number < next)..];
+    }
+    Ok(())
+}
+
+/// Proposes one batch. Returns one past the number of the last message that has arrived.
+pub(super) async fn accept(
+    node: &Node,
+    (home, target): (ShardId, LogId),
+    source: LogId,
+    (number, count, records): (u64, Count, Vec<u8>),
+) -> Result<u64, PumpEnd> {
+    let batch = BatchHeader {
+        count,
+        bytes: records.len() as u64,
+        // The shard of the target adds the marks.
+        ..BatchHeader::default()
+    };
+    let command = Command::AcceptDead {
+        queue: target,
+        source,
+        number,
+        batch,
+    };
+    let body = records.into_boxed_slice().into();
+    match node.order(home, command, body).await {
+        // Some messages had arrived before a restart. The next step sends the others.
+        Ok(Outcome::Numbered(next)) => Ok(next),
+        Ok(_) => {
+            if Way::of_source(source) == Way::DeadLetter {
+                node.figures.dead_lettered_messages.add(u64::from(count));
+            }
+            Ok(number + u64::from(count))
+        }
+        Err(refusal) => Err(match refusal.code {
+            ErrorCode::QueueFull
+            | ErrorCode::Paused
+            | ErrorCode::Orphaned
+            | ErrorCode::NoSuchQueue => PumpEnd::Full(refusal.message),
+            _ => PumpEnd::refused(&refusal),
+        }),
+    }
+}
+
+/// The messages and bytes that a target takes now.
+async fn room(node: &Node, target: LaneTarget, source: LogId) -> Result<(u64, u64), Refusal> {
+    if target.kind == TargetKind::Partition {
+        return Ok((u64::MAX, u64::MAX));
+    }
+    let room = node.room(target.home, target.log, Way::of_source(source));
+    Ok(room
+        .await?
+        .map_or((0, 0), |room| (room.messages, room.bytes)))
+}
