@@ -394,6 +394,12 @@ impl Access {
         }
     }
 
+    /// True if a principal may do everything.
+    #[must_use]
+    pub fn is_manager(&self, principal: &Principal) -> bool {
+        self.policy().is_manager(principal)
+    }
+
     /// Whether the access file itself grants a right.
     #[must_use]
     pub fn grants(&self, principal: &Principal, verb: Verb, object: &impl Protected) -> bool {

@@ -283,6 +283,10 @@ impl Policy {
             || serial.is_some_and(|serial| self.denied_serials.contains(&plain_serial(serial)))
     }
 
+    pub(crate) fn is_manager(&self, principal: &Principal) -> bool {
+        principal.is_control() || self.managers.contains(principal.user())
+    }
+
     /// The reason in the access file why a principal has a right; `None` if only the operator can
     /// grant it.
     pub(crate) fn grounds(
@@ -291,7 +295,7 @@ impl Policy {
         verb: Verb,
         object: &impl Protected,
     ) -> Option<Grounds> {
-        if principal.is_control() || self.managers.contains(principal.user()) {
+        if self.is_manager(principal) {
             return Some(Grounds::Manager);
         }
         if self.same_namespace

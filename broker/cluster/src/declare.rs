@@ -25,6 +25,7 @@ use tokio::sync::oneshot;
 use crate::argument::invalid;
 use crate::caller::Caller;
 use crate::cluster::Cluster;
+use crate::door::subjects::ALL_SUBJECTS;
 use crate::read::READING;
 use crate::tasks::Kind;
 use crate::topology;
@@ -299,6 +300,8 @@ impl Cluster {
             }
         };
         self.admit_by(caller, verbs, reference.address()).await?;
+        self.admit_pattern(caller, verbs[0], reference.address(), ALL_SUBJECTS)
+            .await?;
         self.list_memory_queue(reference.address()).await?;
         Ok(())
     }

@@ -7,6 +7,7 @@
 mod auditing;
 mod groups;
 mod offers;
+pub(crate) mod subjects;
 
 use std::borrow::Cow;
 use std::fmt;

@@ -68,6 +68,7 @@ pub use declare::{BindReport, ClientQuotas, QuotasError};
 pub use demand::{Activations, DemandMetric, DemandSource, GroupStart, ScaleTrigger};
 pub use describe::encoded::{encoded_origin, encoded_warnings};
 pub use door::Lapse;
+pub use door::subjects::SubjectRights;
 pub use exchanges::{
     ExchangeBind, ExchangeBindings, ExchangeDeclaration, ExchangeDeletion, ExchangeOwner,
 };

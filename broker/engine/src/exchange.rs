@@ -8,10 +8,11 @@ mod binding;
 mod index;
 mod selector;
 mod shared_set;
+mod subject_rule;
 
 use alloc::vec::Vec;
 
-use millrace_types::{Address, EXCHANGES_LEVEL, MESSAGE_BYTES_MAX};
+use millrace_types::{Address, EXCHANGES_LEVEL, LIVE_LEVEL, MESSAGE_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::{DeclaredBinding, DeletionPolicy};
@@ -21,6 +22,7 @@ pub use binding::{ExchangeBinding, WEIGHT_MAX};
 pub use index::{BindingIndex, Envelope, Keyed};
 pub use selector::{Condition, Expected, HeaderValue, Matching, Selector};
 pub(crate) use shared_set::SharedSet;
+pub use subject_rule::SubjectRule;
 
 /// How an exchange compares the key of a binding with the keys of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -57,9 +59,15 @@ pub struct DeclaredExchange {
     /// The exchanges that pass messages on to this one. The bindings have no start.
     #[serde(skip)]
     pub bindings: Vec<DeclaredBinding>,
+    /// If there are any, callers may use only the subjects that these grant.
+    #[serde(skip)]
+    pub subjects: Vec<SubjectRule>,
 }
 
-numbered! { struct DeclaredExchange { 161: bindings since EXCHANGES_LEVEL } }
+numbered! { struct DeclaredExchange {
+    161: bindings since EXCHANGES_LEVEL,
+    240: subjects since LIVE_LEVEL,
+} }
 
 impl DeclaredExchange {
     /// An exchange without options.
@@ -74,6 +82,7 @@ impl DeclaredExchange {
             message_bytes_max: MESSAGE_BYTES_MAX,
             deletion: DeletionPolicy::Delete,
             bindings: Vec::new(),
+            subjects: Vec::new(),
         }
     }
 

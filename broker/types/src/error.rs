@@ -361,6 +361,7 @@ mod tests {
             assert_eq!(code as usize, place);
         }
         // A code added after the last one must be added to the list.
-        assert_eq!(ErrorCode::Unroutable as usize + 1, ErrorCode::ALL.len());
+        let last = ErrorCode::SessionTakenOver;
+        assert_eq!(last as usize + 1, ErrorCode::ALL.len());
     }
 }

@@ -15,6 +15,7 @@ use crate::argument::invalid;
 use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::door::VERBS;
+use crate::door::subjects::ALL_SUBJECTS;
 use crate::manage::SENDING;
 use crate::read::READING;
 use crate::topology::exchanges::{encoded_exchange_binding, exchange_binding, expected};
@@ -206,10 +207,14 @@ impl Cluster {
             self.check_owner(caller, &one.destination)?;
             self.quota(one.destination.namespace())?;
             self.admit_by(caller, &READING, &one.source).await?;
+            self.admit_pattern(caller, Verb::Consume, &one.source, &one.selector.key)
+                .await?;
             if one.destination.is_queue() {
                 self.admit_filling(caller, &one.destination).await?;
             } else {
                 self.admit_by(caller, &SENDING, &one.destination).await?;
+                self.admit_pattern(caller, Verb::Publish, &one.destination, ALL_SUBJECTS)
+                    .await?;
             }
         }
         let command = ExchangeCommand::Bind { made, removed };

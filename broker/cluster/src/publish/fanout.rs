@@ -18,6 +18,7 @@ use super::tally::Tally;
 use super::{Acknowledge, Amount, Entries, Partitioning, Publish, dedup};
 use crate::argument::invalid;
 use crate::content;
+use crate::door::subjects::SubjectScope;
 use crate::exchanges::entrance::Entrance;
 use crate::watch::RoutedCounts;
 
@@ -66,6 +67,7 @@ impl Fanout {
     pub(crate) fn new(
         view: &Arc<CatalogueView>,
         publish: Publish,
+        scope: &SubjectScope,
     ) -> Result<(Self, Tally), Refusal> {
         let entrance = Entrance::open(view, &publish.address)?;
         let entries = &publish.entries;
@@ -82,8 +84,11 @@ impl Fanout {
             counts: RoutedCounts::default(),
         };
         for entry in 0..entries.len() {
-            let added = checked(&entrance, entries, entry)
-                .and_then(|messages| fanout.add(entry, messages, entries));
+            let added = checked(&entrance, entries, entry).and_then(|messages| {
+                let mut subjects = messages.iter().map(|it| &it.subject);
+                subjects.try_for_each(|it| scope.check_publish(it))?;
+                fanout.add(entry, messages, entries)
+            });
             if let Err(refusal) = added {
                 tally.refuse(entry, refusal);
             }

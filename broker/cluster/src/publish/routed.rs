@@ -49,7 +49,8 @@ impl Cluster {
     ) -> Result<(Fanout, Tally), Refusal> {
         let leased = || self.broker().routing_view();
         let view = self.awaiting_catalogue(caller, leased).await?;
-        let (fanout, tally) = Fanout::new(&view, publish)?;
+        let scope = self.subject_scope(caller, &view, &publish.address).await?;
+        let (fanout, tally) = Fanout::new(&view, publish, &scope)?;
         let mut amount = fanout.amount();
         for (target, messages) in fanout.routes() {
             amount.bytes += self.copied_bytes(target, messages);

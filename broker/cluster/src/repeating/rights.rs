@@ -84,6 +84,10 @@ impl RepeatingPublisher {
         Ok(())
     }
 
+    pub(super) fn client(&self) -> Arc<Caller> {
+        Arc::clone(&self.rights().client)
+    }
+
     fn rights(&self) -> MutexGuard<'_, Rights> {
         // No code panics while it holds this lock.
         self.0.rights.lock().unwrap_or_else(PoisonError::into_inner)

@@ -75,6 +75,10 @@ impl RepeatingPublisher {
         entrance.stamp(message);
         let keys = once(&message.subject).chain(more_keys);
         let keys: Vec<&str> = keys.map(String::as_str).collect();
+        let client = self.client();
+        let scope = self.0.cluster.subject_scope(&client, &view, exchange);
+        let scope = scope.await?;
+        keys.iter().try_for_each(|key| scope.check_publish(key))?;
         let targets = view.route(exchange, &keys, &message.headers)?;
         let counts = RoutedCounts {
             messages: 1,

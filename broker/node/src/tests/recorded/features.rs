@@ -360,7 +360,7 @@ fn declared(kinds: &mut Kinds, declared: &Declared) {
         DeclaredSpec::Exchange(exchange) => {
             settings!(kinds, DeclaredExchange = exchange, 4: [
                 kind, alternate, is_internal, auto_delete, is_delayed, message_bytes_max, deletion,
-                bindings,
+                bindings, subjects,
             ]);
             return;
         }
