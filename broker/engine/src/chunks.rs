@@ -116,7 +116,7 @@ impl<K, V> Chunks<K, V> {
     }
 }
 
-impl<K: Copy + Ord, V: Clone> Chunks<K, V> {
+impl<K: Clone + Ord, V: Clone> Chunks<K, V> {
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
         let (chunk, at) = self.find(key).ok()?;
         let (_, value) = self.chunks().get(chunk)?.get(at)?;
@@ -142,7 +142,7 @@ impl<K: Copy + Ord, V: Clone> Chunks<K, V> {
 
     pub(crate) fn last_mut(&mut self) -> Option<(K, &mut V)> {
         let (key, value) = Arc::make_mut(self.chunks_mut().last_mut()?).back_mut()?;
-        Some((*key, value))
+        Some((key.clone(), value))
     }
 
     /// Sets a value and returns the old one.
@@ -256,7 +256,7 @@ impl<K: Copy + Ord, V: Clone> Chunks<K, V> {
     }
 }
 
-impl<K: Copy + Ord, V: Clone> Filled<K, V> {
+impl<K: Clone + Ord, V: Clone> Filled<K, V> {
     /// Call after one entry of a chunk was removed: drops the chunk if it is empty, or merges it
     /// with a neighbour if it is small.
     fn tidy(&mut self, chunk: usize) {
@@ -293,7 +293,7 @@ fn make_room<K, V>(entries: &mut Chunk<K, V>, growth: usize) {
     }
 }
 
-impl<K: Copy + Ord> ChunkSet<K> {
+impl<K: Clone + Ord> ChunkSet<K> {
     /// Adds a key and returns whether it is new.
     pub(crate) fn add(&mut self, key: K) -> bool {
         self.insert(key, ()).is_none()
@@ -314,7 +314,7 @@ impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for Chunks<K, V> {
     }
 }
 
-impl<K: Copy + Ord, V: Clone> FromIterator<(K, V)> for Chunks<K, V> {
+impl<K: Clone + Ord, V: Clone> FromIterator<(K, V)> for Chunks<K, V> {
     fn from_iter<T: IntoIterator<Item = (K, V)>>(entries: T) -> Self {
         let mut chunks = Self::new();
         for (key, value) in entries {
@@ -348,7 +348,7 @@ impl<I: Iterator> Iterator for Counted<I> {
 
 impl<'de, K, V> Deserialize<'de> for Chunks<K, V>
 where
-    K: Copy + Ord + Deserialize<'de>,
+    K: Clone + Ord + Deserialize<'de>,
     V: Clone + Deserialize<'de>,
 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -361,7 +361,7 @@ struct Ascending<K, V>(PhantomData<(K, V)>);
 
 impl<'de, K, V> Visitor<'de> for Ascending<K, V>
 where
-    K: Copy + Ord + Deserialize<'de>,
+    K: Clone + Ord + Deserialize<'de>,
     V: Clone + Deserialize<'de>,
 {
     type Value = Chunks<K, V>;
