@@ -9,7 +9,7 @@ use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::Type;
 
 /// Protocol files for clients and the operator.
-const PUBLIC: [&str; 17] = [
+const PUBLIC: [&str; 19] = [
     "millrace/v1/access.proto",
     "millrace/v1/activity.proto",
     "millrace/v1/admin.proto",
@@ -19,12 +19,14 @@ const PUBLIC: [&str; 17] = [
     "millrace/v1/consumer.proto",
     "millrace/v1/error.proto",
     "millrace/v1/groups.proto",
+    "millrace/v1/live.proto",
     "millrace/v1/message.proto",
     "millrace/v1/monitor.proto",
     "millrace/v1/nodes.proto",
     "millrace/v1/publisher.proto",
     "millrace/v1/routing.proto",
     "millrace/v1/search.proto",
+    "millrace/v1/sessions.proto",
     "millrace/v1/stream.proto",
     "millrace/v1/topology.proto",
 ];

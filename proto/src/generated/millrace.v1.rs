@@ -1960,7 +1960,7 @@ pub mod topic_spec {
 }
 /// A topic that routes each message when it is published, to the destinations of the bindings that
 /// match. Each namespace has `amq.direct`, `amq.fanout`, `amq.topic`, `amq.headers` and `amq.match`.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Exchange {
     #[prost(enumeration = "exchange::Type", tag = "1")]
     pub r#type: i32,
@@ -1980,6 +1980,10 @@ pub struct Exchange {
     /// What the front of another protocol keeps with the exchange; at most 4 KiB.
     #[prost(bytes = "bytes", tag = "6")]
     pub client_data: ::prost::bytes::Bytes,
+    /// Narrows the rights `publish` and `consume` to subjects, for every protocol. Without rules, they
+    /// hold for all subjects. Not for the exchanges of clients.
+    #[prost(message, repeated, tag = "7")]
+    pub subjects: ::prost::alloc::vec::Vec<SubjectRule>,
 }
 /// Nested message and enum types in `Exchange`.
 pub mod exchange {
@@ -2034,6 +2038,22 @@ pub mod exchange {
             }
         }
     }
+}
+/// The subjects of an exchange that some callers may use. In a pattern, the word `{user}` stands for
+/// the caller's name, and is never a wildcard.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SubjectRule {
+    /// The rule is for these users, and for the members of these groups.
+    #[prost(string, repeated, tag = "1")]
+    pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Patterns of the subjects that they may publish to.
+    #[prost(string, repeated, tag = "3")]
+    pub publish: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Patterns of the subjects that they may receive.
+    #[prost(string, repeated, tag = "4")]
+    pub subscribe: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopologyObject {
@@ -10233,6 +10253,584 @@ pub mod groups_server {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchRequest {
+    /// `topic/NAMESPACE/NAME`.
+    #[prost(string, tag = "1")]
+    pub exchange: ::prost::alloc::string::String,
+    /// At most 100. None means `#`. A message that matches several patterns comes once.
+    #[prost(string, repeated, tag = "2")]
+    pub patterns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Begins with the last values that match. A value that is published meanwhile may come twice, but
+    /// the newest one always comes last.
+    #[prost(bool, tag = "3")]
+    pub last_values: bool,
+}
+/// If the caller reads too slowly, messages with QoS 0 are dropped and counted. If another message
+/// does not fit, the stream ends with an error rather than leave a gap.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WatchReply {
+    #[prost(oneof = "watch_reply::Reply", tags = "1, 2, 3, 4")]
+    pub reply: ::core::option::Option<watch_reply::Reply>,
+}
+/// Nested message and enum types in `WatchReply`.
+pub mod watch_reply {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Reply {
+        /// The first reply of each stream. All that is published from now on is watched.
+        #[prost(message, tag = "1")]
+        Opened(super::WatchOpened),
+        #[prost(message, tag = "2")]
+        Messages(super::WatchedMessages),
+        /// All last values have been sent. Only if the request has asked for them.
+        #[prost(message, tag = "3")]
+        LastValuesSent(super::LastValuesSent),
+        /// The broker stops, and the stream ends.
+        #[prost(message, tag = "4")]
+        Drain(super::Drain),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchOpened {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LastValuesSent {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WatchedMessages {
+    #[prost(message, repeated, tag = "1")]
+    pub messages: ::prost::alloc::vec::Vec<WatchedMessage>,
+    /// Messages that were dropped since the stream was opened.
+    #[prost(uint64, tag = "2")]
+    pub dropped: u64,
+}
+/// A message that passes an exchange, or the last value of a subject.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WatchedMessage {
+    #[prost(message, optional, tag = "1")]
+    pub message: ::core::option::Option<Message>,
+    /// MQTT's quality of service: 0, 1 or 2. Publishes of other protocols have 1.
+    #[prost(uint32, tag = "2")]
+    pub qos: u32,
+    /// It was published as the last value of its subject.
+    #[prost(bool, tag = "3")]
+    pub retain: bool,
+    /// It was read from the last values, and has not been published just now.
+    #[prost(bool, tag = "4")]
+    pub stored: bool,
+    /// Of the publisher, if it has a client session.
+    #[prost(string, tag = "5")]
+    pub client_id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "6")]
+    pub published_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// Unset: never.
+    #[prost(message, optional, tag = "7")]
+    pub expires_at: ::core::option::Option<::prost_types::Timestamp>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListLastValuesRequest {
+    /// `topic/NAMESPACE/NAME`.
+    #[prost(string, tag = "1")]
+    pub exchange: ::prost::alloc::string::String,
+    /// Empty means `#`.
+    #[prost(string, tag = "2")]
+    pub pattern: ::prost::alloc::string::String,
+    /// 1..=1000; 0 means 100. A page of large messages has fewer.
+    #[prost(uint32, tag = "3")]
+    pub page_size: u32,
+    /// From `next_page_token`.
+    #[prost(string, tag = "4")]
+    pub page_token: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListLastValuesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub values: ::prost::alloc::vec::Vec<WatchedMessage>,
+    /// Empty at the end.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PublishLastValueRequest {
+    /// `topic/NAMESPACE/NAME`.
+    #[prost(string, tag = "1")]
+    pub exchange: ::prost::alloc::string::String,
+    /// It needs a subject. With `ttl`, the last value expires.
+    #[prost(message, optional, tag = "2")]
+    pub message: ::core::option::Option<Message>,
+    /// The highest quality of service with which MQTT's subscribers get it: 0, 1 or 2; unset: 1.
+    #[prost(uint32, optional, tag = "3")]
+    pub qos: ::core::option::Option<u32>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PublishLastValueResponse {
+    /// A binding, a watcher or a client session has matched the message.
+    #[prost(bool, tag = "1")]
+    pub routed: bool,
+}
+/// Generated client implementations.
+pub mod live_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The messages of an exchange of type `TOPIC` as they are published, and the last value of each
+    /// subject. MQTT's subscriptions and retained messages are the same things. Any broker takes these
+    /// calls. Needs feature level 4.
+    ///
+    /// A pattern has words between dots. `*` stands for one word, and `#`, only as the last word, for any
+    /// number of words. A wildcard in the first place does not match a word that begins with `$`.
+    #[derive(Debug, Clone)]
+    pub struct LiveClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> LiveClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> LiveClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            LiveClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns each message that is published to the exchange while the stream is open, at most once and
+        /// in the order of its publisher. Nothing is stored for the caller. Needs the right `consume`.
+        pub async fn watch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WatchRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WatchReply>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Live/Watch");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Live", "Watch"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Returns the last values of the subjects that match a pattern. Needs the right `consume`.
+        pub async fn list_last_values(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListLastValuesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListLastValuesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Live/ListLastValues",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Live", "ListLastValues"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Stores a message as the last value of its subject, and then publishes it to the exchange. A
+        /// message with an empty payload deletes the last value, and is published too. Needs the right
+        /// `publish`.
+        pub async fn publish_last_value(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PublishLastValueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PublishLastValueResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Live/PublishLastValue",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Live", "PublishLastValue"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod live_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with LiveServer.
+    #[async_trait]
+    pub trait Live: std::marker::Send + std::marker::Sync + 'static {
+        /// Server streaming response type for the Watch method.
+        type WatchStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::WatchReply, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Returns each message that is published to the exchange while the stream is open, at most once and
+        /// in the order of its publisher. Nothing is stored for the caller. Needs the right `consume`.
+        async fn watch(
+            &self,
+            request: tonic::Request<super::WatchRequest>,
+        ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
+        /// Returns the last values of the subjects that match a pattern. Needs the right `consume`.
+        async fn list_last_values(
+            &self,
+            request: tonic::Request<super::ListLastValuesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListLastValuesResponse>,
+            tonic::Status,
+        >;
+        /// Stores a message as the last value of its subject, and then publishes it to the exchange. A
+        /// message with an empty payload deletes the last value, and is published too. Needs the right
+        /// `publish`.
+        async fn publish_last_value(
+            &self,
+            request: tonic::Request<super::PublishLastValueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PublishLastValueResponse>,
+            tonic::Status,
+        >;
+    }
+    /// The messages of an exchange of type `TOPIC` as they are published, and the last value of each
+    /// subject. MQTT's subscriptions and retained messages are the same things. Any broker takes these
+    /// calls. Needs feature level 4.
+    ///
+    /// A pattern has words between dots. `*` stands for one word, and `#`, only as the last word, for any
+    /// number of words. A wildcard in the first place does not match a word that begins with `$`.
+    #[derive(Debug)]
+    pub struct LiveServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> LiveServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for LiveServer<T>
+    where
+        T: Live,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/millrace.v1.Live/Watch" => {
+                    #[allow(non_camel_case_types)]
+                    struct WatchSvc<T: Live>(pub Arc<T>);
+                    impl<
+                        T: Live,
+                    > tonic::server::ServerStreamingService<super::WatchRequest>
+                    for WatchSvc<T> {
+                        type Response = super::WatchReply;
+                        type ResponseStream = T::WatchStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WatchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Live>::watch(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WatchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Live/ListLastValues" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListLastValuesSvc<T: Live>(pub Arc<T>);
+                    impl<
+                        T: Live,
+                    > tonic::server::UnaryService<super::ListLastValuesRequest>
+                    for ListLastValuesSvc<T> {
+                        type Response = super::ListLastValuesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListLastValuesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Live>::list_last_values(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListLastValuesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Live/PublishLastValue" => {
+                    #[allow(non_camel_case_types)]
+                    struct PublishLastValueSvc<T: Live>(pub Arc<T>);
+                    impl<
+                        T: Live,
+                    > tonic::server::UnaryService<super::PublishLastValueRequest>
+                    for PublishLastValueSvc<T> {
+                        type Response = super::PublishLastValueResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PublishLastValueRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Live>::publish_last_value(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PublishLastValueSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for LiveServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "millrace.v1.Live";
+    impl<T> tonic::server::NamedService for LiveServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OverviewRequest {
     /// Empty: all namespaces.
     #[prost(string, tag = "1")]
@@ -11734,6 +12332,712 @@ pub mod messages_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "millrace.v1.Messages";
     impl<T> tonic::server::NamedService for MessagesServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// A session is listed if it passes all filters.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListClientSessionsRequest {
+    /// Empty: all namespaces.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// `topic/NAMESPACE/NAME`. Empty: all exchanges.
+    #[prost(string, tag = "2")]
+    pub exchange: ::prost::alloc::string::String,
+    /// Only client ids that contain this text; at most 255 bytes.
+    #[prost(string, tag = "3")]
+    pub search: ::prost::alloc::string::String,
+    /// Only the sessions of this user.
+    #[prost(string, tag = "4")]
+    pub user: ::prost::alloc::string::String,
+    /// Unspecified lists both.
+    #[prost(enumeration = "list_client_sessions_request::State", tag = "5")]
+    pub state: i32,
+    /// Only sessions with messages in their inbox.
+    #[prost(bool, tag = "6")]
+    pub with_backlog: bool,
+    /// Only sessions whose inbox has dropped messages.
+    #[prost(bool, tag = "7")]
+    pub with_dropped: bool,
+    /// 1..=1000; 0 means 100.
+    #[prost(uint32, tag = "8")]
+    pub page_size: u32,
+    /// From `next_page_token`.
+    #[prost(string, tag = "9")]
+    pub page_token: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `ListClientSessionsRequest`.
+pub mod list_client_sessions_request {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        Unspecified = 0,
+        Connected = 1,
+        /// The client is away, and its session lasts.
+        Absent = 2,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STATE_UNSPECIFIED",
+                Self::Connected => "CONNECTED",
+                Self::Absent => "ABSENT",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STATE_UNSPECIFIED" => Some(Self::Unspecified),
+                "CONNECTED" => Some(Self::Connected),
+                "ABSENT" => Some(Self::Absent),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListClientSessionsResponse {
+    /// In order of exchange and client id.
+    #[prost(message, repeated, tag = "1")]
+    pub sessions: ::prost::alloc::vec::Vec<ClientSessionSummary>,
+    /// Empty at the end.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+    /// Of all sessions that pass the filters. Only on the first page.
+    #[prost(message, optional, tag = "3")]
+    pub totals: ::core::option::Option<ClientSessionTotals>,
+    /// The caller may not browse everything that it has asked for, so sessions may be missing. Does not
+    /// say whether any are.
+    #[prost(bool, tag = "4")]
+    pub filtered: bool,
+    /// Shards that did not answer; their sessions are missing.
+    #[prost(uint32, repeated, tag = "5")]
+    pub silent_shards: ::prost::alloc::vec::Vec<u32>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientSessionTotals {
+    #[prost(uint64, tag = "1")]
+    pub sessions: u64,
+    #[prost(uint64, tag = "2")]
+    pub connected: u64,
+    #[prost(uint64, tag = "3")]
+    pub lasting: u64,
+    #[prost(uint64, tag = "4")]
+    pub inbox_messages: u64,
+    #[prost(uint64, tag = "5")]
+    pub inbox_bytes: u64,
+    #[prost(uint64, tag = "6")]
+    pub dropped: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientSessionSummary {
+    /// `topic/NAMESPACE/NAME`.
+    #[prost(string, tag = "1")]
+    pub exchange: ::prost::alloc::string::String,
+    /// Chosen by the client: any text.
+    #[prost(string, tag = "2")]
+    pub client_id: ::prost::alloc::string::String,
+    /// Who has made the session. Empty in mode `Open`.
+    #[prost(string, tag = "3")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(bool, tag = "4")]
+    pub connected: bool,
+    /// The name of the broker that has the connection. Empty while the client is away.
+    #[prost(string, tag = "5")]
+    pub node: ::prost::alloc::string::String,
+    /// When the client has connected, or, while it is away, when it has left.
+    #[prost(message, optional, tag = "6")]
+    pub since: ::core::option::Option<::prost_types::Timestamp>,
+    /// How long the session lasts after a connection. Unset or 0: it ends with the connection.
+    #[prost(message, optional, tag = "7")]
+    pub expiry: ::core::option::Option<::prost_types::Duration>,
+    /// When the session ends unless the client returns. Unset while it is connected.
+    #[prost(message, optional, tag = "8")]
+    pub expires_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// Stored subscriptions. Those of a session that does not last are known only to its connection.
+    #[prost(uint32, tag = "9")]
+    pub subscriptions: u32,
+    /// Messages with QoS 1 or 2 that the client has not acknowledged.
+    #[prost(uint64, tag = "10")]
+    pub inbox_messages: u64,
+    #[prost(uint64, tag = "11")]
+    pub inbox_bytes: u64,
+    /// Messages that the inbox has dropped in the life of the session, for any reason.
+    #[prost(uint64, tag = "12")]
+    pub dropped: u64,
+    #[prost(bool, tag = "13")]
+    pub has_will: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeClientSessionRequest {
+    /// `topic/NAMESPACE/NAME`.
+    #[prost(string, tag = "1")]
+    pub exchange: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub client_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DescribeClientSessionResponse {
+    #[prost(message, optional, tag = "1")]
+    pub session: ::core::option::Option<ClientSessionSummary>,
+    #[prost(message, repeated, tag = "2")]
+    pub subscriptions: ::prost::alloc::vec::Vec<ClientSubscription>,
+    #[prost(message, optional, tag = "3")]
+    pub inbox: ::core::option::Option<ClientInbox>,
+    /// Unset if there is none.
+    #[prost(message, optional, tag = "4")]
+    pub will: ::core::option::Option<ClientSessionWill>,
+    /// The shard that stores the session.
+    #[prost(uint32, tag = "5")]
+    pub shard: u32,
+    /// Messages with QoS 2 that the client has published and not released yet.
+    #[prost(uint32, tag = "6")]
+    pub unreleased: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientSubscription {
+    /// As a pattern of subjects, such as `devices.*.temp`. Empty for a declared queue.
+    #[prost(string, tag = "1")]
+    pub pattern: ::prost::alloc::string::String,
+    /// As the client has written it, such as `devices/+/temp` or `$share/workers/jobs/#`.
+    #[prost(string, tag = "2")]
+    pub filter: ::prost::alloc::string::String,
+    /// The highest quality of service: 0, 1 or 2.
+    #[prost(uint32, tag = "3")]
+    pub qos: u32,
+    /// The client does not get its own messages.
+    #[prost(bool, tag = "4")]
+    pub no_local: bool,
+    #[prost(bool, tag = "5")]
+    pub retain_as_published: bool,
+    /// The client's number for the subscription; 0: none.
+    #[prost(uint32, tag = "6")]
+    pub id: u32,
+    /// It consumes a queue together with other clients.
+    #[prost(bool, tag = "7")]
+    pub shared: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientInbox {
+    #[prost(uint64, tag = "1")]
+    pub messages: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// Beyond either limit, the oldest message is dropped.
+    #[prost(uint64, tag = "3")]
+    pub messages_max: u64,
+    #[prost(uint64, tag = "4")]
+    pub bytes_max: u64,
+    /// When the oldest message was published. Unset if there is none, or if it is not known.
+    #[prost(message, optional, tag = "5")]
+    pub oldest_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// Dropped because the inbox was full.
+    #[prost(uint64, tag = "6")]
+    pub dropped_full: u64,
+    /// Dropped because their time to live was over.
+    #[prost(uint64, tag = "7")]
+    pub dropped_expired: u64,
+}
+/// The message that is published for a client when it loses its connection.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientSessionWill {
+    #[prost(string, tag = "1")]
+    pub subject: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub qos: u32,
+    #[prost(bool, tag = "3")]
+    pub retain: bool,
+    #[prost(uint64, tag = "4")]
+    pub payload_bytes: u64,
+    /// How long after the loss of the connection.
+    #[prost(message, optional, tag = "5")]
+    pub delay: ::core::option::Option<::prost_types::Duration>,
+    /// When it is published unless the client returns. Unset while the client is connected.
+    #[prost(message, optional, tag = "6")]
+    pub due_at: ::core::option::Option<::prost_types::Timestamp>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteClientSessionRequest {
+    /// `topic/NAMESPACE/NAME`.
+    #[prost(string, tag = "1")]
+    pub exchange: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub client_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteClientSessionResponse {
+    /// A connection was closed.
+    #[prost(bool, tag = "1")]
+    pub was_connected: bool,
+    /// Messages that were removed with the inbox.
+    #[prost(uint64, tag = "2")]
+    pub inbox_messages: u64,
+}
+/// Generated client implementations.
+pub mod client_sessions_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The sessions of MQTT's clients. A session belongs to an exchange and a client id. A lasting one
+    /// keeps its subscriptions and an inbox while the client is away. Any broker takes these calls. Needs
+    /// feature level 4.
+    #[derive(Debug, Clone)]
+    pub struct ClientSessionsClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> ClientSessionsClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ClientSessionsClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ClientSessionsClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Lists the sessions of the exchanges that the caller may `browse`.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListClientSessionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListClientSessionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.ClientSessions/List",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.ClientSessions", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Needs the right `browse` on the exchange. Fails with `NO_SUCH_SESSION` if there is none.
+        pub async fn describe(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeClientSessionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeClientSessionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.ClientSessions/Describe",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.ClientSessions", "Describe"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends a session with its subscriptions and inbox, and closes its connection. Needs the right
+        /// `manage` on the exchange. Fails with `NO_SUCH_SESSION` if there is none.
+        pub async fn delete(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteClientSessionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteClientSessionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.ClientSessions/Delete",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.ClientSessions", "Delete"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod client_sessions_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ClientSessionsServer.
+    #[async_trait]
+    pub trait ClientSessions: std::marker::Send + std::marker::Sync + 'static {
+        /// Lists the sessions of the exchanges that the caller may `browse`.
+        async fn list(
+            &self,
+            request: tonic::Request<super::ListClientSessionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListClientSessionsResponse>,
+            tonic::Status,
+        >;
+        /// Needs the right `browse` on the exchange. Fails with `NO_SUCH_SESSION` if there is none.
+        async fn describe(
+            &self,
+            request: tonic::Request<super::DescribeClientSessionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeClientSessionResponse>,
+            tonic::Status,
+        >;
+        /// Ends a session with its subscriptions and inbox, and closes its connection. Needs the right
+        /// `manage` on the exchange. Fails with `NO_SUCH_SESSION` if there is none.
+        async fn delete(
+            &self,
+            request: tonic::Request<super::DeleteClientSessionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteClientSessionResponse>,
+            tonic::Status,
+        >;
+    }
+    /// The sessions of MQTT's clients. A session belongs to an exchange and a client id. A lasting one
+    /// keeps its subscriptions and an inbox while the client is away. Any broker takes these calls. Needs
+    /// feature level 4.
+    #[derive(Debug)]
+    pub struct ClientSessionsServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ClientSessionsServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ClientSessionsServer<T>
+    where
+        T: ClientSessions,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/millrace.v1.ClientSessions/List" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSvc<T: ClientSessions>(pub Arc<T>);
+                    impl<
+                        T: ClientSessions,
+                    > tonic::server::UnaryService<super::ListClientSessionsRequest>
+                    for ListSvc<T> {
+                        type Response = super::ListClientSessionsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListClientSessionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClientSessions>::list(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.ClientSessions/Describe" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeSvc<T: ClientSessions>(pub Arc<T>);
+                    impl<
+                        T: ClientSessions,
+                    > tonic::server::UnaryService<super::DescribeClientSessionRequest>
+                    for DescribeSvc<T> {
+                        type Response = super::DescribeClientSessionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeClientSessionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClientSessions>::describe(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.ClientSessions/Delete" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteSvc<T: ClientSessions>(pub Arc<T>);
+                    impl<
+                        T: ClientSessions,
+                    > tonic::server::UnaryService<super::DeleteClientSessionRequest>
+                    for DeleteSvc<T> {
+                        type Response = super::DeleteClientSessionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteClientSessionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClientSessions>::delete(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ClientSessionsServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "millrace.v1.ClientSessions";
+    impl<T> tonic::server::NamedService for ClientSessionsServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

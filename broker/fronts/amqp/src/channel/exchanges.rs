@@ -182,6 +182,7 @@ fn exchange(
         auto_delete: declare.auto_delete,
         delayed,
         client_data: Bytes::from_static(if declare.durable { &[] } else { TRANSIENT }),
+        subjects: Vec::new(),
     })
 }
 
