@@ -9,6 +9,7 @@ mod answers;
 pub mod argument;
 mod browser;
 mod caller;
+mod client_sessions;
 mod cluster;
 mod connections;
 mod consumer;
@@ -59,6 +60,7 @@ mod wire;
 pub use answers::{AnswerAddress, AnswerEvent, AnswerStream};
 pub use browser::{BrowserLogin, LoginCode};
 pub use caller::{Caller, Recipient, Trace, headers, time_left};
+pub use client_sessions::ClientSession;
 pub use cluster::Cluster;
 pub use connections::{Arrival, Direction, OpenConnection};
 pub use consumer::{Consumer, LeaderChange};
@@ -110,6 +112,12 @@ pub use millrace_engine::group::{Committer, GroupFault, GroupName};
 pub use millrace_node::{
     BeatReply, JoinGroup, JoinedMember, MemberBeat, MemberCall, MemberClaim, MemberReply,
     NamedBytes, NewCursor, OwnedPartition, OwnedPartitions, Presence, SyncGroup, TopicNames,
+};
+
+/// Arguments and results of the calls of a client's session.
+pub use millrace_node::{
+    ClientConfirm, ClientEvent, ClientWill, ConnectClient, Farewell, SessionEnd, SessionStart,
+    StoredDelivery, Want,
 };
 
 /// Arguments and results of the calls.

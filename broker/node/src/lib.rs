@@ -12,6 +12,7 @@
 //! - `shards`: the metadata shard, the data shards, and the log of each
 //! - `disk`: recovery, checkpoints, and reading records and message bodies
 //! - `consumer`: consumers' connections, leases and tags
+//! - `client_sessions`: the connections of MQTT's clients, and what their shards tell them
 //! - `pumps`: carry messages from topics into bound queues, and from queues into dead-letter queues
 //! - `live`: watchers, and the way of messages to them and to inboxes
 //! - `groups`: the coordinator of consumer groups, a pure value
@@ -25,6 +26,7 @@
 mod activity;
 mod broker;
 mod catalogue;
+mod client_sessions;
 mod consumer;
 mod disk;
 #[cfg(feature = "test-util")]
@@ -78,6 +80,11 @@ pub use broker::{
 pub use catalogue::placement::standing::{Blocker, BlockerReason, MemberStanding, ShardStanding};
 pub use catalogue::routing::header_value;
 pub use catalogue::view::{Capacity, CatalogueView, Object, ObjectKind};
+pub use client_sessions::api::{
+    ClientConfirm, ClientEvent, ClientWill, ConnectClient, Farewell, SessionEnd, SessionStart,
+    StoredDelivery, Want,
+};
+pub use client_sessions::session::ClientSession;
 pub use consumer::handover::Handover;
 pub use consumer::{Consumer, ConsumerEvent, ConsumerEvents, SettleResults};
 pub use groups::beats::{

@@ -1,0 +1,4 @@
+//! The sessions of MQTT's clients.
+
+pub(crate) mod api;
+pub(crate) mod session;
