@@ -75,6 +75,7 @@ impl Ahead {
             | Command::Advance { .. }
             | Command::FinishPeriod { .. }
             | Command::Group { .. }
+            | Command::Clients { .. }
             | Command::Tick
             | Command::Configured { .. }
             | Command::ConfirmDead { .. }

@@ -26,6 +26,7 @@ use millrace_types::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::client_sessions::ClientCommand;
 use crate::codec::fields::{Needs, Parts, numbered};
 use crate::codec::with::with_fields;
 use crate::group::{GroupChange, GroupName};
@@ -412,6 +413,12 @@ pub enum Command {
         #[serde(skip)]
         outbox_change: Option<Box<OutboxChange>>,
     },
+    /// Changes the sessions of clients. Their wills and messages are the entry's data.
+    Clients {
+        /// The change; every broker of the cluster has to know this command.
+        #[serde(skip)]
+        client_command: Option<Box<ClientCommand>>,
+    },
 }
 
 numbered! { enum Command {
@@ -441,6 +448,7 @@ numbered! { enum Command {
     Advance { 160: scan since RULES_LEVEL },
     PublishMany { 160: parts },
     Compact { 130: step since COMPACTION_LEVEL },
+    Clients { 235: client_command since LIVE_LEVEL },
     Outbox { 240: outbox_change since LIVE_LEVEL },
 } }
 with_fields!(Command);

@@ -11,6 +11,7 @@ extern crate alloc;
 mod ahead;
 pub mod catalogue;
 mod chunks;
+pub mod client_sessions;
 mod codec;
 pub mod command;
 mod dedup;

@@ -20,6 +20,8 @@
 //! | dedup ids of a shard | `DEDUP_IDS_OF_SHARD_MAX` | `LIMIT_REACHED` |
 //! | messages that wait for others with their key | `BLOCKED_RUNS_MAX` | later ones wait too |
 //! | consumer groups, their members and cursors | the limits in `group` | `LIMIT_REACHED` |
+//! | client sessions, their subscriptions | the limits in `client_sessions` | `LIMIT_REACHED` |
+//! | inbox of a client session | the limits in `client_sessions` | the oldest message goes |
 //! | work of one entry | `EXPIRIES_MAX`, `DELIVERIES_MAX`, `DETACHED_MAX` | the next continues |
 //! | dedup ids that one entry forgets | `FORGOTTEN_MAX` | the next continues |
 

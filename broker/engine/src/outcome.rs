@@ -1,6 +1,7 @@
 //! The results of `apply`: an outcome for the proposer of the command, changes of stored bodies
 //! that every replica makes, and effects that only the leader carries out.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -8,6 +9,7 @@ use millrace_types::{Count, Elapsed, LogId, Offset, Refusal, SessionId};
 
 use serde::{Deserialize, Serialize};
 
+use crate::client_sessions::{ClientNews, ClientOutcome};
 use crate::command::{Blame, LeaseId};
 
 /// Everything that applying one entry results in.
@@ -54,6 +56,8 @@ pub enum Outcome {
     Numbered(u64),
     /// The command was refused and changed nothing.
     Refused(Refusal),
+    /// The result of a `Command::Clients`.
+    Clients(ClientOutcome),
     /// The outcome of each part of a `PublishMany`, in their order. It never leaves the leader's
     /// node.
     #[serde(skip)]
@@ -196,6 +200,8 @@ pub enum Effect {
         /// Log id of the queue or partition.
         log: LogId,
     },
+    /// Tell nodes about the connections of their clients.
+    Clients(Box<ClientNews>),
     /// Pass on the messages in the shard's outbox.
     OutboxDue {
         /// The target whose lane has messages; `None` for the messages that are not routed yet.

@@ -5,6 +5,7 @@
 //! states, outcomes and effects.
 
 mod advance;
+mod clients;
 mod clock;
 mod compacting;
 mod lives;
@@ -23,6 +24,7 @@ use alloc::vec::Vec;
 use millrace_types::{Elapsed, LogId, LogIndex, Offset, SessionId, ShardId, Stamp, Wall};
 
 use crate::chunks::Chunks;
+use crate::client_sessions::ClientTable;
 use crate::command::{Command, Entry, SentLeases, is_outbox_source};
 use crate::group::GroupTable;
 use crate::guard::ClockGuard;
@@ -69,6 +71,7 @@ pub struct Shard {
     /// The dead letters that have arrived in removed dead-letter queues, until `ForgetDead`.
     departed: BTreeMap<LogId, Arrivals>,
     groups: GroupTable,
+    clients: ClientTable,
     outbox: Outbox,
     held: HeldBodies,
     /// The queue of each session. Computed, not stored.
@@ -120,6 +123,7 @@ impl Shard {
             detaching: None,
             departed: BTreeMap::new(),
             groups: GroupTable::new(),
+            clients: ClientTable::default(),
             outbox: Outbox::default(),
             held: HeldBodies::default(),
             sessions: BTreeMap::new(),
@@ -145,6 +149,9 @@ impl Shard {
         }
         self.expire(&mut changes);
         self.forget();
+        if self.clients.is_due(self.stamp.elapsed) {
+            self.on_clients(&mut changes, ClientTable::expire);
+        }
         let outcome = self.dispatch(&entry.command, &mut changes);
         self.detach_some(&mut changes);
         Applied {
@@ -174,6 +181,9 @@ impl Shard {
                 self.publish(*log, batch, dedup.as_ref(), changes)
             }
             Command::Group { .. } => self.groups.apply(command, stamp),
+            Command::Clients { client_command } => {
+                self.change_clients(client_command.as_deref(), changes)
+            }
             Command::Transfer { .. } => self.transfer(command, changes),
             Command::PublishMany { parts } => self.publish_many(parts, changes),
             Command::Advance { partition, scan } => self.pass_scanned(*partition, scan.as_deref()),
@@ -536,7 +546,9 @@ impl Shard {
         }
         let next = [self.deadlines.first(), self.forgetting.first()];
         let next = next.into_iter().flatten().map(|(deadline, _)| deadline);
-        next.chain(self.next_appointment()).min()
+        next.chain(self.next_appointment())
+            .chain(self.clients.next_deadline(self.stamp.elapsed))
+            .min()
     }
 }
 

@@ -15,6 +15,7 @@
 //! - `client_sessions`: the connections of MQTT's clients, and what their shards tell them
 //! - `pumps`: carry messages from topics into bound queues, and from queues into dead-letter queues
 //! - `live`: watchers, and the way of messages to them and to inboxes
+//! - `inboxes`: offers messages to the sessions that a shard stores
 //! - `groups`: the coordinator of consumer groups, a pure value
 //! - `activity`: what a leader counts for each queue, and the clients that consume
 //! - `marks`: what messages ask of a queue
@@ -35,6 +36,7 @@ pub mod fuzz;
 mod groups;
 mod held;
 mod host;
+mod inboxes;
 mod live;
 mod marks;
 mod node;
@@ -96,6 +98,7 @@ pub use groups::calls::{
 };
 pub use groups::subscription::assigned_partitions;
 pub use host::{Host, Join, SystemHost};
+pub use inboxes::ClientFigures;
 pub use live::delivery::LiveDelivery;
 pub use live::message::LiveMessage;
 pub use millrace_engine::catalogue::{Hosting, Leading, NODE_ADDRESSES_MAX, NodeAddress};

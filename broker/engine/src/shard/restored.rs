@@ -23,6 +23,7 @@ impl Shard {
         self.schedule_producers();
         self.groups.begin_anew(self.stamp.elapsed);
         self.outbox.begin_anew(at);
+        self.on_clients(changes, |clients, work| clients.begin_anew(at, work));
         let partitions: Vec<LogId> = self.partitions.keys().copied().collect();
         for log in partitions {
             if let Some(partition) = own(&mut self.partitions, log) {

@@ -14,6 +14,7 @@ use millrace_types::{
 use serde::{Deserialize, Serialize};
 
 use super::{Logs, Shard};
+use crate::client_sessions::{ClientTable, StoredClients};
 use crate::codec::fields::numbered;
 use crate::codec::{self, DecodeError};
 use crate::group::{GroupMap, GroupTable};
@@ -53,6 +54,8 @@ pub struct FrozenShard {
     pub(super) held: HeldBodies,
     #[serde(skip)]
     pub(super) outbox: Outbox,
+    #[serde(skip)]
+    pub(super) clients: StoredClients,
 }
 
 numbered! { struct FrozenShard {
@@ -63,6 +66,7 @@ numbered! { struct FrozenShard {
     85: groups since GROUPS_LEVEL,
     90: producers since STREAMS_LEVEL,
     230: held since LIVE_LEVEL,
+    235: clients since LIVE_LEVEL,
     240: outbox since LIVE_LEVEL,
 } }
 
@@ -104,6 +108,7 @@ impl FrozenShard {
         shard.schedule_producers();
         shard.groups = GroupTable::thaw(self.groups);
         shard.held = self.held.thaw()?;
+        shard.clients = ClientTable::thaw(self.clients, &shard.held)?;
         let mut partitions = self.partitions;
         for (log, partition) in partitions.iter_mut() {
             let partition = Arc::make_mut(partition);

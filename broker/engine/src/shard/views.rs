@@ -183,6 +183,7 @@ impl Shard {
             producers: self.producers.clone(),
             departed: self.departed.clone(),
             groups: self.groups.freeze(),
+            clients: self.clients.freeze(),
             outbox: self.outbox.clone(),
             semantics: self.semantics,
             held: self.held.clone(),

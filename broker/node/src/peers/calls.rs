@@ -153,6 +153,16 @@ pub(crate) enum Question {
     Lease,
     /// How long nodes may still route by an older revision. Answer: `LeasesLeft`.
     Leases,
+    /// Put messages into the inboxes that want them. The messages follow the question as records.
+    /// Answer: `Vec<bool>`, true for each message that an inbox wants.
+    Offer {
+        /// The shard of the sessions.
+        shard: ShardId,
+        source: millrace_types::LiveSource,
+        exchange: millrace_types::Address,
+        /// The number that the source has given each message.
+        numbers: Vec<u64>,
+    },
 }
 
 impl Question {
@@ -162,6 +172,7 @@ impl Question {
             Self::Propose { command, .. } => command.needs(),
             Self::Configure { commands, .. } => commands.iter().filter_map(Command::needs).max(),
             Self::Catalogue(command) => command.needs(),
+            Self::Offer { .. } => Some(crate::inboxes::NEEDS),
             Self::Room { .. }
             | Self::RoomForRedrive { .. }
             | Self::Sends { .. }

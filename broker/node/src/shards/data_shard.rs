@@ -423,6 +423,7 @@ impl DataShard {
             }
             Effect::Abandoned { queue } => Pumps::wake(&self.node, Job::Remove { shard, queue }),
             Effect::OutboxDue { lane } => Pumps::wake(&self.node, Job::Outbox { shard, lane }),
+            Effect::Clients(_) => {}
             Effect::Reconfigured { log } => self.reconfigured(log),
         }
     }

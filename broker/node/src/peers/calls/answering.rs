@@ -46,6 +46,15 @@ impl Node {
                 encoded(self.take_orders(shard, commands).await)
             }
             Question::Catalogue(command) => encoded(self.take_catalogue_order(command).await),
+            Question::Offer {
+                shard,
+                source,
+                exchange,
+                numbers,
+            } => encoded(
+                self.take_offer(shard, source, &exchange, numbers, body)
+                    .await,
+            ),
             Question::Standing => encoded(Ok(self.standing_here().await)),
             Question::HandOver { shard, to } => encoded(self.take_hand_over(shard, to).await),
             Question::Room { shard, queue } => {
@@ -221,6 +230,11 @@ impl Node {
 /// Checks that the records match their command, because the engine and the store rely on it.
 fn check_body(command: &Command, body: &[u8]) -> Result<(), Refusal> {
     let batch = match command {
+        Command::Clients {
+            client_command: Some(command),
+        } => {
+            return crate::held::check_records(command.sizes(), body);
+        }
         Command::Transfer { batch, .. } => batch.as_ref(),
         Command::Publish { batch, .. } | Command::AcceptDead { batch, .. } => Some(batch),
         _ => None,

@@ -167,6 +167,7 @@ impl DataShard {
             Effect::Deliver { .. }
             | Effect::LeasesLost { .. }
             | Effect::SessionClosed { .. }
+            | Effect::Clients(_)
             | Effect::Reconfigured { .. } => false,
         }
     }

@@ -176,6 +176,7 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::OpenSession { user: Some(_), .. },
             Command::ConfirmRouted { .. }, Command::Advance { .. }, Command::PublishMany { .. },
             Command::Group { .. },
+            Command::Clients { .. },
             Command::Compact { .. },
             Command::Outbox { .. },
             Command::OpenSession { sharing: Sharing { is_exclusive: true, .. }, .. },

@@ -1,0 +1,39 @@
+//! The sessions of clients that subscribe by subject, as MQTT defines them: who is connected under
+//! a client id, and the subscriptions, inbox, open packet ids and will of each.
+//!
+//! A session belongs to an exchange and a client id, and to the user that made it. Each connection
+//! has an *epoch*, which the shard gives only once. The changes of a connection that is over are
+//! refused, and every command may be repeated or arrive late.
+//!
+//! This module never sees a message: inboxes and wills refer to [`crate::HeldBodies`], and wills
+//! and accepted QoS 2 messages leave through the shard's outbox.
+
+mod answer;
+mod batch;
+mod command;
+mod connecting;
+mod delivering;
+mod ending;
+mod inbox;
+mod index;
+mod limits;
+mod session;
+mod stored;
+mod table;
+mod views;
+mod work;
+
+pub use answer::{ClientAnswer, ClientNews, ClientOutcome, ConnectionEnd};
+pub use command::{
+    ClientChange, ClientCommand, ClientConnect, ClientHost, Farewell, NewWill, Offer, SessionStart,
+    Takeover,
+};
+pub use inbox::{InboxEntry, packet_id};
+pub use index::ClientUsage;
+pub use limits::*;
+pub use session::{ClientLink, StoredSession};
+pub use stored::ClientCounts;
+pub(crate) use stored::StoredClients;
+pub use table::ClientTable;
+pub use views::HostView;
+pub(crate) use work::Work;

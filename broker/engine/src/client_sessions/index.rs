@@ -1,0 +1,219 @@
+//! What is computed from the stored sessions to find, count and wake them.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::sync::Arc;
+
+use millrace_types::{Address, Elapsed, FilterIndex, Qos, SubjectSubscription};
+
+use super::limits::SHARD_NAMESPACES_FULL;
+use super::stored::StoredExchange;
+use super::{ClientHost, ClientLink, StoredSession};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Index {
+    /// The key of each exchange that is not removed.
+    pub(super) addresses: BTreeMap<Address, u64>,
+    pub(super) exchanges: BTreeMap<u64, ExchangeIndex>,
+    /// The keys of the exchanges that are removed.
+    pub(super) removed: BTreeSet<u64>,
+    /// The number of each connection's session, by epoch.
+    pub(super) epochs: BTreeMap<u64, u64>,
+    /// The epochs of each host that has connections.
+    pub(super) hosts: BTreeMap<ClientHost, BTreeSet<u64>>,
+    /// The next deadline of each session that has one, and its number.
+    pub(super) deadlines: BTreeSet<(Elapsed, u64)>,
+    pub(super) namespaces: BTreeMap<String, ClientUsage>,
+    pub(super) total: ClientUsage,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ExchangeIndex {
+    namespace: String,
+    /// The number of each session, by client id.
+    pub(super) clients: BTreeMap<Arc<str>, u64>,
+    pub(super) filters: FilterIndex<Subscriber>,
+}
+
+/// A subscription without its filter, so that matching looks at no session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Subscriber {
+    pub(super) session: u64,
+    pub(super) id: Option<u32>,
+    pub(super) qos: Qos,
+    pub(super) no_local: bool,
+    pub(super) retain_as_published: bool,
+}
+
+/// What the sessions of a namespace or shard have at present.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClientUsage {
+    /// All sessions.
+    pub sessions: u64,
+    /// The sessions whose client is connected.
+    pub connected: u64,
+    /// Stored subscriptions, shared ones included.
+    pub subscriptions: u64,
+    /// Messages in inboxes, each counted once for each inbox.
+    pub inbox_messages: u64,
+    /// Bytes of these messages.
+    pub inbox_bytes: u64,
+    /// Packet ids of QoS 2 that clients have not released.
+    pub packet_ids: u64,
+}
+
+/// What the index has of one session, besides its client id and filters. The default stands for no
+/// session.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Footprint {
+    link: Option<ClientLink>,
+    deadline: Option<Elapsed>,
+    usage: ClientUsage,
+}
+
+impl Subscriber {
+    pub(super) const fn new(session: u64, subscription: &SubjectSubscription) -> Self {
+        Self {
+            session,
+            id: subscription.id,
+            qos: subscription.qos,
+            no_local: subscription.no_local,
+            retain_as_published: subscription.retain_as_published,
+        }
+    }
+}
+
+impl ClientUsage {
+    pub(super) const fn references(&self) -> u64 {
+        self.inbox_messages + self.packet_ids
+    }
+
+    const fn replace(&mut self, old: &Self, new: &Self) {
+        self.sessions = self.sessions + new.sessions - old.sessions;
+        self.connected = self.connected + new.connected - old.connected;
+        self.subscriptions = self.subscriptions + new.subscriptions - old.subscriptions;
+        self.inbox_messages = self.inbox_messages + new.inbox_messages - old.inbox_messages;
+        self.inbox_bytes = self.inbox_bytes + new.inbox_bytes - old.inbox_bytes;
+        self.packet_ids = self.packet_ids + new.packet_ids - old.packet_ids;
+    }
+}
+
+impl Footprint {
+    pub(super) fn of(session: &StoredSession) -> Self {
+        Self {
+            link: session.link(),
+            deadline: session.deadline(),
+            usage: ClientUsage {
+                sessions: 1,
+                connected: session.link().is_some().into(),
+                subscriptions: session.subscriptions_len() as u64,
+                inbox_messages: session.inbox.len() as u64,
+                inbox_bytes: session.inbox.bytes(),
+                packet_ids: session.packet_ids.len() as u64,
+            },
+        }
+    }
+}
+
+impl Index {
+    pub(super) fn add_exchange(&mut self, key: u64, exchange: &StoredExchange) {
+        if exchange.is_removed {
+            self.removed.insert(key);
+        } else {
+            self.addresses.insert(exchange.address.clone(), key);
+        }
+        let index = ExchangeIndex {
+            namespace: exchange.address.namespace().into(),
+            clients: BTreeMap::new(),
+            filters: FilterIndex::new(),
+        };
+        self.exchanges.insert(key, index);
+    }
+
+    pub(super) fn remove_exchange(&mut self, key: u64, exchange: &StoredExchange) {
+        if !self.removed.remove(&key) {
+            self.addresses.remove(&exchange.address);
+        }
+        self.exchanges.remove(&key);
+    }
+
+    pub(super) fn exchange(&self, address: &Address) -> Option<&ExchangeIndex> {
+        self.exchanges.get(self.addresses.get(address)?)
+    }
+
+    /// Adds a session of an exchange that the index has.
+    pub(super) fn add(&mut self, session: &StoredSession) {
+        let Some(exchange) = self.exchanges.get_mut(&session.exchange) else {
+            return;
+        };
+        let number = session.number;
+        (exchange.clients).insert(Arc::clone(&session.client_id), number);
+        for subscription in &session.subscriptions {
+            let subscriber = Subscriber::new(number, subscription);
+            exchange.filters.insert(&subscription.filter, subscriber);
+        }
+        if !self.namespaces.contains_key(&exchange.namespace) {
+            let namespace = exchange.namespace.clone();
+            self.namespaces.insert(namespace, ClientUsage::default());
+        }
+        self.update(session, &Footprint::default(), &Footprint::of(session));
+    }
+
+    /// Removes a session; true if it was the last of its exchange.
+    pub(super) fn remove(&mut self, session: &StoredSession) -> bool {
+        self.update(session, &Footprint::of(session), &Footprint::default());
+        let Some(exchange) = self.exchanges.get_mut(&session.exchange) else {
+            return false;
+        };
+        exchange.clients.remove(&session.client_id);
+        for subscription in &session.subscriptions {
+            let subscriber = Subscriber::new(session.number, subscription);
+            exchange.filters.remove(&subscription.filter, &subscriber);
+        }
+        let usage = self.namespaces.get(&exchange.namespace);
+        if usage.is_some_and(|usage| usage.sessions == 0) {
+            self.namespaces.remove(&exchange.namespace);
+        }
+        exchange.clients.is_empty()
+    }
+
+    pub(super) fn update(&mut self, session: &StoredSession, old: &Footprint, new: &Footprint) {
+        let number = session.number;
+        if old.deadline != new.deadline {
+            if let Some(deadline) = old.deadline {
+                self.deadlines.remove(&(deadline, number));
+            }
+            self.deadlines.extend(new.deadline.map(|at| (at, number)));
+        }
+        if old.link != new.link {
+            if let Some(link) = old.link {
+                self.unlink(link);
+            }
+            if let Some(link) = new.link {
+                self.epochs.insert(link.epoch, number);
+                self.hosts.entry(link.host).or_default().insert(link.epoch);
+            }
+        }
+        self.total.replace(&old.usage, &new.usage);
+        let exchange = self.exchanges.get(&session.exchange);
+        if let Some(usage) = exchange.and_then(|it| self.namespaces.get_mut(&it.namespace)) {
+            usage.replace(&old.usage, &new.usage);
+        }
+    }
+
+    /// True if a namespace has reached a limit, or all of the shard have reached theirs.
+    pub(super) fn is_at(&self, namespace: &str, limit: u64, of: fn(&ClientUsage) -> u64) -> bool {
+        self.namespaces.get(namespace).map_or(0, of) >= limit
+            || of(&self.total) >= SHARD_NAMESPACES_FULL * limit
+    }
+
+    fn unlink(&mut self, link: ClientLink) {
+        self.epochs.remove(&link.epoch);
+        if let Some(epochs) = self.hosts.get_mut(&link.host) {
+            epochs.remove(&link.epoch);
+            if epochs.is_empty() {
+                self.hosts.remove(&link.host);
+            }
+        }
+    }
+}

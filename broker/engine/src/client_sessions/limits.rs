@@ -1,0 +1,65 @@
+//! The limits of client sessions. Those of a namespace hold in each shard.
+
+/// Upper bound of a client id. MQTT requires 23 bytes; libraries use UUIDs and host names.
+pub const CLIENT_ID_BYTES_MAX: usize = 255;
+/// Upper bound of the text of a shared subscription: a prefix, a name and a filter.
+pub const SHARED_TEXT_BYTES_MAX: usize = 1_024;
+/// Longest time for which a session outlasts its connection: seven days.
+pub const CLIENT_EXPIRY_MS_MAX: u64 = 7 * 24 * 3_600_000;
+/// How much longer a will waits if the broker has ended the connection to restart, so that an
+/// upgrade does not report a whole fleet as offline.
+pub const DRAIN_GRACE_MS: u64 = 10_000;
+/// Upper bound of the subscriptions of a lasting session, shared ones included.
+pub const CLIENT_SUBSCRIPTIONS_MAX: usize = 100;
+
+/// Number of messages beyond which the inbox of an absent client does not grow.
+pub const INBOX_MESSAGES_MAX: usize = 1_000;
+/// Bytes beyond which the inbox of an absent client does not grow.
+pub const INBOX_BYTES_MAX: u64 = 16 << 20;
+/// As `INBOX_MESSAGES_MAX` while the client is connected. It is higher, so that a client which
+/// keeps up loses nothing to a burst.
+pub const CONNECTED_INBOX_MESSAGES_MAX: usize = 20_000;
+/// As `INBOX_BYTES_MAX` while the client is connected.
+pub const CONNECTED_INBOX_BYTES_MAX: u64 = 64 << 20;
+/// Number of messages, and of open packet ids, that a session may have even if its namespace or
+/// shard has reached the limit of references.
+pub const REFERENCES_ASSURED: usize = 16;
+
+/// Number of packet ids that an inbox uses, from 1 on.
+pub const INBOX_PACKET_IDS: u64 = 32_768;
+/// The window of an inbox holds this many times the client's Receive Maximum, so that the node can
+/// send on while acknowledgements are being committed.
+pub(super) const WINDOW_FACTOR: usize = 8;
+/// Lower bound of the messages that a window may hold.
+pub const WINDOW_MESSAGES_MIN: usize = 32;
+/// Upper bound of the messages in a window. It leaves half of an inbox for the newest messages.
+pub const WINDOW_MESSAGES_MAX: usize = 512;
+/// Upper bound of the bytes in a window; a single message may exceed it.
+pub const WINDOW_BYTES_MAX: u64 = INBOX_BYTES_MAX / 2;
+
+/// Upper bound of the sessions of a namespace, about 200 MB with one subscription each.
+pub const NAMESPACE_CLIENTS_MAX: u64 = 250_000;
+/// Upper bound of the stored subscriptions of a namespace.
+pub const NAMESPACE_SUBSCRIPTIONS_MAX: u64 = 1_000_000;
+/// Number of messages in inboxes and open packet ids of a namespace at which these stop growing. A
+/// message takes 32 bytes of memory.
+pub const NAMESPACE_REFERENCES_MAX: u64 = 4_000_000;
+/// All namespaces of a shard together may use this many times the limits of one.
+pub const SHARD_NAMESPACES_FULL: u64 = 4;
+
+/// Upper bound of the sum of [`super::ClientChange::weight`] in a batch.
+pub const CLIENT_BATCH_WEIGHT_MAX: usize = 16_384;
+/// Upper bound of the messages in one `ClientCommand::Deliver`.
+pub const OFFERS_MAX: usize = 4_096;
+/// Approximate upper bound of the references that one command adds or releases, and that one entry
+/// releases for sessions that are due. This takes a few milliseconds; the next entry continues.
+pub const CLIENT_WORK_MAX: usize = 20_000;
+/// Number of references that the end of a connection or session counts as.
+pub(super) const SESSION_WORK: usize = 16;
+
+/// Shortest time between two searches of an inbox for expired messages.
+pub(super) const SWEEP_MS_MIN: u64 = 10_000;
+/// How long a shard recognises the late commands of a node that has sent nothing since: one day.
+pub(super) const SENDER_IDLE_MS_MAX: u64 = 24 * 3_600_000;
+/// Number of starts of nodes at which the one that has been idle longest is forgotten.
+pub(super) const SENDERS_MAX: usize = 256;

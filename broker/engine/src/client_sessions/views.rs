@@ -1,0 +1,108 @@
+//! Queries of client sessions, which change nothing.
+
+use core::ops::Bound;
+
+use millrace_types::{Address, Offset};
+
+use super::{ClientCounts, ClientHost, ClientTable, ClientUsage, StoredSession};
+
+/// A start of a node that has connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HostView {
+    /// The node and its start.
+    pub host: ClientHost,
+    /// Number of its last batch, for `ClientCommand::HostGone`.
+    pub batch: u64,
+    /// Number of its connections.
+    pub connections: usize,
+}
+
+impl ClientTable {
+    /// True if the shard has no session.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.stored.sessions.is_empty()
+    }
+
+    /// The session of a connection; `None` if the connection is over.
+    #[must_use]
+    pub fn connection(&self, epoch: u64) -> Option<&StoredSession> {
+        self.get(*self.index.epochs.get(&epoch)?)
+    }
+
+    /// The epoch of the latest connection, which may be over.
+    #[must_use]
+    pub const fn latest_epoch(&self) -> u64 {
+        self.stored.epoch
+    }
+
+    /// The session with a client id.
+    #[must_use]
+    pub fn session(&self, exchange: &Address, client_id: &str) -> Option<&StoredSession> {
+        self.get(self.find(exchange, client_id)?)
+    }
+
+    /// The sessions of an exchange in the order of their client ids, from a bound on.
+    pub fn sessions_from<'a>(
+        &'a self,
+        exchange: &Address,
+        from: Bound<&str>,
+    ) -> impl Iterator<Item = &'a StoredSession> + use<'a> {
+        let index = self.index.exchange(exchange);
+        let numbers = index.map(|it| it.clients.range::<str, _>((from, Bound::Unbounded)));
+        (numbers.into_iter().flatten()).filter_map(|(_, number)| self.get(*number))
+    }
+
+    /// The exchanges that have sessions, in order and starting after one. Each has the latest
+    /// revision of the topology at which a client has connected.
+    pub fn exchanges_after<'a>(
+        &'a self,
+        after: Option<&Address>,
+    ) -> impl Iterator<Item = (&'a Address, u64)> + use<'a> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let keys = (self.index.addresses).range::<Address, _>((from, Bound::Unbounded));
+        keys.filter_map(|(address, key)| Some((address, self.stored.exchanges.get(key)?.revision)))
+    }
+
+    /// The starts of nodes that have connections.
+    pub fn hosts(&self) -> impl Iterator<Item = HostView> {
+        self.index.hosts.iter().map(|(host, epochs)| {
+            let last = self.stored.hosts.get(host).and_then(|it| it.last.as_ref());
+            HostView {
+                host: *host,
+                batch: last.map_or(0, |last| last.number),
+                connections: epochs.len(),
+            }
+        })
+    }
+
+    /// The epochs of a host's connections in ascending order, from one on.
+    pub fn epochs_from(&self, host: ClientHost, from: u64) -> impl Iterator<Item = u64> {
+        let epochs = self.index.hosts.get(&host).map(|it| it.range(from..));
+        epochs.into_iter().flatten().copied()
+    }
+
+    /// What all sessions have at present.
+    #[must_use]
+    pub const fn usage(&self) -> ClientUsage {
+        self.index.total
+    }
+
+    /// What has happened to sessions so far.
+    #[must_use]
+    pub const fn counts(&self) -> ClientCounts {
+        self.stored.counts
+    }
+
+    /// The held body of each reference that sessions have.
+    pub fn bodies(&self) -> impl Iterator<Item = Offset> {
+        let sessions = self.stored.sessions.values();
+        let held = sessions.flat_map(|it| it.inbox.bodies().chain(it.will_body()));
+        held.chain(
+            self.stored
+                .unreleased
+                .values()
+                .flat_map(|it| it.iter().copied()),
+        )
+    }
+}
