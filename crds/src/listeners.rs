@@ -106,6 +106,18 @@ pub const LISTENERS: &[ListenerKind] = &[
         clients_declare: false,
         since: "0.3.0",
     },
+    ListenerKind {
+        name: "mqtt",
+        protocol: "mqtt",
+        clients: "MQTT",
+        port: 1883,
+        alpn: &["mqtt", "http/1.1"],
+        scheme: "mqtt",
+        tls: TlsMode::RequiredInEnforce,
+        addressing: Addressing::AnyNode,
+        clients_declare: true,
+        since: "0.3.0",
+    },
 ];
 
 /// A row of the table. Its name and port are public, and never change after a release.
@@ -192,6 +204,10 @@ pub enum ListenerOption {
     Hosts,
     /// An [`AnonymousAccess`].
     Anonymous,
+    /// The exchange whose subjects are the topics of MQTT.
+    Topic,
+    /// The web pages that may open a WebSocket, separated by commas.
+    AllowedOrigins,
 }
 
 impl ListenerKind {
@@ -213,6 +229,12 @@ impl ListenerKind {
         self.protocol == "ui"
     }
 
+    /// True for the listener of MQTT.
+    #[must_use]
+    pub fn is_for_mqtt(&self) -> bool {
+        self.protocol == "mqtt"
+    }
+
     /// The option without its dashes, such as `sqs-listen`.
     #[must_use]
     pub fn flag(&self, option: ListenerOption) -> String {
@@ -226,6 +248,8 @@ impl ListenerKind {
             ListenerOption::Payloads => "payloads",
             ListenerOption::Hosts => "hosts",
             ListenerOption::Anonymous => "anonymous",
+            ListenerOption::Topic => "topic",
+            ListenerOption::AllowedOrigins => "allowed-origins",
         };
         format!("{}-{word}", self.name)
     }

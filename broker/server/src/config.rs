@@ -7,7 +7,7 @@ use std::time::Duration;
 pub use millrace_cluster::{ClientQuotas, QuotasError};
 use millrace_crds::listeners::{GRPC, ListenerKind};
 use millrace_front::Mount;
-pub use millrace_front::{CONNECTIONS_DEFAULT, ListenerSettings, PageSettings};
+pub use millrace_front::{CONNECTIONS_DEFAULT, ListenerSettings, MqttSettings, PageSettings};
 pub use millrace_types::{REPLICATION_DEFAULT, SHARDS_DEFAULT};
 
 pub use crate::access_file::AccessSource;

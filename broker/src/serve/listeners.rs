@@ -3,13 +3,16 @@
 
 use std::net::{Ipv6Addr, SocketAddr};
 
-use clap::builder::{PossibleValuesParser, RangedU64ValueParser, TypedValueParser as _};
+use clap::builder::{
+    NonEmptyStringValueParser, PossibleValuesParser, RangedU64ValueParser, TypedValueParser as _,
+};
 use clap::{Arg, ArgMatches, Command, value_parser};
 use millrace_crds::listeners::{
     AnonymousAccess, GRPC, LISTENERS, ListenerKind, ListenerOption, TlsMode,
 };
 use millrace_server::config::{
-    CONNECTIONS_DEFAULT, ListenerConfig, ListenerSettings, PageSettings, memory_limit_default,
+    CONNECTIONS_DEFAULT, ListenerConfig, ListenerSettings, MqttSettings, PageSettings,
+    memory_limit_default,
 };
 
 use super::descriptors;
@@ -35,7 +38,7 @@ impl clap::Args for ListenerOptions {
         let others = LISTENERS.iter().flat_map(|kind| {
             let own = addresses(kind).into_iter().chain(namespace(kind));
             let own = own.chain(limits(kind)).chain(create_topics(kind));
-            own.chain(page_options(kind))
+            own.chain(page_options(kind)).chain(mqtt_options(kind))
         });
         let all = limits(&GRPC).into_iter().chain(others);
         command.args(all.map(|arg| arg.help_heading("Listeners")))
@@ -130,17 +133,41 @@ fn host(text: &str) -> Result<String, &'static str> {
 }
 
 fn page_settings(matches: &ArgMatches, kind: &ListenerKind) -> PageSettings {
-    let hosts = matches.try_get_many::<String>(&kind.flag(ListenerOption::Hosts));
     PageSettings {
         hides_payloads: given(matches, kind, ListenerOption::Payloads) == Some(false),
-        hosts: hosts
-            .ok()
-            .flatten()
-            .into_iter()
-            .flatten()
-            .cloned()
-            .collect(),
+        hosts: all_given(matches, kind, ListenerOption::Hosts),
         anonymous: given(matches, kind, ListenerOption::Anonymous),
+    }
+}
+
+fn mqtt_options(kind: &ListenerKind) -> Vec<Arg> {
+    if !kind.is_for_mqtt() {
+        return Vec::new();
+    }
+    vec![
+        option(kind, ListenerOption::Topic, "NAME")
+            .value_parser(NonEmptyStringValueParser::new())
+            .help("Exchange whose subjects are the topics of MQTT [default: amq.topic]"),
+        option(kind, ListenerOption::AllowedOrigins, "ORIGIN,...")
+            .value_parser(origin)
+            .value_delimiter(',')
+            .action(clap::ArgAction::Append)
+            .help(
+                "Web pages that may connect to MQTT by WebSocket, such as https://app.example.com, \
+                 or * for all [default: none]",
+            ),
+    ]
+}
+
+fn origin(text: &str) -> Result<String, &'static str> {
+    let is_made_of = |part: &str, others: &[u8]| {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || others.contains(&byte);
+        !part.is_empty() && part.bytes().all(is_plain)
+    };
+    let is_origin = |(scheme, host)| is_made_of(scheme, b"+-.") && is_made_of(host, b"-._:[]");
+    match text == "*" || text.split_once("://").is_some_and(is_origin) {
+        true => Ok(text.to_ascii_lowercase()),
+        false => Err("must be * or SCHEME://HOST[:PORT], without a path or wildcard"),
     }
 }
 
@@ -200,6 +227,10 @@ fn settings(matches: &ArgMatches, kind: &'static ListenerKind) -> ListenerSettin
         creates_topics: creates_topics.unwrap_or(usual.creates_topics),
         advertised: None,
         page: page_settings(matches, kind),
+        mqtt: MqttSettings {
+            topic: given(matches, kind, ListenerOption::Topic),
+            origins: all_given(matches, kind, ListenerOption::AllowedOrigins),
+        },
         namespace: given(matches, kind, ListenerOption::Namespace).unwrap_or(usual.namespace),
         tls: given(matches, kind, ListenerOption::Tls).unwrap_or(usual.tls),
         connections_max: connections_max.unwrap_or(usual.connections_max),
@@ -208,7 +239,7 @@ fn settings(matches: &ArgMatches, kind: &'static ListenerKind) -> ListenerSettin
 
 /// True for a protocol whose connections are known to take little memory.
 fn has_light_connections(kind: &ListenerKind) -> bool {
-    kind.protocol == "amqp"
+    kind.protocol == "amqp" || kind.is_for_mqtt()
 }
 
 /// The number of such connections for a process with these limits of open files and of memory.
@@ -226,6 +257,12 @@ fn given<T: Clone + Send + Sync + 'static>(
     option: ListenerOption,
 ) -> Option<T> {
     matches.try_get_one(&kind.flag(option)).ok()?.cloned()
+}
+
+/// The values of an option that is a list.
+fn all_given(matches: &ArgMatches, kind: &ListenerKind, option: ListenerOption) -> Vec<String> {
+    let values = matches.try_get_many::<String>(&kind.flag(option));
+    values.into_iter().flatten().flatten().cloned().collect()
 }
 
 #[cfg(test)]
@@ -287,6 +324,28 @@ mod tests {
         for wrong in ["--ui-hosts=a:80", "--ui-hosts=*", "--sqs-payloads=false"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn the_listener_for_mqtt_has_options_of_its_own() {
+        let mqtt = |line: &str| parse(line).map(|it| it.others[0].settings.mqtt.clone());
+        assert_eq!(
+            mqtt("--mqtt-listen=[::]:1").unwrap(),
+            MqttSettings::default()
+        );
+        let line = "--mqtt-listen=[::]:1 --mqtt-topic=fleet \
+                    --mqtt-allowed-origins=https://A.b,http://[::1]:80,*";
+        let origins = ["https://a.b", "http://[::1]:80", "*"];
+        let expected = MqttSettings {
+            topic: Some("fleet".to_owned()),
+            origins: origins.map(str::to_owned).into(),
+        };
+        assert_eq!(mqtt(line).unwrap(), expected);
+        for wrong in ["a.b", "https://a.b/", "https://*.b", "null", "://a"] {
+            let line = format!("--mqtt-allowed-origins={wrong}");
+            assert!(parse(&line).is_err(), "{wrong}");
+        }
+        assert!(parse("--amqp-topic=fleet").is_err());
     }
 
     #[test]

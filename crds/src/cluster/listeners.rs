@@ -16,6 +16,11 @@ use serde_json::{Map, Value};
 use super::{ClientService, HOST_PATTERN, annotations};
 use crate::listeners::{Addressing, AnonymousAccess, LISTENERS, ListenerKind, TlsMode};
 
+/// The name of a Kubernetes object.
+const TOPIC_PATTERN: &str = "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$";
+/// `*`, or a scheme and a host with an optional port, as browsers write them.
+const ORIGIN_PATTERN: &str = r"^(\*|[a-z][-a-z0-9+.]*://[-a-zA-Z0-9._:\[\]]+)$";
+
 /// The listeners that a cluster asks for, in the order of the table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listeners(pub Vec<(&'static ListenerKind, Listener)>);
@@ -38,7 +43,7 @@ pub struct Listener {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsMode>,
     /// Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-    /// 4096, and for `amqp` as many more as the memory of a broker allows.
+    /// 4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_048_576))]
     pub max_connections: Option<u32>,
@@ -77,6 +82,16 @@ pub struct Listener {
     /// and actions. The brokers restart when it changes. Default: `ReadOnly`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub anonymous: Option<AnonymousAccess>,
+    /// The Topic, an exchange, whose subjects are the topics of MQTT, in the namespace of each
+    /// client. The brokers restart when it changes. Default: `amq.topic`, which needs no YAML.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = TOPIC_PATTERN))]
+    pub topic: Option<String>,
+    /// The web pages that may connect by WebSocket, such as `https://app.example.com`, or `*` for
+    /// all. The brokers restart when it changes. At most 64. Default: no page.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(max = 300), regex(pattern = ORIGIN_PATTERN)))]
+    pub allowed_origins: Vec<String>,
 }
 
 /// Settings for the Service and the address of one broker.
@@ -181,6 +196,7 @@ fn narrowed(mut schema: Value, kind: &ListenerKind) -> Value {
             "advertisedHost" | "advertisedPort" => is_single,
             "service" | "brokers" => has_services,
             "payloads" | "hosts" | "anonymous" => kind.is_for_page(),
+            "topic" | "allowedOrigins" => kind.is_for_mqtt(),
             "tlsPort" => !has_services,
             _ => true,
         });

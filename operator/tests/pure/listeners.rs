@@ -138,6 +138,8 @@ fn a_row_of_the_table_is_all_that_pods_services_and_policy_need() {
         payloads: None,
         hosts: Vec::new(),
         anonymous: None,
+        topic: None,
+        allowed_origins: Vec::new(),
     };
     desired.listeners.0.push((&LINE, listener));
 

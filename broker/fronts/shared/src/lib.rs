@@ -17,7 +17,9 @@ pub use acceptor::{Acceptor, CONNECTIONS_DEFAULT, Encryption, Recognition, liste
 pub use connection::Connection;
 pub use counters::{Counters, ProtocolCounts, Refusals};
 pub use link::{Link, Purpose};
-pub use listener::{Front, Listener, ListenerSettings, Mount, PageSettings, Services};
+pub use listener::{
+    Front, Listener, ListenerSettings, Mount, MqttSettings, PageSettings, Services,
+};
 pub use memory::{Backlog, Budget, Charge, Portion, Reservation, Share, Shares, Unread};
 pub use meter::{Meter, MeterReading};
 pub use millrace_crds::listeners::{Addressing, AnonymousAccess, ListenerKind, TlsMode};

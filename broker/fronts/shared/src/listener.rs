@@ -61,6 +61,17 @@ pub struct ListenerSettings {
     pub advertised: Option<String>,
     /// Only the listener of the web page reads these.
     pub page: PageSettings,
+    /// Only the listener for MQTT reads these.
+    pub mqtt: MqttSettings,
+}
+
+/// Where the topics of MQTT are, and which web pages may connect.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MqttSettings {
+    /// Name of the exchange whose subjects are the topics; `None` for `amq.topic`.
+    pub topic: Option<String>,
+    /// Values of `Origin` that may open a WebSocket; `*` stands for all.
+    pub origins: Vec<String>,
 }
 
 /// What the web page shows, and under which names.
@@ -94,6 +105,7 @@ impl ListenerSettings {
             creates_topics: true,
             advertised: None,
             page: PageSettings::default(),
+            mqtt: MqttSettings::default(),
         }
     }
 }

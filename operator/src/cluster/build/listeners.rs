@@ -27,6 +27,7 @@ pub(super) fn variables(desired: &Desired) -> Vec<EnvVar> {
         let create_topics = listener.create_topics.map(|it| it.to_string());
         let anonymous = listener.anonymous.map(|it| it.word().to_owned());
         let hosts = kind.is_for_page().then(|| page_hosts(desired, listener));
+        let origins = Some(listener.allowed_origins.join(",")).filter(|it| !it.is_empty());
         for (option, value) in [
             (
                 ListenerOption::Listen,
@@ -49,6 +50,8 @@ pub(super) fn variables(desired: &Desired) -> Vec<EnvVar> {
             ),
             (ListenerOption::Hosts, hosts),
             (ListenerOption::Anonymous, anonymous),
+            (ListenerOption::Topic, listener.topic.clone()),
+            (ListenerOption::AllowedOrigins, origins),
         ] {
             variables.extend(value.map(|value| pod::variable(&kind.variable(option), value)));
         }
