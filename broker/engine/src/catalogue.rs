@@ -60,6 +60,7 @@ pub use declared::{
     DeclaredQueue, DeclaredSpec, DeclaredTopic, DeletionPolicy, Removed,
 };
 pub use exchanges::{EXCHANGE_BINDINGS_MAX, ExchangeCommand, NAMESPACE_BINDINGS_MAX, not_stored};
+pub use exchanges::{EXCHANGE_LISTENERS_MAX, ExchangeListener, ListenerChange};
 pub use history::REMOVED_BINDINGS_MAX;
 pub use placed::{Capacity, Object, ObjectKind};
 pub use problem::{DEAD_LETTER_HOPS_MAX, Problem, ProblemKind};

@@ -89,6 +89,7 @@ impl Routines {
             return;
         }
         self.node.pumps.cancel();
+        self.node.live.stop();
         self.node
             .workers
             .inboxes
@@ -277,6 +278,7 @@ impl Broker {
     async fn drain_once(&self) {
         self.begin_drain();
         self.node.pumps.stop().await;
+        self.node.leave_exchanges().await;
         self.node.peers.snapshots.stop().await;
         let mut drained = Vec::new();
         for inbox in &self.node.workers.inboxes {

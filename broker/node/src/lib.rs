@@ -80,7 +80,7 @@ pub use broker::{
     PublishFuture, Registered, Registration, Route, ShardLeader, TopologyDelta, Wanted,
 };
 pub use catalogue::placement::standing::{Blocker, BlockerReason, MemberStanding, ShardStanding};
-pub use catalogue::routing::header_value;
+pub use catalogue::routing::{MessageRoutes, header_value};
 pub use catalogue::view::{Capacity, CatalogueView, Object, ObjectKind};
 pub use client_sessions::api::{
     ClientConfirm, ClientEvent, ClientWill, ConnectClient, Farewell, SessionEnd, SessionStart,
@@ -99,8 +99,12 @@ pub use groups::calls::{
 pub use groups::subscription::assigned_partitions;
 pub use host::{Host, Join, SystemHost};
 pub use inboxes::ClientFigures;
+pub use live::confirm::LiveConfirm;
 pub use live::delivery::LiveDelivery;
+pub use live::figures::LiveFigures;
 pub use live::message::LiveMessage;
+pub use live::publishing::LiveExchange;
+pub use live::watcher::{Takes, WATCHER_SUBSCRIPTIONS_MAX, WatchOptions, Watcher};
 pub use millrace_engine::catalogue::{Hosting, Leading, NODE_ADDRESSES_MAX, NodeAddress};
 pub use millrace_engine::command::Change;
 pub use millrace_engine::{BrowseCursor, PageSize, ReadOrder};

@@ -1,5 +1,109 @@
 //! Messages that go from an exchange to subscribers who are connected now, and to the inboxes of
 //! lasting sessions.
+//!
+//! The publisher's task itself matches a message in this node's `index`, and appends it to the
+//! `backlog` of each `watcher`. Other nodes and the shards get it through numbered `lanes`. The
+//! catalogue says who that is, and `registration` keeps this node's entry there.
+//!
+//! Promises: the messages of one publisher arrive in order, and none twice. A watcher that misses
+//! a message which it should get with QoS 1 or 2 is ended. Nothing here touches a disk.
 
+mod backlog;
+pub(crate) mod confirm;
 pub(crate) mod delivery;
+pub(crate) mod figures;
+pub(crate) mod frames;
+mod hub;
+mod index;
+mod lanes;
 pub(crate) mod message;
+pub(crate) mod publishing;
+mod registration;
+mod sending;
+pub(crate) mod watcher;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::task::Poll;
+
+use millrace_types::{Address, LiveSource};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use crate::node::draining;
+use backlog::BacklogBudget;
+use figures::LiveCounters;
+use hub::ExchangeHub;
+use lanes::LaneTarget;
+
+/// What the watchers and lanes of all exchanges on a node share.
+pub(crate) struct LiveState {
+    /// The exchanges that are in use on this node.
+    hubs: Mutex<BTreeMap<Address, Weak<ExchangeHub>>>,
+    source: OnceLock<LiveSource>,
+    /// The number that was given to a message last.
+    last_number: AtomicU64,
+    budget: Arc<BacklogBudget>,
+    /// Bytes in all lanes.
+    lane_bytes: AtomicUsize,
+    /// Limits the calls that are under way to each node and shard.
+    calls: Mutex<BTreeMap<LaneTarget, Arc<Semaphore>>>,
+    /// The exchanges of which all nodes are known to know that they have lasting sessions.
+    noted: Mutex<BTreeSet<Address>>,
+    /// Held while an exchange is added to `noted`.
+    noting: tokio::sync::Mutex<()>,
+    counters: LiveCounters,
+    stopped: CancellationToken,
+}
+
+impl LiveState {
+    /// `memory_bytes_max` is the node's memory for message bodies.
+    pub(crate) fn new(memory_bytes_max: u64) -> Self {
+        Self {
+            hubs: Mutex::default(),
+            source: OnceLock::new(),
+            last_number: AtomicU64::new(0),
+            budget: Arc::new(BacklogBudget::new(memory_bytes_max)),
+            lane_bytes: AtomicUsize::new(0),
+            calls: Mutex::default(),
+            noted: Mutex::default(),
+            noting: tokio::sync::Mutex::new(()),
+            counters: LiveCounters::default(),
+            stopped: CancellationToken::new(),
+        }
+    }
+
+    /// Ends all watchers and tasks. Undecided messages get an unknown outcome.
+    pub(crate) fn stop(&self) {
+        self.stopped.cancel();
+        for hub in self.hubs() {
+            hub.watchers().end_all(&draining());
+        }
+    }
+
+    fn hubs(&self) -> Vec<Arc<ExchangeHub>> {
+        lock(&self.hubs)
+            .values()
+            .filter_map(Weak::upgrade)
+            .collect()
+    }
+}
+
+/// No code of this module panics while it holds a lock.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Lets the other tasks of this thread run once.
+async fn give_way() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}

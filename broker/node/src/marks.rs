@@ -172,7 +172,7 @@ fn key(message: &[u8]) -> Option<OrderKey> {
 }
 
 /// A time in milliseconds, rounded up: a message is never early. Times before 1970 are past.
-fn wall(time: prost_types::Timestamp) -> Wall {
+pub(crate) fn wall(time: prost_types::Timestamp) -> Wall {
     Wall::from_millis(rounded_up(time.seconds, time.nanos))
 }
 

@@ -25,6 +25,7 @@ use crate::disk::LocalDisk;
 use crate::disk::bodies::Bodies;
 use crate::host::Host;
 use crate::host::clock::{TimeOfDay, WallClock};
+use crate::live::LiveState;
 use crate::peers::Peers;
 use crate::pumps::Pumps;
 use crate::shards::slots::Slots;
@@ -46,6 +47,7 @@ pub(super) struct Node {
     pub(super) disk: LocalDisk,
     pub(super) pumps: Pumps,
     pub(super) held: HeldPublishes,
+    pub(super) live: LiveState,
     pub(super) catalogue: LocalCatalogue,
     pub(super) peers: Peers,
     pub(super) figures: Figures,

@@ -6,6 +6,7 @@
 //! destination.
 
 mod commands;
+mod listeners;
 mod problems;
 mod routing;
 
@@ -23,6 +24,8 @@ use crate::exchange::{BindingIndex, DeclaredExchange, ExchangeBinding};
 
 pub use commands::{EXCHANGE_BINDINGS_MAX, ExchangeCommand, NAMESPACE_BINDINGS_MAX, not_stored};
 pub(super) use commands::{check_declared, check_kind, check_name};
+pub(super) use listeners::ListenerEntry;
+pub use listeners::{EXCHANGE_LISTENERS_MAX, ExchangeListener, ListenerChange};
 pub(super) use problems::{unmatchable, unused_settings};
 
 /// The exchange that is at an address, given the object that is declared there. A stored topic
@@ -121,6 +124,7 @@ impl Catalogue {
         let is_exchange = topology.exchange(address).is_some();
         if was_exchange && !is_exchange {
             gone.extend(topology.routes.of(address).cloned());
+            topology.unwatch_deleted(address);
         }
         for binding in &gone {
             topology.remove_route(binding);

@@ -7,12 +7,15 @@ use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::{Address, CLIENT_OBJECTS_LEVEL, EXCHANGES_LEVEL, LogId, RULES_LEVEL, ShardId};
+use millrace_types::{
+    Address, CLIENT_OBJECTS_LEVEL, EXCHANGES_LEVEL, LIVE_LEVEL, LogId, RULES_LEVEL, ShardId,
+};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::clients::Origin;
 use super::declared::DeclaredBinding;
+use super::exchanges::ListenerEntry;
 use super::objects::Objects;
 use super::placed::{Object, Part, Placed, PlacedState};
 use super::problem::{self, Problem};
@@ -47,6 +50,9 @@ pub struct Topology {
     /// All bindings of exchanges. Computed, not stored.
     #[serde(skip)]
     pub(super) routes: BindingIndex,
+    /// The nodes and shards that get all messages of an exchange.
+    #[serde(skip)]
+    pub(super) listeners: SharedSet<ListenerEntry>,
 }
 
 numbered! { struct Topology {
@@ -54,6 +60,7 @@ numbered! { struct Topology {
     2: resources since CLIENT_OBJECTS_LEVEL,
     40: files since RULES_LEVEL,
     110: client_routes since EXCHANGES_LEVEL,
+    230: listeners since LIVE_LEVEL,
 } }
 
 impl Topology {

@@ -9,6 +9,15 @@ use prost::Message as _;
 use super::view::CatalogueView;
 use crate::pumps::has_header;
 
+/// Where a message goes that is sent to an exchange.
+#[derive(Debug, Default)]
+pub struct MessageRoutes<'a> {
+    /// The queues and stored topics, in order of their addresses.
+    pub targets: Vec<&'a Address>,
+    /// The exchanges that it passes and that have watchers or lasting sessions.
+    pub listened: Vec<&'a Address>,
+}
+
 impl CatalogueView {
     /// Whether queues of a stored topic's own namespace are bound to it.
     #[must_use]
@@ -38,12 +47,31 @@ impl CatalogueView {
         keys: &[&str],
         headers: &[Header],
     ) -> Result<Vec<&'a Address>, Refusal> {
+        Ok(self.routes(exchange, keys, headers)?.targets)
+    }
+
+    /// Like `route`, with the exchanges whose listeners get the message.
+    ///
+    /// # Errors
+    /// As `route`.
+    pub fn routes<'a>(
+        &'a self,
+        exchange: &'a Address,
+        keys: &[&str],
+        headers: &[Header],
+    ) -> Result<MessageRoutes<'a>, Refusal> {
         let values = |name: &str| -> Vec<HeaderValue> {
             let named = headers.iter().filter(|header| header.name == name);
             named.map(|it| header_value(it.value.as_ref())).collect()
         };
-        let headers = &values;
-        Ok(self.topology()?.route(exchange, Envelope { keys, headers }))
+        let (topology, headers) = (self.topology()?, &values);
+        let (targets, passed) = topology.trace(exchange, Envelope { keys, headers });
+        let mut listened = Vec::new();
+        if topology.has_listeners() {
+            let passed = passed.into_iter();
+            listened.extend(passed.filter(|it| topology.listeners(it).next().is_some()));
+        }
+        Ok(MessageRoutes { targets, listened })
     }
 }
 

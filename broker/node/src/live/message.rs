@@ -11,6 +11,7 @@ use millrace_types::{ErrorCode, Qos, Refusal, Wall};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
+use super::backlog::BudgetCharge;
 use crate::marks;
 
 /// Format version of an encoded message.
@@ -35,6 +36,8 @@ pub struct LiveMessage {
     /// The encoded `v1::Message`, without a length before it.
     pub record: Bytes,
     cache: OnceLock<Box<dyn Any + Send + Sync>>,
+    /// Counts the message against the node's budget, from its first backlog on.
+    pub(super) charge: OnceLock<BudgetCharge>,
 }
 
 /// What precedes the record.
@@ -67,7 +70,14 @@ impl LiveMessage {
             ttl_ms: message.ttl.map(marks::millis),
             record: message.encode_to_vec().into(),
             cache: OnceLock::new(),
+            charge: OnceLock::new(),
         }
+    }
+
+    /// True if a message is due after `now`. Only queues can hold it back, so no subscriber gets it.
+    #[must_use]
+    pub fn is_delayed(message: &v1::Message, now: Wall) -> bool {
+        message.deliver_at.is_some_and(|due| marks::wall(due) > now)
     }
 
     /// The message as it is stored and sent to other nodes.
@@ -107,6 +117,7 @@ impl LiveMessage {
             ttl_ms: head.ttl_ms,
             record: bytes.slice_ref(record),
             cache: OnceLock::new(),
+            charge: OnceLock::new(),
         })
     }
 
@@ -163,6 +174,7 @@ impl Clone for LiveMessage {
             sender: self.sender.clone(),
             record: self.record.clone(),
             cache: OnceLock::new(),
+            charge: OnceLock::new(),
             ..*self
         }
     }

@@ -27,6 +27,7 @@ use crate::disk::readers::Readers;
 use crate::disk::recovery::{self, Apply, Opened, Recovered, Unusable};
 use crate::host::clock::WallClock;
 use crate::host::{Host, Join};
+use crate::live::LiveState;
 use crate::peers::Peers;
 use crate::peers::network::Network;
 use crate::peers::snapshots::Snapshots;
@@ -99,6 +100,7 @@ pub(crate) fn start(
     let (now, readers) = (host.now(), Readers::new(options.memory_bytes_max));
     let node = Arc::new(Node {
         catalogue: LocalCatalogue::new(view, options.feature_level_max),
+        live: LiveState::new(options.memory_bytes_max),
         options,
         phase,
         wall_clock: WallClock::new(now, host.wall()),

@@ -23,6 +23,8 @@ use millrace_types::{LogId, NodeId, Offset, Refusal, ShardId, Wall};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::live::frames::LiveFrame;
+
 pub(crate) use answering::answer;
 pub(crate) use current::unsure;
 
@@ -163,6 +165,9 @@ pub(crate) enum Question {
         /// The number that the source has given each message.
         numbers: Vec<u64>,
     },
+    /// Messages for the node's watchers, which follow the question. Answer: a `Reach` for each.
+    /// Nodes below the feature level `LIVE_LEVEL` do not know this question.
+    Live(LiveFrame),
 }
 
 impl Question {
@@ -187,6 +192,7 @@ impl Question {
             | Self::Revision
             | Self::Lease
             | Self::Leases
+            | Self::Live(_)
             | Self::Figures { .. }
             | Self::ReadTimed { .. }
             | Self::Await { .. }

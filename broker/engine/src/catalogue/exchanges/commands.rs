@@ -15,6 +15,7 @@ use super::super::declared::{Declared, DeclaredSpec, DeletionPolicy};
 use super::super::placed::PlacedState;
 use super::super::room::within;
 use super::super::{Catalogue, DELTA_OBJECTS_MAX};
+use super::ListenerChange;
 use crate::exchange::{DeclaredExchange, ExchangeBinding, ExchangeType, WEIGHT_MAX};
 
 /// Upper bound of the bindings of all exchanges in a namespace, for those that clients make.
@@ -40,6 +41,8 @@ pub enum ExchangeCommand {
         /// Refuses if the exchange has bindings.
         if_unused: bool,
     },
+    /// Changes who gets the messages of exchanges besides their bindings.
+    Listen(ListenerChange),
 }
 
 impl Catalogue {
@@ -50,6 +53,7 @@ impl Catalogue {
     ) -> Result<bool, Refusal> {
         match command {
             ExchangeCommand::Bind { made, removed } => self.bind_exchanges(made, removed, now),
+            ExchangeCommand::Listen(change) => self.change_listeners(change, now),
             ExchangeCommand::Delete {
                 exchange,
                 if_unused,

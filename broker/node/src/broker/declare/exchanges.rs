@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use futures::future::join;
-use millrace_engine::catalogue::{CatalogueCommand, ExchangeCommand};
+use millrace_engine::catalogue::{CatalogueCommand, ExchangeCommand, ListenerChange};
 use millrace_types::Refusal;
 
-use super::{Attempts, Broker, CatalogueView};
+use super::{APPLY_WAIT_MAX, Attempts, Broker, CatalogueView};
+use crate::node::{Node, unanswered};
 
 impl Broker {
     /// Changes exchanges or their bindings. Returns when no node routes without the change.
@@ -41,5 +42,28 @@ impl Broker {
     /// an election.
     pub async fn routing_view(&self) -> Result<Arc<CatalogueView>, Refusal> {
         self.node.routing_view().await
+    }
+}
+
+impl Node {
+    /// Changes the listeners of exchanges. Returns the revision when this node's view has it.
+    pub(crate) async fn change_listeners(&self, change: ListenerChange) -> Result<u64, Refusal> {
+        let exchange = Some(ExchangeCommand::Listen(change));
+        let command = CatalogueCommand::Exchange { exchange };
+        let revision = Attempts::new(self).order_surely(command).await?;
+        let mut views = self.catalogue.view.subscribe();
+        tokio::select! {
+            biased;
+            // The node owns the sender, so the channel is open.
+            _ = views.wait_for(|view| view.revision() >= revision) => Ok(revision),
+            () = self.host.sleep(APPLY_WAIT_MAX) => Err(unanswered()),
+        }
+    }
+
+    /// Like `change_listeners`, and returns when no node routes without the change.
+    pub(crate) async fn add_listener(&self, change: ListenerChange) -> Result<(), Refusal> {
+        let revision = self.change_listeners(change).await?;
+        self.outlast(self.leases_left().await, revision).await;
+        Ok(())
     }
 }

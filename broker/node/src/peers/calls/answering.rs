@@ -17,6 +17,7 @@ use serde::Serialize;
 use super::steering::encode_roster;
 use super::{Cursors, Question, Records, TimedRecords, asking, decode, encode_answer};
 use crate::catalogue::logs::Extent;
+use crate::live::frames;
 use crate::node::options::RETRY_AFTER_MS;
 use crate::node::{Node, not_leader};
 use crate::peers::leaders::Led;
@@ -37,7 +38,7 @@ pub(crate) fn answer(node: &Arc<Node>, from: NodeId, request: Bytes) -> BoxFutur
 }
 
 impl Node {
-    async fn answer(&self, from: NodeId, question: Question, body: Bytes) -> Bytes {
+    async fn answer(self: &Arc<Self>, from: NodeId, question: Question, body: Bytes) -> Bytes {
         match question {
             Question::Propose { shard, command } => {
                 encoded(self.take_order(shard, command, body).await)
@@ -96,6 +97,7 @@ impl Node {
                     .note(from, free_bytes, reserve_bytes, now);
                 encoded(Ok(()))
             }
+            Question::Live(frame) => encoded(frames::answer(self, frame, &body).await),
             Question::Revision => encoded(self.revision_here().await),
             Question::Lease => encoded(self.grant_lease(from).await),
             Question::Leases => encoded(self.leases_here().await),

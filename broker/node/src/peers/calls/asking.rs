@@ -247,6 +247,17 @@ impl Node {
         answer.inspect_err(|refusal| self.note_leader(shard, refusal))
     }
 
+    /// Asks a node a question that concerns no shard; `None` if it refuses or does not answer.
+    pub(crate) async fn ask_node<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        question: &Question,
+        body: &[u8],
+    ) -> Option<T> {
+        let answer = self.peers.network.call(node, encode(question, body));
+        decode_answer(&answer.await.ok()?)?.0.ok()
+    }
+
     /// The encoded answer of a node to a question about a shard.
     pub(super) async fn answer_of(
         &self,

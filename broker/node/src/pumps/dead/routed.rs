@@ -3,7 +3,8 @@
 //! Every target queue gets its letters under their outbox numbers and in order, and refuses numbers
 //! that it has passed. So a step can be repeated by any leader, and no queue gets a letter twice. A
 //! letter leaves the outbox when all of its targets have it. Stored topics recognise a repeated
-//! letter only within their dedup window, so they get it last.
+//! letter only within their dedup window, so they get it after the queues. Watchers and inboxes
+//! recognise no repeated letter, and come last.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,6 +38,10 @@ struct Letter {
     record: Bytes,
     key: Option<Vec<u8>>,
     targets: Vec<Address>,
+    /// The exchanges whose watchers and inboxes get the letter.
+    listened: Vec<Address>,
+    /// True if one of those has taken it.
+    is_heard: bool,
 }
 
 /// Routes the first letters of an outbox, and removes those that are done.
@@ -54,7 +59,7 @@ pub(super) async fn send(
         false => node.routing_view().await,
     };
     let view = view.map_err(refused)?;
-    let letters = letters(node, &view, place, outbox).await?;
+    let mut letters = letters(node, &view, place, outbox).await?;
     let mut end = outbox.first + letters.len() as u64;
     let mut ended = None;
     let mut by_target: BTreeMap<&Address, Vec<&Letter>> = BTreeMap::new();
@@ -89,6 +94,9 @@ pub(super) async fn send(
                 (end, ended) = (letter.number, Some(why));
             }
         }
+    }
+    if let Err((number, why)) = to_listeners(node, &view, &mut letters, end).await {
+        (end, ended) = (number, Some(why));
     }
     if end > outbox.first {
         order(node, shard, confirmation(queue, &letters, end)).await?;
@@ -138,11 +146,14 @@ async fn letters(
         if route.to.is_queue() {
             await_listing(node, view, &by_subject(&route, &decoded)).await?;
         }
+        let (targets, listened) = targets(view, &route, &decoded).map_err(refused)?;
         letters.push(Letter {
             number: dead.number,
             record,
             key: decoded.key_bytes().map(<[u8]>::to_vec),
-            targets: targets(view, &route, &decoded).map_err(refused)?,
+            targets,
+            listened,
+            is_heard: false,
         });
     }
     Ok(letters)
@@ -163,11 +174,12 @@ fn by_subject(route: &DeadRoute, letter: &Message) -> Address {
     }
 }
 
+/// The queues and stored topics that get a letter, and the exchanges whose listeners do.
 fn targets(
     view: &CatalogueView,
     route: &DeadRoute,
     letter: &Message,
-) -> Result<Vec<Address>, Refusal> {
+) -> Result<(Vec<Address>, Vec<Address>), Refusal> {
     let named = by_subject(route, letter);
     let mut keys = vec![letter.subject.as_str()];
     for header in letter.headers.iter().filter(|it| it.name == MORE_KEYS) {
@@ -183,9 +195,35 @@ fn targets(
     } else {
         &route.to
     };
-    let mut targets = view.route(start, &keys, &routing_headers(letter))?;
+    let routes = view.routes(start, &keys, &routing_headers(letter))?;
+    let mut targets = routes.targets;
     targets.retain(|target| !is_cycle(&letter.death_counts, &target.to_string()));
-    Ok(targets.into_iter().cloned().collect())
+    let owned = |all: Vec<&Address>| all.into_iter().cloned().collect();
+    Ok((owned(targets), owned(routes.listened)))
+}
+
+/// Gives the letters below `end` to watchers and inboxes.
+async fn to_listeners(
+    node: &Arc<Node>,
+    view: &CatalogueView,
+    letters: &mut [Letter],
+    end: u64,
+) -> Result<(), Halt> {
+    let mut confirms = Vec::new();
+    for letter in letters {
+        if letter.number < end
+            && !letter.listened.is_empty()
+            && let Ok(decoded) = Message::decode(letter.record.clone())
+        {
+            let exchanges: Vec<&Address> = letter.listened.iter().collect();
+            let confirm = node.pass_to_listeners(view, &exchanges, &decoded).await;
+            confirms.push((letter, confirm));
+        }
+    }
+    for (letter, confirm) in confirms {
+        letter.is_heard = confirm.await.map_err(|it| (letter.number, refused(it)))?;
+    }
+    Ok(())
 }
 
 async fn to_queue(
@@ -245,7 +283,9 @@ async fn to_topic(
 
 /// The command that removes the letters below `number` from the outbox.
 fn confirmation(queue: LogId, letters: &[Letter], number: u64) -> Command {
-    let dropped = letters.iter().filter(|letter| letter.targets.is_empty());
+    let dropped = letters
+        .iter()
+        .filter(|it| it.targets.is_empty() && !it.is_heard);
     let dropped: Vec<u64> = dropped.map(|letter| letter.number).collect();
     match dropped.is_empty() {
         true => Command::ConfirmDead { queue, number },

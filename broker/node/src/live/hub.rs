@@ -1,0 +1,121 @@
+//! Everything that this node has for one exchange. It exists while a watcher, a publisher or a
+//! task uses it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
+
+use millrace_types::{Address, LiveSource, NodeId};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, watch};
+
+use super::backlog::Appended;
+use super::figures::count;
+use super::index::WatcherIndex;
+use super::lanes::LiveLanes;
+use super::lock;
+use super::message::LiveMessage;
+use super::registration::ListenerState;
+use crate::node::Node;
+
+pub(super) struct ExchangeHub {
+    pub(super) node: Arc<Node>,
+    pub(super) exchange: Address,
+    /// Id of this node.
+    pub(super) own: NodeId,
+    /// Lasting sessions live in the data shards 1 to this one.
+    pub(super) home_shards: u32,
+    watchers: RwLock<WatcherIndex>,
+    pub(super) registration: watch::Sender<ListenerState>,
+    pub(super) lanes: Mutex<LiveLanes>,
+    /// Notified when messages have left a lane.
+    pub(super) lane_room: Notify,
+    /// For each source, the number of the last message that the watchers have got from it.
+    pub(super) passed: Mutex<BTreeMap<LiveSource, u64>>,
+}
+
+/// What has become of a message on one node or shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Reach {
+    /// True if a subscription has matched.
+    pub(super) is_hit: bool,
+    /// The time by which a slow watcher delays the confirm.
+    pub(super) pause_ms: u16,
+}
+
+/// What the watchers of this node have done with a message.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct LocalReach {
+    pub(super) reach: Reach,
+    pub(super) deliveries: u64,
+    /// True if a watcher is behind, so that its task should get a turn.
+    pub(super) is_crowded: bool,
+}
+
+impl ExchangeHub {
+    pub(super) fn of(node: &Arc<Node>, exchange: &Address) -> Arc<Self> {
+        let mut hubs = lock(&node.live.hubs);
+        if let Some(hub) = hubs.get(exchange).and_then(Weak::upgrade) {
+            return hub;
+        }
+        let hub = Arc::new(Self {
+            node: Arc::clone(node),
+            exchange: exchange.clone(),
+            own: node.disk.data_dir.node(),
+            home_shards: node.disk.data_dir.data_shards(),
+            watchers: RwLock::default(),
+            registration: watch::Sender::new(ListenerState::Idle),
+            lanes: Mutex::default(),
+            lane_room: Notify::new(),
+            passed: Mutex::default(),
+        });
+        hubs.insert(exchange.clone(), Arc::downgrade(&hub));
+        hub
+    }
+
+    pub(super) fn watchers(&self) -> RwLockReadGuard<'_, WatcherIndex> {
+        self.watchers.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn watchers_mut(&self) -> RwLockWriteGuard<'_, WatcherIndex> {
+        self.watchers
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Appends a message to the backlog of each watcher on this node that takes it.
+    pub(super) fn deliver(&self, message: &Arc<LiveMessage>) -> LocalReach {
+        let (live, host) = (&self.node.live, &*self.node.host);
+        let (mut local, mut dropped, mut ended) = (LocalReach::default(), 0, 0);
+        self.watchers().each_delivery(message, |backlog, delivery| {
+            match backlog.append(delivery, &live.budget, host) {
+                Appended::Fits => local.deliveries += 1,
+                Appended::Crowded { pause_ms } => {
+                    local.deliveries += 1;
+                    local.is_crowded = true;
+                    local.reach.pause_ms = local.reach.pause_ms.max(pause_ms);
+                }
+                Appended::Dropped => dropped += 1,
+                Appended::Overflowed => ended += 1,
+                Appended::Closed => {}
+            }
+        });
+        local.reach.is_hit = local.deliveries + dropped > 0;
+        count(&live.counters.delivered, local.deliveries);
+        count(&live.counters.dropped, dropped);
+        count(&live.counters.watchers_ended, ended);
+        local
+    }
+}
+
+impl Drop for ExchangeHub {
+    fn drop(&mut self) {
+        let mut hubs = lock(&self.node.live.hubs);
+        // A successor may have taken the entry already.
+        if hubs
+            .get(&self.exchange)
+            .is_some_and(|it| it.strong_count() == 0)
+        {
+            hubs.remove(&self.exchange);
+        }
+    }
+}

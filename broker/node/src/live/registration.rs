@@ -1,0 +1,269 @@
+//! Keeps this node in the catalogue as a listener of an exchange while it has subscriptions.
+//!
+//! Publishers skip a node only after the catalogue has removed it. So a node that finds its entry
+//! gone knows that it may have missed messages. It ends the watchers with QoS 1 and 2, and only
+//! then registers again: none of them gets a later message of that publisher behind the gap.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use millrace_engine::catalogue::ListenerChange;
+use millrace_types::{Address, ErrorCode, NodeId, Refusal};
+
+use super::figures::count;
+use super::hub::ExchangeHub;
+use super::lock;
+use crate::broker::Broker;
+use crate::catalogue::view::CatalogueView;
+use crate::node::options::RETRY_AFTER_MS;
+use crate::node::{Node, draining, unanswered};
+
+/// Interval at which a node looks whether it still has subscriptions. It bounds the changes of the
+/// catalogue that clients cause by coming and going.
+const IDLE_LOOK: Duration = Duration::from_secs(30);
+/// Pause before a failed registration is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Upper bound of the time that a stopping node spends on leaving the catalogue.
+const LEAVE_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Upper bound of the wait of `note_sessions`: several elections and a lease.
+const NOTE_WAIT_MAX: Duration = Duration::from_secs(15);
+
+/// This node's entry for one exchange. In all states but `Idle`, one task takes care of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum ListenerState {
+    Idle,
+    /// The entry is being made or removed.
+    Changing,
+    /// All nodes send their messages here.
+    Listed,
+    /// The last attempt was refused; there will be another one.
+    Failed(Refusal),
+}
+
+impl ExchangeHub {
+    /// True if a subscription that is in the index by now holds for the whole cluster.
+    pub(super) fn is_registered(&self) -> bool {
+        *self.registration.borrow() == ListenerState::Listed
+    }
+
+    /// Waits until the subscriptions in the index hold for the whole cluster.
+    pub(super) async fn register(self: &Arc<Self>) -> Result<(), Refusal> {
+        self.node.find_watchable(&self.exchange).await?;
+        let mut states = self.registration.subscribe();
+        self.review_registration();
+        // A failure from before this call says nothing about it.
+        let mut is_news = false;
+        loop {
+            match &*states.borrow_and_update() {
+                ListenerState::Listed | ListenerState::Idle => return Ok(()),
+                ListenerState::Failed(refusal) if is_news => return Err(refusal.clone()),
+                ListenerState::Failed(_) | ListenerState::Changing => is_news = true,
+            }
+            tokio::select! {
+                biased;
+                () = self.node.live.stopped.cancelled() => return Err(draining()),
+                _ = states.changed() => {}
+            }
+        }
+    }
+
+    /// Starts the task that makes or removes the entry, unless it is running.
+    pub(super) fn review_registration(self: &Arc<Self>) {
+        let begin = |state: &mut ListenerState| {
+            let is_idle = *state == ListenerState::Idle;
+            if is_idle {
+                *state = ListenerState::Changing;
+            }
+            is_idle
+        };
+        if !self.registration.send_if_modified(begin) {
+            return;
+        }
+        let hub = Arc::clone(self);
+        self.node.host.spawn(Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = hub.node.live.stopped.cancelled() => {}
+                () = hub.keep_registration() => {}
+            }
+        }));
+    }
+
+    async fn keep_registration(&self) {
+        loop {
+            if self.watchers().subscription_count() == 0 {
+                // If this fails, the next message for this node starts another attempt.
+                self.node.unwatch_own(Some(&self.exchange)).await.ok();
+                if self.set_if_unused(ListenerState::Idle) {
+                    return;
+                }
+            }
+            match self.enter().await {
+                Ok(Some(since)) => self.stay_listed(since).await,
+                Ok(None) => {}
+                Err(refusal) => {
+                    if matches!(refusal.code, ErrorCode::NoSuchTopic | ErrorCode::WrongKind) {
+                        self.watchers().end_all(&refusal);
+                    }
+                    self.registration
+                        .send_replace(ListenerState::Failed(refusal));
+                    self.node.host.sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Makes the entry. Returns its revision; `None` if it has been removed again already.
+    async fn enter(&self) -> Result<Option<u64>, Refusal> {
+        self.node.find_watchable(&self.exchange).await?;
+        let (exchange, node) = (self.exchange.clone(), self.own);
+        let change = ListenerChange::Watch { exchange, node };
+        self.node.add_listener(change).await?;
+        let view = self.node.catalogue.view.borrow();
+        Ok(view.topology()?.watched_since(&self.exchange, node))
+    }
+
+    /// Returns when the entry has been removed, or is not needed any more.
+    async fn stay_listed(&self, since: u64) {
+        self.registration.send_replace(ListenerState::Listed);
+        let mut views = self.node.catalogue.view.subscribe();
+        // A node that has lost its catalogue would not notice its removal.
+        let is_gone = |view: &Arc<CatalogueView>| {
+            let topology = view.topology().ok();
+            topology.and_then(|it| it.watched_since(&self.exchange, self.own)) != Some(since)
+        };
+        loop {
+            tokio::select! {
+                biased;
+                _ = views.wait_for(is_gone) => break,
+                () = self.node.host.sleep(IDLE_LOOK) => {}
+            }
+            if self.set_if_unused(ListenerState::Changing) {
+                return;
+            }
+        }
+        self.registration.send_replace(ListenerState::Changing);
+        let view = views.borrow().clone();
+        match view.topology().map(|it| it.check_watchable(&self.exchange)) {
+            Ok(Err(refusal)) => self.watchers().end_all(&refusal),
+            Ok(Ok(())) | Err(_) => {
+                let ended = self.watchers().end_assured(&skipped());
+                count(&self.node.live.counters.watchers_ended, ended);
+                let exchange = &self.exchange;
+                tracing::warn!(%exchange, ended, "other nodes have skipped this node's watchers");
+            }
+        }
+    }
+
+    /// Sets the state if there is no subscription. A new subscription is in the index before it
+    /// reads the state, so it either prevents the change or sees it.
+    fn set_if_unused(&self, next: ListenerState) -> bool {
+        self.registration.send_if_modified(|state| {
+            let is_unused = self.watchers().subscription_count() == 0;
+            if is_unused {
+                *state = next;
+            }
+            is_unused
+        })
+    }
+}
+
+impl Broker {
+    /// Records that an exchange has lasting sessions. When this returns, all nodes offer its
+    /// messages to the inboxes. Only a node's first call for an exchange has to wait.
+    ///
+    /// # Errors
+    /// `NO_SUCH_TOPIC`, `WRONG_KIND`, `LIMIT_REACHED`; a retryable refusal if the catalogue has no
+    /// leader.
+    pub async fn note_sessions(&self, exchange: &Address) -> Result<(), Refusal> {
+        self.node.note_sessions(exchange).await
+    }
+
+    /// Makes sure that this node knows an exchange, and that subscribers can use it.
+    ///
+    /// # Errors
+    /// `NO_SUCH_TOPIC`, `WRONG_KIND`; otherwise as `find`.
+    pub async fn find_watchable(&self, exchange: &Address) -> Result<(), Refusal> {
+        self.node.find_watchable(exchange).await
+    }
+}
+
+impl Node {
+    /// As `Broker::note_sessions`.
+    pub(crate) async fn note_sessions(&self, exchange: &Address) -> Result<(), Refusal> {
+        let is_noted = || lock(&self.live.noted).contains(exchange);
+        if is_noted() {
+            return Ok(());
+        }
+        let note = async {
+            let _noting = self.live.noting.lock().await;
+            if !is_noted() {
+                let change = ListenerChange::Sessions {
+                    exchange: exchange.clone(),
+                };
+                self.add_listener(change).await?;
+                lock(&self.live.noted).insert(exchange.clone());
+            }
+            Ok(())
+        };
+        tokio::select! {
+            biased;
+            noted = Box::pin(note) => noted,
+            () = self.host.sleep(NOTE_WAIT_MAX) => Err(unanswered()),
+        }
+    }
+
+    async fn find_watchable(&self, exchange: &Address) -> Result<(), Refusal> {
+        let check = |view: &CatalogueView| view.topology()?.check_watchable(exchange);
+        if check(&self.catalogue.view.borrow()).is_ok() {
+            return Ok(());
+        }
+        check(&*Box::pin(self.current_view()).await?)
+    }
+
+    /// Ends the watchers of a node that stops, and tells the others not to wait for it.
+    pub(crate) async fn leave_exchanges(&self) {
+        let is_watching = self.live.hubs().iter().any(|hub| hub.is_registered());
+        self.live.stop();
+        if is_watching {
+            tokio::select! {
+                biased;
+                // After a failure, the first publisher that misses this node removes it.
+                _ = self.unwatch_own(None) => {}
+                () = self.host.sleep(LEAVE_WAIT_MAX) => {}
+            }
+        }
+    }
+
+    async fn unwatch_own(&self, exchange: Option<&Address>) -> Result<(), Refusal> {
+        let (own, view) = (
+            self.disk.data_dir.node(),
+            self.catalogue.view.borrow().clone(),
+        );
+        let topology = view.topology()?;
+        if exchange.is_some_and(|it| topology.watched_since(it, own).is_none()) {
+            return Ok(());
+        }
+        self.unwatch(exchange.cloned(), own, view.revision()).await
+    }
+
+    /// Removes the entries that a node had at the revision `seen`.
+    pub(super) async fn unwatch(
+        &self,
+        exchange: Option<Address>,
+        node: NodeId,
+        seen: u64,
+    ) -> Result<(), Refusal> {
+        let change = ListenerChange::Unwatch {
+            exchange,
+            node,
+            seen,
+        };
+        self.change_listeners(change).await.map(drop)
+    }
+}
+
+fn skipped() -> Refusal {
+    let text = "other nodes could not reach this one, so the subscriber may have missed messages";
+    Refusal::new(ErrorCode::ShardUnavailable, text).retry_after_millis(RETRY_AFTER_MS)
+}
