@@ -116,6 +116,7 @@ pub const fn paused(wire: v1::Paused) -> Paused {
 pub fn topic(wire: &v1::TopicSpec) -> TopicSpec {
     let retention = wire.retention.unwrap_or_default();
     let exchange = wire.exchange.as_ref();
+    let rules = exchange.into_iter().flat_map(|it| &it.subjects);
     TopicSpec {
         cluster_ref: None,
         name: None,
@@ -129,6 +130,7 @@ pub fn topic(wire: &v1::TopicSpec) -> TopicSpec {
         alternate_ref: exchange.and_then(|it| topic_ref(&it.alternate)),
         internal: exchange.and_then(|it| it.internal.then_some(true)),
         delayed: exchange.and_then(|it| it.delayed.then_some(true)),
+        subjects: rules.cloned().map(Into::into).collect(),
         bindings: wire.bindings.iter().map(topic_binding).collect(),
         subscriber_namespaces: wire.subscriber_namespaces.clone(),
         partitions: wire.partitions.max(1),

@@ -18,11 +18,13 @@ mod binding;
 mod compaction;
 mod content;
 mod exchange;
+mod subjects;
 
 pub use binding::TopicBinding;
 pub use compaction::Compaction;
 pub use content::TopicContent;
 pub use exchange::{ExchangeType, TopicStorage};
+pub use subjects::SubjectRule;
 
 /// Pattern of a namespace, or of the wildcard for all of them.
 const SUBSCRIBER_PATTERN: &str = "^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$";
@@ -76,6 +78,7 @@ const SUBSCRIBER_PATTERN: &str = "^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$";
 #[x_kube(validation = exchange::only_for_logs())]
 #[x_kube(validation = exchange::without_subscribers())]
 #[x_kube(validation = exchange::not_compacted())]
+#[x_kube(validation = subjects::only_for_topic_exchanges())]
 pub struct TopicSpec {
     /// The BrokerCluster that holds the topic. Default: the only one in the namespace. Cannot be
     /// changed, added or removed once that cluster exists; a wrong name can be corrected.
@@ -110,6 +113,12 @@ pub struct TopicSpec {
     /// delays its delivery. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delayed: Option<bool>,
+    /// With `storage: None` and `type: Topic`: narrows the rights `publish` and `consume`, in every
+    /// protocol. If there are rules, a caller may use only the subjects that they grant to it. At
+    /// most 64. Default: a right covers all subjects.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64))]
+    pub subjects: Vec<SubjectRule>,
     /// Exchanges of this namespace that pass messages on to this topic, which may be an exchange
     /// itself. At most 32. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

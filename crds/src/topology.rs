@@ -97,6 +97,7 @@ pub fn compile_topic(topic: &Topic) -> Result<v1::TopologyObject, CompileError> 
         alternate: identity.topic(spec.alternate_ref.as_ref()),
         internal: spec.internal.unwrap_or_default(),
         delayed: spec.delayed.unwrap_or_default(),
+        subjects: spec.subjects.iter().cloned().map(Into::into).collect(),
         ..v1::Exchange::default()
     });
     let bindings = spec.bindings.iter().cloned();

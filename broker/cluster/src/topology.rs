@@ -7,6 +7,7 @@
 mod bindings;
 mod compaction;
 pub(crate) mod exchanges;
+mod subjects;
 mod subscribers;
 
 use std::time::Duration;

@@ -21,6 +21,15 @@ pub(super) fn settings(fields: &mut FieldTable, exchange: &Exchange) {
             fields.add(name, "yes");
         }
     }
+    let rows = exchange.subjects.iter().map(|rule| {
+        let lists = [&rule.users, &rule.groups, &rule.publish, &rule.subscribe];
+        lists.map(|texts| or_none(&texts.join(", "))).to_vec()
+    });
+    let rows: Vec<_> = rows.collect();
+    if !rows.is_empty() {
+        let text = table(&["USERS", "GROUPS", "PUBLISH", "SUBSCRIBE"], &rows);
+        fields.section("Rights by subject", &text);
+    }
 }
 
 /// Where dead letters are routed; `None` if they are not.

@@ -131,9 +131,12 @@ impl Cluster {
         if address.is_queue() || self.access().mode() == Mode::Open {
             return Ok(());
         }
-        // An outdated view may lack the exchange, and with it its rules.
-        let current = || self.broker().current_catalogue();
-        let view = self.awaiting_catalogue(caller, current).await?;
+        let mut view = self.broker().catalogue().borrow().clone();
+        if view.lookup(address).is_none() {
+            // An outdated view may lack the exchange, and with it its rules.
+            let current = || self.broker().current_catalogue();
+            view = self.awaiting_catalogue(caller, current).await?;
+        }
         let scope = self.subject_scope(caller, &view, address).await?;
         scope.check(verb, &pattern, |it| it.has_pattern(pattern))
     }

@@ -72,7 +72,7 @@ pub(super) fn exchange(
         message_bytes_max: message_bytes("topic.max_message_bytes", spec.max_message_bytes)?,
         deletion: deletion("topic", spec.deletion_policy, spec.orphan_ttl.as_ref())?,
         bindings: to_exchanges(&spec.bindings)?,
-        subjects: Vec::new(),
+        subjects: super::subjects::rules(exchange)?,
     })
 }
 

@@ -59,6 +59,7 @@ mod sqs_login;
 mod sqs_queues;
 mod strangers;
 mod stream;
+mod subject_rights;
 mod support;
 mod tag_rights;
 mod topics;

@@ -391,6 +391,61 @@ spec:
                 - Log
                 - None
                 type: string
+              subjects:
+                description: |-
+                  With `storage: None` and `type: Topic`: narrows the rights `publish` and `consume`, in every
+                  protocol. If there are rules, a caller may use only the subjects that they grant to it. At
+                  most 64. Default: a right covers all subjects.
+                items:
+                  description: |-
+                    Grants subjects to users and groups. In a pattern, dots divide words, as `/` divides the levels
+                    of MQTT: `*` is one word, and `#` all further ones. The word `{user}` is the caller's name, and
+                    `{name}` what follows its first colon, such as the `CN` of a certificate.
+                  properties:
+                    groups:
+                      description: "The groups whose members the rule is for, likewise. At most 64. Default: none."
+                      items:
+                        maxLength: 255
+                        minLength: 1
+                        type: string
+                      maxItems: 64
+                      type: array
+                    publish:
+                      description: "Patterns of the subjects that they may publish to. At most 32. Default: none."
+                      items:
+                        maxLength: 255
+                        minLength: 1
+                        pattern: >-
+                          ^(([^.#*+{}]*|[*]|[{]user[}]|[{]name[}])[.])*([^.#*+{}]*|[*#]|[{]user[}]|[{]name[}])$
+                        type: string
+                      maxItems: 32
+                      type: array
+                    subscribe:
+                      description: |-
+                        Patterns of the subjects that they may receive. A subscription or binding has to lie wholly
+                        within one of them. At most 32. Default: none.
+                      items:
+                        maxLength: 255
+                        minLength: 1
+                        pattern: >-
+                          ^(([^.#*+{}]*|[*]|[{]user[}]|[{]name[}])[.])*([^.#*+{}]*|[*#]|[{]user[}]|[{]name[}])$
+                        type: string
+                      maxItems: 32
+                      type: array
+                    users:
+                      description: "The users that the rule is for; `*` in a name is any text. At most 64. Default: none."
+                      items:
+                        maxLength: 255
+                        minLength: 1
+                        type: string
+                      maxItems: 64
+                      type: array
+                  type: object
+                  x-kubernetes-validations:
+                  - message: needs users or groups
+                    rule: has(self.users) || has(self.groups)
+                maxItems: 64
+                type: array
               subscriberNamespaces:
                 description: |-
                   Other namespaces whose queues may be bound to the topic, and so get its messages; `*` stands
@@ -448,6 +503,9 @@ spec:
             - fieldPath: .storage
               message: must be Log with compaction
               rule: "!has(self.storage) || self.storage == 'Log' || !has(self.compaction)"
+            - fieldPath: .subjects
+              message: needs storage None and type Topic
+              rule: "!has(self.subjects) || (has(self.storage) && self.storage == 'None' && (!has(self.type) || self.type == 'Topic'))"
           status:
             default: {}
             description: The observed state of a Topic.

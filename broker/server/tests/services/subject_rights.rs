@@ -1,0 +1,160 @@
+//! Tests that the rules by subject of an exchange hold at each way in and out.
+
+use millrace_cluster::Caller;
+use millrace_proto::v1;
+use millrace_types::{Address, ErrorCode, Refusal, SubjectFilter};
+use tonic::Code;
+
+use crate::access::using;
+use crate::exchanges::{A, X, about, bind, binding, bound, exchange_with, node};
+use crate::support::*;
+
+const RIGHTS: &str = "
+users:
+- {name: d1, token: of-d1, groups: [devices]}
+- {name: service, token: of-service}
+- {name: other, token: of-other}
+- {name: boss, token: of-boss}
+managers: [boss]
+rights:
+- users: [d1, service, other]
+  verbs: [publish, consume, declare]
+  queues: ['test/*']
+  topics: ['test/*']
+";
+const OWN: &str = "queue/test/own";
+
+fn guarded(commands: &str) -> v1::TopologyObject {
+    let devices = v1::SubjectRule {
+        groups: vec!["devices".to_owned()],
+        publish: vec!["d.{user}.up.#".to_owned()],
+        subscribe: vec![commands.to_owned()],
+        ..v1::SubjectRule::default()
+    };
+    let services = v1::SubjectRule {
+        users: vec!["serv*".to_owned()],
+        publish: vec!["#".to_owned()],
+        subscribe: vec!["#".to_owned()],
+        ..v1::SubjectRule::default()
+    };
+    exchange_with("x", |it| it.subjects = vec![devices, services])
+}
+
+async fn fleet() -> Node {
+    let node = node(vec![guarded("d.{user}.cmd.#"), bound("a", "#")]).await;
+    using(&node, RIGHTS);
+    node
+}
+
+fn user(name: &str) -> Caller {
+    Caller::anyone().showing(format!("Bearer of-{name}").into())
+}
+
+fn at(text: &str) -> Address {
+    text.parse().unwrap()
+}
+
+/// The subjects that a refusal names.
+#[track_caller]
+fn outside<T: std::fmt::Debug>(result: Result<T, Refusal>) -> String {
+    let refusal = result.unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::Forbidden, "{refusal:?}");
+    refusal.metadata["subject"].clone()
+}
+
+/// For each subject, whether the user's publish is acknowledged.
+async fn published(node: &Node, name: &str, subjects: &[&str]) -> Vec<bool> {
+    let request = publish_request(X, subjects.iter().copied().map(about).collect());
+    let request = by(&format!("of-{name}"), request);
+    let response = node.publisher().await.publish(request).await.unwrap();
+    let results = response.into_inner().results;
+    let is_taken = |it: &v1::PublishResult| match &it.outcome {
+        Some(v1::publish_result::Outcome::Acknowledged(_)) => true,
+        _ => {
+            assert_eq!(refused(it).reason, "FORBIDDEN");
+            false
+        }
+    };
+    results.iter().map(is_taken).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_caller_publishes_only_what_a_rule_grants() {
+    let node = fleet().await;
+    let subjects = ["d.d1.up.temp", "d.d2.up.temp", "d.d1.cmd"];
+    assert_eq!(published(&node, "d1", &subjects).await, [true, false, false]);
+    assert_eq!(published(&node, "other", &["o"]).await, [false]);
+    assert_eq!(published(&node, "service", &["s"]).await, [true]);
+    assert_eq!(published(&node, "boss", &["b"]).await, [true]);
+
+    let cluster = node.running().cluster();
+    let publisher = cluster.repeating_publisher(&user("d1")).await.unwrap();
+    let send = async |subject: &str, copied: &[String]| {
+        let sent = publisher.send_routed(&at(X), about(subject), copied).await;
+        sent.await
+    };
+    assert_eq!(outside(send("d.d2.up", &[]).await), "d.d2.up");
+    let copied = ["d.d2.cmd".to_owned()];
+    assert_eq!(outside(send("d.d1.up", &copied).await), "d.d2.cmd");
+    assert_eq!(send("d.d1.up", &[]).await, Ok(1));
+
+    using(&node, &format!("mode: Audit{RIGHTS}"));
+    assert_eq!(published(&node, "other", &["audited"]).await, [true]);
+    let stored = payloads(&node.receive(A, 100).await);
+    assert_eq!(stored, ["d.d1.up.temp", "s", "b", "d.d1.up", "audited"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bindings_and_dead_letters_are_no_way_around_the_rules() {
+    let node = fleet().await;
+    let (mut admin, cluster) = (node.admin().await, node.running().cluster());
+    let declare = |name: &str, change: fn(&mut v1::QueueSpec)| {
+        let mut object = queue_with("own", change);
+        (object.uid, object.generation) = Default::default();
+        let objects = vec![object];
+        by(&format!("of-{name}"), v1::DeclareRequest { objects })
+    };
+    let reading: fn(&mut v1::QueueSpec) = |it| it.bindings.push(binding(X, "#"));
+    let writing: fn(&mut v1::QueueSpec) = |it| {
+        it.dead_letter.get_or_insert_default().topic = X.to_owned();
+    };
+    for change in [reading, writing] {
+        let refused = admin.declare(declare("d1", change)).await;
+        let error = assert_refused(refused, Code::PermissionDenied, "FORBIDDEN");
+        assert_eq!(error.metadata["subject"], "#");
+    }
+    admin.declare(declare("service", writing)).await.unwrap();
+
+    let device = user("d1");
+    let bound = async |source, key, destination| {
+        let wanted = bind(source, key, destination);
+        cluster.bind_exchange(&device, wanted).await
+    };
+    assert_eq!(outside(bound(X, "d.*.cmd", OWN).await), "d.*.cmd");
+    bound(X, "d.d1.cmd.*", OWN).await.unwrap();
+    let inward = bound("topic/test/amq.topic", "d.d1.up", X).await;
+    assert_eq!(outside(inward), "#");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_follows_changes_of_rules_and_rights() {
+    let node = fleet().await;
+    let cluster = node.running().cluster();
+    let mut rights = cluster.subject_rights(&user("d1"), &at(X));
+    let filter = |pattern| SubjectFilter::parse_pattern(pattern).unwrap();
+    rights.check_filter(&filter("d.d1.cmd.*")).await.unwrap();
+    assert_eq!(outside(rights.check_filter(&filter("d.#")).await), "d.#");
+    assert_eq!(rights.may_receive("d.d1.cmd.open").await, Ok(true));
+    assert_eq!(rights.may_receive("d.d2.cmd.open").await, Ok(false));
+
+    let mut narrower = guarded("d.{user}.cmd.close");
+    narrower.generation += 1;
+    node.declare(vec![narrower]).await;
+    assert_eq!(rights.may_receive("d.d1.cmd.open").await, Ok(false));
+
+    // Without the verb the answer is a refusal, so that an inbox keeps its messages.
+    using(&node, &RIGHTS.replace("consume, ", ""));
+    let refusal = rights.may_receive("d.d1.cmd.close").await.unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::Forbidden);
+    rights.check_publish("d.d1.up").await.unwrap();
+}
