@@ -35,6 +35,9 @@ pub(crate) fn received(received: &Received) -> Value {
     object.insert("offset".into(), received.offset.into());
     content(&mut object, &received.message);
     object.insert("attempts".into(), received.attempts.into());
+    if received.last_attempt {
+        object.insert("last_attempt".into(), true.into());
+    }
     object.insert("acquired".into(), received.acquired.into());
     object.insert("enqueued_at".into(), time(received.enqueued_at).into());
     Value::Object(object)
@@ -270,7 +273,7 @@ mod tests {
             tag: Default::default(),
             offset: 7,
             attempts: 1,
-            last_attempt: false,
+            last_attempt: true,
             acquired: 2,
             enqueued_at: SystemTime::UNIX_EPOCH,
             lease: Default::default(),
@@ -279,7 +282,8 @@ mod tests {
             received(&message).to_string(),
             concat!(
                 r#"{"offset":7,"payload":"a\nb","key":"k","headers":{"h":["1","2"],"x":"y"},"#,
-                r#""attempts":1,"acquired":2,"enqueued_at":"1970-01-01T00:00:00.000Z"}"#
+                r#""attempts":1,"last_attempt":true,"acquired":2,"#,
+                r#""enqueued_at":"1970-01-01T00:00:00.000Z"}"#
             )
         );
     }

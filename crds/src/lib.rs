@@ -57,8 +57,8 @@ pub use queue::{OptionalVerdict, QueueAlerts, QueueMetrics, QueueObservability};
 pub use schema::{crds, to_yaml};
 pub use span::{ParseSpanError, Span};
 pub use topic::{
-    Compaction, ExchangeType, Partitioner, Retention, SubjectRule, Topic, TopicBinding, TopicContent,
-    TopicLimits, TopicSpec, TopicStatus, TopicStorage,
+    Compaction, ExchangeType, Partitioner, Retention, SubjectRule, Topic, TopicBinding,
+    TopicContent, TopicLimits, TopicSpec, TopicStatus, TopicStorage,
 };
 pub use topology::{compiled, load};
 pub use values::values_schema;

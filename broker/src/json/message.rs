@@ -9,12 +9,13 @@ use serde_json::Error;
 use super::raw::Raw;
 
 /// Fields that describe the message's position and history. They are ignored.
-const ABOUT: [&str; 13] = [
+const ABOUT: [&str; 14] = [
     "offset",
     "partition",
     "state",
     "note",
     "attempts",
+    "last_attempt",
     "acquired",
     "enqueued_at",
     "stored_at",

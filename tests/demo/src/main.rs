@@ -34,10 +34,12 @@ async fn main() -> Result<()> {
     let args = Args::parse();
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
     let is_complete = tokio::select! {
         biased;
         _ = interrupt.recv() => false,
         _ = terminate.recv() => false,
+        _ = hangup.recv() => false,
         ended = run(&args) => ended.map(|()| true)?,
     };
     tell("All brokers have ended, and their data is removed.");

@@ -82,7 +82,10 @@ async fn published(node: &Node, name: &str, subjects: &[&str]) -> Vec<bool> {
 async fn a_caller_publishes_only_what_a_rule_grants() {
     let node = fleet().await;
     let subjects = ["d.d1.up.temp", "d.d2.up.temp", "d.d1.cmd"];
-    assert_eq!(published(&node, "d1", &subjects).await, [true, false, false]);
+    assert_eq!(
+        published(&node, "d1", &subjects).await,
+        [true, false, false]
+    );
     assert_eq!(published(&node, "other", &["o"]).await, [false]);
     assert_eq!(published(&node, "service", &["s"]).await, [true]);
     assert_eq!(published(&node, "boss", &["b"]).await, [true]);

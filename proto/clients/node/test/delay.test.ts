@@ -27,7 +27,9 @@ test("a delayed message is cancelled once", WITH_BROKER, async (context) => {
   await client.publish(QUEUE, "", { delay: 3_600_000 });
   const receipt = await client.publish(QUEUE, "", { delay: 3_600_000 });
   await assert.rejects(client.cancel("topic/orders", receipt), /write queue/);
-  const ofTopic = await client.publish("topic/orders", "", { delay: 3_600_000 });
+  // A queue's receipts name partition 0 too.
+  const publisher = client.publisher("topic/orders", { partition: 0 });
+  const ofTopic = await publisher.publish("", { delay: 3_600_000 });
   await assert.rejects(client.cancel(QUEUE, ofTopic), /from a topic/);
   await assert.rejects(client.cancel(QUEUE, { ...receipt, partition: 1 }), /from a topic/);
   await assert.rejects(client.cancel(QUEUE, { ...receipt, offset: undefined }), /no offset/);
