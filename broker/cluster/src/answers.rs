@@ -9,6 +9,7 @@
 mod address;
 mod forwarding;
 mod mailboxes;
+mod subject;
 
 use std::fmt;
 use std::time::Duration;
@@ -32,6 +33,7 @@ use mailboxes::{MailboxKey, NextAnswer, Owner};
 
 pub use address::AnswerAddress;
 pub(crate) use mailboxes::Mailboxes;
+pub use subject::ReplySubject;
 
 /// Feature level from which on every node forwards answers.
 const ANSWERS_LEVEL: u32 = 3;

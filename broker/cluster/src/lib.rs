@@ -57,7 +57,7 @@ mod usage;
 mod watch;
 mod wire;
 
-pub use answers::{AnswerAddress, AnswerEvent, AnswerStream};
+pub use answers::{AnswerAddress, AnswerEvent, AnswerStream, ReplySubject};
 pub use browser::{BrowserLogin, LoginCode};
 pub use caller::{Caller, Recipient, Trace, headers, time_left};
 pub use client_sessions::ClientSession;

@@ -87,6 +87,13 @@ impl Entries {
         self.requires_route = true;
     }
 
+    /// Replaces the subject of the single messages. Their amount stays as the client has counted it.
+    pub(crate) fn set_subject(&mut self, subject: &str) {
+        for message in &mut self.messages {
+            subject.clone_into(&mut message.subject);
+        }
+    }
+
     pub(super) const fn requires_route(&self) -> bool {
         self.requires_route
     }

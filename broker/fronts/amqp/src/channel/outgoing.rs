@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use millrace_cluster::argument::{Destination, destination, invalid};
-use millrace_cluster::{AnswerAddress, Entries};
+use millrace_cluster::{AnswerAddress, Entries, ReplySubject};
 use millrace_proto::v1;
 use millrace_types::{Address, Refusal};
 use tokio::time::Instant;
@@ -67,11 +67,13 @@ impl Outgoing {
         if is_changed {
             incoming.content.properties = properties.encode();
         }
+        let replied = reply_exchange(&mut incoming);
         let (key, namespace) = (&incoming.publish.routing_key, &client.terms.namespace);
         let message = message::stored(&incoming.content, &properties, key, namespace)?;
-        let target = match incoming.publish.exchange.as_str() {
-            "" => Target::of_default_exchange(namespace, key, more_keys),
-            exchange => Target::Exchange(client.exchange(exchange)?, more_keys),
+        let target = match (replied, incoming.publish.exchange.as_str()) {
+            (Some(exchange), _) => Target::Exchange(exchange, Vec::new()),
+            (None, "") => Target::of_default_exchange(namespace, key, more_keys),
+            (None, exchange) => Target::Exchange(client.exchange(exchange)?, more_keys),
         };
         Ok(Self {
             incoming,
@@ -143,6 +145,16 @@ impl Target {
             Self::Inbox(_) => None,
         }
     }
+}
+
+/// The exchange of a reply to a client that waits at a subject, as those of MQTT do. The subject
+/// becomes the routing key.
+fn reply_exchange(incoming: &mut Incoming) -> Option<Address> {
+    let publish = &mut incoming.publish;
+    let inbox = names::reply_inbox(&publish.routing_key).filter(|_| publish.exchange.is_empty())?;
+    let reply = ReplySubject::parse(&inbox)?;
+    publish.routing_key = reply.subject;
+    Some(reply.exchange)
 }
 
 async fn to_queue(client: &Client, queue: &Address, message: v1::Message) -> Copies {

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use futures::StreamExt as _;
 use futures::stream::FuturesOrdered;
 use millrace_cluster::argument::{self, Destination, invalid};
-use millrace_cluster::{
+use millrace_cluster::{ReplySubject, 
     Amount, Caller, Decided, Decision, Entries, Inbound, Kind, Lapse, Partitioning, Publish,
     draining,
 };
@@ -51,7 +51,7 @@ impl Publisher for PublisherService {
         }
         let caller = caller(&request);
         let v1::PublishRequest {
-            address: _,
+            address,
             messages,
             batches,
             acknowledge,
@@ -63,7 +63,7 @@ impl Publisher for PublisherService {
         if require_route {
             entries.require_route();
         }
-        let destination = destination.map_err(status)?;
+        let destination = or_reply_subject(destination, &address, &mut entries).map_err(status)?;
         let (weights, since) = (Weights::of(&entries), Instant::now());
         let count = entries.len();
         let partitioning = partitioning(partition, ignore_keys).map_err(status)?;
@@ -156,6 +156,15 @@ fn publish(
         entries,
         partitioning,
     })
+}
+
+/// Turns a publish to the reply address of a subject into one to its exchange.
+fn or_reply_subject(
+    parsed: Result<Destination, Refusal>,
+    address: &str,
+    entries: &mut Entries,
+) -> Result<Destination, Refusal> {
+    parsed.or_else(|refusal| ReplySubject::parse(address).ok_or(refusal)?.direct(entries))
 }
 
 /// The error that ends a stream after a message was not stored: later messages must not overtake
@@ -308,8 +317,9 @@ impl PublishStream {
             read_at: Instant::now(),
         };
         let count = entries.len();
+        let destination = or_reply_subject(argument::destination(&address), &address, &mut entries);
         let destination = partitioning(partition, ignore_keys)
-            .and_then(|partitioning| Ok((partitioning, argument::destination(&address)?)));
+            .and_then(|partitioning| Ok((partitioning, destination?)));
         let publisher = self.publisher.clone();
         self.sending = Some(Box::pin(async move {
             let publish = match destination {
