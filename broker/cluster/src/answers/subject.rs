@@ -59,12 +59,16 @@ impl fmt::Display for ReplySubject {
 
 fn escape(text: &str) -> String {
     let escapes = ESCAPES.iter();
-    escapes.fold(text.to_owned(), |text, (plain, code)| text.replace(plain, code))
+    escapes.fold(text.to_owned(), |text, (plain, code)| {
+        text.replace(plain, code)
+    })
 }
 
 fn unescape(text: &str) -> String {
     let escapes = ESCAPES.iter().rev();
-    escapes.fold(text.to_owned(), |text, (plain, code)| text.replace(code, plain))
+    escapes.fold(text.to_owned(), |text, (plain, code)| {
+        text.replace(code, plain)
+    })
 }
 
 #[cfg(test)]
@@ -91,7 +95,12 @@ mod tests {
 
     #[test]
     fn other_addresses_are_not_taken_for_one() {
-        for text in ["reply/1/2", "reply/topic/shop/x", "reply/topic/A/x/y", "topic/a/b"] {
+        for text in [
+            "reply/1/2",
+            "reply/topic/shop/x",
+            "reply/topic/A/x/y",
+            "topic/a/b",
+        ] {
             assert_eq!(ReplySubject::parse(text), None, "{text}");
         }
     }

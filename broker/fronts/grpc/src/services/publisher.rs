@@ -8,9 +8,9 @@ use std::pin::Pin;
 use futures::StreamExt as _;
 use futures::stream::FuturesOrdered;
 use millrace_cluster::argument::{self, Destination, invalid};
-use millrace_cluster::{ReplySubject, 
+use millrace_cluster::{
     Amount, Caller, Decided, Decision, Entries, Inbound, Kind, Lapse, Partitioning, Publish,
-    draining,
+    ReplySubject, draining,
 };
 use millrace_proto::v1;
 use millrace_proto::v1::publish_reply::Reply;
