@@ -15,6 +15,7 @@ use crate::declare::ClientQuotas;
 use crate::demand::DemandPolls;
 use crate::door::PendingAudits;
 use crate::leader::CatalogueTurns;
+use crate::live::LivePublishing;
 use crate::memory_queue::MemoryQueues;
 use crate::overview::Overviews;
 use crate::owner::Owners;
@@ -38,6 +39,7 @@ struct ClusterParts {
     recipient: Recipient,
     pool: Pool,
     gathering: Gathering,
+    live_publishing: LivePublishing,
     catalogue_turns: CatalogueTurns,
     demand_polls: DemandPolls,
     browsers: Browsers,
@@ -85,6 +87,7 @@ impl Cluster {
             recipient,
             pool,
             gathering: Gathering::default(),
+            live_publishing: LivePublishing::default(),
             catalogue_turns: CatalogueTurns::default(),
             demand_polls: DemandPolls::default(),
             browsers: Browsers::default(),
@@ -161,6 +164,10 @@ impl Cluster {
 
     pub(crate) fn gathering(&self) -> &Gathering {
         &self.0.gathering
+    }
+
+    pub(crate) fn live_publishing(&self) -> &LivePublishing {
+        &self.0.live_publishing
     }
 
     pub(crate) fn downgrade(&self) -> WeakCluster {

@@ -292,6 +292,11 @@ impl Cluster {
         quotas.pay(namespace, whole.messages - messages).await
     }
 
+    /// False if no publish has to be charged.
+    pub(crate) fn has_quotas(&self) -> bool {
+        self.quotas().are_enforced()
+    }
+
     /// Like `charge`, for messages of a client of this node that are checked already.
     ///
     /// # Errors

@@ -35,6 +35,7 @@ use confirmation::Receipt;
 use lane::WaitingCopy;
 use rights::Rights;
 use sending::{NodeLanes, RoundSender};
+use targets::Aimed;
 
 pub use confirmation::{Confirmation, Confirmed};
 pub(crate) use round::PublishRound;
@@ -97,6 +98,14 @@ impl Cluster {
         self.admit_known(caller).await?;
         self.require_level(OPERATIONS_LEVEL, "a publisher that repeats")
             .await?;
+        self.new_repeating_publisher(caller)
+    }
+
+    /// Like `repeating_publisher`, without any check.
+    pub(crate) fn new_repeating_publisher(
+        &self,
+        caller: &Caller,
+    ) -> Result<RepeatingPublisher, Refusal> {
         let mut random = [0; 16];
         getrandom::fill(&mut random).map_err(|error| {
             let text = format!("the system gives no random numbers: {error}");
@@ -115,6 +124,27 @@ impl Cluster {
             rights: Mutex::new(Rights::of(caller)),
             memory: Arc::new(Semaphore::new(PUBLISHER_BYTES_MAX as usize)),
         })))
+    }
+
+    /// Repeats a step before the sending for as long as its refusal is temporary.
+    pub(crate) async fn patiently<T, F>(&self, step: impl Fn() -> F) -> Result<T, Refusal>
+    where
+        F: Future<Output = Result<T, Refusal>>,
+    {
+        let mut since = None;
+        loop {
+            let refusal = match step().await {
+                Ok(done) => return Ok(done),
+                Err(refusal) => refusal,
+            };
+            let passes = Pipeline::is_broken_by(&refusal)
+                || refusal.code == ErrorCode::AuthorizationUnavailable;
+            let is_late = since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE;
+            if !passes || is_late || self.tasks().stop().is_draining() {
+                return Err(refusal);
+            }
+            sleep(PAUSE).await;
+        }
     }
 }
 
@@ -149,6 +179,24 @@ impl RepeatingPublisher {
         taken.unwrap_or_else(|refusal| Confirmation::ready(Err(refusal)))
     }
 
+    /// Like `send_to`, for routed copies that the caller has counted against the quotas.
+    pub(crate) async fn send_paid(
+        &self,
+        exchange: &Address,
+        targets: Vec<Address>,
+        message: &v1::Message,
+    ) -> Confirmation {
+        let targets = Targets::Routed(targets);
+        let taken = async {
+            let aim = || self.aim(exchange, &targets, message);
+            let aimed = self.0.cluster.patiently(aim).await?;
+            let memory = self.reserve(aimed.memory_bytes()).await?;
+            Ok(self.enqueue(aimed, &targets, message, memory))
+        };
+        let taken = taken.await;
+        taken.unwrap_or_else(|refusal| Confirmation::ready(Err(refusal)))
+    }
+
     async fn take(
         &self,
         address: &Address,
@@ -157,7 +205,7 @@ impl RepeatingPublisher {
     ) -> Result<Confirmation, Refusal> {
         let cluster = &self.0.cluster;
         let aim = || self.aim(address, targets, message);
-        let aimed = self.patiently(aim).await?;
+        let aimed = self.0.cluster.patiently(aim).await?;
         let bytes = aimed.copies.first().map_or(0, |copy| copy.record.len());
         if !aimed.copies.is_empty() {
             let stores = match targets {
@@ -171,11 +219,20 @@ impl RepeatingPublisher {
                 bytes: (bytes * aimed.copies.len()) as u64 + copied,
             };
             let charge = || cluster.charge_patiently(address, amount);
-            self.patiently(charge).await?;
+            self.0.cluster.patiently(charge).await?;
         }
-        let memory = self
-            .reserve(bytes + COPY_BYTES * aimed.copies.len())
-            .await?;
+        let memory = self.reserve(aimed.memory_bytes()).await?;
+        Ok(self.enqueue(aimed, targets, message, memory))
+    }
+
+    #[inline]
+    fn enqueue(
+        &self,
+        aimed: Aimed,
+        targets: &Targets,
+        message: &v1::Message,
+        memory: [OwnedSemaphorePermit; 2],
+    ) -> Confirmation {
         let (receipt, confirmation) = Receipt::new(aimed.copies.len(), aimed.refusal, memory);
         let dedup_id: Option<Arc<str>> = Some(&*message.dedup_id)
             .filter(|id| !id.is_empty())
@@ -189,7 +246,7 @@ impl RepeatingPublisher {
             };
             self.0.sender.enqueue(copy.shard, copy.log, waiting);
         }
-        Ok(confirmation)
+        confirmation
     }
 
     /// Waits for memory, of this publisher and of the node.
@@ -204,27 +261,6 @@ impl RepeatingPublisher {
             own.map_err(|_| draining())?,
             shared.map_err(|_| draining())?,
         ])
-    }
-
-    /// Repeats a step before the sending for as long as its refusal is temporary.
-    async fn patiently<T, F>(&self, step: impl Fn() -> F) -> Result<T, Refusal>
-    where
-        F: Future<Output = Result<T, Refusal>>,
-    {
-        let mut since = None;
-        loop {
-            let refusal = match step().await {
-                Ok(done) => return Ok(done),
-                Err(refusal) => refusal,
-            };
-            let passes = Pipeline::is_broken_by(&refusal)
-                || refusal.code == ErrorCode::AuthorizationUnavailable;
-            let is_late = since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE;
-            if !passes || is_late || self.0.cluster.tasks().stop().is_draining() {
-                return Err(refusal);
-            }
-            sleep(PAUSE).await;
-        }
     }
 }
 

@@ -20,6 +20,7 @@ use crate::argument::invalid;
 use crate::content;
 use crate::door::subjects::SubjectScope;
 use crate::exchanges::entrance::Entrance;
+use crate::live::batches::{BatchKey, ListenedEntry, ListenedMessage};
 use crate::watch::RoutedCounts;
 
 /// Upper bound of the copies that one publish makes.
@@ -37,6 +38,8 @@ pub(crate) struct Fanout {
     /// For each target, the indices of its messages in order.
     targets: BTreeMap<Address, Vec<u32>>,
     copies: usize,
+    /// The entries with messages for watchers and inboxes.
+    pub(crate) listened: Vec<ListenedEntry>,
     /// The messages once, and the bytes of all copies.
     amount: Amount,
     pub(crate) counts: RoutedCounts,
@@ -80,6 +83,7 @@ impl Fanout {
             messages: Vec::new(),
             targets: BTreeMap::new(),
             copies: 0,
+            listened: Vec::new(),
             amount: Amount::default(),
             counts: RoutedCounts::default(),
         };
@@ -104,10 +108,19 @@ impl Fanout {
         entries: &Entries,
     ) -> Result<(), Refusal> {
         let (mut routes, mut copies) = (Vec::with_capacity(all.len()), self.copies);
+        let mut listened = Vec::new();
         for message in &all {
             let keys = [message.subject.as_str()];
-            let targets = self.view.route(&self.exchange, &keys, &message.headers)?;
-            if targets.is_empty() && entries.requires_route() {
+            let found = self.view.routes(&self.exchange, &keys, &message.headers)?;
+            let (targets, has_listeners) = (found.targets, !found.listened.is_empty());
+            let needs_subscriber = targets.is_empty() && entries.requires_route();
+            if has_listeners {
+                listened.push(ListenedMessage {
+                    message: message.clone(),
+                    exchanges: found.listened.into_iter().cloned().collect(),
+                    if_missed: needs_subscriber.then(|| unroutable(&self.exchange, message)),
+                });
+            } else if needs_subscriber {
                 self.counts.messages += 1;
                 self.counts.unroutable += 1;
                 return Err(unroutable(&self.exchange, message));
@@ -117,12 +130,20 @@ impl Fanout {
                 let text = format!("make more than {COPIES_MAX} copies; send fewer at a time");
                 return Err(invalid("messages", text).with("limit", COPIES_MAX.to_string()));
             }
-            routes.push(targets);
+            routes.push((targets, has_listeners));
         }
         self.copies = copies;
-        for (message, targets) in all.into_iter().zip(routes) {
+        if !listened.is_empty() {
+            let (key, messages) = (self.batch_key(entry), listened);
+            self.listened.push(ListenedEntry {
+                entry,
+                key,
+                messages,
+            });
+        }
+        for (message, (targets, has_listeners)) in all.into_iter().zip(routes) {
             self.counts.messages += 1;
-            self.counts.unroutable += u64::from(targets.is_empty());
+            self.counts.unroutable += u64::from(targets.is_empty() && !has_listeners);
             self.amount.messages = self.amount.messages.saturating_add(1);
             self.amount.bytes += (message.encoded_len() * targets.len()) as u64;
             let at = u32::try_from(self.messages.len()).unwrap_or(u32::MAX);
@@ -137,6 +158,20 @@ impl Fanout {
             }
         }
         Ok(())
+    }
+
+    /// What a repetition of an entry is recognised by: its producer's number, if it has one.
+    fn batch_key(&self, entry: usize) -> Option<BatchKey> {
+        let producer = self.batches.get(entry)?.producer.as_ref()?;
+        let (id, number) = (
+            self.derived(producer, 0).id,
+            producer.sequence.to_le_bytes(),
+        );
+        Some([&id[..], &number].concat().into())
+    }
+
+    pub(crate) fn view(&self) -> &CatalogueView {
+        &self.view
     }
 
     /// What the publish counts as in quotas.

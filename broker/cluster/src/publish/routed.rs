@@ -3,11 +3,13 @@
 
 use futures::future::join_all;
 use millrace_engine::catalogue::not_stored;
+use millrace_node::ANSWER_WAIT_MAX;
 use millrace_types::{Address, ErrorCode, Refusal};
+use tokio::time::{Instant, timeout_at};
 
 use super::fanout::{Copies, Fanout};
 use super::tally::Tally;
-use super::{Pace, Publish, Published, Unplanned};
+use super::{Pace, Publish, Published, Unplanned, unanswered};
 use crate::caller::Caller;
 use crate::cluster::Cluster;
 
@@ -27,6 +29,12 @@ impl Cluster {
             Ok(routed) => routed,
             Err(refusal) => return vec![Err(refusal); count],
         };
+        let deadline = (!fanout.listened.is_empty()).then(|| listeners_deadline(caller));
+        let mut passed = Ok(Vec::new());
+        if let Some(deadline) = deadline {
+            let passing = self.pass_entries(fanout.view(), &fanout.listened);
+            passed = Box::pin(timeout_at(deadline, passing)).await;
+        }
         let at_once = usize::try_from(BYTES_AT_ONCE / bytes.max(1)).unwrap_or(usize::MAX);
         for targets in fanout.targets().chunks(at_once.clamp(1, TARGETS_AT_ONCE)) {
             let mut copying = Vec::new();
@@ -36,6 +44,14 @@ impl Cluster {
             let copied = self.broker().bundled(join_all(copying)).await;
             for (entries, result) in copied.into_iter().flatten() {
                 tally.add(&entries, &result);
+            }
+        }
+        if let Some(deadline) = deadline {
+            let answered = async { timeout_at(deadline, tally.add_subscribers(passed?)).await };
+            if Box::pin(answered).await.is_err() {
+                for listened in &fanout.listened {
+                    tally.refuse(listened.entry, unanswered());
+                }
             }
         }
         tally.results()
@@ -120,4 +136,10 @@ impl Cluster {
         }
         paired
     }
+}
+
+/// How long a call waits for subscribers: a little less than its caller does.
+fn listeners_deadline(caller: &Caller) -> Instant {
+    let left = caller.left().map(|left| left - left / 10);
+    Instant::now() + left.unwrap_or(ANSWER_WAIT_MAX).min(ANSWER_WAIT_MAX)
 }

@@ -4,6 +4,7 @@ use millrace_node::{Acknowledged, Guarantee, Routed, Taken};
 use millrace_types::{Applied, Refusal};
 
 use super::Published;
+use crate::live::batches::PassedEntry;
 
 /// The results so far, by entry.
 pub(crate) struct Tally(Vec<EntryTally>);
@@ -47,6 +48,27 @@ impl Tally {
                     tally.has_effect |= refusal.applied != Applied::No;
                     tally.refusal.get_or_insert_with(|| refusal.clone());
                 }
+            }
+        }
+    }
+
+    /// Waits for the subscribers of entries, after all copies were added. A message that they have
+    /// taken counts as one more copy, but weakens the guarantee only if nothing was stored.
+    pub(crate) async fn add_subscribers(&mut self, passed: Vec<PassedEntry>) {
+        for one in passed {
+            let tally = &mut self.0[one.entry];
+            match one.hits.await {
+                Ok(0) => {}
+                Ok(hits) => {
+                    let routed = &mut tally.routed;
+                    if routed.copies == 0 {
+                        (routed.guarantee, routed.is_repeated) =
+                            (Guarantee::Received, one.is_repeated);
+                    }
+                    routed.copies += hits;
+                    tally.has_effect = true;
+                }
+                Err(refusal) => self.refuse(one.entry, refusal),
             }
         }
     }

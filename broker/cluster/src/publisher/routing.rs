@@ -28,6 +28,10 @@ impl Publisher {
             Ok(routed) => routed,
             Err(refusal) => return self.refuse(refusal, count),
         };
+        let mut passed = Vec::new();
+        if !fanout.listened.is_empty() {
+            passed = Box::pin(self.0.cluster.pass_entries(fanout.view(), &fanout.listened)).await;
+        }
         let (mut undecided, mut decided) = (FuturesUnordered::new(), Vec::new());
         for target in fanout.targets() {
             for copies in fanout.copies(target) {
@@ -52,6 +56,7 @@ impl Publisher {
                     tally.add(&entries, &result);
                 }
             }
+            tally.add_subscribers(passed).await;
             let results = tally.results();
             Decided { results, broken }
         })

@@ -65,7 +65,7 @@ impl RepeatingPublisher {
             (Arc::clone(&rights.client), revision)
         };
         let admit = || cluster.admit(&client, Verb::Publish, address);
-        if let Err(mut refusal) = self.patiently(admit).await {
+        if let Err(mut refusal) = self.0.cluster.patiently(admit).await {
             if matches!(
                 refusal.code,
                 ErrorCode::NoSuchQueue | ErrorCode::NoSuchTopic

@@ -8,8 +8,8 @@ use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal, ShardId};
 use prost::Message as _;
 
-use super::RepeatingPublisher;
 use super::lane::TargetLog;
+use super::{COPY_BYTES, RepeatingPublisher};
 use crate::content::{self, Rules};
 use crate::publish::{Entries, Partitioning, Plan, unanswered};
 
@@ -29,6 +29,14 @@ pub(super) struct Aimed {
     pub(super) copies: Vec<MessageCopy>,
     /// The first refusal of a target that gets no copy.
     pub(super) refusal: Option<Refusal>,
+}
+
+impl Aimed {
+    /// The memory that the copies take until they are decided.
+    pub(super) fn memory_bytes(&self) -> usize {
+        let body = self.copies.first().map_or(0, |copy| copy.record.len());
+        body + COPY_BYTES * self.copies.len()
+    }
 }
 
 #[derive(Debug)]

@@ -22,8 +22,6 @@ pub(super) struct ExchangeHub {
     pub(super) exchange: Address,
     /// Id of this node.
     pub(super) own: NodeId,
-    /// Lasting sessions live in the data shards 1 to this one.
-    pub(super) home_shards: u32,
     watchers: RwLock<WatcherIndex>,
     pub(super) registration: watch::Sender<ListenerState>,
     pub(super) lanes: Mutex<LiveLanes>,
@@ -61,7 +59,6 @@ impl ExchangeHub {
             node: Arc::clone(node),
             exchange: exchange.clone(),
             own: node.disk.data_dir.node(),
-            home_shards: node.disk.data_dir.data_shards(),
             watchers: RwLock::default(),
             registration: watch::Sender::new(ListenerState::Idle),
             lanes: Mutex::default(),

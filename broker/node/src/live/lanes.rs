@@ -76,17 +76,18 @@ impl ExchangeHub {
         topology: &'a Topology,
         qos: Qos,
     ) -> impl Iterator<Item = LaneTarget> + 'a {
-        topology
-            .listeners(&self.exchange)
-            .flat_map(move |listener| {
-                let (node, shards) = match listener {
-                    ExchangeListener::Node { node, .. } if node != self.own => (Some(node), 0),
-                    ExchangeListener::Sessions if qos > Qos::AtMostOnce => (None, self.home_shards),
-                    ExchangeListener::Node { .. } | ExchangeListener::Sessions => (None, 0),
-                };
-                let shards = (1..=shards).map(|shard| LaneTarget::Shard(ShardId::new(shard)));
-                node.map(LaneTarget::Node).into_iter().chain(shards)
-            })
+        let listeners = topology.listeners(&self.exchange);
+        listeners.flat_map(move |listener| {
+            let (node, shards) = match listener {
+                ExchangeListener::Node { node, .. } if node != self.own => (Some(node), None),
+                ExchangeListener::Sessions if qos > Qos::AtMostOnce => {
+                    (None, Some(self.node.home_shards()))
+                }
+                ExchangeListener::Node { .. } | ExchangeListener::Sessions => (None, None),
+            };
+            let shards = shards.into_iter().flatten().map(LaneTarget::Shard);
+            node.map(LaneTarget::Node).into_iter().chain(shards)
+        })
     }
 
     pub(super) fn room(&self, lanes: &LiveLanes, id: LaneId) -> LaneRoom {
