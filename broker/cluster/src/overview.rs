@@ -41,7 +41,7 @@ use syncs::SyncWindow;
 pub(crate) use activities::{
     FindActivities, ReplyBudget, conceal_figures, keep_inflows, unreported,
 };
-pub(crate) use brokers::ReportVitals;
+pub(crate) use brokers::{ReportVitals, name as broker_name};
 pub(crate) use filter::SelectObjects;
 pub(crate) use report::ReportShards;
 pub(crate) use reporters::Reporters;

@@ -277,6 +277,7 @@ impl Broker {
 
     async fn drain_once(&self) {
         self.begin_drain();
+        self.node.flush_sessions().await;
         self.node.pumps.stop().await;
         self.node.leave_exchanges().await;
         self.node.peers.snapshots.stop().await;

@@ -1,4 +1,172 @@
-//! The sessions of MQTT's clients.
+//! The sessions of MQTT's clients. A session is stored in its home shard; its connection may be on
+//! any node.
+//!
+//! On the node of a connection:
+//! - `session`, `connecting`, `subscribing`: the handle of one connection and its calls
+//! - `link`: all that this node has for one home shard
+//! - `sending`: sends the changes of all those connections in batches, in order and exactly once
+//! - `polling`: fetches their messages and endings, and closes them if the shard is out of reach
+//! - `mailbox`: what was fetched for one connection
+//!
+//! On the leader of the shard:
+//! - `calls`: what nodes ask it
+//! - `feeds`: what each node waits for, and when it was last heard
+//! - `managing`: lists, describes and deletes sessions
+//!
+//! No connection has a task or a timer, and no step visits connections to which nothing happened,
+//! except after a failure.
 
 pub(crate) mod api;
+pub(crate) mod calls;
+mod connecting;
+pub(crate) mod feeds;
+mod link;
+mod mailbox;
+pub(crate) mod managing;
+mod order;
+mod overlap;
+mod polling;
+mod sending;
 pub(crate) mod session;
+mod subscribing;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use futures::future::join_all;
+use millrace_engine::Needs;
+use millrace_engine::client_sessions::{ClientHost, Farewell};
+use millrace_types::{Address, LIVE_LEVEL, ShardId};
+
+use crate::node::Node;
+use crate::pumps::Pumps;
+use api::SessionEnd;
+use feeds::Feeds;
+use link::HomeLink;
+
+/// Upper bound of the shards that hold sessions; they are the first data shards. A node keeps a
+/// call open for each of them, and a message with QoS 1 or 2 is offered to each.
+const HOME_SHARDS_MAX: u32 = 16;
+/// How long a node that stops waits until the last changes of its connections are committed.
+const FLUSH_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// What sessions need of the cluster.
+pub(crate) const NEEDS: Needs = Needs {
+    level: LIVE_LEVEL,
+    field: "a client session",
+};
+
+/// Both sides of client sessions on one node.
+#[derive(Default)]
+pub(crate) struct ClientSessions {
+    links: Mutex<BTreeMap<ShardId, Arc<HomeLink>>>,
+    /// Chosen when the first client connects.
+    host: OnceLock<ClientHost>,
+    pub(crate) feeds: Feeds,
+}
+
+impl Node {
+    /// Number of the shards that hold sessions. Shards that were added after the founding hold none.
+    pub(crate) fn home_shards_len(&self) -> u32 {
+        self.disk.data_dir.data_shards().min(HOME_SHARDS_MAX)
+    }
+
+    pub(crate) fn home_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+        (1..=self.home_shards_len()).map(ShardId::new)
+    }
+
+    /// The shard that stores the session of a client id.
+    pub(crate) fn home_shard(&self, exchange: &Address, client_id: &str) -> ShardId {
+        home_among(self.home_shards_len(), exchange, client_id)
+    }
+
+    /// The link to a home shard, which is made at its first use.
+    fn home_link(self: &Arc<Self>, shard: ShardId) -> Arc<HomeLink> {
+        let host = *self.sessions.host.get_or_init(|| self.client_host());
+        let mut links = lock(&self.sessions.links);
+        if let Some(link) = links.get(&shard) {
+            return Arc::clone(link);
+        }
+        let link = Arc::new(HomeLink::new(shard, host, self.home_shards().count()));
+        links.insert(shard, Arc::clone(&link));
+        drop(links);
+        Pumps::errand(self, sending::run(Arc::clone(self), Arc::clone(&link)));
+        Pumps::errand(self, polling::run(Arc::clone(self), Arc::clone(&link)));
+        let guard = polling::guard_lease(Arc::clone(self), Arc::clone(&link));
+        Pumps::errand(self, guard);
+        link
+    }
+
+    /// Names this start of the node. If the clock has gone back, the name is lower than that of an
+    /// earlier start, whose connections then end by their silence instead of at once.
+    fn client_host(&self) -> ClientHost {
+        let random = self.host.random().unwrap_or_default() & 0xffff;
+        ClientHost {
+            node: self.disk.data_dir.node(),
+            incarnation: self.system_time().as_millis() << 16 | random,
+        }
+    }
+
+    /// Ends the connections that are left when the node stops, and waits a moment until all changes
+    /// of connections are committed.
+    pub(crate) async fn flush_sessions(&self) {
+        let links: Vec<_> = lock(&self.sessions.links).values().cloned().collect();
+        if links.is_empty() {
+            return;
+        }
+        let end = SessionEnd::Refused(crate::node::draining());
+        links
+            .iter()
+            .for_each(|link| link.close_all(&end, Farewell::Drain));
+        tokio::select! {
+            biased;
+            _ = join_all(links.iter().map(|link| link.flushed())) => {}
+            () = self.host.sleep(FLUSH_WAIT_MAX) => {
+                tracing::warn!("the last changes of client sessions are not committed; messages \
+                                may be sent again, and wills are sent");
+            }
+        }
+    }
+}
+
+/// Stored sessions depend on this function, so it must never change.
+fn home_among(data_shards: u32, exchange: &Address, client_id: &str) -> ShardId {
+    let parts = [exchange.namespace(), "/", exchange.name(), "/", client_id];
+    let append = |hash, part: &&str| crc32c::crc32c_append(hash, part.as_bytes());
+    let hash = parts.iter().fold(0, append);
+    ShardId::new(1 + hash % data_shards.clamp(1, HOME_SHARDS_MAX))
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No code panics while it holds one of these locks.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn home(data_shards: u32, client_id: &str) -> u32 {
+        let exchange = "topic/shop/amq.topic".parse().unwrap();
+        home_among(data_shards, &exchange, client_id).get()
+    }
+
+    #[test]
+    fn the_home_of_a_client_id_never_changes() {
+        // Computed with another implementation of CRC-32C.
+        let homes = [(4, "a"), (7, "sensor-17"), (16, "é"), (200, "sensor-18")];
+        assert_eq!(homes.map(|(shards, id)| home(shards, id)), [4, 7, 14, 10]);
+    }
+
+    #[test]
+    fn numbered_client_ids_spread_over_all_homes() {
+        for shards in [3, 4, 16] {
+            let mut counts = vec![0; shards as usize];
+            for number in 0..1_000 * shards {
+                counts[home(shards, &format!("device-{number}")) as usize - 1] += 1;
+            }
+            assert!(counts.iter().all(|count| *count > 850), "{counts:?}");
+        }
+    }
+}

@@ -70,11 +70,6 @@ impl Broker {
 }
 
 impl Node {
-    /// The shards that can have client sessions: those with which the cluster was founded.
-    pub(crate) fn home_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
-        (1..=self.disk.data_dir.data_shards()).map(ShardId::new)
-    }
-
     /// Puts messages into the inboxes of a shard, and returns true for each that an inbox wants.
     /// Their numbers ascend. The caller bounds their size, and repeats the call until it succeeds
     /// before it offers later numbers of this source and exchange; no inbox gets a message twice.

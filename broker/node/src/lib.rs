@@ -83,8 +83,10 @@ pub use catalogue::placement::standing::{Blocker, BlockerReason, MemberStanding,
 pub use catalogue::routing::{MessageRoutes, header_value};
 pub use catalogue::view::{Capacity, CatalogueView, Object, ObjectKind};
 pub use client_sessions::api::{
-    ClientConfirm, ClientEvent, ClientWill, ConnectClient, Farewell, SessionEnd, SessionStart,
-    StoredDelivery, Want,
+    ClientConfirm, ClientEvent, ClientWill, ConnectClient, SessionEnd, StoredDelivery, Want,
+};
+pub use client_sessions::managing::{
+    ClientDetails, ClientPage, ClientSearch, ClientSummary, ClientTotals,
 };
 pub use client_sessions::session::ClientSession;
 pub use consumer::handover::Handover;
@@ -106,6 +108,7 @@ pub use live::message::LiveMessage;
 pub use live::publishing::LiveExchange;
 pub use live::watcher::{Takes, WATCHER_SUBSCRIPTIONS_MAX, WatchOptions, Watcher};
 pub use millrace_engine::catalogue::{Hosting, Leading, NODE_ADDRESSES_MAX, NodeAddress};
+pub use millrace_engine::client_sessions::{Farewell, SessionStart};
 pub use millrace_engine::command::Change;
 pub use millrace_engine::{BrowseCursor, PageSize, ReadOrder};
 pub use millrace_engine::{Exit, ExitCounts, FailurePolicy, RETRY_DELAY_MS_MAX};

@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use crate::broker::bundle::HeldPublishes;
 use crate::broker::clients::Clients;
 use crate::catalogue::LocalCatalogue;
+use crate::client_sessions::ClientSessions;
 use crate::disk::LocalDisk;
 use crate::disk::bodies::Bodies;
 use crate::host::Host;
@@ -48,6 +49,7 @@ pub(super) struct Node {
     pub(super) pumps: Pumps,
     pub(super) held: HeldPublishes,
     pub(super) live: LiveState,
+    pub(super) sessions: ClientSessions,
     pub(super) catalogue: LocalCatalogue,
     pub(super) peers: Peers,
     pub(super) figures: Figures,

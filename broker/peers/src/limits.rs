@@ -32,7 +32,8 @@ pub const CALL_CONNECTIONS: usize = 4;
 /// each peer for questions and for calls.
 pub const CONNECTIONS_MAX: usize = SESSIONS_MAX + (1 + CALL_CONNECTIONS) * PEERS_MAX;
 /// Upper bound of questions that wait for an answer of one peer; further ones wait for their turn.
-pub(crate) const QUESTIONS_AT_ONCE: usize = 32;
+/// Half of them may be the polls for client sessions, two for each home shard.
+pub(crate) const QUESTIONS_AT_ONCE: usize = 64;
 /// Upper bound of questions that are being answered at the same time, from all peers together;
 /// further ones are refused. An answer may have to wait for a disk or for other nodes, and most
 /// questions that carry data hold about a megabyte of memory meanwhile.

@@ -175,7 +175,7 @@ impl Cluster {
 }
 
 /// The first label of a node's host, which is the name of its pod; or else its address.
-fn name(facts: &NodeFacts) -> String {
+pub(crate) fn name(facts: &NodeFacts) -> String {
     let mut addresses = [&facts.peer_address, &facts.client_address].into_iter();
     let named = addresses.find(|it| {
         !it.is_empty() && !it.starts_with("localhost:") && it.parse::<SocketAddr>().is_err()

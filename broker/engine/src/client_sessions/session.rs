@@ -155,6 +155,12 @@ impl StoredSession {
         self.inbox.window_from(number)
     }
 
+    /// The held body of the oldest message that the client has not received.
+    #[must_use]
+    pub fn oldest_body(&self) -> Option<Offset> {
+        self.inbox.bodies().next()
+    }
+
     /// Number of messages that may be sent or have been.
     #[must_use]
     pub fn window_len(&self) -> usize {

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use millrace_engine::client_sessions::SessionStart;
 use millrace_types::{Address, Refusal};
 use tokio::sync::oneshot;
 
@@ -28,15 +29,6 @@ pub struct ConnectClient {
     pub receive_max: u16,
 }
 
-/// Whether a connection continues the session that its client id has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SessionStart {
-    /// The earlier session is discarded.
-    Clean,
-    /// The earlier session goes on, if there is one.
-    Resume,
-}
-
 /// The message that is published for a client that has lost its connection.
 #[derive(Clone, Debug)]
 pub struct ClientWill {
@@ -44,17 +36,6 @@ pub struct ClientWill {
     pub message: LiveMessage,
     /// The will is not sent if the client resumes its session within this time.
     pub delay: Duration,
-}
-
-/// How a connection ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Farewell {
-    /// The will is discarded.
-    Normal,
-    /// The will is sent after its delay.
-    WithWill,
-    /// The node stops. The will waits longer, so that the client can return at another node.
-    Drain,
 }
 
 /// The events that a connection can take at the moment.

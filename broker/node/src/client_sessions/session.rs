@@ -1,79 +1,291 @@
-//! [`ClientSession`], the handle of one connection.
+//! [`ClientSession`], the handle of one connection: merges its live and stored messages, and keeps
+//! the packet ids that are open.
 
-#![allow(missing_docs, reason = "replaced by the implementation")]
-
+use std::collections::BTreeMap;
+use std::fmt;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use millrace_types::{ErrorCode, Refusal, SubjectFilter, SubjectSubscription};
+use millrace_engine::client_sessions::{ClientChange, Farewell, packet_id};
+use millrace_types::{Address, Refusal, SubjectSubscription};
+use tokio::sync::oneshot;
 
-use super::api::{ClientConfirm, ClientEvent, ConnectClient, Farewell, SessionEnd, Want};
-use crate::broker::Broker;
+use super::api::{ClientConfirm, ClientEvent, ConnectClient, SessionEnd, StoredDelivery, Want};
+use super::connecting::{Attachment, record_of};
+use super::link::Leaving;
+use super::mailbox::Fetched;
+use super::order::{OrderReply, SessionOrder};
+use super::overlap::{Overlap, Path};
+use crate::live::delivery::LiveDelivery;
 use crate::live::message::LiveMessage;
+use crate::{Takes, WatchOptions, Watcher};
 
-#[derive(Debug)]
-pub struct ClientSession(());
+/// How long `disconnect` waits for its commit.
+const DISCONNECT_WAIT_MAX: Duration = Duration::from_secs(2);
 
-fn missing() -> Refusal {
-    Refusal::new(ErrorCode::Internal, "this broker has no sessions yet")
+/// The session of one connection. Dropping it ends the connection with `Farewell::WithWill`.
+pub struct ClientSession {
+    pub(super) attachment: Attachment,
+    pub(super) exchange: Address,
+    /// Has all subscriptions. In a lasting session it takes only deliveries with QoS 0.
+    pub(super) watcher: Watcher,
+    pub(super) shared: BTreeMap<String, SubjectSubscription>,
+    pub(super) overlap: Option<Box<Overlap>>,
+    granted: Granted,
+    /// By packet id: the inbox numbers that were sent and are not acknowledged.
+    open: BTreeMap<u16, u64>,
+    receive_max: u16,
+    /// The source that is asked first. They take turns, so that neither starves.
+    turn: Path,
 }
 
-impl Broker {
-    pub async fn connect_client(
-        &self,
-        _user: &str,
-        _connect: ConnectClient,
-    ) -> Result<ClientSession, Refusal> {
-        Err(missing())
+/// What the home shard has answered to a connect.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Granted {
+    pub(super) is_resumed: bool,
+    pub(super) expiry: Duration,
+}
+
+impl Granted {
+    const fn is_lasting(self) -> bool {
+        self.is_resumed || !self.expiry.is_zero()
     }
 }
 
 impl ClientSession {
+    pub(super) fn new(attachment: Attachment, connect: ConnectClient, granted: Granted) -> Self {
+        let options = WatchOptions {
+            client_id: Some(connect.client_id),
+            takes: match granted.is_lasting() {
+                true => Takes::AtMostOnceOnly,
+                false => Takes::All,
+            },
+        };
+        Self {
+            watcher: Watcher::new(&attachment.node, &connect.exchange, options),
+            attachment,
+            exchange: connect.exchange,
+            shared: BTreeMap::new(),
+            overlap: None,
+            granted,
+            open: BTreeMap::new(),
+            receive_max: connect.receive_max.max(1),
+            turn: Path::Inbox,
+        }
+    }
+
+    /// True if the connection continues an earlier session.
+    #[must_use]
     pub const fn is_resumed(&self) -> bool {
-        false
+        self.granted.is_resumed
     }
+
+    /// True if subscriptions and messages with QoS 1 or 2 are stored.
+    #[must_use]
     pub const fn is_lasting(&self) -> bool {
-        false
+        self.granted.is_lasting()
     }
+
+    /// How long the session lasts after the connection, as granted.
+    #[must_use]
     pub const fn expiry(&self) -> Duration {
-        Duration::ZERO
+        self.granted.expiry
     }
-    pub fn subscriptions(&self) -> Vec<SubjectSubscription> {
-        Vec::new()
+
+    /// Waits for the next event. A stored message that it returns counts as sent. Cancel-safe.
+    pub async fn next_event(&mut self, want: Want) -> ClientEvent {
+        poll_fn(|context| self.poll_event(want, context)).await
     }
-    pub fn shared_subscriptions(&self) -> Vec<(String, SubjectSubscription)> {
-        Vec::new()
+
+    /// The next event, if it needs no waiting.
+    pub fn try_next_event(&mut self, want: Want) -> Option<ClientEvent> {
+        match self.poll_event(want, &mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(event) => Some(event),
+            Poll::Pending => None,
+        }
     }
-    pub async fn subscribe(&mut self, all: Vec<SubjectSubscription>) -> Vec<Result<bool, Refusal>> {
-        all.iter().map(|_| Err(missing())).collect()
+
+    /// Removes a stored message from the inbox, soon and together with others. False if the packet
+    /// id is not open.
+    pub fn acknowledge(&mut self, packet_id: u16) -> bool {
+        let number = self.open.remove(&packet_id);
+        number.inspect(|number| self.remove(*number)).is_some()
     }
-    pub async fn unsubscribe(&mut self, _: Vec<SubjectFilter>) -> Result<Vec<bool>, Refusal> {
-        Err(missing())
+
+    /// Records that the client has a stored message with QoS 2, so that it is never sent again.
+    /// Confirms with false if the packet id is not open.
+    pub fn mark_received(&mut self, packet_id: u16) -> ClientConfirm {
+        let Some(&number) = self.open.get(&packet_id) else {
+            return ClientConfirm::decided(Ok(false));
+        };
+        let epoch = self.attachment.epoch;
+        self.confirm(ClientChange::Received { epoch, number })
     }
-    pub async fn remember_shared(
-        &mut self,
-        _: String,
-        _: Option<SubjectSubscription>,
-    ) -> Result<(), Refusal> {
-        Err(missing())
+
+    /// Publishes a message through the shard's outbox, unless the session has its packet id already;
+    /// then it confirms with false. Waits only for memory. If the future is dropped, nothing is
+    /// published.
+    pub async fn publish_once(&mut self, packet_id: u16, message: LiveMessage) -> ClientConfirm {
+        let Attachment { link, mailbox, .. } = &self.attachment;
+        let shortage = link.state().shortage.clone();
+        let (bytes, record) = match shortage.map_or_else(|| record_of(&message), Err) {
+            Ok(encoded) => encoded,
+            Err(refusal) => return ClientConfirm::decided(Err(refusal)),
+        };
+        drop(message);
+        let permit = tokio::select! {
+            biased;
+            permit = link.reserve(record.len()) => permit,
+            end = poll_fn(|context| mailbox.poll_end(context)) => {
+                return ClientConfirm::decided(Err(link.refusal(&end)));
+            }
+        };
+        let (reply, confirm) = ClientConfirm::channel();
+        link.order(SessionOrder {
+            change: ClientChange::PublishOnce {
+                epoch: self.attachment.epoch,
+                packet_id,
+                bytes,
+            },
+            record: Some(record),
+            reply: OrderReply::Confirm(reply),
+            permit,
+        });
+        confirm
     }
-    pub async fn next_event(&mut self, _: Want) -> ClientEvent {
-        ClientEvent::Ended(SessionEnd::Refused(missing()))
+
+    /// Frees a packet id of `publish_once`. Confirms with false if the session does not have it.
+    pub fn release(&mut self, packet_id: u16) -> ClientConfirm {
+        let epoch = self.attachment.epoch;
+        self.confirm(ClientChange::Release { epoch, packet_id })
     }
-    pub fn try_next_event(&mut self, _: Want) -> Option<ClientEvent> {
+
+    /// Makes `SessionEnd::Refused` the next event, unless the connection has ended already.
+    pub fn refuse(&mut self, refusal: Refusal) {
+        self.attachment.mailbox.end(SessionEnd::Refused(refusal));
+    }
+
+    /// Ends the connection, perhaps with another expiry. Returns when that and all earlier changes
+    /// are committed, or after two seconds; they are made also if nobody waits.
+    pub async fn disconnect(self, farewell: Farewell, expiry: Option<Duration>) {
+        let (reply, committed) = oneshot::channel();
+        let leaving = Leaving {
+            farewell,
+            expiry,
+            reply: OrderReply::Answer(reply),
+        };
+        let Attachment { node, link, .. } = &self.attachment;
+        link.close(self.attachment.epoch, leaving);
+        let late = node.host.sleep(DISCONNECT_WAIT_MAX);
+        drop(self);
+        tokio::select! {
+            biased;
+            _ = committed => {}
+            () = late => {}
+        }
+    }
+
+    fn confirm(&self, change: ClientChange) -> ClientConfirm {
+        let (reply, confirm) = ClientConfirm::channel();
+        let order = SessionOrder::new(change, OrderReply::Confirm(reply));
+        self.attachment.link.order(order);
+        confirm
+    }
+
+    fn remove(&self, number: u64) {
+        let Attachment { link, epoch, .. } = &self.attachment;
+        link.acknowledge(*epoch, number);
+    }
+
+    fn poll_event(&mut self, want: Want, context: &mut Context<'_>) -> Poll<ClientEvent> {
+        if let Some(end) = self.attachment.mailbox.ended() {
+            return Poll::Ready(ClientEvent::Ended(end));
+        }
+        if want == Want::Messages {
+            for _ in 0..2 {
+                let event = match self.turn {
+                    Path::Inbox => self.next_stored(context),
+                    Path::Watcher => self.next_live(context),
+                };
+                self.turn = self.turn.other();
+                if let Some(event) = event {
+                    return Poll::Ready(event);
+                }
+            }
+        } else if let Poll::Ready(refusal) = self.watcher.poll_end(context) {
+            self.refuse(refusal);
+        }
+        let end = self.attachment.mailbox.poll_end(context);
+        end.map(ClientEvent::Ended)
+    }
+
+    fn next_live(&mut self, context: &mut Context<'_>) -> Option<ClientEvent> {
+        loop {
+            match self.watcher.poll_next(context) {
+                Poll::Ready(Ok(delivery)) if self.is_copy(&delivery.message, Path::Watcher) => {}
+                Poll::Ready(Ok(delivery)) => return Some(ClientEvent::Live(delivery)),
+                Poll::Ready(Err(refusal)) => {
+                    self.refuse(refusal);
+                    return None;
+                }
+                Poll::Pending => return None,
+            }
+        }
+    }
+
+    /// A full window needs no waker: only this handle can acknowledge.
+    fn next_stored(&mut self, context: &Context<'_>) -> Option<ClientEvent> {
+        while self.is_lasting() && self.open.len() < usize::from(self.receive_max) {
+            let taking = self.attachment.mailbox.take(context);
+            if taking.has_asked {
+                self.attachment.link.fetch(self.attachment.epoch);
+            }
+            let Fetched { entry, body } = taking.message?;
+            let packet_id = packet_id(entry.number);
+            let Some(body) = body else {
+                self.open.insert(packet_id, entry.number);
+                return Some(ClientEvent::Released { packet_id });
+            };
+            let message = Arc::clone(&body.message);
+            let now = || self.attachment.node.time_of_day().wall();
+            let is_expired = message.ttl_ms.is_some() && message.is_expired(now());
+            // A delivery that has begun is finished, since the client may hold its packet id.
+            if !entry.is_repeat && (is_expired || self.is_copy(&message, Path::Inbox)) {
+                self.remove(entry.number);
+                continue;
+            }
+            self.open.insert(packet_id, entry.number);
+            return Some(ClientEvent::Stored(StoredDelivery {
+                packet_id,
+                is_repeat: entry.is_repeat,
+                delivery: LiveDelivery {
+                    message,
+                    qos: entry.qos,
+                    retain: entry.retain,
+                    subscription_ids: entry.subscription_ids,
+                },
+            }));
+        }
         None
     }
-    pub fn acknowledge(&mut self, _: u16) -> bool {
-        false
+
+    /// True if the message has come by the other path already.
+    fn is_copy(&mut self, message: &LiveMessage, path: Path) -> bool {
+        let host = &self.attachment.node.host;
+        self.overlap.take_if(|overlap| overlap.is_over(host.now()));
+        let overlap = self.overlap.as_mut();
+        overlap.is_some_and(|overlap| overlap.is_copy(message, path))
     }
-    pub fn mark_received(&mut self, _: u16) -> ClientConfirm {
-        ClientConfirm::decided(Err(missing()))
+}
+
+impl fmt::Debug for ClientSession {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientSession")
+            .field("shard", &self.attachment.link.shard)
+            .field("epoch", &self.attachment.epoch)
+            .field("granted", &self.granted)
+            .finish_non_exhaustive()
     }
-    pub async fn publish_once(&mut self, _: u16, _: LiveMessage) -> ClientConfirm {
-        ClientConfirm::decided(Err(missing()))
-    }
-    pub fn release(&mut self, _: u16) -> ClientConfirm {
-        ClientConfirm::decided(Err(missing()))
-    }
-    pub fn refuse(&mut self, _: Refusal) {}
-    pub async fn disconnect(self, _: Farewell, _: Option<Duration>) {}
 }

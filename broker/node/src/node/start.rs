@@ -22,6 +22,7 @@ use crate::broker::clients::Clients;
 use crate::catalogue::LocalCatalogue;
 use crate::catalogue::placement::{learning, registering};
 use crate::catalogue::view::CatalogueView;
+use crate::client_sessions::ClientSessions;
 use crate::disk::LocalDisk;
 use crate::disk::readers::Readers;
 use crate::disk::recovery::{self, Apply, Opened, Recovered, Unusable};
@@ -111,6 +112,7 @@ pub(crate) fn start(
         disk: LocalDisk::new(dir, journal, checkpointer, readers, now),
         pumps: Pumps::new(),
         held: HeldPublishes::default(),
+        sessions: ClientSessions::default(),
         peers: Peers::new(network, snapshots),
         figures: Figures::default(),
         #[cfg(test)]

@@ -168,6 +168,13 @@ pub(crate) enum Question {
     /// Messages for the node's watchers, which follow the question. Answer: a `Reach` for each.
     /// Nodes below the feature level `LIVE_LEVEL` do not know this question.
     Live(LiveFrame),
+    /// A call about the client sessions of a shard, with the records of a batch behind it. Answer:
+    /// `SessionReply`.
+    Sessions {
+        /// The home shard of the sessions.
+        shard: ShardId,
+        call: crate::client_sessions::calls::SessionCall,
+    },
 }
 
 impl Question {
@@ -178,6 +185,7 @@ impl Question {
             Self::Configure { commands, .. } => commands.iter().filter_map(Command::needs).max(),
             Self::Catalogue(command) => command.needs(),
             Self::Offer { .. } => Some(crate::inboxes::NEEDS),
+            Self::Sessions { .. } => Some(crate::client_sessions::NEEDS),
             Self::Room { .. }
             | Self::RoomForRedrive { .. }
             | Self::Sends { .. }

@@ -2,6 +2,7 @@
 //! orders them, answers their callers and carries out effects. A follower only updates the state
 //! and what other parts of the node know of it.
 
+mod client_hosts;
 mod compacting;
 mod connections;
 mod coordinating;
@@ -211,7 +212,8 @@ impl DataShard {
         self.count(&entry.command, &outcome);
         self.answer(&entry.command, caller, outcome, now);
         for effect in effects {
-            if !self.node.loses_effect() {
+            // No sweep repeats the news of clients: it would have to visit every connection.
+            if matches!(effect, Effect::Clients(_)) || !self.node.loses_effect() {
                 self.carry_out(effect, now);
             }
         }
@@ -423,7 +425,7 @@ impl DataShard {
             }
             Effect::Abandoned { queue } => Pumps::wake(&self.node, Job::Remove { shard, queue }),
             Effect::OutboxDue { lane } => Pumps::wake(&self.node, Job::Outbox { shard, lane }),
-            Effect::Clients(_) => {}
+            Effect::Clients(news) => self.node.sessions.feeds.tell(shard, *news),
             Effect::Reconfigured { log } => self.reconfigured(log),
         }
     }

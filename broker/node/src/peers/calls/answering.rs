@@ -56,6 +56,9 @@ impl Node {
                 self.take_offer(shard, source, &exchange, numbers, body)
                     .await,
             ),
+            Question::Sessions { shard, call } => {
+                encoded(self.answer_session_call(shard, call, body).await)
+            }
             Question::Standing => encoded(Ok(self.standing_here().await)),
             Question::HandOver { shard, to } => encoded(self.take_hand_over(shard, to).await),
             Question::Room { shard, queue } => {

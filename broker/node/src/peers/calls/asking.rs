@@ -276,7 +276,7 @@ impl Node {
     }
 
     /// Remembers another node to ask about a shard, because this one cannot be reached.
-    fn pass_over(&self, shard: ShardId, node: NodeId) {
+    pub(crate) fn pass_over(&self, shard: ShardId, node: NodeId) {
         if self.hosts(shard) {
             return;
         }

@@ -38,6 +38,7 @@ impl DataShard {
         self.work.waking = Waking::default();
         self.work.ahead = Ahead::default();
         self.node.pumps.lead(self.id);
+        self.node.sessions.feeds.lead(self.id);
         // This is the first command of a leader: it detaches all sessions, whose connections are
         // gone.
         self.propose(Proposal::silent(self.id, Command::Lead), now);
@@ -57,6 +58,7 @@ impl DataShard {
         self.work.tallies = ShardTallies::default();
         self.forget_dedup_ids();
         self.node.pumps.follow(self.id);
+        self.node.sessions.feeds.follow(self.id);
         self.node.peers.snapshots.follow(self.id);
     }
 

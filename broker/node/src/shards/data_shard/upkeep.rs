@@ -78,6 +78,7 @@ impl DataShard {
             || self.node.peers.neighbours.asks(&self.node)
             || !self.shard().groups().is_empty()
             || self.shard().partitions().any(retention::has_bounds)
+            || self.has_client_hosts()
             || self.has_compaction()
     }
 
@@ -97,6 +98,7 @@ impl DataShard {
             self.propose(Proposal::silent(self.id, command), now);
         }
         self.check_connections(now);
+        self.check_client_hosts(now);
         self.check_dedup_ids();
         self.work.tallies.bound();
         self.watch_overdue(now);

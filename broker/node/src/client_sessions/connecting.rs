@@ -1,0 +1,203 @@
+//! Connects a client: claims its client id in the home shard, and restores its subscriptions.
+//!
+//! If the id is connected, the leader tells that connection to close, and the claim is repeated. So
+//! the earlier node commits its client's acknowledgements and its way of leaving first. A node that
+//! does not answer in time loses the connection anyway.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_engine::client_sessions::{
+    CLIENT_ID_BYTES_MAX, ClientChange, ClientConnect, Farewell, NewWill, Takeover,
+};
+use millrace_storage::records::RECORD_BYTES_MAX;
+use millrace_types::{ErrorCode, Refusal};
+use tokio::sync::oneshot;
+
+use super::NEEDS;
+use super::api::{ConnectClient, SessionEnd};
+use super::link::{HomeLink, millis};
+use super::mailbox::Mailbox;
+use super::order::{OrderReply, SessionOrder};
+use super::session::{ClientSession, Granted};
+use crate::broker::Broker;
+use crate::live::message::LiveMessage;
+use crate::node::{Node, unanswered};
+
+/// Upper bound of the time that a connect takes; enough for an election and a takeover.
+const CONNECT_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How long an earlier connection may take to close.
+const TAKEOVER_WAIT_MAX: Duration = Duration::from_millis(1_500);
+/// The first pause between two claims of an occupied client id. Each further one is twice as long.
+const TAKEOVER_PAUSE: Duration = Duration::from_millis(5);
+
+/// The result of one claim of a client id.
+pub(super) enum ConnectStep {
+    Connected {
+        attachment: Attachment,
+        is_resumed: bool,
+        expiry: Duration,
+    },
+    /// Another connection has the id, and is being told to close.
+    Occupied,
+    /// Another connection has the id, on a node that the leader does not hear.
+    OccupiedBySilent,
+}
+
+/// A connection that the home shard knows. Dropping it disconnects it.
+pub(super) struct Attachment {
+    pub(super) node: Arc<Node>,
+    pub(super) link: Arc<HomeLink>,
+    pub(super) epoch: u64,
+    pub(super) mailbox: Arc<Mailbox>,
+    /// `Normal` until the connect has returned: a client that was never accepted has no will.
+    farewell: Farewell,
+}
+
+impl Attachment {
+    pub(super) fn new(
+        node: &Arc<Node>,
+        link: &Arc<HomeLink>,
+        epoch: u64,
+        mailbox: Arc<Mailbox>,
+    ) -> Self {
+        Self {
+            node: Arc::clone(node),
+            link: Arc::clone(link),
+            epoch,
+            mailbox,
+            farewell: Farewell::Normal,
+        }
+    }
+}
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        let farewell = match self.farewell {
+            // The node ends the tasks of clients that are too slow for its drain.
+            Farewell::WithWill if self.node.check_serving().is_err() => Farewell::Drain,
+            farewell => farewell,
+        };
+        self.link.close(self.epoch, farewell.into());
+    }
+}
+
+impl Broker {
+    /// Connects a client of `user`, and ends an earlier connection with its client id on any node.
+    /// If the future is dropped, the client is not connected and its will is not sent.
+    ///
+    /// # Errors
+    /// `FORBIDDEN` if the session belongs to another user; `INVALID_ARGUMENT`, `NO_SUCH_TOPIC`,
+    /// `LIMIT_REACHED`, `DRAINING`; `SHARD_UNAVAILABLE` if no leader answers within ten seconds.
+    pub async fn connect_client(
+        &self,
+        user: &str,
+        connect: ConnectClient,
+    ) -> Result<ClientSession, Refusal> {
+        let node = &self.node;
+        node.check_serving()?;
+        check_client_id(&connect.client_id)?;
+        node.await_level(Some(NEEDS)).await?;
+        node.awaiting_leader(|| self.find_watchable(&connect.exchange))
+            .await?;
+        let link = node.home_link(node.home_shard(&connect.exchange, &connect.client_id));
+        tokio::select! {
+            biased;
+            session = open(node, &link, user, connect) => session,
+            () = node.host.sleep(CONNECT_WAIT_MAX) => {
+                Err(link.refusal(&SessionEnd::CutOff).unknown())
+            }
+        }
+    }
+}
+
+async fn open(
+    node: &Node,
+    link: &HomeLink,
+    user: &str,
+    connect: ConnectClient,
+) -> Result<ClientSession, Refusal> {
+    let will = connect.will.as_ref();
+    let record = will.map(|will| record_of(&will.message)).transpose()?;
+    let mut claim = ClientConnect {
+        exchange: connect.exchange.clone(),
+        revision: node.catalogue.view.borrow().revision(),
+        client_id: connect.client_id.clone(),
+        user: user.to_owned(),
+        start: connect.start,
+        takeover: Takeover::Refuse,
+        expiry_ms: millis(connect.expiry),
+        receive_max: connect.receive_max.max(1),
+        will: (will.zip(record.as_ref())).map(|(will, (bytes, _))| NewWill {
+            bytes: *bytes,
+            delay_ms: millis(will.delay),
+        }),
+    };
+    let record = record.map(|(_, record)| record);
+    let (mut pause, mut waited) = (TAKEOVER_PAUSE, Duration::ZERO);
+    let (attachment, granted) = loop {
+        match try_claim(link, claim.clone(), record.clone()).await? {
+            ConnectStep::Connected {
+                attachment,
+                is_resumed,
+                expiry,
+            } => break (attachment, Granted { is_resumed, expiry }),
+            ConnectStep::Occupied if waited < TAKEOVER_WAIT_MAX => {
+                node.host.sleep(pause).await;
+                waited += pause;
+                pause = (pause * 2).min(TAKEOVER_WAIT_MAX.saturating_sub(waited));
+            }
+            ConnectStep::Occupied | ConnectStep::OccupiedBySilent => {
+                claim.takeover = Takeover::Force;
+            }
+        }
+    };
+    let mut session = ClientSession::new(attachment, connect, granted);
+    if granted.is_resumed {
+        let mailbox = &session.attachment.mailbox;
+        let stored = poll_fn(|context| mailbox.poll_subscriptions(context)).await;
+        let stored = stored.map_err(|end| link.refusal(&end))?;
+        session.restore(stored).await?;
+    }
+    session.attachment.farewell = Farewell::WithWill;
+    Ok(session)
+}
+
+async fn try_claim(
+    link: &HomeLink,
+    claim: ClientConnect,
+    record: Option<Bytes>,
+) -> Result<ConnectStep, Refusal> {
+    let permit = link.reserve(record.as_ref().map_or(0, Bytes::len)).await;
+    let (reply, step) = oneshot::channel();
+    link.order(SessionOrder {
+        change: ClientChange::Connect(Box::new(claim)),
+        record,
+        reply: OrderReply::Connect(reply),
+        permit,
+    });
+    step.await.unwrap_or_else(|_| Err(unanswered()))
+}
+
+/// The size and the record of a will or a publish.
+pub(super) fn record_of(message: &LiveMessage) -> Result<(u32, Bytes), Refusal> {
+    let record = message.encode();
+    match u32::try_from(record.len()) {
+        Ok(bytes) if bytes <= RECORD_BYTES_MAX => Ok((bytes, record)),
+        _ => {
+            let text = format!("a session stores messages of at most {RECORD_BYTES_MAX} bytes");
+            let refusal = Refusal::new(ErrorCode::MessageTooLarge, text);
+            Err(refusal.with("limit", RECORD_BYTES_MAX.to_string()))
+        }
+    }
+}
+
+pub(super) fn check_client_id(client_id: &str) -> Result<(), Refusal> {
+    if (1..=CLIENT_ID_BYTES_MAX).contains(&client_id.len()) {
+        return Ok(());
+    }
+    let text = format!("a client id has 1 to {CLIENT_ID_BYTES_MAX} bytes");
+    Err(Refusal::new(ErrorCode::InvalidArgument, text).with("field", "client_id"))
+}

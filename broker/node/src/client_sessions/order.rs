@@ -1,0 +1,180 @@
+//! The changes that a node's connections have made to their sessions, until they are committed.
+//! Decides what goes into the next batch. Does not send it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use millrace_engine::client_sessions::{CLIENT_BATCH_WEIGHT_MAX, ClientAnswer, ClientChange};
+use millrace_types::{ErrorCode, Refusal};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+
+use super::connecting::ConnectStep;
+
+/// A batch ends when its records and texts have reached this size.
+const BATCH_BYTES_TARGET: usize = 1 << 20;
+/// Estimate of the size of a change for each unit of its weight, if it has texts.
+const TEXT_BYTES: usize = 64;
+
+/// One change, and the caller that waits for it.
+pub(super) struct SessionOrder {
+    pub(super) change: ClientChange,
+    /// The encoded message of a will or a publish.
+    pub(super) record: Option<Bytes>,
+    pub(super) reply: OrderReply,
+    /// Its share of the link's memory for messages.
+    pub(super) permit: Option<OwnedSemaphorePermit>,
+}
+
+/// Where the result of a change goes.
+#[derive(Default)]
+pub(super) enum OrderReply {
+    #[default]
+    Nobody,
+    Answer(oneshot::Sender<Result<ClientAnswer, Refusal>>),
+    Confirm(oneshot::Sender<Result<bool, Refusal>>),
+    Connect(oneshot::Sender<Result<ConnectStep, Refusal>>),
+}
+
+/// The changes for one shard that are not committed yet.
+#[derive(Default)]
+pub(super) struct OrderQueue {
+    /// Epochs and inbox numbers. They go before all other changes, so they precede a disconnect.
+    acknowledged: VecDeque<(u64, u64)>,
+    waiting: VecDeque<SessionOrder>,
+    /// The batch in flight.
+    sent: Vec<SessionOrder>,
+}
+
+impl SessionOrder {
+    pub(super) const fn new(change: ClientChange, reply: OrderReply) -> Self {
+        Self {
+            change,
+            record: None,
+            reply,
+            permit: None,
+        }
+    }
+
+    /// True for a connect whose caller has given up.
+    fn is_cancelled(&self) -> bool {
+        matches!(&self.reply, OrderReply::Connect(reply) if reply.is_closed())
+    }
+
+    fn bytes(&self) -> usize {
+        let texts = match self.change {
+            ClientChange::Acknowledge { .. } | ClientChange::Disconnect { .. } => 0,
+            _ => TEXT_BYTES * self.change.weight(),
+        };
+        texts + self.record.as_ref().map_or(0, Bytes::len)
+    }
+}
+
+impl OrderReply {
+    /// Passes on any result except that of a connect that was not refused.
+    pub(super) fn answer(self, answer: Result<ClientAnswer, Refusal>) {
+        // The caller may have gone away.
+        match (self, answer) {
+            (Self::Nobody, _) => {}
+            (Self::Answer(reply), answer) => drop(reply.send(answer)),
+            (Self::Confirm(reply), answer) => {
+                drop(reply.send(answer.map(|it| it == ClientAnswer::Changed(true))));
+            }
+            (Self::Connect(reply), answer) => {
+                drop(reply.send(Err(answer.err().unwrap_or_else(unexpected))));
+            }
+        }
+    }
+}
+
+impl OrderQueue {
+    pub(super) fn acknowledge(&mut self, epoch: u64, number: u64) {
+        self.acknowledged.push_back((epoch, number));
+    }
+
+    pub(super) fn push(&mut self, order: SessionOrder) {
+        self.waiting.push_back(order);
+    }
+
+    /// True if everything is committed.
+    pub(super) fn is_empty(&self) -> bool {
+        self.acknowledged.is_empty() && self.waiting.is_empty() && self.sent.is_empty()
+    }
+
+    /// Makes the next batch of the oldest changes; false if there are none.
+    pub(super) fn begin_batch(&mut self) -> bool {
+        let (mut weight, mut bytes) = (0, 0);
+        let mut by_epoch: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+        while weight + 2 <= CLIENT_BATCH_WEIGHT_MAX
+            && let Some((epoch, number)) = self.acknowledged.pop_front()
+        {
+            let numbers = by_epoch.entry(epoch).or_default();
+            weight += 1 + usize::from(numbers.is_empty());
+            numbers.push(number);
+        }
+        for (epoch, numbers) in by_epoch {
+            let change = ClientChange::Acknowledge { epoch, numbers };
+            self.sent
+                .push(SessionOrder::new(change, OrderReply::Nobody));
+        }
+        while self.acknowledged.is_empty()
+            && bytes < BATCH_BYTES_TARGET
+            && let Some(order) = self.waiting.pop_front()
+        {
+            if order.is_cancelled() {
+                continue;
+            }
+            weight += order.change.weight();
+            if weight > CLIENT_BATCH_WEIGHT_MAX && !self.sent.is_empty() {
+                self.waiting.push_front(order);
+                break;
+            }
+            bytes += order.bytes();
+            self.sent.push(order);
+        }
+        !self.sent.is_empty()
+    }
+
+    /// The changes and records for an attempt to send the batch.
+    ///
+    /// A cancelled connect is replaced by a change without effect. Its client may have a session at
+    /// another node by now, which a late connect would end. The place is kept, because an earlier
+    /// attempt may have been applied, and its answers are then returned.
+    pub(super) fn attempt(&self) -> (Vec<ClientChange>, Vec<Bytes>) {
+        let (mut changes, mut records) = (Vec::with_capacity(self.sent.len()), Vec::new());
+        for order in &self.sent {
+            if order.is_cancelled() {
+                let (epoch, numbers) = (0, Vec::new());
+                changes.push(ClientChange::Acknowledge { epoch, numbers });
+            } else {
+                changes.push(order.change.clone());
+                records.extend(order.record.clone());
+            }
+        }
+        (changes, records)
+    }
+
+    /// Removes the batch, which is decided.
+    pub(super) fn end_batch(&mut self) -> Vec<SessionOrder> {
+        std::mem::take(&mut self.sent)
+    }
+
+    /// Refuses all callers that are connected. Their changes may still be made.
+    pub(super) fn refuse_connected(&mut self, refusal: &Refusal) {
+        for order in self.sent.iter_mut().chain(&mut self.waiting) {
+            if !matches!(order.reply, OrderReply::Connect(_)) {
+                std::mem::take(&mut order.reply).answer(Err(refusal.clone().unknown()));
+            }
+        }
+    }
+
+    /// Frees the memory of connects that nobody waits for.
+    pub(super) fn drop_cancelled(&mut self) {
+        self.waiting.retain(|order| !order.is_cancelled());
+    }
+}
+
+/// The refusal for an answer that does not belong to its question.
+pub(super) fn unexpected() -> Refusal {
+    let text = "the shard of the session has given an answer of another kind";
+    Refusal::new(ErrorCode::Internal, text).unknown()
+}

@@ -1,0 +1,122 @@
+//! Sends the changes of a node's connections to their home shard. One batch is in flight, and it is
+//! repeated under its number until a leader has decided it. The shard applies each number once, so
+//! changes are made once and in order.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use millrace_engine::client_sessions::{ClientAnswer, ClientHost, ClientOutcome};
+use millrace_storage::records::push_record;
+use millrace_types::{Applied, Refusal};
+
+use super::calls::{Fetch, SessionCall, SessionReply};
+use super::connecting::{Attachment, ConnectStep};
+use super::link::HomeLink;
+use super::order::{OrderReply, SessionOrder, unexpected};
+use crate::node::Node;
+
+/// The first pause after an attempt has failed. It doubles up to `PAUSE_MAX`.
+pub(super) const PAUSE_MIN: Duration = Duration::from_millis(10);
+pub(super) const PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// What a leader has answered to a batch.
+struct DecidedBatch {
+    answers: Vec<Result<ClientAnswer, Refusal>>,
+    /// Nodes with occupied client ids that are not worth waiting for.
+    silent: Vec<ClientHost>,
+    /// When the successful attempt began.
+    sent: Instant,
+}
+
+/// Runs until the node stops.
+pub(super) async fn run(node: Arc<Node>, link: Arc<HomeLink>) {
+    let mut number = 0;
+    loop {
+        while !link.state().orders.begin_batch() {
+            link.note_flushed();
+            link.has_orders.notified().await;
+        }
+        number += 1;
+        let decided = decide(&node, &link, &mut number).await;
+        let orders = link.state().orders.end_batch();
+        answer(&node, &link, orders, decided);
+    }
+}
+
+/// Repeats the batch until it is applied. No caller could go on without it, and giving up would
+/// lose disconnects, so even a refusal that seems final is only logged.
+async fn decide(node: &Node, link: &HomeLink, number: &mut u64) -> DecidedBatch {
+    let (mut pause, mut has_logged) = (PAUSE_MIN, false);
+    loop {
+        let (changes, records) = link.state().orders.attempt();
+        let mut body = Vec::new();
+        records.iter().for_each(|it| push_record(&mut body, it));
+        let call = SessionCall::Batch {
+            host: link.host,
+            number: *number,
+            changes,
+        };
+        let sent = node.host.now();
+        let refusal = match node.call_home(link.shard, call, Bytes::from(body)).await {
+            Ok(SessionReply::Batch(ClientOutcome::Answers(answers), silent)) => {
+                return DecidedBatch {
+                    answers,
+                    silent,
+                    sent,
+                };
+            }
+            // Only an earlier start of the node that had the same name can have used the number.
+            Ok(SessionReply::Batch(ClientOutcome::Fenced { last }, _)) => {
+                *number = last + 1;
+                continue;
+            }
+            Ok(_) => unexpected(),
+            Err(refusal) => refusal,
+        };
+        if !has_logged && !refusal.code.is_retryable() && refusal.applied == Applied::No {
+            tracing::error!(shard = %link.shard, %refusal, "changes of client sessions are refused");
+            has_logged = true;
+        }
+        link.state().orders.drop_cancelled();
+        node.host.sleep(pause).await;
+        pause = PAUSE_MAX.min(pause * 2);
+    }
+}
+
+fn answer(node: &Arc<Node>, link: &Arc<HomeLink>, orders: Vec<SessionOrder>, batch: DecidedBatch) {
+    for (order, answer) in orders.into_iter().zip(batch.answers) {
+        drop(order.permit);
+        // If a connect is cancelled, its attachment is dropped here, which disconnects it.
+        match (order.reply, answer) {
+            (
+                OrderReply::Connect(reply),
+                Ok(ClientAnswer::Connected {
+                    epoch,
+                    is_resumed,
+                    expiry_ms,
+                    ..
+                }),
+            ) => {
+                let fetch = match is_resumed {
+                    true => Fetch::Subscriptions,
+                    false => Fetch::Nothing,
+                };
+                let mailbox = link.add(epoch, fetch, batch.sent);
+                let step = ConnectStep::Connected {
+                    attachment: Attachment::new(node, link, epoch, mailbox),
+                    is_resumed,
+                    expiry: Duration::from_millis(expiry_ms),
+                };
+                drop(reply.send(Ok(step)));
+            }
+            (OrderReply::Connect(reply), Ok(ClientAnswer::Occupied { host, .. })) => {
+                drop(reply.send(Ok(match batch.silent.contains(&host) {
+                    true => ConnectStep::OccupiedBySilent,
+                    false => ConnectStep::Occupied,
+                })));
+            }
+            (reply, answer) => reply.answer(answer),
+        }
+    }
+}
