@@ -27,6 +27,8 @@ pub(crate) const CONNECTIONS: u32 = 4;
 pub(crate) const GROUPS: u32 = 4;
 /// Feature level from which on brokers give verdicts.
 pub(crate) const MONITOR: u32 = 4;
+/// Feature level from which on exchanges have watchers, last values and client sessions.
+pub(crate) const LIVE: u32 = 4;
 
 impl Client {
     /// Returns when the cluster has a feature level. Asks at most once, because levels never fall.

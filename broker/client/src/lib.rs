@@ -25,6 +25,7 @@
 mod admin;
 mod backoff;
 mod client;
+mod client_sessions;
 mod connections;
 mod consumer;
 mod control;
@@ -34,6 +35,7 @@ mod groups;
 mod health;
 mod identity;
 mod listeners;
+mod live;
 mod manage;
 mod message;
 mod monitor;
@@ -56,6 +58,7 @@ pub use control::Control;
 pub use error::{Applied, Error};
 pub use health::Health;
 pub use identity::ClientIdentity;
+pub use live::{Watch, WatchEvent};
 pub use message::{header, text_header, timestamp};
 /// The gRPC status code of an [`Error`].
 pub use tonic::Code;

@@ -7,6 +7,8 @@ use millrace_proto::v1::admin_client::AdminClient;
 use millrace_proto::v1::answers_client::AnswersClient;
 use millrace_proto::v1::consumer_client::ConsumerClient;
 use millrace_proto::v1::groups_client::GroupsClient;
+use millrace_proto::v1::client_sessions_client::ClientSessionsClient;
+use millrace_proto::v1::live_client::LiveClient;
 use millrace_proto::v1::messages_client::MessagesClient;
 use millrace_proto::v1::monitor_client::MonitorClient;
 use millrace_proto::v1::publisher_client::PublisherClient;
@@ -161,6 +163,14 @@ impl Route {
 
     pub(crate) fn groups(&self) -> GroupsClient<Line> {
         GroupsClient::new(self.line()).max_decoding_message_size(REPLY_BYTES_MAX)
+    }
+
+    pub(crate) fn live(&self) -> LiveClient<Line> {
+        LiveClient::new(self.line()).max_decoding_message_size(REPLY_BYTES_MAX)
+    }
+
+    pub(crate) fn client_sessions(&self) -> ClientSessionsClient<Line> {
+        ClientSessionsClient::new(self.line()).max_decoding_message_size(REPLY_BYTES_MAX)
     }
 
     pub(crate) fn monitor(&self) -> MonitorClient<Line> {
