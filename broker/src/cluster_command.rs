@@ -9,7 +9,7 @@ use crate::connection::{Connection, ControlPort};
 use crate::exit::{EXIT_CODES, Failure};
 use crate::{
     bind, change, connections, consume, dead_letters, declare, delete, describe, export, groups,
-    list, manage, nodes, overview, peek, publish, quotas, read, redrive, request, restore, route,
+    last_values, sessions, watch, list, manage, nodes, overview, peek, publish, quotas, read, redrive, request, restore, route,
     search, trim, ui,
 };
 
@@ -31,6 +31,12 @@ enum ClusterVerb {
     /// Print the messages of a topic; they stay there
     #[command(after_help = EXIT_CODES)]
     Read(read::Args),
+    /// Print the messages of an exchange as they are published, such as those of MQTT's clients
+    #[command(after_help = format!("{}\n{EXIT_CODES}", watch::HELP))]
+    Watch(watch::Args),
+    /// List, read, set or delete the last values of subjects: MQTT's retained messages
+    #[command(after_help = format!("{}\n{EXIT_CODES}", last_values::HELP))]
+    LastValues(last_values::Args),
     /// Print the messages of a queue without taking them
     #[command(after_help = EXIT_CODES)]
     Peek(peek::Args),
@@ -73,6 +79,9 @@ enum ClusterVerb {
     /// List and describe consumer groups, reset their cursors, or delete them
     #[command(after_help = EXIT_CODES)]
     Groups(groups::Args),
+    /// List and describe the sessions of MQTT's clients, or delete one
+    #[command(after_help = format!("{}\n{EXIT_CODES}", sessions::HELP))]
+    Sessions(sessions::Args),
     /// Show what namespaces use of the cluster, and their quotas
     #[command(after_help = EXIT_CODES)]
     Quotas(quotas::Args),
@@ -253,6 +262,8 @@ impl ClusterCommand {
             ClusterVerb::Request(args) => request::run(args).await,
             ClusterVerb::Consume(args) => consume::run(args).await,
             ClusterVerb::Read(args) => read::run(args).await,
+            ClusterVerb::Watch(args) => watch::run(args).await,
+            ClusterVerb::LastValues(args) => last_values::run(args).await,
             ClusterVerb::Peek(args) => peek::run(args).await,
             ClusterVerb::Search(args) => search::run(args).await,
             ClusterVerb::DeadLetters(args) => dead_letters::run(args).await,
@@ -266,6 +277,7 @@ impl ClusterCommand {
             ClusterVerb::Overview(args) => overview::run(args).await,
             ClusterVerb::List(args) => list::run(args).await,
             ClusterVerb::Groups(args) => groups::run(args).await,
+            ClusterVerb::Sessions(args) => sessions::run(args).await,
             ClusterVerb::Ui(args) => ui::run(args).await,
             ClusterVerb::Quotas(args) => quotas::run(args).await,
             ClusterVerb::Connections(args) => connections::run(args).await,
@@ -326,6 +338,11 @@ impl ClusterCommand {
             }
             ClusterVerb::List(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Groups(args) => clients(&mut args.connection, &mut args.namespace),
+            ClusterVerb::Sessions(args) => clients(&mut args.connection, &mut args.namespace),
+            ClusterVerb::Watch(args) => clients(&mut args.connection, &mut args.subjects.namespace),
+            ClusterVerb::LastValues(args) => {
+                clients(&mut args.connection, &mut args.subjects.namespace)
+            }
             ClusterVerb::Ui(args) => (PortOptions::Clients(&mut args.connection), None),
             ClusterVerb::Overview(args) => (PortOptions::Clients(&mut args.connection), None),
             ClusterVerb::Quotas(args) => (PortOptions::Clients(&mut args.connection), None),

@@ -80,7 +80,7 @@ impl FieldTable {
         }
     }
 
-    fn section(&mut self, name: &str, text: &str) {
+    pub(crate) fn section(&mut self, name: &str, text: &str) {
         if text.is_empty() {
             return;
         }

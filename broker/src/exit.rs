@@ -16,7 +16,7 @@ Exit codes:
   1  a message was refused or not settled, a command of --exec failed, or a node cannot be stopped
   2  wrong usage
   3  the server cannot be reached
-  4  no such queue, topic, partition or node
+  4  no such queue, topic, partition, node, session or last value
   5  --wait ran out before the count was reached or the node could be stopped, a request got no
      answer, or a search reached --max-time";
 

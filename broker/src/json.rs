@@ -14,6 +14,7 @@ use jiff::fmt::temporal::DateTimePrinter;
 use millrace_client::{
     Death, Header, Message, Origin, Peeked, Received, StoredMessage, Value as HeaderValue,
 };
+use millrace_proto::v1::WatchedMessage;
 use serde_json::{Map, Value, json};
 
 /// Formats a time by RFC 3339, in UTC, with milliseconds.
@@ -65,6 +66,28 @@ pub(crate) fn stored(stored: &StoredMessage) -> Value {
     object.insert("offset".into(), stored.offset.into());
     content(&mut object, &stored.message);
     object.insert("stored_at".into(), time(stored.stored_at).into());
+    Value::Object(object)
+}
+
+/// Formats a message that has passed an exchange, or a last value.
+pub(crate) fn watched(watched: &WatchedMessage) -> Value {
+    let mut object = Map::new();
+    if let Some(message) = &watched.message {
+        content(&mut object, message);
+    }
+    object.insert("qos".into(), watched.qos.into());
+    object.insert("retain".into(), watched.retain.into());
+    object.insert("stored".into(), watched.stored.into());
+    if !watched.client_id.is_empty() {
+        object.insert("client_id".into(), watched.client_id.as_str().into());
+    }
+    let times = [
+        ("published_at", watched.published_at),
+        ("expires_at", watched.expires_at),
+    ];
+    for (name, at) in times.into_iter().filter(|(_, at)| at.is_some()) {
+        object.insert(name.into(), time(millrace_client::timestamp(at)).into());
+    }
     Value::Object(object)
 }
 

@@ -53,7 +53,7 @@ pub(crate) fn bytes(bytes: u64) -> String {
 }
 
 /// Formats a duration with one unit: `45s`, `3m`, `2h`, `5d`.
-fn span(span: Duration) -> String {
+pub(crate) fn span(span: Duration) -> String {
     match span.as_secs() {
         0 => format!("{}ms", span.as_millis()),
         seconds @ 1..120 => format!("{seconds}s"),
