@@ -30,6 +30,7 @@ const LISTS = {
   "dead-letters": "dead-letters",
   route: "route",
   connections: "connections",
+  sessions: "sessions",
   brokers: "brokers",
   find: href("find", { q: "i" }),
 };

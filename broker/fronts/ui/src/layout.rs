@@ -94,6 +94,7 @@ impl Frame<'_> {
                 (entry("route", "Route test", None))
                 small { "Cluster" }
                 (entry("connections", "Connections", all.filter(is_whole).map(connections)))
+                (entry("sessions", "MQTT sessions", None))
                 (entry("brokers", "Brokers", all.map(|it| u64::from(it.brokers))))
                 small { "Times are in UTC" }
             }

@@ -93,6 +93,11 @@ pub(crate) fn group(namespace: &str, name: &str) -> Href {
     Href::to("group").with("ns", namespace).with("name", name)
 }
 
+pub(crate) fn session(exchange: &Address, client_id: &str) -> Href {
+    let href = Href::to("session").with("ns", exchange.namespace());
+    href.with("name", exchange.name()).with("id", client_id)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

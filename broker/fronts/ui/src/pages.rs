@@ -15,6 +15,8 @@ mod payload;
 mod queue;
 mod route;
 mod search;
+mod session;
+mod sessions;
 mod tables;
 mod topic;
 
@@ -37,7 +39,7 @@ use crate::visit::Visit;
 const NAVIGATION_WITHIN: Duration = Duration::from_secs(1);
 
 /// The name of each page, and the entry of the navigation that it belongs to.
-const SECTIONS: [(&str, &str); 15] = [
+const SECTIONS: [(&str, &str); 17] = [
     ("", "overview"),
     ("overview", "overview"),
     ("queues", "queues"),
@@ -49,6 +51,8 @@ const SECTIONS: [(&str, &str); 15] = [
     ("dead-letters", "dead-letters"),
     ("route", "route"),
     ("connections", "connections"),
+    ("sessions", "sessions"),
+    ("session", "sessions"),
     ("brokers", "brokers"),
     ("find", ""),
     ("message", ""),
@@ -156,6 +160,8 @@ fn content<'a>(visit: &'a Visit<'_>, name: &str) -> BoxFuture<'a, Result<Page, F
         "message" => message::page(visit).boxed(),
         "route" => route::page(visit).boxed(),
         "connections" => connections::page(visit).boxed(),
+        "sessions" => sessions::page(visit).boxed(),
+        "session" => session::page(visit).boxed(),
         "brokers" => brokers::page(visit).boxed(),
         _ => {
             let fault = Fault::new(StatusCode::NOT_FOUND, "There is no such page.");

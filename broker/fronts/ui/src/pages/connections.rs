@@ -16,7 +16,7 @@ use crate::reply::Fault;
 use crate::text::Plain;
 use crate::visit::Visit;
 
-const PROTOCOLS: [&str; 6] = ["grpc", "kafka", "amqp", "sqs", "rabbithttp", "ui"];
+const PROTOCOLS: [&str; 7] = ["grpc", "kafka", "amqp", "mqtt", "sqs", "rabbithttp", "ui"];
 
 pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
     let query = &visit.query;

@@ -350,6 +350,7 @@ pub(super) fn protocol_name(protocol: &str) -> &str {
         "grpc" => "gRPC",
         "kafka" => "Kafka",
         "amqp" => "AMQP",
+        "mqtt" => "MQTT",
         "sqs" => "SQS",
         "rabbithttp" => "RabbitMQ HTTP",
         "ui" => "This page",
