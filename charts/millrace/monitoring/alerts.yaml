@@ -144,6 +144,13 @@ groups:
     expr: |-
       max by (broker_namespace, broker_cluster, namespace, name) (millrace_queue_overdue_messages) > $limit
     summary: The queue {{ $labels.namespace }}/{{ $labels.name }} holds messages back, because a clock may be wrong.
+  - name: InboxesOverflow
+    severity: warning
+    for: 0s
+    limit: 0
+    expr: |-
+      sum by (namespace, broker_cluster) (increase(millrace_inbox_dropped_messages_total{reason="full"}[15m])) > $limit
+    summary: Full inboxes of MQTT sessions in {{ $labels.broker_cluster }} drop messages.
   - name: QuotaNearlyUsed
     severity: warning
     for: 15m

@@ -161,6 +161,15 @@ groups:
     annotations:
       summary: "The queue {{ $labels.namespace }}/{{ $labels.name }} holds messages back, because a clock may be wrong."
       runbook_url: "docs/runbooks.md#messagesoverdue"
+  - alert: MillraceInboxesOverflow
+    expr: |-
+      sum by (namespace, broker_cluster) (increase(millrace_inbox_dropped_messages_total{reason="full"}[15m])) > 0
+    for: 0s
+    labels:
+      severity: warning
+    annotations:
+      summary: "Full inboxes of MQTT sessions in {{ $labels.broker_cluster }} drop messages."
+      runbook_url: "docs/runbooks.md#inboxesoverflow"
   - alert: MillraceQuotaNearlyUsed
     expr: |-
       max by (broker_namespace, broker_cluster, tenant, what) (millrace_quota_used_ratio) > 0.8

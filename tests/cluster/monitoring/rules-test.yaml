@@ -368,6 +368,26 @@ tests:
         summary: shop uses 90% of its quota of bytes.
         runbook_url: docs/runbooks.md#quotanearlyused
 
+- name: messages of inboxes expire, a new leader goes on counting, and then an inbox is full
+  interval: 1m
+  input_series:
+  - series: millrace_inbox_dropped_messages_total{namespace="shop", broker_cluster="main", instance="main-0", shard="1", reason="expired"}
+    values: 0+5x10 stale
+  - series: millrace_inbox_dropped_messages_total{namespace="shop", broker_cluster="main", instance="main-0", shard="1", reason="full"}
+    values: 7x10 stale
+  - series: millrace_inbox_dropped_messages_total{namespace="shop", broker_cluster="main", instance="main-1", shard="1", reason="full"}
+    values: _x11 7x9 9x20
+  alert_rule_test:
+  - {eval_time: 19m, alertname: MillraceInboxesOverflow, exp_alerts: []}
+  - eval_time: 22m
+    alertname: MillraceInboxesOverflow
+    exp_alerts:
+    - exp_labels: {severity: warning, broker_cluster: main, namespace: shop}
+      exp_annotations:
+        summary: Full inboxes of MQTT sessions in main drop messages.
+        runbook_url: docs/runbooks.md#inboxesoverflow
+  - {eval_time: 38m, alertname: MillraceInboxesOverflow, exp_alerts: []}
+
 - name: an operator takes over, then none does, then both are gone
   interval: 1m
   input_series:
