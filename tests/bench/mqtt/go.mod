@@ -1,0 +1,3 @@
+module millrace.dev/bench/mqtt
+
+go 1.24
