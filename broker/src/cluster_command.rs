@@ -9,8 +9,8 @@ use crate::connection::{Connection, ControlPort};
 use crate::exit::{EXIT_CODES, Failure};
 use crate::{
     bind, change, connections, consume, dead_letters, declare, delete, describe, export, groups,
-    last_values, sessions, watch, list, manage, nodes, overview, peek, publish, quotas, read, redrive, request, restore, route,
-    search, trim, ui,
+    last_values, list, manage, nodes, overview, peek, publish, quotas, read, redrive, request,
+    restore, route, search, sessions, trim, ui, watch,
 };
 
 /// One of these commands, with its options.

@@ -115,7 +115,7 @@ export async function namespacesStayApart() {
 
   const page = await tabOf("worker");
   const lists = ["overview", "queues", "topics", "groups", "dead-letters", "connections"];
-  for (const path of [...lists, "brokers", href("find", { q: "s" })]) {
+  for (const path of [...lists, "sessions", "brokers", href("find", { q: "s" })]) {
     await open(page, path, 200, 403);
     assert.doesNotMatch(await page.content(), /finance|salaries|bonuses|clerk/, path);
     // The sum of both namespaces would be between 777 and 899.

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use millrace_proto::v1::admin_client::AdminClient;
 use millrace_proto::v1::answers_client::AnswersClient;
+use millrace_proto::v1::client_sessions_client::ClientSessionsClient;
 use millrace_proto::v1::consumer_client::ConsumerClient;
 use millrace_proto::v1::groups_client::GroupsClient;
-use millrace_proto::v1::client_sessions_client::ClientSessionsClient;
 use millrace_proto::v1::live_client::LiveClient;
 use millrace_proto::v1::messages_client::MessagesClient;
 use millrace_proto::v1::monitor_client::MonitorClient;

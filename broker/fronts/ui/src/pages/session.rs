@@ -24,7 +24,9 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
         exchange: exchange.to_string(),
         client_id: client_id.to_owned(),
     };
-    let described = visit.cluster.describe_client_session(&visit.caller, request);
+    let described = visit
+        .cluster
+        .describe_client_session(&visit.caller, request);
     let described = described.await?;
     let session = described.session.clone().unwrap_or_default();
     let inbox = described.inbox.unwrap_or_default();
