@@ -83,10 +83,22 @@ impl Cluster {
     pub async fn consume(
         &self,
         caller: &Caller,
+        open: OpenConsumer,
+        change: LeaderChange,
+    ) -> Result<Consumer, Refusal> {
+        let queue = open.address.clone();
+        self.consume_by_right(caller, &queue, open, change).await
+    }
+
+    /// As `consume`, for a caller that needs the right to consume `object` and none to the queue.
+    pub(crate) async fn consume_by_right(
+        &self,
+        caller: &Caller,
+        object: &Address,
         mut open: OpenConsumer,
         change: LeaderChange,
     ) -> Result<Consumer, Refusal> {
-        let caller = &self.admit(caller, Verb::Consume, &open.address).await?;
+        let caller = &self.admit(caller, Verb::Consume, object).await?;
         length("consumer", &open.consumer, TEXT_BYTES_MAX)?;
         let held = open.resume.as_ref().map_or(0, |resume| resume.held.len());
         if held > SETTLE_TAGS_MAX {
@@ -105,7 +117,7 @@ impl Cluster {
         if change == LeaderChange::GoesOn {
             open.in_flight.messages = in_flight(open.in_flight.messages);
         }
-        let lapse = self.lapse(caller, Some((&[Verb::Consume], open.address.clone())));
+        let lapse = self.lapse(caller, Some((&[Verb::Consume], object.clone())));
         let (attached, opened) = self.attach(caller, &open).await?;
         let way = match change {
             LeaderChange::Ends => SessionLink::Once(attached),

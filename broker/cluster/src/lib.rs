@@ -24,6 +24,7 @@ mod failed;
 #[doc(hidden)]
 pub mod fuzz;
 mod groups;
+mod last_values;
 mod layout;
 mod leader;
 mod live;
@@ -48,6 +49,7 @@ mod routing;
 mod rules;
 mod search;
 mod settle;
+mod shared_consumer;
 mod shared_stream;
 mod subscription;
 mod survey;
@@ -77,6 +79,7 @@ pub use exchanges::{
 };
 pub use failed::{DETAIL_TYPE_URL, detail, refusal_in};
 pub use groups::{FoundCursors, GroupEvent, GroupReader, ReadInGroup};
+pub use last_values::LastValues;
 pub use layout::{Layout, NodeDirectory};
 pub use leader::LeaderWait;
 pub use live::{LiveOptions, LivePublisher, SubjectWatch};
@@ -92,6 +95,7 @@ pub use quotas::{NamespaceQuotas, NamespaceUse, QuotaLimits};
 pub use receive::{ANSWER_BYTES_MAX, Received, SETTLE_TAGS_MAX, check_settle};
 pub use repeating::{Confirmation, Confirmed, RepeatingPublisher, RoutedConfirm};
 pub use rules::paused;
+pub use shared_consumer::{SHARED_WINDOW_MAX, SharedConsumer, SharedDelivery, SharedTag};
 pub use shared_stream::{
     CONSUME_METHOD, Inbound, PARCEL_BYTES_MAX, PUBLISH_METHOD, Parcel, Parcels, SHARED_STREAM_PATH,
     SubstreamCall, SubstreamMessage, SubstreamReader, SubstreamSource,
@@ -124,6 +128,8 @@ pub use millrace_node::{
 
 /// Arguments and results of the calls.
 pub use millrace_engine::command::{Settle, Window};
+pub use millrace_engine::shared_subscription::SharedTarget;
+pub use millrace_node::LastValueFigures;
 pub use millrace_node::{
     Acknowledged, BindingFacts, ConsumerEvent, ConsumerFacts, Credit, DeclaredBy, Deletion,
     Delivered, Description, FailurePolicy, Handover, List, Listed, MESSAGES_MAX, Map, MapChanges,

@@ -98,7 +98,11 @@ impl Cluster {
         self.checked_live(&view, exchange, &mut message, options)
     }
 
-    async fn find_live_exchange(&self, caller: &Caller, exchange: &Address) -> Result<(), Refusal> {
+    pub(crate) async fn find_live_exchange(
+        &self,
+        caller: &Caller,
+        exchange: &Address,
+    ) -> Result<(), Refusal> {
         self.require_level(LIVE_LEVEL, FEATURE).await?;
         let find = || self.broker().find_watchable(exchange);
         self.awaiting_catalogue(caller, find).await

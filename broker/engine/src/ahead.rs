@@ -76,6 +76,7 @@ impl Ahead {
             | Command::FinishPeriod { .. }
             | Command::Group { .. }
             | Command::Clients { .. }
+            | Command::LastValues { .. }
             | Command::Tick
             | Command::Configured { .. }
             | Command::ConfirmDead { .. }

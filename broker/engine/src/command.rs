@@ -31,6 +31,7 @@ use crate::codec::fields::{Needs, Parts, numbered};
 use crate::codec::with::with_fields;
 use crate::group::{GroupChange, GroupName};
 use crate::guard::ClockGuard;
+use crate::last_values::LastValueChange;
 use crate::marks::{Details, Marks};
 use crate::outbox::OutboxChange;
 use crate::policy::{FailurePolicy, Gone};
@@ -419,6 +420,12 @@ pub enum Command {
         #[serde(skip)]
         client_command: Option<Box<ClientCommand>>,
     },
+    /// Changes the last values of exchanges. The new values are the entry's data.
+    LastValues {
+        /// The change; every broker of the cluster has to know this command.
+        #[serde(skip)]
+        values: Option<Box<LastValueChange>>,
+    },
 }
 
 numbered! { enum Command {
@@ -448,6 +455,7 @@ numbered! { enum Command {
     Advance { 160: scan since RULES_LEVEL },
     PublishMany { 160: parts },
     Compact { 130: step since COMPACTION_LEVEL },
+    LastValues { 231: values since LIVE_LEVEL },
     Clients { 235: client_command since LIVE_LEVEL },
     Outbox { 240: outbox_change since LIVE_LEVEL },
 } }

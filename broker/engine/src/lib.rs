@@ -19,6 +19,7 @@ pub mod exchange;
 pub mod group;
 mod guard;
 mod held;
+pub mod last_values;
 mod limits;
 mod log;
 pub mod marks;
@@ -37,6 +38,7 @@ mod rules;
 mod semantics;
 mod session;
 mod shard;
+pub mod shared_subscription;
 mod spans;
 pub mod spec;
 

@@ -8,6 +8,7 @@ mod advance;
 mod clients;
 mod clock;
 mod compacting;
+mod last_values;
 mod lives;
 mod ordered;
 mod publishing;
@@ -29,6 +30,7 @@ use crate::command::{Command, Entry, SentLeases, is_outbox_source};
 use crate::group::GroupTable;
 use crate::guard::ClockGuard;
 use crate::held::HeldBodies;
+use crate::last_values::LastValueTable;
 use crate::limits::{DETACHED_MAX, EXPIRIES_MAX};
 use crate::outbox::Outbox;
 use crate::outcome::{Applied, BodyChange, Effect, Outcome};
@@ -74,6 +76,7 @@ pub struct Shard {
     clients: ClientTable,
     outbox: Outbox,
     held: HeldBodies,
+    last_values: LastValueTable,
     /// The queue of each session. Computed, not stored.
     sessions: BTreeMap<SessionId, LogId>,
     /// The next deadline of each queue that has one. Computed, not stored.
@@ -126,6 +129,7 @@ impl Shard {
             clients: ClientTable::default(),
             outbox: Outbox::default(),
             held: HeldBodies::default(),
+            last_values: LastValueTable::default(),
             sessions: BTreeMap::new(),
             deadlines: Schedule::new(),
             appointments: Schedule::new(),
@@ -225,6 +229,7 @@ impl Shard {
                 self.outbox
                     .apply(change, stamp.wall, &mut self.held, changes)
             }
+            Command::LastValues { values } => self.change_values(values.as_deref(), changes),
             Command::Lead => {
                 self.leaders = self.leaders.saturating_add(1);
                 self.detaching = Some(SessionId::default());

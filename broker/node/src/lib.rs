@@ -16,6 +16,7 @@
 //! - `pumps`: carry messages from topics into bound queues, and from queues into dead-letter queues
 //! - `live`: watchers, and the way of messages to them and to inboxes
 //! - `inboxes`: offers messages to the sessions that a shard stores
+//! - `last_values`: stores and finds the last value of each subject of an exchange
 //! - `groups`: the coordinator of consumer groups, a pure value
 //! - `activity`: what a leader counts for each queue, and the clients that consume
 //! - `marks`: what messages ask of a queue
@@ -37,12 +38,14 @@ mod groups;
 mod held;
 mod host;
 mod inboxes;
+mod last_values;
 mod live;
 mod marks;
 mod node;
 mod peers;
 mod pumps;
 mod shards;
+mod shared_groups;
 mod worker;
 
 #[cfg(test)]
@@ -101,6 +104,9 @@ pub use groups::calls::{
 pub use groups::subscription::assigned_partitions;
 pub use host::{Host, Join, SystemHost};
 pub use inboxes::ClientFigures;
+pub use last_values::{
+    LastValueConfirm, LastValueFigures, LastValues, NAMESPACE_VALUE_BYTES_MAX, NAMESPACE_VALUES_MAX,
+};
 pub use live::confirm::LiveConfirm;
 pub use live::delivery::LiveDelivery;
 pub use live::figures::LiveFigures;

@@ -26,6 +26,7 @@ use crate::disk::LocalDisk;
 use crate::disk::bodies::Bodies;
 use crate::host::Host;
 use crate::host::clock::{TimeOfDay, WallClock};
+use crate::last_values::{ReadBarriers, ValueKeeper};
 use crate::live::LiveState;
 use crate::peers::Peers;
 use crate::pumps::Pumps;
@@ -50,6 +51,8 @@ pub(super) struct Node {
     pub(super) held: HeldPublishes,
     pub(super) live: LiveState,
     pub(super) sessions: ClientSessions,
+    pub(super) values: ValueKeeper,
+    pub(super) barriers: ReadBarriers,
     pub(super) catalogue: LocalCatalogue,
     pub(super) peers: Peers,
     pub(super) figures: Figures,

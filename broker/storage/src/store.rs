@@ -45,7 +45,7 @@ mod thinning;
 mod verify;
 
 use files::Files;
-use log::{BodyBatch, Log, LogState};
+use log::{BodyBatch, BodyLocation, Log, LogState};
 pub use packed::PackedBatch;
 use pinned::Pinned;
 pub(crate) use pins::Pin;
@@ -187,6 +187,20 @@ impl Store {
     pub fn are_resident(&self, log: LogId, offsets: &[Offset]) -> bool {
         self.log(log)
             .is_none_or(|log| log.lock().are_resident(offsets))
+    }
+
+    /// Reads a message without any disk access; `None` unless it is in memory and not packed.
+    #[must_use]
+    pub fn read_resident(&self, log: LogId, offset: Offset) -> Option<Bytes> {
+        let (at, place) = self.log(log)?.lock().locate(offset.get())?;
+        match place {
+            BodyLocation::Memory(batch) if at == offset.get() && !batch.is_packed => {
+                crate::records::split(batch.slice(at..at + 1).ok()?)
+                    .next()?
+                    .ok()
+            }
+            BodyLocation::Memory(_) | BodyLocation::Disk(_) => None,
+        }
     }
 
     /// Memory that the next checkpoint can free, with an estimate of the overhead of each batch.

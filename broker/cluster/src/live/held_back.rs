@@ -10,9 +10,7 @@ use std::convert::Infallible;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
-use millrace_node::{LiveConfirm, LiveExchange};
+use millrace_node::{LastValueConfirm, LiveConfirm, LiveExchange};
 use millrace_types::Refusal;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
@@ -39,7 +37,7 @@ pub(super) struct HeldBack {
 struct HeldMessage {
     admitted: AdmittedLive,
     /// The commit of its own last value.
-    kept: Option<BoxFuture<'static, Result<(), Refusal>>>,
+    kept: Option<LastValueConfirm>,
     routed: oneshot::Sender<LiveConfirm>,
     memory: [OwnedSemaphorePermit; 2],
 }
@@ -71,8 +69,8 @@ impl HeldBack {
         };
         let mut kept = None;
         if admitted.live.retain {
-            let refusal = crate::argument::invalid("retain", "is not possible yet");
-            kept = Some(std::future::ready(Err(refusal)).boxed());
+            let (broker, value) = (self.cluster.broker(), Arc::clone(&admitted.live));
+            kept = Some(broker.keep_last_value(self.exchange.address(), value).await);
         }
         let (routed, confirm) = oneshot::channel();
         let mut waiting = self.lock();
@@ -118,7 +116,7 @@ impl HeldBack {
     async fn route(
         &self,
         admitted: AdmittedLive,
-        kept: Option<BoxFuture<'static, Result<(), Refusal>>>,
+        kept: Option<LastValueConfirm>,
     ) -> Result<LiveConfirm, Refusal> {
         if let Some(kept) = kept {
             kept.await?;

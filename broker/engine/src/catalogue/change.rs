@@ -112,6 +112,11 @@ impl<'a> Transaction<'a> {
         let bindings = bindings.unwrap_or_default();
         let all = declared.spec.bindings().iter().chain(&bindings);
         let permitted = (self.catalogue).permit(address, old.as_deref(), all, self.now);
+        let born = match (&declared.spec, &old) {
+            (DeclaredSpec::Exchange(_), Some(old)) => old.born,
+            (DeclaredSpec::Exchange(_), None) => self.catalogue.topology.revision.saturating_add(1),
+            (DeclaredSpec::Queue(_) | DeclaredSpec::Topic(_), _) => 0,
+        };
         let placed = Placed {
             address: Arc::new(address.clone()),
             uid: declared.uid.clone(),
@@ -126,6 +131,7 @@ impl<'a> Transaction<'a> {
             starts: permitted.starts,
             history: permitted.history,
             barred: permitted.barred,
+            born,
         };
         if old.as_deref() != Some(&placed) {
             self.put(address, Some(Arc::new(placed)));

@@ -28,6 +28,7 @@ use crate::codec::fields::numbered;
 use crate::refusal;
 use crate::routing::Matcher;
 use crate::semantics::Semantics;
+use crate::shared_subscription::NAMESPACE_GROUPS_MAX;
 
 /// The origin of a queue or topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,12 +124,13 @@ impl Catalogue {
     ) -> Result<bool, Refusal> {
         self.check_founded()?;
         check::size(objects, &[])?;
-        let mut new: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut new: BTreeMap<(&str, bool), usize> = BTreeMap::new();
         for one in objects {
             match self.topology.objects.get(&one.address) {
                 None => {
                     exchanges::check_name(&one.address)?;
-                    *new.entry(one.address.namespace()).or_default() += 1;
+                    let kind = (one.address.namespace(), one.spec.is_of_group());
+                    *new.entry(kind).or_default() += 1;
                 }
                 // An earlier deletion froze the object and ended before it removed it.
                 Some(old) if is_frozen(old) => {}
@@ -139,7 +141,13 @@ impl Catalogue {
         for (namespace, quota) in quotas {
             self.check_partitions(namespace, objects, *quota)?;
         }
-        for (namespace, new) in new {
+        for ((namespace, are_groups), new) in new {
+            if are_groups {
+                let what = format!("shared subscriptions in namespace {namespace}");
+                let count = self.index.groups(namespace) + new;
+                within(&what, count, NAMESPACE_GROUPS_MAX)?;
+                continue;
+            }
             let quota = quotas.get(namespace).copied().unwrap_or(0);
             let count = self.index.by_clients(namespace) + new;
             within_quota(namespace, count, quota)?;

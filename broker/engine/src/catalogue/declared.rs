@@ -307,6 +307,11 @@ impl DeclaredSpec {
         }
     }
 
+    /// True for the queue of a shared subscription's group.
+    pub(super) fn is_of_group(&self) -> bool {
+        matches!(self, Self::Queue(queue) if queue.rules.is_of_group())
+    }
+
     /// The declared bindings. Those of a topic or exchange name exchanges.
     pub(super) fn bindings(&self) -> &[DeclaredBinding] {
         match self {

@@ -56,6 +56,13 @@ impl Topology {
         exchange_at(address, self.objects.get(address).map(|placed| &**placed))
     }
 
+    /// The revision that created the exchange with an address; 0 if it is built in.
+    #[must_use]
+    pub fn born(&self, address: &Address) -> Option<u64> {
+        let placed = self.objects.get(address).map(|placed| &**placed);
+        exchange_at(address, placed).map(|_| placed.map_or(0, |placed| placed.born))
+    }
+
     /// The bindings of all exchanges.
     #[must_use]
     pub const fn exchange_bindings(&self) -> &BindingIndex {

@@ -27,6 +27,8 @@ pub(super) struct TopologyIndex {
     by_clients: BTreeMap<String, usize>,
     /// Number of the partitions of these topics, by namespace.
     client_partitions: BTreeMap<String, usize>,
+    /// Number of the queues of shared subscriptions, by namespace. They are not in `by_clients`.
+    groups: BTreeMap<String, usize>,
     /// Orphans that are removed after some time, in the order of their removal.
     expiring: BTreeSet<(Wall, Arc<Address>)>,
     /// For each shard, the logs with changes that the shard has not applied yet.
@@ -65,7 +67,7 @@ impl TopologyIndex {
             if let count @ 1.. = placed.partitions().len() {
                 *self.client_partitions.entry(namespace.clone()).or_default() += count;
             }
-            *self.by_clients.entry(namespace).or_default() += 1;
+            *self.counts_of(placed).entry(namespace).or_default() += 1;
         }
         for to in placed
             .references()
@@ -87,11 +89,11 @@ impl TopologyIndex {
         }
         let namespace = placed.address.namespace();
         if placed.origin == Origin::Client
-            && let Some(count) = self.by_clients.get_mut(namespace)
+            && let Some(count) = self.counts_of(placed).get_mut(namespace)
         {
             *count = count.saturating_sub(1);
             if *count == 0 {
-                self.by_clients.remove(namespace);
+                self.counts_of(placed).remove(namespace);
             }
         }
         if placed.origin == Origin::Client
@@ -119,6 +121,13 @@ impl TopologyIndex {
                     self.loads.remove(&lane.shard);
                 }
             }
+        }
+    }
+
+    fn counts_of(&mut self, placed: &Placed) -> &mut BTreeMap<String, usize> {
+        match placed.spec.is_of_group() {
+            true => &mut self.groups,
+            false => &mut self.by_clients,
         }
     }
 
@@ -157,6 +166,11 @@ impl TopologyIndex {
     /// Number of queues and topics that clients have declared in a namespace.
     pub(super) fn by_clients(&self, namespace: &str) -> usize {
         self.by_clients.get(namespace).copied().unwrap_or(0)
+    }
+
+    /// Number of the queues of shared subscriptions in a namespace.
+    pub(super) fn groups(&self, namespace: &str) -> usize {
+        self.groups.get(namespace).copied().unwrap_or(0)
     }
 
     /// Number of partitions of the topics that clients have declared in a namespace.

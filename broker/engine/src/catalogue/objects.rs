@@ -238,6 +238,7 @@ mod tests {
             starts: Default::default(),
             history: Default::default(),
             barred: Default::default(),
+            born: 0,
         })
     }
 

@@ -8,7 +8,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use millrace_types::{
-    Address, CLIENT_OBJECTS_LEVEL, LogId, PATTERNS_LEVEL, RULES_LEVEL, ShardId, Wall,
+    Address, CLIENT_OBJECTS_LEVEL, EXCHANGES_LEVEL, LogId, PATTERNS_LEVEL, RULES_LEVEL, ShardId,
+    Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +57,9 @@ pub(super) struct Placed {
     /// The topics of other namespaces that a queue names, and that do not allow it.
     #[serde(skip)]
     pub(super) barred: Bars,
+    /// The topology revision that created an exchange, which has no log id; 0 for other objects.
+    #[serde(skip)]
+    pub(super) born: u64,
 }
 
 numbered! { struct Placed {
@@ -65,6 +69,7 @@ numbered! { struct Placed {
     4: starts since PATTERNS_LEVEL,
     40: history since RULES_LEVEL,
     160: barred since RULES_LEVEL,
+    231: born since EXCHANGES_LEVEL,
 } }
 
 /// The shards and logs of an object.

@@ -168,9 +168,14 @@ impl ClientTable {
         text: &str,
         subscription: Option<&SubjectSubscription>,
     ) -> Result<bool, Refusal> {
+        let exchange = self.with_exchange(number)?.0.exchange;
         let Some(subscription) = subscription else {
             let removed = self.edit(number, |session| session.shared.remove(text));
-            return Ok(removed.flatten().is_some());
+            let is_removed = removed.flatten().is_some();
+            if is_removed {
+                self.index.remove_shared(exchange, text);
+            }
+            return Ok(is_removed);
         };
         if text.len() > SHARED_TEXT_BYTES_MAX {
             let text = format!("a shared subscription has at most {SHARED_TEXT_BYTES_MAX} bytes");
@@ -181,6 +186,7 @@ impl ClientTable {
             .is_some_and(|it| !it.shared.contains_key(text));
         if is_new {
             self.check_subscription(number)?;
+            self.index.add_shared(exchange, text);
         }
         self.edit(number, |it| {
             it.shared.insert(text.into(), subscription.clone())

@@ -9,6 +9,7 @@ use millrace_types::{Address, Elapsed, FilterIndex, Qos, SubjectSubscription};
 use super::limits::SHARD_NAMESPACES_FULL;
 use super::stored::StoredExchange;
 use super::{ClientHost, ClientLink, StoredSession};
+use crate::shared_subscription::SharedTarget;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Index {
@@ -25,10 +26,13 @@ pub(super) struct Index {
     pub(super) deadlines: BTreeSet<(Elapsed, u64)>,
     pub(super) namespaces: BTreeMap<String, ClientUsage>,
     pub(super) total: ClientUsage,
+    /// Number of the stored shared subscriptions to each group, by the group's queue.
+    pub(super) groups: BTreeMap<Address, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ExchangeIndex {
+    address: Address,
     namespace: String,
     /// The number of each session, by client id.
     pub(super) clients: BTreeMap<Arc<str>, u64>,
@@ -123,6 +127,7 @@ impl Index {
             self.addresses.insert(exchange.address.clone(), key);
         }
         let index = ExchangeIndex {
+            address: exchange.address.clone(),
             namespace: exchange.address.namespace().into(),
             clients: BTreeMap::new(),
             filters: FilterIndex::new(),
@@ -157,11 +162,17 @@ impl Index {
             self.namespaces.insert(namespace, ClientUsage::default());
         }
         self.update(session, &Footprint::default(), &Footprint::of(session));
+        for text in session.shared.keys() {
+            self.add_shared(session.exchange, text);
+        }
     }
 
     /// Removes a session; true if it was the last of its exchange.
     pub(super) fn remove(&mut self, session: &StoredSession) -> bool {
         self.update(session, &Footprint::of(session), &Footprint::default());
+        for text in session.shared.keys() {
+            self.remove_shared(session.exchange, text);
+        }
         let Some(exchange) = self.exchanges.get_mut(&session.exchange) else {
             return false;
         };
@@ -205,6 +216,28 @@ impl Index {
     pub(super) fn is_at(&self, namespace: &str, limit: u64, of: fn(&ClientUsage) -> u64) -> bool {
         self.namespaces.get(namespace).map_or(0, of) >= limit
             || of(&self.total) >= SHARD_NAMESPACES_FULL * limit
+    }
+
+    pub(super) fn add_shared(&mut self, exchange: u64, text: &str) {
+        if let Some(queue) = self.group_queue(exchange, text) {
+            *self.groups.entry(queue).or_default() += 1;
+        }
+    }
+
+    pub(super) fn remove_shared(&mut self, exchange: u64, text: &str) {
+        let Some(queue) = self.group_queue(exchange, text) else {
+            return;
+        };
+        match self.groups.get_mut(&queue) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(self.groups.remove(&queue)),
+        }
+    }
+
+    fn group_queue(&self, exchange: u64, text: &str) -> Option<Address> {
+        let target = SharedTarget::parse(text)?.ok()?;
+        let exchange = &self.exchanges.get(&exchange)?.address;
+        matches!(target, SharedTarget::Group { .. }).then(|| target.queue(exchange))
     }
 
     fn unlink(&mut self, link: ClientLink) {

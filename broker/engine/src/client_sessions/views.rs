@@ -18,6 +18,12 @@ pub struct HostView {
 }
 
 impl ClientTable {
+    /// True if a session has stored the shared subscription whose group has this queue.
+    #[must_use]
+    pub fn needs_group(&self, queue: &Address) -> bool {
+        self.index.groups.contains_key(queue)
+    }
+
     /// True if the shard has no session.
     #[must_use]
     pub const fn is_empty(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use alloc::string::String;
 
-use millrace_types::{SESSION_LEASE_LEVEL, SessionId};
+use millrace_types::{Elapsed, SESSION_LEASE_LEVEL, SessionId};
 use serde::{Deserialize, Serialize};
 
 use super::LeaseId;
@@ -24,6 +24,12 @@ pub enum Usage {
     Declared,
     /// A session gets no more messages and stops counting as a consumer. Its leases stay.
     Cancelled(SessionId),
+    /// No session has the shared subscription of a group's queue. The queue is abandoned unless it
+    /// has been used meanwhile. The outcome is `Numbered`: 1 if it is abandoned now, otherwise 0.
+    Unneeded {
+        /// `Queue::unused_group_since`, as it was before the sessions were checked.
+        since: Elapsed,
+    },
 }
 
 /// Settles or extends one lease.

@@ -13,6 +13,7 @@ use super::Queue;
 use crate::command::{Sharing, Usage};
 use crate::outcome::Outcome;
 use crate::refusal;
+use crate::shared_subscription::GROUP_UNUSED_MS;
 
 impl Queue {
     /// True if the queue waits for the catalogue to remove it.
@@ -27,11 +28,28 @@ impl Queue {
         self.sessions.get(session).is_some_and(|it| it.is_cancelled)
     }
 
+    /// For the queue of a shared subscription's group: since when it has had no consumer and no
+    /// other use. `None` for all other queues, and once it is abandoned.
+    #[must_use]
+    pub fn unused_group_since(&self) -> Option<Elapsed> {
+        let until = self
+            .unused_until
+            .filter(|_| self.spec.rules.is_of_group())?;
+        let since = until.as_millis().saturating_sub(GROUP_UNUSED_MS);
+        Some(Elapsed::from_millis(since))
+    }
+
     /// Applies `Command::NoteUse`.
     pub(crate) fn note_use(&mut self, usage: Usage, now: Elapsed) -> Outcome {
         let noted = match usage {
             Usage::Declared => self.touch(now),
             Usage::Cancelled(session) => self.cancel_session(session, now),
+            Usage::Unneeded { since } => {
+                if self.unused_group_since() == Some(since) {
+                    self.abandon();
+                }
+                return Outcome::Numbered(self.is_abandoned.into());
+            }
         };
         noted.map_or_else(Outcome::Refused, |()| Outcome::Done)
     }

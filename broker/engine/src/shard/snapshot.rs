@@ -20,6 +20,7 @@ use crate::codec::{self, DecodeError};
 use crate::group::{GroupMap, GroupTable};
 use crate::guard::ClockGuard;
 use crate::held::HeldBodies;
+use crate::last_values::LastValueTable;
 use crate::outbox::Outbox;
 use crate::partition::Partition;
 use crate::producers::OrderedProducers;
@@ -53,6 +54,8 @@ pub struct FrozenShard {
     #[serde(skip)]
     pub(super) held: HeldBodies,
     #[serde(skip)]
+    pub(super) last_values: LastValueTable,
+    #[serde(skip)]
     pub(super) outbox: Outbox,
     #[serde(skip)]
     pub(super) clients: StoredClients,
@@ -66,6 +69,7 @@ numbered! { struct FrozenShard {
     85: groups since GROUPS_LEVEL,
     90: producers since STREAMS_LEVEL,
     230: held since LIVE_LEVEL,
+    231: last_values since LIVE_LEVEL,
     235: clients since LIVE_LEVEL,
     240: outbox since LIVE_LEVEL,
 } }
@@ -108,6 +112,7 @@ impl FrozenShard {
         shard.schedule_producers();
         shard.groups = GroupTable::thaw(self.groups);
         shard.held = self.held.thaw()?;
+        shard.last_values = self.last_values.thaw(&shard.held)?;
         shard.clients = ClientTable::thaw(self.clients, &shard.held)?;
         let mut partitions = self.partitions;
         for (log, partition) in partitions.iter_mut() {

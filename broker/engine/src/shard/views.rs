@@ -187,6 +187,7 @@ impl Shard {
             outbox: self.outbox.clone(),
             semantics: self.semantics,
             held: self.held.clone(),
+            last_values: self.last_values.clone(),
         }
     }
 

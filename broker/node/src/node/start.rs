@@ -113,6 +113,8 @@ pub(crate) fn start(
         pumps: Pumps::new(),
         held: HeldPublishes::default(),
         sessions: ClientSessions::default(),
+        values: Default::default(),
+        barriers: Default::default(),
         peers: Peers::new(network, snapshots),
         figures: Figures::default(),
         #[cfg(test)]

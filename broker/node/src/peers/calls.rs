@@ -175,6 +175,21 @@ pub(crate) enum Question {
         shard: ShardId,
         call: crate::client_sessions::calls::SessionCall,
     },
+    /// Last values of a shard. Answer: `ValuePage`. Nodes below the feature level `LIVE_LEVEL` know
+    /// neither this question nor the next two.
+    LastValues(Box<crate::last_values::page::PageRequest>),
+    /// Which queues of groups the sessions of a shard need now. Answer: a `bool` for each.
+    NeededGroups {
+        /// The shard of the sessions.
+        shard: ShardId,
+        queues: Vec<millrace_types::Address>,
+    },
+    /// Abandon the queue of a group if nobody needs it. Answer: `bool`, true if it is abandoned.
+    AbandonGroup {
+        /// The shard of the queue.
+        shard: ShardId,
+        queue: LogId,
+    },
 }
 
 impl Question {
@@ -201,6 +216,9 @@ impl Question {
             | Self::Lease
             | Self::Leases
             | Self::Live(_)
+            | Self::LastValues(_)
+            | Self::NeededGroups { .. }
+            | Self::AbandonGroup { .. }
             | Self::Figures { .. }
             | Self::ReadTimed { .. }
             | Self::Await { .. }

@@ -15,6 +15,7 @@ mod marking;
 mod parts;
 mod proposing;
 mod sweep;
+mod tidying;
 mod upgrading;
 mod upkeep;
 mod waking;
@@ -75,6 +76,7 @@ pub(crate) struct DataWork {
     trimmed: Option<LogId>,
     compacting: compacting::Compacting,
     sweep: Sweep,
+    tidying: tidying::Tidying,
     /// Shard time up to which `NoteSent` has recorded which of the ending leases were sent.
     noted: Elapsed,
     /// Shard time at which this replica became the leader.
@@ -475,6 +477,7 @@ impl DataShard {
 
     /// Publishes whether a log exists here, and the bindings of a queue.
     fn publish_log(&mut self, log: LogId) {
+        self.note_group(log);
         if let Some(queue) = self.state.shard.queue(log) {
             let cursors = queue.cursors().collect();
             self.node.catalogue.logs.set_queue(self.id, log, cursors);

@@ -65,6 +65,7 @@ impl From<FirstPlaced> for Placed {
             starts: Starts::default(),
             history: Default::default(),
             barred: Default::default(),
+            born: 0,
         }
     }
 }

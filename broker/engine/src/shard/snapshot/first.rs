@@ -43,6 +43,7 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
         semantics: crate::Semantics::Legacy,
         guard: Default::default(),
         held: Default::default(),
+        last_values: Default::default(),
         clients: Default::default(),
         outbox: Default::default(),
     };

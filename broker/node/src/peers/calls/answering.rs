@@ -75,10 +75,7 @@ impl Node {
                 shard,
                 partition,
                 from,
-            } => {
-                let found = self.read_for(shard, partition, from).await;
-                encoded(found.map(untimed))
-            }
+            } => encoded(self.read_for(shard, partition, from).await.map(untimed)),
             Question::ReadTimed {
                 shard,
                 partition,
@@ -93,12 +90,13 @@ impl Node {
             Question::Short {
                 free_bytes,
                 reserve_bytes,
-            } => {
-                let now = self.host.now();
-                self.peers
-                    .shortages
-                    .note(from, free_bytes, reserve_bytes, now);
-                encoded(Ok(()))
+            } => self.note_shortage(from, free_bytes, reserve_bytes),
+            Question::LastValues(request) => encoded(self.value_page_here(*request).await),
+            Question::NeededGroups { shard, queues } => {
+                encoded(self.needed_groups_here(shard, queues).await)
+            }
+            Question::AbandonGroup { shard, queue } => {
+                encoded(self.abandon_group(shard, queue).await)
             }
             Question::Live(frame) => encoded(frames::answer(self, frame, &body).await),
             Question::Revision => encoded(self.revision_here().await),
@@ -110,6 +108,12 @@ impl Node {
             Question::Await { revision } => encoded(Ok(self.await_revision(revision).await)),
             Question::Usage => encoded(Ok(self.usage().await)),
         }
+    }
+
+    fn note_shortage(&self, from: NodeId, free_bytes: u64, reserve_bytes: u64) -> Bytes {
+        let (shortages, now) = (&self.peers.shortages, self.host.now());
+        shortages.note(from, free_bytes, reserve_bytes, now);
+        encoded(Ok(()))
     }
 
     async fn take_hand_over(&self, shard: ShardId, to: NodeId) -> Result<(), Refusal> {
@@ -240,6 +244,9 @@ fn check_body(command: &Command, body: &[u8]) -> Result<(), Refusal> {
         } => {
             return crate::held::check_records(command.sizes(), body);
         }
+        Command::LastValues {
+            values: Some(change),
+        } => return crate::held::check_records(change.sizes(), body),
         Command::Transfer { batch, .. } => batch.as_ref(),
         Command::Publish { batch, .. } | Command::AcceptDead { batch, .. } => Some(batch),
         _ => None,

@@ -60,7 +60,11 @@ impl Node {
             if let Ok(sizes) = self.sizes_in(shard, &logs).await {
                 let named = sizes.into_iter();
                 let named = named.map(|(at, bytes)| (namespaces[at].to_owned(), bytes));
-                kept.push((shard, named.collect()));
+                let mut named: BTreeMap<String, u64> = named.collect();
+                for (name, bytes) in self.ask(shard, value_sizes).await.unwrap_or_default() {
+                    *named.entry(name).or_default() += bytes;
+                }
+                kept.push((shard, named.into_iter().collect()));
             }
         }
         let count = self.peers.client_counter.get();
@@ -143,6 +147,12 @@ fn logs_by_shard(view: &CatalogueView) -> (Vec<&str>, BTreeMap<ShardId, Vec<Log>
         }
     }
     (names, logs)
+}
+
+/// Size of the last values of each namespace that has some.
+fn value_sizes(shard: &Shard) -> Vec<(String, u64)> {
+    let namespaces = shard.last_values().namespaces();
+    Vec::from_iter(namespaces.map(|(name, used)| (name.to_owned(), used.bytes)))
 }
 
 fn sizes_of(shard: &Shard, logs: &[Log]) -> BTreeMap<usize, u64> {

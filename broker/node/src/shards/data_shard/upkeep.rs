@@ -80,6 +80,7 @@ impl DataShard {
             || self.shard().partitions().any(retention::has_bounds)
             || self.has_client_hosts()
             || self.has_compaction()
+            || self.has_tidying()
     }
 
     /// Maintains connections, leases and retention. Called about once a second.
@@ -106,6 +107,7 @@ impl DataShard {
         self.sweep(now);
         self.trim(now);
         self.compact(now);
+        self.tidy(now);
     }
 
     /// Trims partitions by retention, some in each call.

@@ -177,6 +177,8 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::ConfirmRouted { .. }, Command::Advance { .. }, Command::PublishMany { .. },
             Command::Group { .. },
             Command::Clients { .. },
+            Command::LastValues { .. },
+            Command::NoteUse { usage: Some(Usage::Unneeded { .. }), .. },
             Command::Compact { .. },
             Command::Outbox { .. },
             Command::OpenSession { sharing: Sharing { is_exclusive: true, .. }, .. },
