@@ -48,6 +48,9 @@ use link::HomeLink;
 /// Upper bound of the shards that hold sessions; they are the first data shards. A node keeps a
 /// call open for each of them, and a message with QoS 1 or 2 is offered to each.
 const HOME_SHARDS_MAX: u32 = 16;
+/// Memory of a node for the messages that wait in mailboxes, unless a quarter of its memory for
+/// bodies is less. Beyond it, the oldest are evicted.
+const FETCHED_BYTES_MAX: u64 = 128 << 20;
 /// How long a node that stops waits until the last changes of its connections are committed.
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(3);
 
@@ -88,7 +91,10 @@ impl Node {
         if let Some(link) = links.get(&shard) {
             return Arc::clone(link);
         }
-        let link = Arc::new(HomeLink::new(shard, host, self.home_shards().count()));
+        let bytes = (self.options.memory_bytes_max / 4).min(FETCHED_BYTES_MAX);
+        let share = bytes / u64::from(self.home_shards_len().max(1));
+        let share = usize::try_from(share).unwrap_or(usize::MAX);
+        let link = Arc::new(HomeLink::new(shard, host, share));
         links.insert(shard, Arc::clone(&link));
         drop(links);
         Pumps::errand(self, sending::run(Arc::clone(self), Arc::clone(&link)));
@@ -96,6 +102,16 @@ impl Node {
         let guard = polling::guard_lease(Arc::clone(self), Arc::clone(&link));
         Pumps::errand(self, guard);
         link
+    }
+
+    /// Memory of the messages in all mailboxes.
+    #[cfg(test)]
+    pub(crate) fn fetched_bytes(&self) -> usize {
+        let of = |link: &Arc<HomeLink>| {
+            link.fetched_bytes
+                .load(std::sync::atomic::Ordering::Relaxed)
+        };
+        lock(&self.sessions.links).values().map(of).sum()
     }
 
     /// Names this start of the node. If the clock has gone back, the name is lower than that of an

@@ -17,8 +17,6 @@ use super::mailbox::Mailbox;
 use super::order::{OrderQueue, OrderReply, SessionOrder};
 use crate::node::options::RETRY_AFTER_MS;
 
-/// Memory of a node for the messages that wait in mailboxes. Beyond it, the oldest are evicted.
-const FETCHED_BYTES_MAX: usize = 128 << 20;
 /// Memory of a link for connects and publishes that are not committed. Further ones wait.
 const ORDERS_BYTES_MAX: u32 = 8 << 20;
 /// What a connect or publish counts as, besides its message.
@@ -71,8 +69,7 @@ impl From<Farewell> for Leaving {
 }
 
 impl HomeLink {
-    /// `homes` is the number of links that share the node's memory.
-    pub(super) fn new(shard: ShardId, host: ClientHost, homes: usize) -> Self {
+    pub(super) fn new(shard: ShardId, host: ClientHost, fetched_bytes_max: usize) -> Self {
         Self {
             shard,
             host,
@@ -81,7 +78,7 @@ impl HomeLink {
             has_connections: Notify::new(),
             is_flushed: Notify::new(),
             fetched_bytes: Arc::default(),
-            fetched_bytes_max: FETCHED_BYTES_MAX / homes.max(1),
+            fetched_bytes_max,
             order_bytes: Arc::new(Semaphore::new(ORDERS_BYTES_MAX as usize)),
             state: Mutex::default(),
         }

@@ -3,6 +3,7 @@
 mod apart;
 mod catching_up;
 mod classes;
+mod client_sessions;
 mod clocks;
 mod compaction;
 pub(crate) mod configuring;

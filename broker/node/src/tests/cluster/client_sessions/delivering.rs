@@ -1,0 +1,215 @@
+//! Tests of deliveries to lasting sessions: packet ids, windows, memory, changed subscriptions.
+
+use futures::future::join;
+
+use super::*;
+
+#[test]
+fn a_client_returns_at_another_node_and_gets_what_it_missed_with_the_same_packet_ids() {
+    with_fleet(421, |fleet| async move {
+        let mut first = fleet.subscriber(0, lasting("c"), Qos::AtLeastOnce).await;
+        let shared = ("$share/g/b".to_owned(), to("b", Qos::AtLeastOnce));
+        let remembered = first.remember_shared(shared.0.clone(), Some(shared.1.clone()));
+        remembered.await.unwrap();
+        for text in ["1", "2", "3"] {
+            fleet.send(1, text, Qos::AtLeastOnce).await;
+        }
+        let (one, two) = (
+            fleet.stored(&mut first).await,
+            fleet.stored(&mut first).await,
+        );
+        assert!(first.acknowledge(two.packet_id) && !first.acknowledge(two.packet_id));
+        first.disconnect(Farewell::Normal, None).await;
+        fleet.send(1, "4", Qos::AtLeastOnce).await;
+        fleet.send(1, "not kept", Qos::AtMostOnce).await;
+        fleet.host.sleep(Duration::from_secs(60)).await;
+
+        let mut second = fleet.connect(2, lasting("c")).await;
+
+        assert_eq!(second.subscriptions(), [to("a.#", Qos::AtLeastOnce)]);
+        assert_eq!(second.shared_subscriptions(), [shared]);
+        let repeated = seen(&fleet.stored(&mut second).await);
+        assert_eq!(repeated, (one.packet_id, true, "1".into()));
+        for text in ["3", "4"] {
+            let (_, is_repeat, found) = seen(&fleet.stored(&mut second).await);
+            assert_eq!((is_repeat, found.as_str()), (false, text));
+        }
+        fleet.send(1, "5", Qos::AtMostOnce).await;
+        let event = fleet.event(&mut second).await;
+        assert!(matches!(event, ClientEvent::Live(it) if text_of(&it.message) == "5"));
+    });
+}
+
+#[test]
+fn no_more_messages_are_open_than_the_client_takes_and_expired_ones_are_skipped() {
+    with_fleet(422, |fleet| async move {
+        let connect = ConnectClient {
+            receive_max: 1,
+            ..lasting("c")
+        };
+        let mut session = fleet.subscriber(0, connect, Qos::AtLeastOnce).await;
+        let mut brief = fleet.live_message("a.x", "brief", Qos::AtLeastOnce);
+        brief.ttl_ms = Some(1_000);
+        fleet.send(1, "1", Qos::AtLeastOnce).await;
+        fleet.send_live(1, brief).await;
+        fleet.send(1, "3", Qos::AtLeastOnce).await;
+
+        let one = fleet.stored(&mut session).await;
+        fleet.assert_quiet(&mut session).await;
+        session.acknowledge(one.packet_id);
+
+        assert_eq!(seen(&fleet.stored(&mut session).await).2, "3");
+    });
+}
+
+#[test]
+fn a_message_with_qos_2_that_the_client_has_is_released_and_not_sent_again() {
+    with_fleet(423, |fleet| async move {
+        let mut first = fleet.subscriber(0, lasting("c"), Qos::ExactlyOnce).await;
+        fleet.send(1, "1", Qos::ExactlyOnce).await;
+        let packet_id = fleet.stored(&mut first).await.packet_id;
+        assert_eq!(first.mark_received(packet_id).await, Ok(true));
+        assert_eq!(first.mark_received(packet_id + 1).await, Ok(false));
+        fleet.kill(0);
+
+        let mut second = fleet.connect(1, lasting("c")).await;
+        let released = ClientEvent::Released { packet_id };
+        assert_eq!(fleet.event(&mut second).await, released);
+        assert!(second.acknowledge(packet_id));
+        second.disconnect(Farewell::Normal, None).await;
+
+        let mut third = fleet.connect(2, lasting("c")).await;
+        fleet.assert_quiet(&mut third).await;
+    });
+}
+
+#[test]
+fn a_publish_with_qos_2_that_is_repeated_at_another_node_arrives_once() {
+    with_fleet(424, |fleet| async move {
+        let watcher = fleet.watch(2, "a.#").await;
+        let message = |text| fleet.live_message("a.x", text, Qos::ExactlyOnce);
+        let mut first = fleet.connect(0, lasting("c")).await;
+        assert_eq!(first.publish_once(7, message("1")).await.await, Ok(true));
+        drop(first);
+
+        let mut second = fleet.connect(1, lasting("c")).await;
+        assert_eq!(second.publish_once(7, message("1")).await.await, Ok(false));
+        assert_eq!(second.release(7).await, Ok(true));
+        assert_eq!(second.release(7).await, Ok(false));
+        assert_eq!(second.publish_once(7, message("2")).await.await, Ok(true));
+
+        for text in [Some("1"), Some("2"), None] {
+            assert_eq!(fleet.watched(&watcher, SOON).await.as_deref(), text);
+        }
+    });
+}
+
+#[test]
+fn clients_that_do_not_read_stay_within_a_budget_and_hold_up_nobody() {
+    const MEMORY: u64 = 64 << 20;
+    let change = |options: &mut NodeOptions| options.memory_bytes_max = MEMORY;
+    with_changed_fleet(425, change, |fleet| async move {
+        let mut reader = fleet.subscriber(0, lasting("c"), Qos::AtLeastOnce).await;
+        let (mut stuck, large) = (Vec::new(), "x".repeat(400 << 10));
+        for number in 0..60 {
+            let id = format!("stuck-{number}");
+            let mut session = fleet.connect(0, lasting(&id)).await;
+            session.subscribe(vec![to(&id, Qos::AtLeastOnce)]).await;
+            assert_eq!(session.try_next_event(Want::Messages), None);
+            let message = fleet.live_message(&id, &large, Qos::AtLeastOnce);
+            fleet.send_live(1, message).await;
+            stuck.push(session);
+
+            fleet.send(1, &id, Qos::AtLeastOnce).await;
+            let stored = fleet.stored(&mut reader).await;
+            assert_eq!(seen(&stored).2, id);
+            reader.acknowledge(stored.packet_id);
+            let used = fleet.broker(0).node.fetched_bytes() as u64;
+            assert!(used < MEMORY / 4 + (1 << 20), "{used}");
+        }
+
+        for session in &mut stuck {
+            assert_eq!(
+                seen(&fleet.stored(session).await),
+                (1, false, large.clone())
+            );
+        }
+        assert_eq!(fleet.broker(0).node.fetched_bytes(), 0);
+    });
+}
+
+#[test]
+fn subscriptions_that_change_their_qos_lose_and_double_no_message() {
+    const COUNT: usize = 600;
+    with_fleet(426, |fleet| async move {
+        let [_, node, publisher] = fleet.around("c").await;
+        let mut session = fleet.subscriber(node, lasting("c"), Qos::AtLeastOnce).await;
+        let publish = async {
+            let (broker, mut confirms) = (fleet.broker(publisher), Vec::new());
+            for number in 0..COUNT {
+                let message = fleet.live_message("a.x", &number.to_string(), Qos::AtLeastOnce);
+                confirms.push(broker.publish_live(&exchange(), Arc::new(message)).await);
+                fleet.host.sleep(Duration::from_millis(1)).await;
+            }
+            for confirm in confirms {
+                confirm.await.unwrap();
+            }
+        };
+        let change = async {
+            for (filter, qos, is_new) in [
+                ("a.#", Qos::AtMostOnce, false),
+                ("a.#", Qos::ExactlyOnce, false),
+                ("a.#", Qos::AtMostOnce, false),
+                ("a.x", Qos::AtLeastOnce, true),
+            ] {
+                fleet.host.sleep(Duration::from_millis(10)).await;
+                assert_eq!(session.subscribe(vec![to(filter, qos)]).await, [Ok(is_new)]);
+            }
+            let filters = ["a.x", "b"].map(|it| to(it, Qos::AtMostOnce).filter);
+            let removed = session.unsubscribe(filters.into()).await;
+            assert_eq!(removed, Ok(vec![true, false]));
+        };
+        join(publish, change).await;
+
+        let mut numbers: Vec<usize> = Vec::new();
+        let limit = Duration::from_secs(1);
+        while let Some(event) = fleet
+            .within(limit, session.next_event(Want::Messages))
+            .await
+        {
+            let delivery = match event {
+                ClientEvent::Live(delivery) => delivery,
+                ClientEvent::Stored(stored) => {
+                    session.acknowledge(stored.packet_id);
+                    stored.delivery
+                }
+                other => panic!("{other:?}"),
+            };
+            numbers.push(text_of(&delivery.message).parse().unwrap());
+        }
+        numbers.sort_unstable();
+        assert_eq!(numbers, Vec::from_iter(0..COUNT));
+    });
+}
+
+#[test]
+fn subscriptions_beyond_the_limit_are_refused_one_by_one_and_take_no_messages() {
+    with_fleet(427, |fleet| async move {
+        let mut session = fleet.connect(0, lasting("c")).await;
+        let mut all: Vec<_> = (0..100)
+            .map(|it| to(&format!("b.{it}"), Qos::AtLeastOnce))
+            .collect();
+        all.extend([to("a.x", Qos::AtMostOnce), to("b.0", Qos::AtMostOnce)]);
+
+        let results = session.subscribe(all).await;
+
+        assert!(results[..100].iter().all(|it| *it == Ok(true)));
+        assert_eq!(
+            results[100].clone().unwrap_err().code,
+            ErrorCode::LimitReached
+        );
+        assert_eq!(results[101], Ok(false));
+        fleet.send(1, "1", Qos::AtMostOnce).await;
+        fleet.assert_quiet(&mut session).await;
+    });
+}

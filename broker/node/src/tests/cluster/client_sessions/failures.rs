@@ -1,0 +1,152 @@
+//! Tests of sessions while leaders change, and while nodes die, stop or are cut off.
+
+use futures::future::join3;
+
+use super::*;
+
+const SILENCE: Duration = Duration::from_secs(10);
+
+/// What happens to the leader of the home shard.
+#[derive(Clone, Copy)]
+enum Loss {
+    Killed,
+    Isolated,
+    HandsOver,
+}
+
+#[test]
+fn a_connection_gets_each_message_once_and_in_order_while_its_shard_changes_leaders() {
+    const COUNT: usize = 150;
+    let losses = [Loss::Killed, Loss::Isolated, Loss::HandsOver];
+    for (seed, loss) in (431..440).zip(losses.into_iter().cycle()) {
+        with_fleet(seed, move |fleet| async move {
+            let [leader, node, other] = fleet.around("c").await;
+            let connect = fleet.with_will("c");
+            let mut session = fleet.subscriber(node, connect, Qos::AtLeastOnce).await;
+            let publish = async {
+                for number in 0..COUNT {
+                    (fleet.send(other, &number.to_string(), Qos::AtLeastOnce)).await;
+                }
+            };
+            let lose = async {
+                fleet.host.sleep(Duration::from_millis(seed - 400)).await;
+                match loss {
+                    Loss::Killed => fleet.kill(leader),
+                    Loss::Isolated => fleet.isolate(leader),
+                    Loss::HandsOver => fleet.broker(leader).leave().await,
+                }
+            };
+            let receive = async {
+                for number in 0..COUNT {
+                    let (packet_id, is_repeat, text) = seen(&fleet.stored(&mut session).await);
+                    assert_eq!((is_repeat, text), (false, number.to_string()));
+                    session.acknowledge(packet_id);
+                }
+            };
+
+            join3(publish, lose, receive).await;
+
+            let event = fleet.within(2 * SILENCE, session.next_event(Want::Messages));
+            assert_eq!(event.await, None);
+            let details = fleet.broker(other).describe_client(&exchange(), "c").await;
+            let summary = details.unwrap().summary;
+            assert_eq!((summary.inbox_messages, summary.has_will), (0, true));
+        });
+    }
+}
+
+#[test]
+fn the_will_of_a_client_is_sent_once_when_its_node_has_been_dead_for_ten_seconds() {
+    for (seed, is_leader) in [(441, false), (442, true)] {
+        with_fleet(seed, move |fleet| async move {
+            let [leader, follower, other] = fleet.around("c").await;
+            let node = if is_leader { leader } else { follower };
+            let wills = fleet.watch(other, "will").await;
+            let session = fleet.connect(node, fleet.with_will("c")).await;
+
+            fleet.kill(node);
+            drop(session);
+
+            let early = SILENCE - Duration::from_secs(2);
+            assert_eq!(fleet.watched(&wills, early).await, None);
+            assert_eq!(fleet.watched(&wills, SILENCE).await.unwrap(), "c");
+            assert_eq!(fleet.watched(&wills, SOON).await, None);
+            assert_eq!(fleet.connected_at(other, "c").await, None);
+        });
+    }
+}
+
+#[test]
+fn a_node_that_is_cut_off_closes_its_connections_before_their_wills_are_sent() {
+    for (seed, is_leader) in [(443, false), (444, true)] {
+        with_fleet(seed, move |fleet| async move {
+            let [leader, follower, other] = fleet.around("c").await;
+            let node = if is_leader { leader } else { follower };
+            let wills = fleet.watch(other, "will").await;
+            let mut session = fleet.connect(node, fleet.with_will("c")).await;
+
+            fleet.isolate(node);
+            let release = session.release(1);
+
+            let cut_off = ClientEvent::Ended(SessionEnd::CutOff);
+            assert_eq!(fleet.event(&mut session).await, cut_off);
+            assert_eq!(release.await.unwrap_err().code, ErrorCode::ShardUnavailable);
+            assert_eq!(fleet.watched(&wills, Duration::from_secs(1)).await, None);
+            assert_eq!(fleet.watched(&wills, SOON).await.unwrap(), "c");
+
+            fleet.join(node);
+            drop(session);
+            let mut again = fleet.connect(node, lasting("c")).await;
+            fleet.assert_quiet(&mut again).await;
+            assert_eq!(fleet.watched(&wills, SOON).await, None);
+        });
+    }
+}
+
+#[test]
+fn the_first_connect_after_a_restart_ends_the_connections_of_the_earlier_start() {
+    with_fleet(445, |fleet| async move {
+        let [leader, node, _] = fleet.around("c").await;
+        let wills = fleet.watch(leader, "will").await;
+        let session = fleet.connect(node, fleet.with_will("c")).await;
+        fleet.kill(node);
+        drop(session);
+        fleet.start(node);
+
+        let ids = (0..).map(|number| format!("other-{number}"));
+        let mut ids = ids.filter(|id| fleet.home(id) == fleet.home("c"));
+        let _other = fleet.connect(node, lasting(&ids.next().unwrap())).await;
+
+        let will = fleet.watched(&wills, Duration::from_secs(1)).await;
+        assert_eq!(will.unwrap(), "c");
+    });
+}
+
+#[test]
+fn a_node_that_stops_commits_acknowledgements_and_holds_back_wills_for_clients_that_return() {
+    with_fleet(446, |fleet| async move {
+        let [node, second, other] = fleet.around("c").await;
+        let wills = fleet.watch(other, "will").await;
+        let connect = fleet.with_will("c");
+        let mut session = fleet.subscriber(node, connect, Qos::AtLeastOnce).await;
+        let gone = fleet.connect(node, fleet.with_will("gone")).await;
+        fleet.send(other, "1", Qos::AtLeastOnce).await;
+        let packet_id = fleet.stored(&mut session).await.packet_id;
+
+        let broker = fleet.broker(node);
+        broker.leave().await;
+        broker.begin_drain();
+        session.acknowledge(packet_id);
+        drop(gone);
+        broker.drain().await;
+        fleet.kill(node);
+
+        let end = fleet.event(&mut session).await;
+        assert!(matches!(end, ClientEvent::Ended(SessionEnd::Refused(_))));
+        let mut back = fleet.connect(second, lasting("c")).await;
+        fleet.assert_quiet(&mut back).await;
+        assert_eq!(wills.try_next(), Ok(None));
+        assert_eq!(fleet.watched(&wills, SILENCE).await.unwrap(), "gone");
+        assert_eq!(fleet.watched(&wills, SOON).await, None);
+    });
+}
