@@ -43,6 +43,8 @@ pub struct Outbox {
     unrouted: Chunks<u64, Unrouted>,
     unrouted_bytes: u64,
     lanes: Lanes,
+    /// Number of the latest will.
+    last_will: Option<u64>,
     wills_dropped: u64,
 }
 
@@ -101,6 +103,29 @@ impl Outbox {
         self.lanes.first(log, max)
     }
 
+    /// Number of the latest will; `None` if all wills have been routed.
+    #[must_use]
+    pub fn last_unrouted_will(&self) -> Option<u64> {
+        self.last_will.filter(|number| !self.has_routed(*number))
+    }
+
+    /// True if the message with this number has been routed.
+    #[must_use]
+    pub fn has_routed(&self, number: u64) -> bool {
+        !self.unrouted.contains_key(&number)
+    }
+
+    /// The target of each lane, and one past the number of its last message.
+    pub fn lane_ends(&self) -> impl Iterator<Item = (LogId, u64)> {
+        self.lanes.ends()
+    }
+
+    /// True if a target has all messages of its lane below a number.
+    #[must_use]
+    pub fn has_arrived(&self, log: LogId, end: u64) -> bool {
+        self.lanes.of(log).next().is_none_or(|it| it.number >= end)
+    }
+
     /// Number of messages that wait, each counted once for each lane.
     #[must_use]
     pub fn messages(&self) -> u64 {
@@ -141,6 +166,9 @@ impl Outbox {
         };
         let number = self.next.max(number_at(stamp.wall));
         self.next = number.saturating_add(1);
+        if message.sender.is_none() {
+            self.last_will = Some(number);
+        }
         self.unrouted_bytes += u64::from(message.bytes);
         let message = Unrouted {
             exchange: message.exchange,
@@ -184,8 +212,8 @@ impl Outbox {
     /// Adds the effects that start a pump for everything that waits.
     pub(crate) fn outstanding(&self, effects: &mut Vec<Effect>) {
         let unrouted = (!self.unrouted.is_empty()).then_some(None);
-        let lanes = unrouted.into_iter().chain(self.lanes.logs().map(Some));
-        effects.extend(lanes.map(|lane| Effect::OutboxDue { lane }));
+        let lanes = self.lanes.ends().map(|(log, _)| Some(log));
+        effects.extend(unrouted.into_iter().chain(lanes).map(|lane| Effect::OutboxDue { lane }));
     }
 
     /// The body of each reference that the outbox has.

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use millrace_types::{Applied, ErrorCode, LogId, Refusal, ShardId};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -137,6 +137,8 @@ pub(super) struct Pumps {
     state: Mutex<PumpTable>,
     scans: transfer::Scans,
     full_at_start: transfer::FullAtStart,
+    /// Notified after each step of an outbox's pump.
+    outbox_moved: Notify,
 }
 
 #[derive(Default)]
@@ -148,6 +150,8 @@ struct PumpTable {
     waiting: BTreeMap<LogId, BTreeSet<Job>>,
     /// Why pumps cannot continue.
     blocked: BTreeMap<Job, Problem>,
+    /// By shard: the first number in its outbox when a connect last began to wait for it in vain.
+    stalled_outboxes: BTreeMap<ShardId, u64>,
 }
 
 impl PumpTable {
@@ -208,6 +212,7 @@ impl Pumps {
             state: Mutex::default(),
             scans: transfer::Scans::default(),
             full_at_start: transfer::FullAtStart::default(),
+            outbox_moved: Notify::new(),
         }
     }
 
@@ -435,7 +440,11 @@ async fn run(node: Arc<Node>, job: Job) {
             () = stops.cancelled() => PumpEnd::Stopped,
             ended = step(&node, job) => ended,
         };
-        if !node.pumps.ended(job, &ended) {
+        let again = node.pumps.ended(job, &ended);
+        if let Job::Outbox { .. } = job {
+            node.pumps.outbox_moved.notify_waiters();
+        }
+        if !again {
             return;
         }
     }

@@ -57,8 +57,8 @@ impl Lanes {
         self.bytes
     }
 
-    pub(super) fn logs(&self) -> impl Iterator<Item = LogId> {
-        self.lanes.keys().copied()
+    pub(super) fn ends(&self) -> impl Iterator<Item = (LogId, u64)> {
+        self.lanes.iter().map(|(log, lane)| (*log, lane.next))
     }
 
     pub(super) fn bodies(&self) -> impl Iterator<Item = Offset> {
@@ -154,7 +154,7 @@ impl Lanes {
         }
     }
 
-    fn of(&self, log: LogId) -> impl Iterator<Item = LaneMessage> {
+    pub(super) fn of(&self, log: LogId) -> impl Iterator<Item = LaneMessage> {
         let later = self.messages.from((log, 0));
         let own = later.take_while(move |((of, _), _)| *of == log);
         own.map(|(&(_, number), &(body, bytes))| LaneMessage {

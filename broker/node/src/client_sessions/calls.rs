@@ -227,6 +227,10 @@ impl Node {
                     silent.insert(host);
                 }
             }
+            let mut done = answers.iter().flatten();
+            if done.any(|it| matches!(it, ClientAnswer::Connected { .. })) {
+                self.await_wills(shard).await;
+            }
         }
         Ok(SessionReply::Batch(outcome, silent.into_iter().collect()))
     }

@@ -1,13 +1,68 @@
-//! Carries the wills and QoS 2 messages in a shard's outbox to their exchanges.
+//! Carries the wills and QoS 2 messages in a shard's outbox to their exchanges. One pump routes
+//! them: last values first, then watchers and inboxes, then one command that puts them into the
+//! lanes of bound queues and partitions. Each lane has a pump of its own.
+//!
+//! Every receiver skips the numbers that it has passed, so any leader may repeat any step.
+
+mod lane;
+mod routing;
+mod wills;
 
 use std::sync::Arc;
 
-use millrace_types::{LogId, ShardId};
+use bytes::Bytes;
+use millrace_engine::command::Command;
+use millrace_engine::outbox::OutboxChange;
+use millrace_types::{LogId, Offset, Refusal, ShardId};
 
-use super::PumpEnd;
+use super::{PumpEnd, STEP_BYTES_MAX};
+use crate::LiveMessage;
 use crate::node::Node;
 
 /// Runs until the unrouted messages, or those of one lane, have left the outbox.
-pub(super) async fn run(_node: &Arc<Node>, _shard: ShardId, _lane: Option<LogId>) -> PumpEnd {
-    PumpEnd::Away("the outbox cannot be passed on yet".into())
+pub(super) async fn run(node: &Arc<Node>, shard: ShardId, lane: Option<LogId>) -> PumpEnd {
+    loop {
+        let step = match lane {
+            Some(log) => lane::step(node, shard, log).await,
+            None => routing::step(node, shard).await,
+        };
+        if let Err(ended) = step {
+            return ended;
+        }
+        node.pumps.outbox_moved.notify_waiters();
+    }
+}
+
+/// Reads as many of these bodies, with their sizes, as fit into a step; at least one.
+async fn read(
+    node: &Node,
+    shard: ShardId,
+    bodies: impl Iterator<Item = (Offset, u32)>,
+) -> Result<Vec<LiveMessage>, PumpEnd> {
+    let (mut offsets, mut bytes) = (Vec::new(), 0);
+    for (offset, size) in bodies {
+        bytes += u64::from(size);
+        if bytes > STEP_BYTES_MAX && !offsets.is_empty() {
+            break;
+        }
+        offsets.push(offset);
+    }
+    let records = node.read_held_records(shard, &offsets).await;
+    let decode = |(record, offset): (Option<Bytes>, &Offset)| {
+        let moved = || PumpEnd::Away("an earlier leader has moved the messages".into());
+        let damaged = || PumpEnd::Stuck(format!("the held body {offset} cannot be decoded"));
+        LiveMessage::decode(record.ok_or_else(moved)?).ok_or_else(damaged)
+    };
+    let records = records.map_err(refused)?.into_iter();
+    records.zip(&offsets).map(decode).collect()
+}
+
+async fn confirm(node: &Node, shard: ShardId, change: OutboxChange) -> Result<(), PumpEnd> {
+    let outbox_change = Some(Box::new(change));
+    let started = node.start(shard, Command::Outbox { outbox_change }, Bytes::new());
+    started.answer().await.map(drop).map_err(refused)
+}
+
+fn refused(refusal: Refusal) -> PumpEnd {
+    PumpEnd::refused(&refusal)
 }

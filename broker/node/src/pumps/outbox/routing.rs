@@ -1,0 +1,122 @@
+//! Routes the first messages of an outbox. Their last values are committed before any subscriber
+//! gets them, so one that subscribes meanwhile finds the value or gets the message.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use millrace_engine::Shard;
+use millrace_engine::outbox::{LaneShare, LaneTarget, OutboxChange, TargetKind, Unrouted};
+use millrace_types::{Address, LiveSource, Refusal, ShardId};
+
+use super::super::{PumpEnd, STEP_MESSAGES_MAX};
+use super::{confirm, read, refused};
+use crate::LiveMessage;
+use crate::catalogue::view::{CatalogueView, Object};
+use crate::node::Node;
+
+/// A step ends with the message that brings it to this many copies for queues and partitions. That
+/// bounds the size of its command, and the time to apply it.
+const STEP_COPIES_MAX: usize = 8_192;
+
+/// Messages with their numbers, in order, by exchange.
+type ByExchange<'a> = BTreeMap<&'a Address, Vec<(u64, Arc<LiveMessage>)>>;
+
+/// Where the messages of a step go.
+#[derive(Default)]
+struct Routes<'a> {
+    retained: ByExchange<'a>,
+    live: ByExchange<'a>,
+    lanes: BTreeMap<LaneTarget, Vec<u16>>,
+    copies: usize,
+    /// One past the number of the last message.
+    end: u64,
+}
+
+/// Passes on the first messages, and moves them into their lanes.
+pub(super) async fn step(node: &Arc<Node>, shard: ShardId) -> Result<(), PumpEnd> {
+    let first = |shard: &Shard| {
+        let first = shard.outbox().unrouted().take(STEP_MESSAGES_MAX);
+        Vec::from_iter(first.map(|(number, it)| (number, it.clone())))
+    };
+    let waiting = node.ask(shard, first).await.map_err(refused)?;
+    let &(first, _) = waiting.first().ok_or(PumpEnd::CaughtUp)?;
+    let bodies = Vec::from_iter(waiting.iter().map(|(_, it)| (it.body, it.bytes)));
+    let messages = read(node, shard, bodies.into_iter()).await?;
+    let view = node.routing_view().await.map_err(refused)?;
+    // Without a catalogue, every exchange would seem to be removed.
+    view.topology().map_err(refused)?;
+    let mut routes = Routes::default();
+    for ((position, (number, entry)), message) in (0..).zip(&waiting).zip(messages) {
+        if routes.copies < STEP_COPIES_MAX {
+            let added = routes.add(&view, (position, *number), entry, message);
+            added.map_err(refused)?;
+        }
+    }
+    let source = LiveSource::Outbox(shard);
+    let keep = |(exchange, messages)| node.keep_numbered(source, exchange, messages);
+    let deliver = |(exchange, messages)| node.deliver_numbered(source, exchange, messages);
+    let keeping = Vec::from_iter(routes.retained.into_iter().map(keep));
+    if millrace_types::mutant!(RoutedBeforeRetained) {
+        let early = Vec::from_iter(routes.live.clone().into_iter().map(deliver));
+        try_join_all(early).await.map_err(refused)?;
+    }
+    try_join_all(keeping).await.map_err(refused)?;
+    let delivering = Vec::from_iter(routes.live.into_iter().map(deliver));
+    try_join_all(delivering).await.map_err(refused)?;
+    let share = |(target, positions)| LaneShare { target, positions };
+    let (end, shares) = (routes.end, routes.lanes.into_iter().map(share).collect());
+    confirm(node, shard, OutboxChange::Routed { first, end, shares }).await
+}
+
+impl<'a> Routes<'a> {
+    fn add(
+        &mut self,
+        view: &'a CatalogueView,
+        (position, number): (u16, u64),
+        entry: &'a Unrouted,
+        mut message: LiveMessage,
+    ) -> Result<(), Refusal> {
+        self.end = number + 1;
+        let exchange = &entry.exchange;
+        if !view.require(exchange).is_ok_and(|it| it.is_exchange()) {
+            // It was removed, and its bindings and last values with it.
+            return Ok(());
+        }
+        // The time to live of a will begins when it is sent, and not at the connect.
+        message.published_at = entry.will_due().unwrap_or(message.published_at);
+        let (decoded, message) = (message.message()?, Arc::new(message));
+        let routes = view.routes(exchange, &[&message.subject], &decoded.headers)?;
+        // Without a key, a client's messages still stay in one partition, and so in order.
+        let sender = message.sender.as_ref().unwrap_or(&message.subject);
+        let key = decoded.key_bytes().unwrap_or(sender.as_bytes());
+        let objects = routes.targets.into_iter().filter_map(|it| view.lookup(it));
+        for target in objects.filter_map(|object| lane_target(&object, key)) {
+            self.lanes.entry(target).or_default().push(position);
+            self.copies += 1;
+        }
+        // The exchange itself may get its first subscriber before the last value is committed.
+        let further = routes.listened.into_iter().filter(|it| *it != exchange);
+        for exchange in further.chain([exchange]) {
+            let messages = self.live.entry(exchange).or_default();
+            messages.push((number, Arc::clone(&message)));
+        }
+        if message.retain {
+            let messages = self.retained.entry(exchange).or_default();
+            messages.push((number, message));
+        }
+        Ok(())
+    }
+}
+
+fn lane_target(object: &Object<'_>, key: &[u8]) -> Option<LaneTarget> {
+    let (kind, (home, log)) = match object.queue() {
+        Some(place) => (TargetKind::Queue, place),
+        None => {
+            let partition = object.partitioner.partition(key, object.partition_count()?);
+            let place = object.partitions().get(partition as usize)?;
+            (TargetKind::Partition, *place)
+        }
+    };
+    Some(LaneTarget { log, home, kind })
+}

@@ -1,0 +1,69 @@
+//! Lets a connect wait for the wills that became due before it. A device that returns publishes
+//! "online" at once, and the "offline" of its earlier connection must not come after that.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use millrace_engine::Shard;
+use millrace_types::{LogId, Refusal, ShardId};
+
+use super::super::Job;
+use crate::node::Node;
+
+/// Upper bound of the wait, so that clients can connect while another shard has no leader.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+
+impl Node {
+    /// Waits until the unrouted wills of a shard that this node leads have reached all targets,
+    /// except those that are full or away. Returns at once if there are none, or if the outbox has
+    /// not moved since an earlier wait began that ran out.
+    pub(crate) async fn await_wills(&self, shard: ShardId) {
+        let numbers = |shard: &Shard| {
+            let (first, _) = shard.outbox().unrouted().next()?;
+            Some((first, shard.outbox().last_unrouted_will()?))
+        };
+        let Ok(Some((first, last))) = self.ask(shard, numbers).await else {
+            return;
+        };
+        if self.pumps.lock().stalled_outboxes.get(&shard) == Some(&first) {
+            return;
+        }
+        tokio::select! {
+            biased;
+            // After a refusal, nothing can be waited for.
+            _ = self.wills_sent(shard, last) => {}
+            () = self.host.sleep(WAIT_MAX) => {
+                self.pumps.lock().stalled_outboxes.insert(shard, first);
+            }
+        }
+    }
+
+    async fn wills_sent(&self, shard: ShardId, last: u64) -> Result<(), Refusal> {
+        let is_routed = move |shard: &Shard| shard.outbox().has_routed(last);
+        self.await_outbox(shard, None, is_routed).await?;
+        let ends = |shard: &Shard| Vec::from_iter(shard.outbox().lane_ends());
+        for (log, end) in self.ask(shard, ends).await? {
+            let has_arrived = move |shard: &Shard| shard.outbox().has_arrived(log, end);
+            self.await_outbox(shard, Some(log), has_arrived).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until a pump has made a condition true, or cannot go on.
+    async fn await_outbox(
+        &self,
+        shard: ShardId,
+        lane: Option<LogId>,
+        is_done: impl Fn(&Shard) -> bool + Copy + Send + 'static,
+    ) -> Result<(), Refusal> {
+        let is_blocked = || self.pumps.blocked(Job::Outbox { shard, lane }).is_some();
+        loop {
+            let mut moved = pin!(self.pumps.outbox_moved.notified());
+            moved.as_mut().enable();
+            if self.ask(shard, is_done).await? || is_blocked() {
+                return Ok(());
+            }
+            moved.await;
+        }
+    }
+}
