@@ -213,7 +213,12 @@ impl Outbox {
     pub(crate) fn outstanding(&self, effects: &mut Vec<Effect>) {
         let unrouted = (!self.unrouted.is_empty()).then_some(None);
         let lanes = self.lanes.ends().map(|(log, _)| Some(log));
-        effects.extend(unrouted.into_iter().chain(lanes).map(|lane| Effect::OutboxDue { lane }));
+        effects.extend(
+            unrouted
+                .into_iter()
+                .chain(lanes)
+                .map(|lane| Effect::OutboxDue { lane }),
+        );
     }
 
     /// The body of each reference that the outbox has.

@@ -6,6 +6,7 @@
 mod again;
 mod consumers;
 mod declaring;
+mod devices;
 mod groups;
 mod intervening;
 mod publish;
@@ -56,6 +57,7 @@ pub(crate) struct ClientState {
     numbers: Mutex<Numbers>,
     calls: Mutex<Calls>,
     groups: Mutex<groups::GroupClients>,
+    devices: Mutex<devices::Devices>,
 }
 
 #[derive(Default)]
@@ -82,6 +84,7 @@ impl ClientState {
     #[must_use]
     pub(crate) fn new(watch: Watch, plan: &Plan) -> Arc<Self> {
         watch.with(|state| state.facts.asking = plan.asking);
+        watch.with(|state| state.facts.devices.fleet = plan.fleet.clone());
         Arc::new(Self {
             watch,
             objects: plan.objects.clone(),
@@ -90,6 +93,7 @@ impl ClientState {
             numbers: Mutex::default(),
             calls: Mutex::default(),
             groups: Mutex::new(groups::GroupClients::new(plan)),
+            devices: Mutex::new(devices::Devices::new(plan)),
         })
     }
 

@@ -1,6 +1,8 @@
 //! Everything that can be observed from outside a node: what clients requested and received, and
 //! when processes ended. Invariants are checked with these events only.
 
+mod devices;
+
 use std::fmt;
 use std::ops::{Deref, Range};
 
@@ -11,6 +13,8 @@ use millrace_types::LogId;
 use crate::message;
 use crate::plan::{End, Shape};
 use crate::random::mix;
+
+pub(crate) use devices::{BoundLog, DeviceEvent};
 
 /// A stored message; printed as its number.
 #[derive(Clone, PartialEq, Eq)]
@@ -169,6 +173,8 @@ pub(crate) enum Event {
         #[expect(dead_code, reason = "for the trace and for people")]
         what: String,
     },
+    /// A client with a session asks or is told something.
+    Device(DeviceEvent),
     /// A revision of the topology is on disk.
     Confirmed { revision: u64 },
     /// The only node of a world has started.

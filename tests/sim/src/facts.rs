@@ -1,6 +1,7 @@
 //! Everything that is certain after the events so far. Requests without an answer stay unknown. All
 //! invariants use these facts.
 
+mod devices;
 mod running;
 mod vanished;
 
@@ -15,6 +16,8 @@ use crate::event::{Answer, Delivered, Event, Read, ShardFigures, Tag};
 use crate::message::{self, PATTERNS, Published, StoredMessage};
 use crate::plan::{Asking, Bound, End, QueueShape, Shape, TopicShape};
 use vanished::Intervened;
+
+pub(crate) use devices::{DeviceFacts, SentMessage, WillFate};
 
 /// Tolerance for comparisons of time: the broker rounds to milliseconds twice when it computes a
 /// deadline.
@@ -142,6 +145,8 @@ pub(crate) struct Beginning {
 /// Everything that is certain.
 #[derive(Default)]
 pub(crate) struct Facts {
+    /// The connections and messages of clients with sessions.
+    pub devices: DeviceFacts,
     /// True time since the start of the simulation.
     pub now_ms: u64,
     /// Time of day on the machine whose clock is furthest behind.
@@ -246,6 +251,7 @@ impl Facts {
                 }
             }
             Event::Stopped { .. } => self.stops += 1,
+            Event::Device(event) => self.devices.note(event, self.events, self.now_ms),
             Event::Started { .. }
             | Event::Up { .. }
             | Event::Trouble { .. }

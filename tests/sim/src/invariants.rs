@@ -10,6 +10,7 @@ mod catalogue;
 mod checksums;
 mod compacted;
 mod dead_letters;
+mod devices;
 mod displaced;
 mod kept;
 mod leases;
@@ -28,6 +29,8 @@ mod transfers;
 
 use crate::event::Event;
 use crate::facts::Facts;
+
+pub(crate) use devices::is_fulfilled;
 
 /// A rule that must always hold.
 pub(crate) trait Invariant: Send {
@@ -51,7 +54,7 @@ pub(crate) trait Invariant: Send {
 /// All invariants.
 #[must_use]
 pub(crate) fn all() -> Vec<Box<dyn Invariant>> {
-    vec![
+    let mut all: Vec<Box<dyn Invariant>> = vec![
         Box::new(bodies::Bodies),
         Box::new(offsets::Offsets::default()),
         Box::new(monotonic::Monotonic::default()),
@@ -75,5 +78,7 @@ pub(crate) fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(pointers::Pointers::default()),
         Box::new(checksums::Checksums::default()),
         Box::new(quarantine::Quarantine),
-    ]
+    ];
+    all.extend(devices::RULES.map(|rule| Box::new(rule) as Box<dyn Invariant>));
+    all
 }

@@ -1,6 +1,7 @@
 //! Tests the simulation itself: each known bug is switched on, and must be found within a limited
 //! number of seeds. A bug that is not found shows a gap in the simulation.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
@@ -9,7 +10,7 @@ use millrace_types::mutant::{Mutant, switch_on};
 
 use crate::campaign;
 use crate::guard;
-use crate::plan::generate;
+use crate::plan::{FIRST_DEVICE_SEED, generate};
 use crate::watch::Violation;
 
 /// Number of seeds within which a bug must be found.
@@ -54,6 +55,19 @@ const fn seeds(mutant: Mutant) -> fn(u64) -> bool {
     }
 }
 
+const fn any_seed(_seed: u64) -> bool {
+    true
+}
+
+/// The seeds among which those for a bug are chosen.
+fn candidates(mutant: Mutant) -> Range<u64> {
+    let first = match Mutant::CLIENTS.contains(&mutant) {
+        true => FIRST_DEVICE_SEED,
+        false => 0,
+    };
+    first..first + SEEDS_LOOKED_AT
+}
+
 /// Searches for all known bugs, only for those of clusters, or only for the named ones. Returns
 /// whether all were found.
 #[must_use]
@@ -66,13 +80,15 @@ pub fn run(jobs: usize, only_several: bool, only: &[String]) -> bool {
     let alone = alone.chain(of_groups.filter(|_| !only_several));
     let several = Mutant::CLUSTER.iter();
     let several = several.map(|mutant| (*mutant, seeds(*mutant)));
+    let of_devices = Mutant::CLIENTS.iter();
+    let several = several.chain(of_devices.map(|mutant| (*mutant, any_seed as fn(u64) -> bool)));
     let (mut found, mut missed, mut skipped) = (0, 0, 0);
     let is_wanted = |mutant: Mutant| only.is_empty() || only.contains(&format!("{mutant:?}"));
     for (mutant, seeds) in alone
         .chain(several)
         .filter(|(mutant, _)| is_wanted(*mutant))
     {
-        if !(0..SEEDS_LOOKED_AT).any(seeds) {
+        if !candidates(mutant).any(seeds) {
             skipped += 1;
             println!("mutant {mutant:?}: SKIPPED, no seed has the nodes that it takes");
             continue;
@@ -100,7 +116,8 @@ pub fn replay(seed: u64, only: &[String]) -> bool {
     let all = Mutant::ALL
         .iter()
         .chain(&Mutant::CLUSTER)
-        .chain(&Mutant::GROUPS);
+        .chain(&Mutant::GROUPS)
+        .chain(&Mutant::CLIENTS);
     let wanted = all.filter(|mutant| only.contains(&format!("{mutant:?}")));
     wanted.fold(true, |ok, mutant| {
         switch_on(Some(*mutant));
@@ -116,7 +133,7 @@ fn find(
     seeds: fn(u64) -> bool,
 ) -> Option<(u64, Violation)> {
     let bound = usize::try_from(bound).unwrap_or(usize::MAX);
-    let seeds: Vec<u64> = (0..SEEDS_LOOKED_AT)
+    let seeds: Vec<u64> = candidates(mutant)
         .filter(|seed| seeds(*seed))
         .take(bound)
         .collect();

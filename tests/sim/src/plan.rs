@@ -4,6 +4,7 @@
 mod by_clients;
 mod cluster;
 mod compaction;
+mod devices;
 mod exchanges;
 mod features;
 pub mod generate;
@@ -15,6 +16,7 @@ use std::fmt;
 
 pub use by_clients::{Change, QUEUES as QUEUES_BY_CLIENTS};
 pub use cluster::{Between, Cluster, Cut, Direction, FounderStart, NodeChoice, Steer, Weather};
+pub use devices::{DeviceCall, DeviceShape, FIRST_SEED as FIRST_DEVICE_SEED, Fleet, SessionKind};
 pub use exchanges::{QUEUES as ROUTED_QUEUES, Routing};
 pub use features::{Asking, Intervention};
 pub use groups::{GroupCall, MEMBERS as GROUP_MEMBERS};
@@ -37,6 +39,8 @@ pub struct Plan {
     pub asking: Asking,
     /// Objects that are declared at the start. Steps refer to them by their index.
     pub objects: Vec<Shape>,
+    /// The clients with sessions.
+    pub fleet: Fleet,
     /// Steps in their order.
     pub steps: Vec<Step>,
 }
@@ -302,6 +306,13 @@ pub enum Step {
     },
     /// A client uses the exchange.
     Route(Routing),
+    /// A client with a session acts.
+    Device {
+        /// Index of the device.
+        device: usize,
+        /// What it does.
+        call: DeviceCall,
+    },
     /// A person changes what a queue holds or does.
     Intervene {
         /// Index of the queue.
@@ -516,6 +527,12 @@ impl fmt::Display for Plan {
         }
         for (place, shape) in self.objects.iter().enumerate() {
             writeln!(f, "  object {place}: {shape:?}")?;
+        }
+        if self.fleet.is_gentle {
+            writeln!(f, "  nothing fails")?;
+        }
+        for (place, shape) in self.fleet.devices.iter().enumerate() {
+            writeln!(f, "  device {place}: {shape:?}")?;
         }
         for (place, step) in self.steps.iter().enumerate() {
             writeln!(f, "  step {place}: {step:?}")?;

@@ -4,6 +4,7 @@
 mod ask;
 mod cluster;
 mod damage;
+mod devices;
 mod drain;
 mod joining;
 mod life;
@@ -122,6 +123,9 @@ impl World<'_> {
     fn play(&mut self) -> Result<(), EndOfRun> {
         self.found()?;
         self.declare_all()?;
+        if self.has_devices() {
+            self.prepare_devices()?;
+        }
         self.net.expose(self.plan.cluster.weather);
         for (place, step) in self.plan.steps.iter().enumerate() {
             if self.is_loud() {

@@ -127,6 +127,8 @@ impl Area {
             Self::Simulation => {
                 let seeds = sim::Options::of_seeds(400..3_400);
                 report.run("simulation", &[], || sim::run(house, &seeds));
+                let seeds = sim::Options::of_devices(20..400);
+                report.run("simulation of devices", &[], || sim::run(house, &seeds));
             }
             Self::KnownBugs => {
                 let bugs = sim::Options::of_known_bugs();

@@ -11,13 +11,16 @@ use crate::machine::Machine;
 use crate::needs::Need;
 use crate::tally::Tally;
 
+/// As in the simulator, on which this crate does not depend.
+const FIRST_DEVICE_SEED: u64 = 1_000_000;
+
 /// Options of `cargo xtask sim`.
 #[derive(Default, clap::Args)]
 pub(crate) struct Options {
     /// Number of seeds; a thousand by default
     #[arg(long)]
     seeds: Option<u64>,
-    /// The first seed
+    /// The first seed; those from 1000000 on have devices with sessions
     #[arg(long)]
     from: Option<u64>,
     /// Run only this seed, and print all events
@@ -48,6 +51,11 @@ impl Options {
             from: Some(seeds.start),
             ..Self::default()
         }
+    }
+
+    /// Runs these of the seeds that have devices with sessions.
+    pub(crate) fn of_devices(seeds: Range<u64>) -> Self {
+        Self::of_seeds(FIRST_DEVICE_SEED + seeds.start..FIRST_DEVICE_SEED + seeds.end)
     }
 
     /// Searches for all known bugs.

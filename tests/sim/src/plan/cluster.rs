@@ -15,6 +15,8 @@ const SALT: u64 = 7_200;
 const SALT_OF_LOSSES: u64 = 7_201;
 /// A seed has several nodes if its hash, modulo 100, is in this range.
 const CLUSTERS: Range<u64> = 0..20;
+/// The same for seeds with devices, most of whose promises are about several nodes.
+const CLUSTERS_WITH_DEVICES: Range<u64> = 0..70;
 /// Upper bound for the steps: a step takes more time and causes more events than with one node.
 const STEPS_MAX: usize = 160;
 /// Upper bound for the error of a machine's time of day.
@@ -170,7 +172,11 @@ impl Cut {
 
 /// Whether a seed has several nodes.
 pub(super) fn has_several_nodes(seed: u64) -> bool {
-    CLUSTERS.contains(&(mix(seed ^ SALT) % 100))
+    let clusters = match super::devices::are_in(seed) {
+        true => CLUSTERS_WITH_DEVICES,
+        false => CLUSTERS,
+    };
+    clusters.contains(&(mix(seed ^ SALT) % 100))
 }
 
 /// Adds more nodes to a plan, if its seed has several.

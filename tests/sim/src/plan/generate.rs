@@ -6,9 +6,11 @@ use millrace_engine::spec::QueueRules;
 use millrace_storage::Operation;
 
 use super::features::Feature;
-use super::{Asking, by_clients, cluster, compaction, exchanges, features, groups, script, spice};
 use super::{
-    Bound, Cluster, End, From, LEASE_MS_MIN, Loss, NodeShape, Plan, QueueShape, Shape, Step,
+    Asking, by_clients, cluster, compaction, devices, exchanges, features, groups, script, spice,
+};
+use super::{
+    Bound, Cluster, End, Fleet, From, LEASE_MS_MIN, Loss, NodeShape, Plan, QueueShape, Shape, Step,
     TopicShape,
 };
 use crate::message::PATTERNS;
@@ -60,8 +62,13 @@ pub fn plan(seed: u64) -> Plan {
         node,
         asking: Asking::default(),
         objects,
+        fleet: Fleet::default(),
         steps,
     };
+    if devices::are_in(seed) {
+        devices::take_over(&mut plan);
+        return plan;
+    }
     features::add(&mut plan);
     compaction::add(&mut plan);
     cluster::spread(&mut plan);

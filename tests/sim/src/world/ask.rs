@@ -123,6 +123,7 @@ impl World<'_> {
             Step::Intervene { queue, what } => client.intervene(*queue, *what),
             Step::Route(call) => client.route(*call),
             Step::Group { member, call } => client.call_group(*member, *call),
+            Step::Device { device, call } => client.call_device(*device, *call),
             Step::Look => client.look(),
             _ => self.ask_consumer(client, step),
         }

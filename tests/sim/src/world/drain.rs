@@ -67,7 +67,7 @@ impl World<'_> {
     }
 
     /// A node that leads a shard; any node if there is no leader.
-    fn leader_of(&mut self, shard: u32) -> usize {
+    pub(super) fn leader_of(&mut self, shard: u32) -> usize {
         match self.net.leader(shard) {
             _ if self.is_alone() => 0,
             Some(leader) if self.client(leader).is_some() => leader,
@@ -105,6 +105,10 @@ impl World<'_> {
         }
         if self.has_catalogue_said() {
             return Err(EndOfRun);
+        }
+        if self.has_devices() {
+            self.stop_at_loss()?;
+            return self.finish_devices();
         }
         if self.has_any_said() {
             // A call that waits for a damaged shard would wait for ever.

@@ -314,6 +314,7 @@ impl World<'_> {
             life.host.kill();
             self.consumers.disconnect(node);
             self.state.forget_calls(node);
+            self.state.lose_devices(node);
         }
     }
 
@@ -329,6 +330,7 @@ impl World<'_> {
 
     /// Stops a node cleanly and starts it again.
     pub(super) fn restart(&mut self, node: usize) -> Result<(), EndOfRun> {
+        self.drain_devices(node)?;
         let Some(life) = &self.nodes[node].life else {
             return Ok(());
         };
