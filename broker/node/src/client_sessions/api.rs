@@ -1,6 +1,7 @@
 //! Arguments and results of the calls of a client's session.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -89,10 +90,13 @@ pub enum SessionEnd {
 
 /// Resolves when a change of a session is committed. The change is made also if this is dropped.
 #[derive(Debug)]
-pub struct ClientConfirm(oneshot::Receiver<Result<bool, Refusal>>);
+pub struct ClientConfirm(oneshot::Receiver<Confirmed>);
+
+/// A refusal is shared, so that its sender can tell when it has been taken.
+pub(super) type Confirmed = Result<bool, Arc<Refusal>>;
 
 impl ClientConfirm {
-    pub(super) fn channel() -> (oneshot::Sender<Result<bool, Refusal>>, Self) {
+    pub(super) fn channel() -> (oneshot::Sender<Confirmed>, Self) {
         let (sender, receiver) = oneshot::channel();
         (sender, Self(receiver))
     }
@@ -102,7 +106,7 @@ impl ClientConfirm {
     pub fn decided(result: Result<bool, Refusal>) -> Self {
         let (sender, confirm) = Self::channel();
         // The receiver is alive.
-        sender.send(result).ok();
+        sender.send(result.map_err(Arc::new)).ok();
         confirm
     }
 }
@@ -112,6 +116,10 @@ impl Future for ClientConfirm {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let answer = Pin::new(&mut self.0).poll(context);
-        answer.map(|answer| answer.unwrap_or_else(|_| Err(unanswered())))
+        answer.map(|answer| {
+            answer
+                .map_err(|_| unanswered())?
+                .map_err(Arc::unwrap_or_clone)
+        })
     }
 }

@@ -33,6 +33,10 @@ const TAKEOVER_WAIT_MAX: Duration = Duration::from_millis(1_500);
 /// The first pause between two claims of an occupied client id. Each further one is twice as long.
 const TAKEOVER_PAUSE: Duration = Duration::from_millis(5);
 
+/// A will up to this size is taken also when disk or memory is short: clients have to be able to
+/// connect, since their acknowledgements free room.
+const SMALL_WILL_BYTES: u32 = 4 << 10;
+
 /// The result of one claim of a client id.
 pub(super) enum ConnectStep {
     Connected {
@@ -121,6 +125,12 @@ async fn open(
 ) -> Result<ClientSession, Refusal> {
     let will = connect.will.as_ref();
     let record = will.map(|will| record_of(&will.message)).transpose()?;
+    if record
+        .as_ref()
+        .is_some_and(|(bytes, _)| *bytes > SMALL_WILL_BYTES)
+    {
+        node.check_room_of(link.shard)?;
+    }
     let mut claim = ClientConnect {
         exchange: connect.exchange.clone(),
         revision: node.catalogue.view.borrow().revision(),

@@ -15,7 +15,8 @@ use super::calls::Fetch;
 use super::lock;
 use super::mailbox::Mailbox;
 use super::order::{OrderQueue, OrderReply, SessionOrder};
-use crate::node::options::RETRY_AFTER_MS;
+use crate::node::Node;
+use crate::node::options::{PUBLISH_WAIT_MAX, RETRY_AFTER_MS};
 
 /// Memory of a link for connects and publishes that are not committed. Further ones wait.
 const ORDERS_BYTES_MAX: u32 = 8 << 20;
@@ -95,6 +96,27 @@ impl HomeLink {
         // The semaphore is never closed.
         let permit = semaphore.acquire_many_owned(bytes.min(ORDERS_BYTES_MAX));
         permit.await.ok()
+    }
+
+    /// Like `reserve` for a publish, which also needs room at the leader.
+    ///
+    /// # Errors
+    /// `DISK_FULL`; `OVERLOADED` if the leader's memory stays full for some seconds.
+    pub(super) async fn admit(
+        &self,
+        node: &Node,
+        bytes: usize,
+    ) -> Result<Option<OwnedSemaphorePermit>, Refusal> {
+        let until = node.host.now() + PUBLISH_WAIT_MAX;
+        loop {
+            let shortage = self.state().shortage.clone();
+            match shortage {
+                None => return Ok(self.reserve(bytes).await),
+                Some(it) if it.code == ErrorCode::Overloaded && node.host.now() < until => {}
+                Some(refusal) => return Err(refusal),
+            }
+            node.host.sleep(Duration::from_millis(RETRY_AFTER_MS)).await;
+        }
     }
 
     /// Queues a change. One of a connection that the link has closed is refused.

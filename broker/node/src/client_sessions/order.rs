@@ -2,12 +2,14 @@
 //! Decides what goes into the next batch. Does not send it.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use millrace_engine::client_sessions::{CLIENT_BATCH_WEIGHT_MAX, ClientAnswer, ClientChange};
 use millrace_types::{ErrorCode, Refusal};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use super::api::Confirmed;
 use super::connecting::ConnectStep;
 
 /// A batch ends when its records and texts have reached this size.
@@ -31,7 +33,7 @@ pub(super) enum OrderReply {
     #[default]
     Nobody,
     Answer(oneshot::Sender<Result<ClientAnswer, Refusal>>),
-    Confirm(oneshot::Sender<Result<bool, Refusal>>),
+    Confirm(oneshot::Sender<Confirmed>),
     Connect(oneshot::Sender<Result<ConnectStep, Refusal>>),
 }
 
@@ -43,6 +45,9 @@ pub(super) struct OrderQueue {
     waiting: VecDeque<SessionOrder>,
     /// The batch in flight.
     sent: Vec<SessionOrder>,
+    /// By epoch: the refusal of a publish, until the connection has taken it. Later publishes are
+    /// refused too, because they would overtake a message that the client may send again.
+    refused: BTreeMap<u64, Weak<Refusal>>,
 }
 
 impl SessionOrder {
@@ -77,7 +82,8 @@ impl OrderReply {
             (Self::Nobody, _) => {}
             (Self::Answer(reply), answer) => drop(reply.send(answer)),
             (Self::Confirm(reply), answer) => {
-                drop(reply.send(answer.map(|it| it == ClientAnswer::Changed(true))));
+                let answer = answer.map(|it| it == ClientAnswer::Changed(true));
+                drop(reply.send(answer.map_err(Arc::new)));
             }
             (Self::Connect(reply), answer) => {
                 drop(reply.send(Err(answer.err().unwrap_or_else(unexpected))));
@@ -92,7 +98,44 @@ impl OrderQueue {
     }
 
     pub(super) fn push(&mut self, order: SessionOrder) {
-        self.waiting.push_back(order);
+        if let ClientChange::Disconnect { epoch, .. } = order.change {
+            self.refused.remove(&epoch);
+        }
+        match self.earlier_refusal(&order) {
+            Some(refusal) => order.reply.answer(Err(refusal)),
+            None => self.waiting.push_back(order),
+        }
+    }
+
+    /// Refuses publishes, and those of the same connections that wait or follow.
+    pub(super) fn refuse_publishes(&mut self, refused: Vec<(SessionOrder, Refusal)>) {
+        // These keep the refusals alive even if a connection takes its one at once.
+        let mut kept = Vec::new();
+        for (order, refusal) in refused {
+            let (is_first, refusal) = (self.earlier_refusal(&order).is_none(), Arc::new(refusal));
+            if let Some(epoch) = order.change.epoch().filter(|_| is_first) {
+                self.refused.insert(epoch, Arc::downgrade(&refusal));
+                kept.push(Arc::clone(&refusal));
+            }
+            if let OrderReply::Confirm(reply) = order.reply {
+                drop(reply.send(Err(refusal)));
+            }
+        }
+        if !kept.is_empty() {
+            (std::mem::take(&mut self.waiting).into_iter()).for_each(|order| self.push(order));
+            drop(kept);
+            self.refused.retain(|_, it| it.strong_count() > 0);
+        }
+    }
+
+    fn earlier_refusal(&self, order: &SessionOrder) -> Option<Refusal> {
+        let ClientChange::PublishOnce { epoch, .. } = order.change else {
+            return None;
+        };
+        self.refused
+            .get(&epoch)?
+            .upgrade()
+            .map(Arc::unwrap_or_clone)
     }
 
     /// True if everything is committed.
@@ -177,4 +220,68 @@ impl OrderQueue {
 pub(super) fn unexpected() -> Refusal {
     let text = "the shard of the session has given an answer of another kind";
     Refusal::new(ErrorCode::Internal, text).unknown()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+    use crate::ClientConfirm;
+
+    fn publish(queue: &mut OrderQueue, epoch: u64) -> ClientConfirm {
+        let (reply, confirm) = ClientConfirm::channel();
+        let (packet_id, bytes) = (1, 0);
+        let change = ClientChange::PublishOnce {
+            epoch,
+            packet_id,
+            bytes,
+        };
+        queue.push(SessionOrder::new(change, OrderReply::Confirm(reply)));
+        confirm
+    }
+
+    #[test]
+    fn no_publish_overtakes_a_refused_one_before_its_connection_knows() {
+        let mut queue = OrderQueue::default();
+        let first = publish(&mut queue, 1);
+        assert!(queue.begin_batch());
+        let (waiting, other) = (publish(&mut queue, 1), publish(&mut queue, 2));
+        let full = Refusal::new(ErrorCode::QueueFull, "full");
+
+        let refused = queue.end_batch().remove(0);
+        queue.refuse_publishes(vec![(refused, full.clone())]);
+        let later = publish(&mut queue, 1);
+
+        for confirm in [first, waiting, later] {
+            assert_eq!(confirm.now_or_never(), Some(Err(full.clone())));
+        }
+        assert_eq!(other.now_or_never(), None);
+        assert_eq!(publish(&mut queue, 1).now_or_never(), None);
+    }
+
+    #[test]
+    fn acknowledgements_fill_batches_that_the_shard_takes_and_precede_other_changes() {
+        let mut queue = OrderQueue::default();
+        (0..40_000).for_each(|number| queue.acknowledge(number % 7_000, number));
+        let _confirm = publish(&mut queue, 1);
+
+        let mut changes = Vec::new();
+        while queue.begin_batch() {
+            let (batch, _) = queue.attempt();
+            let weight: usize = batch.iter().map(ClientChange::weight).sum();
+            assert!(weight <= CLIENT_BATCH_WEIGHT_MAX);
+            changes.extend(batch);
+            queue.end_batch();
+        }
+
+        assert!(matches!(
+            changes.pop(),
+            Some(ClientChange::PublishOnce { .. })
+        ));
+        assert_eq!(
+            changes.iter().map(|it| it.weight() - 1).sum::<usize>(),
+            40_000
+        );
+    }
 }

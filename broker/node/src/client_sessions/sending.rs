@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use millrace_engine::client_sessions::{ClientAnswer, ClientHost, ClientOutcome};
+use millrace_engine::client_sessions::{ClientAnswer, ClientChange, ClientHost, ClientOutcome};
 use millrace_storage::records::push_record;
 use millrace_types::{Applied, Refusal};
 
@@ -85,7 +85,12 @@ async fn decide(node: &Node, link: &HomeLink, number: &mut u64) -> DecidedBatch 
 }
 
 fn answer(node: &Arc<Node>, link: &Arc<HomeLink>, orders: Vec<SessionOrder>, batch: DecidedBatch) {
+    let mut refused = Vec::new();
     for (order, answer) in orders.into_iter().zip(batch.answers) {
+        if let (ClientChange::PublishOnce { .. }, Err(refusal)) = (&order.change, &answer) {
+            refused.push((order, refusal.clone()));
+            continue;
+        }
         drop(order.permit);
         // If a connect is cancelled, its attachment is dropped here, which disconnects it.
         match (order.reply, answer) {
@@ -119,4 +124,5 @@ fn answer(node: &Arc<Node>, link: &Arc<HomeLink>, orders: Vec<SessionOrder>, bat
             (reply, answer) => reply.answer(answer),
         }
     }
+    link.state().orders.refuse_publishes(refused);
 }

@@ -125,34 +125,40 @@ impl ClientSession {
     }
 
     /// Publishes a message through the shard's outbox, unless the session has its packet id already;
-    /// then it confirms with false. Waits only for memory. If the future is dropped, nothing is
-    /// published.
+    /// then it confirms with false. Waits only for capacity. If the future is dropped, nothing is
+    /// published. After a refusal, publishes are refused until its confirmation has been awaited.
     pub async fn publish_once(&mut self, packet_id: u16, message: LiveMessage) -> ClientConfirm {
-        let Attachment { link, mailbox, .. } = &self.attachment;
-        let shortage = link.state().shortage.clone();
-        let (bytes, record) = match shortage.map_or_else(|| record_of(&message), Err) {
+        let (bytes, record) = match record_of(&message) {
             Ok(encoded) => encoded,
             Err(refusal) => return ClientConfirm::decided(Err(refusal)),
         };
         drop(message);
+        let Attachment {
+            node,
+            link,
+            mailbox,
+            ..
+        } = &self.attachment;
+        let (reply, confirm) = ClientConfirm::channel();
+        let epoch = self.attachment.epoch;
+        let change = ClientChange::PublishOnce {
+            epoch,
+            packet_id,
+            bytes,
+        };
+        let mut order = SessionOrder::new(change, OrderReply::Confirm(reply));
         let permit = tokio::select! {
             biased;
-            permit = link.reserve(record.len()) => permit,
-            end = poll_fn(|context| mailbox.poll_end(context)) => {
-                return ClientConfirm::decided(Err(link.refusal(&end)));
-            }
+            permit = link.admit(node, record.len()) => permit,
+            end = poll_fn(|context| mailbox.poll_end(context)) => Err(link.refusal(&end)),
         };
-        let (reply, confirm) = ClientConfirm::channel();
-        link.order(SessionOrder {
-            change: ClientChange::PublishOnce {
-                epoch: self.attachment.epoch,
-                packet_id,
-                bytes,
-            },
-            record: Some(record),
-            reply: OrderReply::Confirm(reply),
-            permit,
-        });
+        match permit {
+            Ok(permit) => {
+                (order.record, order.permit) = (Some(record), permit);
+                link.order(order);
+            }
+            Err(refusal) => link.state().orders.refuse_publishes(vec![(order, refusal)]),
+        }
         confirm
     }
 

@@ -167,6 +167,8 @@ fn ten_thousand_sessions_return_from_a_dead_node_in_a_few_entries() {
             }
         };
         let before = join_all(ids.iter().map(subscribe)).await;
+        // A node's first subscription would wait for the dead node's lease on the catalogue.
+        let _watcher = fleet.watch(1, "other").await;
         fleet.kill(0);
         drop(before);
         let homes = [ShardId::new(1), ShardId::new(2)];

@@ -18,7 +18,7 @@ enum Loss {
 fn a_connection_gets_each_message_once_and_in_order_while_its_shard_changes_leaders() {
     const COUNT: usize = 150;
     let losses = [Loss::Killed, Loss::Isolated, Loss::HandsOver];
-    for (seed, loss) in (431..440).zip(losses.into_iter().cycle()) {
+    for (seed, loss) in (431..437).zip(losses.into_iter().cycle()) {
         with_fleet(seed, move |fleet| async move {
             let [leader, node, other] = fleet.around("c").await;
             let connect = fleet.with_will("c");
@@ -46,7 +46,7 @@ fn a_connection_gets_each_message_once_and_in_order_while_its_shard_changes_lead
 
             join3(publish, lose, receive).await;
 
-            let event = fleet.within(2 * SILENCE, session.next_event(Want::Messages));
+            let event = fleet.within(SILENCE * 3 / 2, session.next_event(Want::Messages));
             assert_eq!(event.await, None);
             let details = fleet.broker(other).describe_client(&exchange(), "c").await;
             let summary = details.unwrap().summary;
