@@ -37,6 +37,12 @@ use figures::LiveCounters;
 use hub::ExchangeHub;
 use lanes::LaneTarget;
 
+/// Backlogs and lanes may each take the memory for message bodies divided by this.
+const BUDGET_PART: u64 = 8;
+/// The budgets of a node with very little memory. Lanes count a message once for each of them.
+const BACKLOGS_BYTES_MIN: usize = 4 << 20;
+const LANES_BYTES_MIN: usize = 32 << 20;
+
 /// What the watchers and lanes of all exchanges on a node share.
 pub(crate) struct LiveState {
     /// The exchanges that are in use on this node.
@@ -47,6 +53,8 @@ pub(crate) struct LiveState {
     budget: Arc<BacklogBudget>,
     /// Bytes in all lanes.
     lane_bytes: AtomicUsize,
+    /// When all lanes have this much, each one that has a message is full.
+    lane_bytes_max: usize,
     /// Limits the calls that are under way to each node and shard.
     calls: Mutex<BTreeMap<LaneTarget, Arc<Semaphore>>>,
     /// The exchanges of which all nodes are known to know that they have lasting sessions.
@@ -60,11 +68,13 @@ pub(crate) struct LiveState {
 impl LiveState {
     /// `memory_bytes_max` is the node's memory for message bodies.
     pub(crate) fn new(memory_bytes_max: u64) -> Self {
+        let budget = usize::try_from(memory_bytes_max / BUDGET_PART).unwrap_or(usize::MAX);
         Self {
             hubs: Mutex::default(),
             source: OnceLock::new(),
             last_number: AtomicU64::new(0),
-            budget: Arc::new(BacklogBudget::new(memory_bytes_max)),
+            budget: Arc::new(BacklogBudget::new(budget.max(BACKLOGS_BYTES_MIN))),
+            lane_bytes_max: budget.max(LANES_BYTES_MIN),
             lane_bytes: AtomicUsize::new(0),
             calls: Mutex::default(),
             noted: Mutex::default(),

@@ -23,6 +23,7 @@ mod freezing;
 mod groups;
 mod leases;
 mod limits;
+mod listeners;
 mod model_dedup;
 mod model_partition;
 mod model_queue;

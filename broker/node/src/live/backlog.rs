@@ -37,8 +37,6 @@ const PROGRESS_BYTES: usize = 512 << 10;
 const IDLE_CAPACITY: usize = 4;
 /// Memory of a message in a backlog besides its texts and its record.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
-/// The budget of a node with very little memory.
-const BUDGET_BYTES_MIN: usize = 4 << 20;
 
 /// The memory of all backlogs of a node. A message counts once, however many watchers wait for it.
 #[derive(Debug)]
@@ -98,11 +96,10 @@ struct BackPressure {
 }
 
 impl BacklogBudget {
-    pub(super) fn new(memory_bytes_max: u64) -> Self {
-        let bytes = usize::try_from(memory_bytes_max / 4).unwrap_or(usize::MAX);
+    pub(super) const fn new(bytes: usize) -> Self {
         Self {
             used: AtomicUsize::new(0),
-            bytes: bytes.max(BUDGET_BYTES_MIN),
+            bytes,
         }
     }
 

@@ -18,8 +18,6 @@ use super::message::LiveMessage;
 
 /// A lane with this much is full, and publishers wait.
 const LANE_BYTES_MAX: usize = 8 << 20;
-/// When all lanes of a node have this much, each one that has a message is full.
-const LANES_BYTES_MAX: usize = 128 << 20;
 /// A full lane whose target has not answered for this long drops QoS 0 instead of making it wait.
 pub(super) const STALLED_AFTER: Duration = Duration::from_millis(250);
 /// Upper bounds of a batch: small beside the frames of Raft. A larger message goes alone.
@@ -91,7 +89,8 @@ impl ExchangeHub {
     }
 
     pub(super) fn room(&self, lanes: &LiveLanes, id: LaneId) -> LaneRoom {
-        let is_short = || self.node.live.lane_bytes.load(Ordering::Relaxed) >= LANES_BYTES_MAX;
+        let live = &self.node.live;
+        let is_short = || live.lane_bytes.load(Ordering::Relaxed) >= live.lane_bytes_max;
         match lanes.get(&id) {
             Some(lane) if lane.bytes >= LANE_BYTES_MAX || is_short() => {
                 match self.node.host.now() < lane.moved_at + STALLED_AFTER {

@@ -21,6 +21,7 @@ mod names;
 mod received;
 mod snapshots;
 mod steering;
+mod watchers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -69,3 +69,4 @@ mod ui;
 mod usage;
 mod verdicts;
 mod waiting;
+mod watching;

@@ -20,7 +20,8 @@ pub const EXCHANGE_LISTENERS_MAX: usize = 200_000;
 /// A receiver of all messages of an exchange. Variants keep their positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ExchangeListener {
-    /// The shards with lasting sessions. The entry outlasts the exchange, as the sessions do.
+    /// The shards with lasting sessions. The entry outlasts the exchange, because sessions survive
+    /// if it is declared again before their shard has noticed.
     Sessions,
     /// A node with watchers.
     Node {
