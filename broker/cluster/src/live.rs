@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 
 use millrace_node::{CatalogueView, LiveMessage};
 use millrace_proto::v1;
-use millrace_types::{Address, AddressError, LIVE_LEVEL, Qos, Refusal};
+use millrace_types::{Address, AddressError, LIVE_LEVEL, Qos, Refusal, Wall};
 use tokio::sync::Semaphore;
 
 use crate::argument::invalid;
@@ -78,6 +78,12 @@ impl Cluster {
         parsed.map_err(|error| invalid("exchange", error.to_string()))?;
         self.find_live_exchange(caller, &exchange).await?;
         Ok(exchange)
+    }
+
+    /// The clock by which messages for subscribers expire.
+    #[must_use]
+    pub fn live_time(&self) -> Wall {
+        self.broker().live_time()
     }
 
     /// Checks a message that is published later, such as a will. Counts against no quota.

@@ -16,6 +16,7 @@ pub(crate) const FRONTS: &[Mount] = &[
     millrace_sqs::MOUNT,
     millrace_kafka::MOUNT,
     millrace_amqp::MOUNT,
+    millrace_mqtt::MOUNT,
     millrace_rabbithttp::MOUNT,
     millrace_ui::MOUNT,
 ];

@@ -1,5 +1,12 @@
 //! The MQTT front: versions 3.1, 3.1.1 and 5, over TCP, TLS and WebSocket on one port.
 
 pub mod codec;
+mod connection;
+mod fault;
+mod filter;
+mod message;
 pub mod packet;
+mod server;
 pub mod websocket;
+
+pub use server::MOUNT;

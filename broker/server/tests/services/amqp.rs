@@ -2,7 +2,7 @@
 //! methods themselves are tested with pika, in `tests/cluster`.
 
 mod reply_queues;
-mod wire;
+pub(crate) mod wire;
 
 use std::net::SocketAddr;
 

@@ -34,6 +34,7 @@ mod listeners;
 mod login;
 mod memory_budget;
 mod metrics;
+mod mqtt;
 mod ordered_producers;
 mod other_protocol;
 mod overview;

@@ -14,7 +14,7 @@ pub(super) const CLOSE: Id = (10, 50);
 pub(super) const DELIVER: Id = (60, 60);
 pub(super) const NO_TABLE: &[u8] = &[0; 4];
 
-pub(super) struct Wire(pub(super) TcpStream);
+pub(crate) struct Wire(pub(super) TcpStream);
 
 pub(super) fn short(text: &str) -> Vec<u8> {
     [&[u8::try_from(text.len()).unwrap()], text.as_bytes()].concat()
@@ -48,7 +48,7 @@ pub(super) fn publish_method(queue: &str) -> Vec<u8> {
     method((60, 40), &[&[0, 0, 0], &short(queue), &[0]])
 }
 
-pub(super) fn publish(queue: &str, body: &[u8]) -> Vec<u8> {
+pub(crate) fn publish(queue: &str, body: &[u8]) -> Vec<u8> {
     let (method, header) = (publish_method(queue), header(body.len() as u64));
     [method, header, frame(3, 1, body)].concat()
 }
@@ -59,7 +59,7 @@ pub(super) fn ack(tag: u64) -> Vec<u8> {
 
 impl Wire {
     /// Sends the protocol header and a login.
-    pub(super) async fn login(address: SocketAddr, mechanism: &str, response: &[u8]) -> Self {
+    pub(crate) async fn login(address: SocketAddr, mechanism: &str, response: &[u8]) -> Self {
         let mut wire = Self(TcpStream::connect(address).await.unwrap());
         wire.send(b"AMQP\0\0\x09\x01").await;
         wire.expect((10, 10)).await;
@@ -72,7 +72,7 @@ impl Wire {
     }
 
     /// Follows a login: opens the virtual host `test` and channel 1.
-    pub(super) async fn open(mut self, heartbeat_seconds: u8) -> Self {
+    pub(crate) async fn open(mut self, heartbeat_seconds: u8) -> Self {
         self.expect((10, 30)).await;
         let tune_ok = method((10, 31), &[&[0; 7], &[heartbeat_seconds]]);
         self.send(&tune_ok).await;
@@ -86,7 +86,7 @@ impl Wire {
         self.call((60, 20), &fields).await;
     }
 
-    pub(super) async fn send(&mut self, bytes: &[u8]) {
+    pub(crate) async fn send(&mut self, bytes: &[u8]) {
         within(self.0.write_all(bytes)).await.unwrap();
     }
 

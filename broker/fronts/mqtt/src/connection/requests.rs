@@ -1,0 +1,300 @@
+//! Carries out a client's publishes, releases and changes of subscriptions in their order.
+//!
+//! Publishes are pipelined. While one waits for the cluster, later requests wait here, so that the
+//! client's acknowledgements and pings can still be read: they may free what it waits for.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use millrace_cluster::argument::invalid;
+use millrace_cluster::{AnswerAddress, Entries, LiveMessage, LiveOptions, LivePublisher};
+use millrace_front::{Purpose, Reservation};
+use millrace_proto::v1;
+use millrace_types::{ErrorCode, Qos, Refusal, SUBJECT_BYTES_MAX};
+use tokio::time::Instant;
+
+use super::aliases::InboundAliases;
+use super::client::Client;
+use super::output::Output;
+use super::replies::{Confirm, RECEIVE_MAX, Replies, Ticket};
+use crate::fault::Fault;
+use crate::message;
+use crate::packet::{Publish, ReasonCode, Subscribe, Unsubscribe, Version};
+
+/// The client is not read while this many requests or bytes wait. A client of version 5 can fill
+/// its window with publishes and releases, and is still heard.
+const WAITING_MAX: usize = 2 * RECEIVE_MAX as usize;
+const WAITING_BYTES_MAX: usize = 4 << 20;
+
+/// Where the ids of the client's publishes with QoS 2 are kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum IdStore {
+    Connection,
+    Session,
+}
+
+/// A request that needs the session.
+pub(super) enum SessionCall {
+    Subscribe(Subscribe),
+    Unsubscribe(Unsubscribe),
+    PublishOnce(u16, Ticket, Box<LiveMessage>, Option<Reservation>),
+    Release(u16),
+}
+
+enum Request {
+    Publish(Publish, Instant),
+    /// Needs only its reply.
+    Known(Ticket, bool),
+    Session(SessionCall),
+}
+
+/// The result of a publish's first step, after which it keeps its place in order.
+enum Admitted {
+    Sent(Ticket, Confirm, Option<Reservation>),
+    Checked(SessionCall),
+}
+
+/// Made at the first publish, and lent to the future of each.
+type Publisher = Option<Box<LivePublisher>>;
+
+pub(super) struct Requests {
+    /// Each with the size of its packet.
+    waiting: VecDeque<(Request, usize)>,
+    waiting_bytes: usize,
+    admitting: Option<BoxFuture<'static, (Publisher, Admitted)>>,
+    publisher: Publisher,
+    pub(super) replies: Replies,
+    aliases: InboundAliases,
+    ids: IdStore,
+}
+
+impl Requests {
+    pub(super) fn new(ids: IdStore) -> Self {
+        Self {
+            waiting: VecDeque::new(),
+            waiting_bytes: 0,
+            admitting: None,
+            publisher: None,
+            replies: Replies::default(),
+            aliases: InboundAliases::default(),
+            ids,
+        }
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.waiting.len() < WAITING_MAX && self.waiting_bytes < WAITING_BYTES_MAX
+    }
+
+    pub(super) fn is_admitted(&self) -> bool {
+        self.waiting.is_empty() && self.admitting.is_none()
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.is_admitted() && self.replies.is_empty()
+    }
+
+    pub(super) fn publish(
+        &mut self,
+        mut publish: Publish,
+        bytes: usize,
+        version: Version,
+    ) -> Result<(), Fault> {
+        self.aliases.resolve(&mut publish, SUBJECT_BYTES_MAX)?;
+        let is_new = self.replies.open(publish.qos, publish.packet_id);
+        if version == Version::V5 && self.replies.exceeds_receive_max() {
+            let text = format!("more than {RECEIVE_MAX} publishes are unacknowledged");
+            return Err(Fault::new(ReasonCode::ReceiveMaximumExceeded, text));
+        }
+        let request = match is_new {
+            true => Request::Publish(publish, Instant::now()),
+            false => Request::Known(Ticket::Repeat(publish.packet_id), true),
+        };
+        self.push(request, bytes);
+        Ok(())
+    }
+
+    pub(super) fn release(&mut self, packet_id: u16, bytes: usize) {
+        let was_open = self.replies.release(packet_id);
+        let request = match self.ids {
+            IdStore::Connection => Request::Known(Ticket::Release(packet_id), was_open),
+            IdStore::Session => Request::Session(SessionCall::Release(packet_id)),
+        };
+        self.push(request, bytes);
+    }
+
+    pub(super) fn call(&mut self, call: SessionCall, bytes: usize) {
+        self.push(Request::Session(call), bytes);
+    }
+
+    /// Does all that needs no wait, up to a request that needs the session. The caller carries that
+    /// one out before it calls this again. After a fault, no later request is carried out.
+    pub(super) fn advance(
+        &mut self,
+        context: &mut Context<'_>,
+        client: &Arc<Client>,
+        out: &mut Output,
+    ) -> Result<Option<SessionCall>, Fault> {
+        loop {
+            if let Err(fault) = self.replies.advance(context, &client.link, out) {
+                self.waiting.clear();
+                (self.waiting_bytes, self.admitting) = (0, None);
+                return Err(fault);
+            }
+            if let Some(admitting) = &mut self.admitting {
+                let Poll::Ready((publisher, admitted)) = admitting.poll_unpin(context) else {
+                    return Ok(None);
+                };
+                (self.publisher, self.admitting) = (publisher, None);
+                match admitted {
+                    Admitted::Sent(ticket, confirm, held) => {
+                        self.replies.push(ticket, confirm, held)
+                    }
+                    Admitted::Checked(call) => return Ok(Some(call)),
+                }
+                continue;
+            }
+            let Some((request, bytes)) = self.take_next() else {
+                return Ok(None);
+            };
+            match request {
+                Request::Publish(publish, read_at) => {
+                    let admission = Admission {
+                        client: Arc::clone(client),
+                        publisher: self.publisher.take(),
+                        ids: self.ids,
+                        bytes,
+                        read_at,
+                    };
+                    self.admitting = Some(admission.run(publish).boxed());
+                }
+                Request::Known(ticket, known) => {
+                    client.link.consumed(bytes);
+                    self.replies.push(ticket, Confirm::Known(Ok(known)), None);
+                }
+                Request::Session(call) => {
+                    client.link.consumed(bytes);
+                    return Ok(Some(call));
+                }
+            }
+        }
+    }
+
+    /// Waits until the subscribers have all publishes, so that a will does not overtake them.
+    pub(super) async fn flushed(&mut self) {
+        if let Some(publisher) = &mut self.publisher {
+            publisher.flushed().await;
+        }
+    }
+
+    fn push(&mut self, request: Request, bytes: usize) {
+        self.waiting_bytes += bytes;
+        self.waiting.push_back((request, bytes));
+    }
+
+    fn take_next(&mut self) -> Option<(Request, usize)> {
+        let is_due = match self.waiting.front() {
+            None => {
+                self.waiting.shrink_to_fit();
+                self.replies.shrink();
+                false
+            }
+            // A subscription finds the retained messages that its own client has sent before.
+            Some((
+                Request::Session(SessionCall::Subscribe(_) | SessionCall::Unsubscribe(_)),
+                _,
+            )) => self.replies.is_empty(),
+            Some(_) => self.replies.has_room(),
+        };
+        let next = self.waiting.pop_front_if(|_| is_due)?;
+        self.waiting_bytes -= next.1;
+        Some(next)
+    }
+}
+
+/// Hands one publish to the cluster.
+struct Admission {
+    client: Arc<Client>,
+    publisher: Publisher,
+    ids: IdStore,
+    bytes: usize,
+    read_at: Instant,
+}
+
+impl Admission {
+    async fn run(mut self, publish: Publish) -> (Publisher, Admitted) {
+        let ticket = Ticket::Publish {
+            qos: publish.qos,
+            packet_id: publish.packet_id,
+            read_at: self.read_at,
+        };
+        let refused = |refusal| Admitted::Sent(ticket, Confirm::Known(Err(refusal)), None);
+        let admitted = self.admit(ticket, publish).await.unwrap_or_else(refused);
+        (self.publisher, admitted)
+    }
+
+    async fn admit(&mut self, ticket: Ticket, publish: Publish) -> Result<Admitted, Refusal> {
+        let Client {
+            cluster,
+            caller,
+            link,
+            exchange,
+            id,
+        } = &*self.client;
+        let memory = link.reserve(Purpose::Publish, self.bytes).await;
+        link.consumed(self.bytes);
+        let memory = memory?;
+        check_topic(&publish.topic)?;
+        let (packet_id, inbox) = (publish.packet_id, message::reply_inbox(&publish.topic));
+        let options = LiveOptions {
+            qos: publish.qos,
+            retain: publish.retain,
+            sender: Some(id.clone()),
+        };
+        let message = message::native(publish, exchange);
+        if let Some(inbox) = inbox {
+            let result = Box::pin(to_inbox(&self.client, inbox, message)).await;
+            return Ok(Admitted::Sent(ticket, Confirm::Known(result), None));
+        }
+        let publisher = match &mut self.publisher {
+            Some(publisher) => publisher,
+            none => none.insert(Box::new(cluster.live_publisher(caller, exchange).await)),
+        };
+        if options.qos == Qos::ExactlyOnce && self.ids == IdStore::Session {
+            let checked = Box::pin(publisher.prepare(message, options)).await?;
+            let call = SessionCall::PublishOnce(packet_id, ticket, Box::new(checked), memory);
+            return Ok(Admitted::Checked(call));
+        }
+        let confirm = publisher.send(message, options).await;
+        Ok(Admitted::Sent(ticket, Confirm::Live(confirm), memory))
+    }
+}
+
+pub(super) fn check_topic(topic: &str) -> Result<(), Refusal> {
+    match topic.len() {
+        ..=SUBJECT_BYTES_MAX => Ok(()),
+        bytes => Err(invalid(
+            "subject",
+            format!("has {bytes} bytes; want at most {SUBJECT_BYTES_MAX}"),
+        )),
+    }
+}
+
+/// Returns false if nobody waits for the reply any more.
+async fn to_inbox(
+    client: &Client,
+    inbox: AnswerAddress,
+    mut message: v1::Message,
+) -> Result<bool, Refusal> {
+    message.subject.clear();
+    message.key.clear();
+    let entries = Entries::new(vec![message], Vec::new())?;
+    let results = client.cluster.answer(&client.caller, inbox, &entries).await;
+    match results.into_iter().find_map(Result::err) {
+        None => Ok(true),
+        Some(refusal) if refusal.code == ErrorCode::NoSuchQueue => Ok(false),
+        Some(refusal) => Err(refusal),
+    }
+}

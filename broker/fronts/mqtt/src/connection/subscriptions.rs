@@ -1,0 +1,184 @@
+//! Carries out SUBSCRIBE and UNSUBSCRIBE. Each filter has its own result, and the plain filters of
+//! a packet go to the session together. A refusal that a new connection may not meet ends this one,
+//! because clients subscribe again after a reconnect, and hardly ever after a failed SUBACK.
+
+use std::sync::Arc;
+
+use millrace_cluster::{ClientSession, SharedTarget};
+use millrace_types::{ErrorCode, Qos, Refusal, SubjectSubscription};
+
+use super::client::Client;
+use super::members::Members;
+use super::retained::Retained;
+use crate::fault::{Fault, lasting_reason};
+use crate::filter::Filter;
+use crate::packet::{Diagnostics, ReasonCode, RetainHandling, SubAck, Subscribe, Unsubscribe};
+
+/// Upper bound for the shared subscriptions of a connection.
+const MEMBERS_MAX: usize = 100;
+/// A member takes this many messages in advance at most, so that the others get their part.
+const MEMBER_WINDOW_MAX: u16 = 128;
+
+type Outcome = Result<ReasonCode, Fault>;
+
+/// The parts of a connection that its subscriptions change.
+pub(super) struct Subscriptions<'a> {
+    pub(super) client: &'a Arc<Client>,
+    pub(super) session: &'a mut ClientSession,
+    pub(super) members: &'a mut Members,
+    pub(super) retained: &'a mut Retained,
+    /// The client's Receive Maximum.
+    pub(super) window: u16,
+}
+
+impl Subscriptions<'_> {
+    pub(super) async fn subscribe(&mut self, request: Subscribe) -> Result<SubAck, Fault> {
+        let (mut outcomes, mut plain) = (Vec::new(), Vec::new());
+        for (at, asked) in request.filters.into_iter().enumerate() {
+            let subscription = |filter: &Filter, qos| SubjectSubscription {
+                filter: filter.subjects(),
+                qos,
+                no_local: asked.no_local,
+                retain_as_published: asked.retain_as_published,
+                id: request.subscription_id,
+            };
+            outcomes.push(match Filter::parse(&asked.filter) {
+                Ok(filter @ Filter::Plain(_)) => {
+                    plain.push((at, asked.retain_handling, subscription(&filter, asked.qos)));
+                    Ok(ReasonCode::granted(asked.qos))
+                }
+                Ok(ref filter @ Filter::Shared(ref target)) => {
+                    // A delivery with QoS 2 could not go to another member after a failure.
+                    let qos = asked.qos.min(Qos::AtLeastOnce);
+                    let shared = self.share(&asked.filter, target, subscription(filter, qos));
+                    match shared.await {
+                        Ok(()) => Ok(ReasonCode::granted(qos)),
+                        Err(refusal) => self.refused(refusal)?,
+                    }
+                }
+                Err(fault) => Err(fault),
+            });
+        }
+        let subscriptions = plain.iter().map(|it| it.2.clone()).collect();
+        let results = self.session.subscribe(subscriptions).await;
+        for ((at, handling, subscription), result) in plain.into_iter().zip(results) {
+            match (result, handling) {
+                (Ok(_), RetainHandling::Always) | (Ok(true), RetainHandling::IfNew) => {
+                    self.retained.add(self.client, subscription);
+                }
+                (Ok(_), _) => {}
+                (Err(refusal), _) => outcomes[at] = self.refused(refusal)?,
+            }
+        }
+        Ok(reply(request.packet_id, outcomes))
+    }
+
+    /// Older versions cannot be told of a failure, so any refusal ends the connection.
+    pub(super) async fn unsubscribe(&mut self, request: Unsubscribe) -> Result<SubAck, Fault> {
+        let existed = |existed| match existed {
+            true => Ok(ReasonCode::Success),
+            false => Ok(ReasonCode::NoSubscriptionExisted),
+        };
+        let (mut outcomes, mut places, mut plain) = (Vec::new(), Vec::new(), Vec::new());
+        for (at, text) in request.filters.into_iter().enumerate() {
+            outcomes.push(match Filter::parse(&text) {
+                Ok(Filter::Plain(filter)) => {
+                    self.retained.remove(&filter);
+                    places.push(at);
+                    plain.push(filter);
+                    existed(false)
+                }
+                Ok(Filter::Shared(_)) if self.members.set(&text, None) => {
+                    self.session.remember_shared(text, None).await?;
+                    existed(true)
+                }
+                Ok(Filter::Shared(_)) => existed(false),
+                Err(fault) => Err(fault),
+            });
+        }
+        self.members.leave_finished().await;
+        for (at, result) in places
+            .into_iter()
+            .zip(self.session.unsubscribe(plain).await?)
+        {
+            outcomes[at] = existed(result);
+        }
+        Ok(reply(request.packet_id, outcomes))
+    }
+
+    /// Joins the queues of a resumed session again. One that is gone or forbidden is forgotten, and
+    /// the end of this connection tells the client so.
+    pub(super) async fn restore(&mut self) -> Result<(), Fault> {
+        for (text, subscription) in self.session.shared_subscriptions() {
+            let Filter::Shared(target) = Filter::parse(&text)? else {
+                continue;
+            };
+            if let Err(refusal) = self.join(&text, &target).await {
+                if !refusal.code.is_retryable() && lasting_reason(&refusal).is_some() {
+                    self.session.remember_shared(text, None).await?;
+                }
+                return Err(self.client.refused(refusal));
+            }
+            self.members.set(&text, Some(subscription));
+        }
+        Ok(())
+    }
+
+    async fn share(
+        &mut self,
+        text: &str,
+        target: &SharedTarget,
+        subscription: SubjectSubscription,
+    ) -> Result<(), Refusal> {
+        self.join(text, target).await?;
+        let stored = Some(subscription.clone());
+        self.session
+            .remember_shared(text.to_owned(), stored)
+            .await?;
+        self.members.set(text, Some(subscription));
+        Ok(())
+    }
+
+    async fn join(&mut self, text: &str, target: &SharedTarget) -> Result<(), Refusal> {
+        if self.members.has(text) {
+            return Ok(());
+        }
+        if self.members.len() >= MEMBERS_MAX {
+            let text = format!("a connection has at most {MEMBERS_MAX} shared subscriptions");
+            let refusal = Refusal::new(ErrorCode::LimitReached, text);
+            return Err(refusal.with("limit", MEMBERS_MAX.to_string()));
+        }
+        let (client, window) = (self.client, self.window.min(MEMBER_WINDOW_MAX));
+        let joining =
+            (client.cluster).join_shared(&client.caller, &client.exchange, target.clone(), window);
+        self.members.add(text, joining.await?);
+        Ok(())
+    }
+
+    /// The outer error ends the connection.
+    fn refused(&self, refusal: Refusal) -> Result<Outcome, Fault> {
+        let reason = match refusal.code {
+            ErrorCode::InvalidArgument => Some(ReasonCode::TopicFilterInvalid),
+            _ => lasting_reason(&refusal),
+        };
+        let fault = self.client.refused(refusal);
+        match reason {
+            Some(reason) => Ok(Err(Fault { reason, ..fault })),
+            None => Err(fault),
+        }
+    }
+}
+
+/// The first failure gives the Reason String.
+fn reply(packet_id: u16, outcomes: Vec<Outcome>) -> SubAck {
+    let reason = |outcome: &Outcome| outcome.as_ref().map_or_else(|it| it.reason, |it| *it);
+    let reasons = outcomes.iter().map(reason).collect();
+    let fault = outcomes.into_iter().find_map(Result::err);
+    SubAck {
+        packet_id,
+        reasons,
+        diagnostics: fault
+            .map(|it| Diagnostics::text(it.text))
+            .unwrap_or_default(),
+    }
+}

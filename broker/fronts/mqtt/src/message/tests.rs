@@ -1,0 +1,113 @@
+//! Tests what other protocols see of an MQTT message, and the reverse.
+
+use bytes::Bytes;
+use millrace_cluster::check_message;
+use proptest::prelude::*;
+
+use super::*;
+use crate::packet::PayloadFormat;
+
+fn exchange() -> Address {
+    "topic/shop/amq.topic".parse().unwrap()
+}
+
+fn with(properties: MessageProperties) -> Publish {
+    Publish {
+        properties,
+        ..Publish::new("devices/10.0.0.1/temp", "21")
+    }
+}
+
+fn pair(name: &str, value: &str) -> (String, String) {
+    (name.to_owned(), value.to_owned())
+}
+
+#[test]
+fn other_protocols_get_the_properties_as_native_fields() {
+    let properties = MessageProperties {
+        expiry_s: Some(7),
+        content_type: Some("text/plain".to_owned()),
+        response_topic: Some("replies/7".to_owned()),
+        correlation_data: Some(Bytes::from_static(b"\xff\0")),
+        user_properties: vec![pair("b", "1"), pair("traceparent", "00-x"), pair("b", "2")],
+        ..MessageProperties::default()
+    };
+    let message = native(with(properties), &exchange());
+
+    assert_eq!(message.subject, "devices.10/0/0/1.temp");
+    assert_eq!(message.key, message.subject);
+    assert_eq!(message.ttl.unwrap().seconds, 7);
+    assert_eq!(message.content_type, "text/plain");
+    assert_eq!(message.reply_to, "reply/topic/shop/amq%2Etopic/replies/7");
+    assert_eq!(message.correlation_id, "base64:/wA=");
+    assert_eq!(message.traceparent, "00-x");
+    let names: Vec<_> = message.headers.iter().map(|it| &it.name).collect();
+    assert_eq!(names, ["b", "traceparent", "b"]);
+}
+
+#[test]
+fn properties_beyond_the_native_limits_still_reach_mqtt_subscribers() {
+    let long = "x".repeat(300);
+    let mut user_properties = vec![pair("", "empty"), pair(&long, "long")];
+    user_properties.extend((0..100).map(|number| pair("n", &number.to_string())));
+    let properties = MessageProperties {
+        payload_format: Some(PayloadFormat::Utf8),
+        expiry_s: None,
+        content_type: Some(long.clone()),
+        response_topic: Some(long.clone()),
+        correlation_data: Some(long.into()),
+        user_properties,
+    };
+    let message = native(with(properties.clone()), &exchange());
+
+    check_message(&message).unwrap();
+    assert_eq!(sent(&message).unwrap().properties, properties);
+}
+
+#[test]
+fn a_native_request_gets_a_response_topic_that_leads_to_its_inbox() {
+    let inbox = format!("reply/{}/{}", "1".repeat(16), "2".repeat(32));
+    let header = |name: &str, value| v1::Header {
+        name: name.to_owned(),
+        value: Some(value),
+    };
+    let message = v1::Message {
+        reply_to: inbox.clone(),
+        correlation_id: "5".to_owned(),
+        headers: vec![
+            header("count", Value::Integer(3)),
+            header("raw", Value::Binary(Bytes::from_static(b"\xff"))),
+        ],
+        ..v1::Message::default()
+    };
+    let properties = translated(&message, &exchange());
+
+    let topic = properties.response_topic.unwrap();
+    assert_eq!(reply_inbox(&topic).unwrap().to_string(), inbox);
+    assert_eq!(properties.correlation_data.unwrap(), "5");
+    assert_eq!(properties.user_properties, [pair("count", "3")]);
+    assert_eq!(replies::topic_of("queue/shop/replies", &exchange()), None);
+}
+
+#[test]
+fn a_subject_that_is_no_topic_is_not_sent_as_one() {
+    for subject in ["", "a.#", "a+b", "a\0"] {
+        let message = v1::Message {
+            subject: subject.to_owned(),
+            ..v1::Message::default()
+        };
+        assert!(Outbound::of(&message, &exchange(), None).is_none());
+        assert!(Outbound::of(&message, &exchange(), Some("$queue/a")).is_some());
+    }
+}
+
+proptest! {
+    #[test]
+    fn correlation_data_returns_unchanged(
+        prefix in "(base64:)?",
+        bytes in prop::collection::vec(any::<u8>(), 0..6),
+    ) {
+        let data = [prefix.as_bytes(), &bytes].concat();
+        prop_assert_eq!(replies::data_of(&replies::id_of(&data)), Some(data.into()));
+    }
+}

@@ -1,0 +1,126 @@
+//! Tests messages, requests and replies between MQTT and the other protocols.
+
+use millrace_mqtt::packet::Ack;
+use millrace_proto::v1;
+
+use super::*;
+use crate::amqp::wire::{self, Wire};
+use crate::exchanges::{about, binding};
+
+const WORK: &str = "queue/test/work";
+
+fn work(change: impl FnOnce(&mut v1::QueueSpec)) -> v1::TopologyObject {
+    queue_with("work", |spec| {
+        spec.bindings.push(binding(EXCHANGE, "devices.*.temp"));
+        change(spec);
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bound_queue_has_what_is_acknowledged_and_refuses_when_it_is_full() {
+    let (node, address) = node().await;
+    let small = work(|spec| spec.limits.get_or_insert_default().max_messages = 1);
+    node.declare(vec![small]).await;
+    let mut device = Device::connect(address, clean("7")).await;
+    let reading = message_at("devices/7/temp", "21", AtLeastOnce);
+
+    assert_eq!(device.publish(reading.clone()).await, ReasonCode::Success);
+    assert_eq!(device.publish(reading).await, ReasonCode::QuotaExceeded);
+    let stored = node.receive(WORK, 9).await;
+    assert_eq!(payloads(&stored), ["21"]);
+    assert_eq!(
+        stored[0].message.as_ref().unwrap().subject,
+        "devices.7.temp"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_native_publish_reaches_subscribers_with_qos_1() {
+    let (node, address) = node().await;
+    let mut device = Device::connect(address, clean("7")).await;
+    device.subscribe("devices/#", ExactlyOnce).await;
+    node.publish(EXCHANGE, vec![about("devices.#"), about("devices.7")])
+        .await;
+    let got = device.receive().await;
+    assert_eq!((&*got.topic, got.qos), ("devices/7", AtLeastOnce));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn workers_of_grpc_and_amqp_reply_to_a_request_with_binary_correlation_data() {
+    let (node, address) = node().await;
+    node.declare(vec![work(|_| {})]).await;
+    let mut device = Device::connect(address, clean("7")).await;
+    device.subscribe("replies/10.0.0.7", AtLeastOnce).await;
+    let mut request = message_at("devices/7/temp", "?", AtLeastOnce);
+    request.properties.response_topic = Some("replies/10.0.0.7".to_owned());
+    request.properties.correlation_data = Some(vec![0xff, 0, 1].into());
+    device.publish(request.clone()).await;
+
+    let asked = node.receive(WORK, 1).await.remove(0).message.unwrap();
+    let reply = v1::Message {
+        correlation_id: asked.correlation_id,
+        ..message("of gRPC")
+    };
+    node.publish(&asked.reply_to, vec![reply]).await;
+    let got = device.receive().await;
+    assert_eq!(got.payload, "of gRPC");
+    assert_eq!(
+        got.properties.correlation_data,
+        request.properties.correlation_data
+    );
+
+    let amqp = node.running().addresses().listeners["amqp"];
+    let mut worker = Wire::login(amqp, "PLAIN", b"\0a\0b").await.open(0).await;
+    let key = format!(
+        "amq.rabbitmq.reply-to.{}",
+        asked.reply_to["reply/".len()..].replace('/', ".")
+    );
+    worker.send(&wire::publish(&key, b"of AMQP")).await;
+    assert_eq!(device.receive().await.payload, "of AMQP");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_consumes_a_declared_queue_and_its_refusal_makes_a_dead_letter() {
+    let (node, address) = node().await;
+    node.declare(vec![work(|_| {})]).await;
+    node.publish(WORK, vec![message("good"), message("bad")])
+        .await;
+    let mut device = Device::connect(address, clean("7")).await;
+    device.subscribe("$queue/work", AtLeastOnce).await;
+
+    assert_eq!(device.receive().await.topic, "$queue/work");
+    let bad = Ack::new(
+        device.message().await.packet_id,
+        ReasonCode::PayloadFormatInvalid,
+    );
+    device.send([Packet::PubAck(bad)]).await;
+    assert_eq!(
+        payloads(&node.receive("queue/test/work/dead", 9).await),
+        ["bad"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_device_replies_to_the_inbox_of_a_native_request() {
+    let (node, address) = node().await;
+    let (cluster, caller) = (node.running().cluster(), millrace_cluster::Caller::anyone());
+    let mut inbox = cluster.answers(&caller, &[]).await.unwrap();
+    let mut device = Device::connect(address, clean("7")).await;
+    device.subscribe("devices/7", AtLeastOnce).await;
+    let request = v1::Message {
+        reply_to: inbox.address().to_owned(),
+        correlation_id: "5".to_owned(),
+        ..about("devices.7")
+    };
+    node.publish(EXCHANGE, vec![request]).await;
+
+    let asked = device.receive().await.properties;
+    let mut reply = message_at(&asked.response_topic.unwrap(), "on", AtLeastOnce);
+    reply.properties.correlation_data = asked.correlation_data;
+    assert_eq!(device.publish(reply).await, ReasonCode::Success);
+    let millrace_cluster::AnswerEvent::Answer(bytes) = within(inbox.next()).await else {
+        panic!("the inbox has ended");
+    };
+    let got: v1::Message = prost::Message::decode(bytes).unwrap();
+    assert_eq!((&*got.payload, &*got.correlation_id), (&b"on"[..], "5"));
+}

@@ -1,0 +1,183 @@
+//! Tests windows, sizes, aliases, and clients that are fast, slow or silent.
+
+use millrace_mqtt::packet::Disconnect;
+
+use super::*;
+
+fn numbered(packet_id: u16, qos: millrace_types::Qos) -> Packet {
+    Packet::Publish(Publish {
+        packet_id,
+        ..message_at("a", &packet_id.to_string(), qos)
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pipelined_publishes_are_acknowledged_and_delivered_in_order() {
+    let (_node, address) = node().await;
+    let mut reader = Device::connect(address, clean("reader")).await;
+    reader.subscribe("a", AtLeastOnce).await;
+    let older = Connect {
+        version: Version::V311,
+        ..clean("writer")
+    };
+    let mut writer = Device::connect(address, older).await;
+    // More than the broker keeps for a connection, so it has to stop reading for a while.
+    let ids = 1..=4_000;
+    let writing = async {
+        writer
+            .send(ids.clone().map(|id| numbered(id, AtLeastOnce)))
+            .await;
+        for id in ids.clone() {
+            writer.expect(Packet::PubAck(ack(id))).await;
+        }
+    };
+    let reading = async {
+        for id in ids.clone() {
+            assert_eq!(reader.receive().await.payload, id.to_string());
+        }
+    };
+    tokio::join!(writing, reading);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn publishes_right_before_a_close_are_not_lost() {
+    let (_node, address) = node().await;
+    let mut reader = Device::connect(address, clean("reader")).await;
+    reader.subscribe("#", AtLeastOnce).await;
+    let mut writer = Device::connect(address, with_will(clean("writer"), "will")).await;
+    writer
+        .send((1..=100).map(|id| numbered(id, AtLeastOnce)))
+        .await;
+    writer
+        .send([Packet::Disconnect(Disconnect::default())])
+        .await;
+    drop(writer);
+    for id in 1..=100 {
+        assert_eq!(reader.receive().await.payload, id.to_string());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_window_holds_messages_back_and_nothing_else() {
+    let (_node, address) = node().await;
+    for connect in [clean("clean"), lasting("lasting")] {
+        let narrow = Connect {
+            receive_max: Some(2),
+            ..connect
+        };
+        let mut reader = Device::connect(address, narrow).await;
+        reader.subscribe("a", AtLeastOnce).await;
+        let mut writer = Device::connect(address, clean("writer")).await;
+        for payload in ["1", "2", "3"] {
+            writer.publish(message_at("a", payload, AtLeastOnce)).await;
+        }
+        let (_first, second) = (reader.message().await, reader.message().await);
+        reader.ping().await;
+        reader.publish(message_at("b", "", AtLeastOnce)).await;
+        reader.send([Packet::PubAck(ack(second.packet_id))]).await;
+        assert_eq!(reader.message().await.payload, "3");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_exceeds_the_receive_maximum_is_disconnected() {
+    let (_node, address) = node().await;
+    let mut device = Device::connect(address, clean("a")).await;
+    device
+        .send((1..=1_025).map(|id| numbered(id, ExactlyOnce)))
+        .await;
+    for id in 1..=1_024 {
+        assert!(matches!(device.next().await, Some(Packet::PubRec(it)) if it.packet_id == id));
+    }
+    assert_eq!(
+        device.disconnected().await,
+        ReasonCode::ReceiveMaximumExceeded
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_above_the_maximum_packet_size_is_skipped_and_frees_its_place() {
+    let (_node, address) = node().await;
+    for connect in [clean("clean"), lasting("lasting")] {
+        let small = Connect {
+            packet_bytes_max: Some(64),
+            receive_max: Some(1),
+            ..connect
+        };
+        let mut reader = Device::connect(address, small).await;
+        reader.subscribe("a", AtLeastOnce).await;
+        let mut writer = Device::connect(address, clean("writer")).await;
+        writer
+            .publish(message_at("a", &"x".repeat(64), AtLeastOnce))
+            .await;
+        writer.publish(message_at("a", "small", AtLeastOnce)).await;
+        assert_eq!(reader.receive().await.payload, "small");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn aliases_stand_for_topics_in_both_directions() {
+    let (_node, address) = node().await;
+    let connect = Connect {
+        topic_alias_max: Some(1),
+        ..clean("a")
+    };
+    let mut device = Device::connect(address, connect).await;
+    device.subscribe("#", AtMostOnce).await;
+    for (sent, expected) in [
+        ("a", ("a", Some(1))),
+        ("", ("", Some(1))),
+        ("b", ("b", None)),
+        ("", ("b", None)),
+    ] {
+        let publish = Publish {
+            topic_alias: Some(16),
+            ..Publish::new(sent, "")
+        };
+        device.publish(publish).await;
+        let got = device.message().await;
+        assert_eq!((&*got.topic, got.topic_alias), expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_does_not_read_is_still_heard_and_gets_whole_packets() {
+    let (_node, address) = node().await;
+    let mut slow = Device::connect(address, clean("slow")).await;
+    slow.subscribe("large", AtMostOnce).await;
+    let mut other = Device::connect(address, clean("other")).await;
+    other.subscribe("sign", AtMostOnce).await;
+    let large = "x".repeat(500_000);
+    for _ in 0..40 {
+        other
+            .publish(message_at("large", &large, AtLeastOnce))
+            .await;
+    }
+    slow.send([Packet::Publish(Publish::new("sign", "alive"))])
+        .await;
+    assert_eq!(other.message().await.payload, "alive");
+
+    slow.send([Packet::PingReq]).await;
+    let mut count = 0;
+    while let Packet::Publish(publish) = slow.next().await.unwrap() {
+        assert!(publish.payload == large);
+        count += 1;
+    }
+    assert!((1..40).contains(&count), "{count}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_silent_client_is_disconnected_and_its_will_is_sent() {
+    let (_node, address) = node().await;
+    let mut reader = Device::connect(address, clean("reader")).await;
+    reader.subscribe("will", AtLeastOnce).await;
+    let connect = Connect {
+        keep_alive_s: 1,
+        ..with_will(clean("silent"), "will")
+    };
+    let start = tokio::time::Instant::now();
+    let silent = Device::connect(address, connect).await;
+    assert_eq!(silent.disconnected().await, ReasonCode::KeepAliveTimeout);
+    assert!(start.elapsed().as_millis() >= 1_500);
+    assert_eq!(reader.receive().await.payload, "silent");
+}

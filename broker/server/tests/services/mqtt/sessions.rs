@@ -1,0 +1,105 @@
+//! Tests what a session keeps between connections, takeovers, wills, and the drain.
+
+use super::*;
+use crate::elsewhere::{declared, founders};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_returns_at_another_node_and_gets_what_it_has_not_acknowledged() {
+    let nodes = declared(founders(with_mqtt).await).await;
+    let mut reader = Device::connect(address_of(&nodes[0]), lasting("reader")).await;
+    assert!(!reader.connack.session_present);
+    reader.subscribe("a", ExactlyOnce).await;
+    let mut writer = Device::connect(address_of(&nodes[1]), clean("writer")).await;
+    writer.publish(message_at("a", "done", AtLeastOnce)).await;
+    reader.receive().await;
+    writer
+        .publish(message_at("a", "received", ExactlyOnce))
+        .await;
+    let received = reader.message().await.packet_id;
+    reader.send([Packet::PubRec(ack(received))]).await;
+    reader.expect(Packet::PubRel(ack(received))).await;
+    writer.publish(message_at("a", "open", AtLeastOnce)).await;
+    let open = reader.message().await;
+    reader.leave(ReasonCode::Success).await;
+    writer.publish(message_at("a", "missed", AtLeastOnce)).await;
+
+    let mut reader = Device::connect(address_of(&nodes[2]), lasting("reader")).await;
+    assert!(reader.connack.session_present);
+    reader.expect(Packet::PubRel(ack(received))).await;
+    let repeated = Publish {
+        is_repeat: true,
+        ..open
+    };
+    assert_eq!(reader.receive().await, repeated);
+    let missed = reader.receive().await;
+    assert_eq!(
+        (&*missed.payload, missed.is_repeat),
+        (&b"missed"[..], false)
+    );
+
+    let other = Device::connect(address_of(&nodes[0]), clean("reader")).await;
+    assert!(!other.connack.session_present);
+    assert_eq!(reader.disconnected().await, ReasonCode::SessionTakenOver);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_publish_with_qos_2_counts_once_until_its_id_is_released() {
+    let (_node, address) = node().await;
+    let mut reader = Device::connect(address, clean("reader")).await;
+    reader.subscribe("a", AtLeastOnce).await;
+    for connect in [clean("clean"), lasting("lasting")] {
+        let mut writer = Device::connect(address, connect.clone()).await;
+        let first = message_at("a", "first", ExactlyOnce);
+        writer.send([Packet::Publish(first.clone())]).await;
+        writer.expect(Packet::PubRec(ack(1))).await;
+        if !connect.clean_start {
+            writer = Device::connect(address, connect).await;
+        }
+        let again = Publish {
+            is_repeat: true,
+            ..first
+        };
+        writer.publish(again).await;
+        writer.publish(message_at("a", "second", ExactlyOnce)).await;
+
+        assert_eq!(reader.receive().await.payload, "first");
+        assert_eq!(reader.receive().await.payload, "second");
+        writer.send([Packet::PubRel(ack(1))]).await;
+        let unknown = ReasonCode::PacketIdentifierNotFound;
+        assert!(matches!(writer.next().await, Some(Packet::PubComp(it)) if it.reason == unknown));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_will_is_sent_unless_the_client_leaves_normally() {
+    let (_node, address) = node().await;
+    let mut reader = Device::connect(address, clean("reader")).await;
+    reader.subscribe("will", AtLeastOnce).await;
+    let connect = |id| Device::connect(address, with_will(clean(id), "will"));
+
+    connect("a").await.leave(ReasonCode::Success).await;
+    // The same id has the same shard, so a will of the first connection would come first.
+    let mut second = with_will(clean("a"), "will");
+    second.will.as_mut().unwrap().payload = "asked for".into();
+    let second = Device::connect(address, second).await;
+    second.leave(ReasonCode::DisconnectWithWill).await;
+    assert_eq!(reader.receive().await.payload, "asked for");
+
+    drop(connect("lost").await);
+    assert_eq!(reader.receive().await.payload, "lost");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_tells_the_client_and_its_return_cancels_the_will() {
+    let mut nodes = declared(founders(with_mqtt).await).await;
+    let (first, second) = (address_of(&nodes[0]), address_of(&nodes[1]));
+    let mut reader = Device::connect(second, clean("reader")).await;
+    reader.subscribe("will/+", AtLeastOnce).await;
+    let device = Device::connect(first, with_will(clean("a"), "will/first")).await;
+    let returning = async {
+        assert_eq!(device.disconnected().await, ReasonCode::ServerShuttingDown);
+        drop(Device::connect(second, with_will(clean("a"), "will/second")).await);
+        assert_eq!(reader.receive().await.topic, "will/second");
+    };
+    tokio::join!(nodes[0].stop(), returning);
+}

@@ -1,0 +1,157 @@
+//! Tests the options of subscriptions, retained messages, and shared subscriptions.
+
+use millrace_mqtt::packet::{RetainHandling, SubscribeFilter};
+
+use super::*;
+
+fn retained(topic: &str, payload: &str) -> Publish {
+    Publish {
+        retain: true,
+        ..message_at(topic, payload, AtLeastOnce)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_filter_of_a_packet_has_its_own_result() {
+    let (_node, address) = node().await;
+    let mut device = Device::connect(address, clean("a")).await;
+    let filters = ["a/#/b", "a", "$share/g/b", "$queue/missing"];
+    let asked = filters.map(|it| SubscribeFilter::new(it, ExactlyOnce));
+    let reasons = device.subscribe_to(asked.into(), None).await;
+    let numbers: Vec<_> = reasons.iter().map(|it| it.number()).collect();
+    assert_eq!(numbers, [0x8F, 2, 1, 0x83]);
+
+    let reasons = device.unsubscribe(&filters).await;
+    let numbers: Vec<_> = reasons.iter().map(|it| it.number()).collect();
+    assert_eq!(numbers, [0x8F, 0, 0, 0x11]);
+    for topic in ["a", "b"] {
+        let reason = device.publish(message_at(topic, "", AtLeastOnce)).await;
+        assert_eq!(reason, ReasonCode::NoMatchingSubscribers, "{topic}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overlapping_subscriptions_get_one_message_with_their_options() {
+    let (_node, address) = node().await;
+    let mut reader = Device::connect(address, clean("reader")).await;
+    for (id, filter, qos) in [(1, "a/+", AtMostOnce), (2, "a/#", AtLeastOnce)] {
+        let filter = SubscribeFilter {
+            no_local: true,
+            retain_as_published: true,
+            ..SubscribeFilter::new(filter, qos)
+        };
+        reader.subscribe_to(vec![filter], Some(id)).await;
+    }
+    reader.publish(message_at("a/own", "", AtLeastOnce)).await;
+    let mut sent = retained("a/b", "x");
+    sent.properties.expiry_s = Some(600);
+    sent.properties.user_properties = vec![("z".into(), "1".into()), ("a".into(), "2".into())];
+    let mut writer = Device::connect(address, clean("writer")).await;
+    writer.publish(sent.clone()).await;
+
+    let mut got = reader.receive().await;
+    got.subscription_ids.sort_unstable();
+    assert_eq!(
+        (&*got.topic, got.qos, got.retain),
+        ("a/b", AtLeastOnce, true)
+    );
+    assert_eq!(got.subscription_ids, [1, 2]);
+    assert_eq!(
+        got.properties.user_properties,
+        sent.properties.user_properties
+    );
+    assert!((500..=600).contains(&got.properties.expiry_s.unwrap()));
+    reader.ping().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn live_messages_wait_behind_the_retained_ones() {
+    let (_node, address) = node().await;
+    let mut writer = Device::connect(address, clean("writer")).await;
+    for topic in ["a/1", "a/2", "a/3", "a/4"] {
+        writer.publish(retained(topic, "old")).await;
+    }
+    writer.publish(retained("a/2", "")).await;
+    let narrow = Connect {
+        receive_max: Some(1),
+        ..clean("reader")
+    };
+    let mut reader = Device::connect(address, narrow).await;
+    reader.subscribe("a/+", AtLeastOnce).await;
+    let first = reader.message().await;
+    writer.publish(retained("a/4", "new")).await;
+    reader.send([Packet::PubAck(ack(first.packet_id))]).await;
+
+    for expected in [("a/3", true), ("a/4", true)] {
+        let got = reader.receive().await;
+        assert_eq!((&*got.topic, got.retain), expected);
+    }
+    let last = reader.receive().await;
+    assert_eq!((&*last.payload, last.retain), (&b"new"[..], false));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retain_handling_decides_whether_a_subscription_gets_retained_messages() {
+    let (_node, address) = node().await;
+    let mut device = Device::connect(address, clean("a")).await;
+    let unconfirmed = Publish {
+        retain: true,
+        ..Publish::new("a", "kept")
+    };
+    device.publish(unconfirmed).await;
+    for (filter, retain_handling, expected) in [
+        ("a", RetainHandling::IfNew, &["kept", "live"][..]),
+        ("a", RetainHandling::IfNew, &["live"]),
+        ("a", RetainHandling::Always, &["kept", "live"]),
+        ("+", RetainHandling::Never, &["live"]),
+    ] {
+        let filter = SubscribeFilter {
+            retain_handling,
+            ..SubscribeFilter::new(filter, AtMostOnce)
+        };
+        device.subscribe_to(vec![filter], None).await;
+        device.publish(Publish::new("a", "live")).await;
+        for payload in expected {
+            assert_eq!(
+                device.message().await.payload,
+                payload,
+                "{retain_handling:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shared_message_goes_to_another_member_when_its_first_one_is_lost() {
+    let (_node, address) = node().await;
+    let mut first = Device::connect(address, clean("first")).await;
+    first.subscribe("$share/g/a/+", AtLeastOnce).await;
+    let mut writer = Device::connect(address, clean("writer")).await;
+    writer.publish(message_at("a/1", "done", AtLeastOnce)).await;
+    writer.publish(message_at("a/2", "open", AtLeastOnce)).await;
+    assert_eq!(first.receive().await.payload, "done");
+    assert_eq!(first.message().await.payload, "open");
+
+    let mut second = Device::connect(address, clean("second")).await;
+    second.subscribe("$share/g/a/+", AtLeastOnce).await;
+    drop(first);
+    assert_eq!(second.receive().await.topic, "a/2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_session_has_its_shared_subscription_and_the_backlog() {
+    let (_node, address) = node().await;
+    let mut member = Device::connect(address, lasting("member")).await;
+    let filter = SubscribeFilter::new("$share/g/a", AtLeastOnce);
+    member.subscribe_to(vec![filter], Some(7)).await;
+    member.leave(ReasonCode::Success).await;
+    let mut writer = Device::connect(address, clean("writer")).await;
+    writer.publish(message_at("a", "missed", AtLeastOnce)).await;
+
+    let mut member = Device::connect(address, lasting("member")).await;
+    let got = member.receive().await;
+    assert_eq!(
+        (&*got.payload, got.subscription_ids),
+        (&b"missed"[..], vec![7])
+    );
+}
