@@ -183,9 +183,14 @@ class Brokers:
             process.wait()
 
 
-def listens(host: str) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex((host, 1883)) == 0
+def takes_clients(host: str) -> bool:
+    """True if a CONNECT is accepted. RabbitMQ opens its port before that."""
+    try:
+        with socket.create_connection((host, 1883), timeout=10) as probe:
+            probe.sendall(b"\x10\x11\0\x04MQTT\x04\x02\0\0\0\x05probe")
+            return probe.recv(4) == b"\x20\x02\0\0"
+    except OSError:
+        return False
 
 
 def is_ready(host: str) -> bool:
@@ -211,7 +216,9 @@ def started(setup: Setup, programs: Programs, data: Path) -> Iterator[Brokers]:
     brokers = Brokers(setup, programs, data)
     try:
         brokers.launch()
-        brokers.wait_until(is_ready if setup.system == MILLRACE else listens)
+        if setup.system == MILLRACE:
+            brokers.wait_until(is_ready)
+        brokers.wait_until(takes_clients)
         if setup.nodes > 1:
             # Replicas are added and leaders move in the first seconds.
             time.sleep(5)
