@@ -9,6 +9,7 @@ mod access;
 mod details;
 mod fronts;
 mod groups;
+mod live;
 mod peers;
 mod process;
 mod quotas;
@@ -40,6 +41,7 @@ use millrace_node::{Area, Broker, Stats, TimesSeen};
 use details::{Details, Sampled, Sources};
 use fronts::FrontCounts;
 use groups::GroupFigures;
+use live::LiveMetrics;
 use process::ProcessFigures;
 use tables::{Kind, Metric, NODE, QUEUE, SHARD, TIMES, TOPIC, count};
 
@@ -108,6 +110,10 @@ impl Metrics {
             Some(cluster) => GroupFigures::of(cluster).await,
             None => GroupFigures::default(),
         };
+        let live = match broker {
+            Some(broker) => LiveMetrics::of(broker).await,
+            None => LiveMetrics::default(),
+        };
         let certificate = self.certificate.clone();
         let process = spawn_blocking(move || ProcessFigures::read(certificate.as_deref()));
         let process = process.await.unwrap_or_default();
@@ -120,6 +126,7 @@ impl Metrics {
             access: access::Counts::of(&self.access),
             quotas: cluster.map(Cluster::quota_use).unwrap_or_default(),
             groups,
+            live,
             stats: stats.clone(),
         };
         let mut text = String::new();
@@ -163,6 +170,7 @@ struct Scrape {
     /// What namespaces use of their quotas, the fullest first.
     quotas: Vec<NamespaceUse>,
     groups: GroupFigures,
+    live: LiveMetrics,
     /// `None` before the broker has started.
     stats: Option<Arc<Stats>>,
 }
@@ -197,6 +205,7 @@ impl Collector for Scrape {
         access::figures(&mut encoder, &self.access)?;
         quotas::figures(&mut encoder, &self.quotas)?;
         self.groups.encode(&mut encoder)?;
+        self.live.encode(&mut encoder)?;
         match &self.stats {
             Some(stats) => figures(&mut encoder, stats),
             None => Ok(()),
@@ -385,6 +394,7 @@ mod tests {
         let mut registry = Registry::with_prefix(PREFIX);
         registry.register_collector(Box::new(Scrape {
             groups: GroupFigures::default(),
+            live: LiveMetrics::default(),
             state: State::Serving,
             node: Labels::new(),
             peers: Vec::new(),

@@ -9,6 +9,7 @@ mod consume;
 mod declare;
 mod groups;
 mod import;
+mod live;
 mod manage;
 mod node;
 mod overview;

@@ -99,6 +99,8 @@ fn where_is(service: &str, ports: Ports) -> String {
         v1::stream_reader_server::SERVICE_NAME,
         v1::admin_server::SERVICE_NAME,
         v1::groups_server::SERVICE_NAME,
+        v1::client_sessions_server::SERVICE_NAME,
+        v1::live_server::SERVICE_NAME,
         v1::messages_server::SERVICE_NAME,
         v1::monitor_server::SERVICE_NAME,
         v1::queues_server::SERVICE_NAME,

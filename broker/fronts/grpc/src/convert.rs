@@ -5,6 +5,7 @@ mod advice;
 pub(crate) mod bounded;
 pub(crate) mod durability;
 pub(crate) mod facts;
+pub(crate) mod live;
 pub(crate) mod time;
 
 use std::ops::Range;

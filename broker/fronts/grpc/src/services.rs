@@ -2,9 +2,11 @@
 
 mod admin;
 mod answers;
+mod client_sessions;
 mod consumer;
 mod credit;
 mod groups;
+mod live;
 mod messages;
 mod monitor;
 mod operations;
@@ -27,6 +29,8 @@ use millrace_proto::encoded::consumer_server::ConsumerServer;
 use millrace_proto::encoded::stream_reader_server::StreamReaderServer;
 use millrace_proto::v1::admin_server::AdminServer;
 use millrace_proto::v1::groups_server::GroupsServer;
+use millrace_proto::v1::client_sessions_server::ClientSessionsServer;
+use millrace_proto::v1::live_server::LiveServer;
 use millrace_proto::v1::messages_server::MessagesServer;
 use millrace_proto::v1::monitor_server::MonitorServer;
 use millrace_proto::v1::publisher_server::PublisherServer;
@@ -61,6 +65,8 @@ pub struct Front {
 pub fn client_routes(front: &Front) -> Routes {
     let publisher = PublisherServer::new(publisher::PublisherService(front.clone()));
     let consumer = ConsumerServer::new(consumer::ConsumerService(front.clone()));
+    let live = LiveServer::new(live::LiveService(front.clone()));
+    let sessions = client_sessions::ClientSessionsService(front.clone());
     let routes = Routes::new(publisher.max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX))
         .add_service(consumer.max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX))
         .add_service(StreamReaderServer::new(stream::StreamReaderService(
@@ -68,6 +74,8 @@ pub fn client_routes(front: &Front) -> Routes {
         )))
         .add_service(AnswersServer::new(answers::AnswersService(front.clone())))
         .add_service(AdminServer::new(admin::AdminService(front.clone())))
+        .add_service(ClientSessionsServer::new(sessions))
+        .add_service(live.max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX))
         .add_service(GroupsServer::new(groups::GroupsService(front.clone())))
         .add_service(MessagesServer::new(messages::MessagesService(
             front.clone(),

@@ -26,13 +26,15 @@ use login::BeforeLogin;
 use meter::Meter;
 use schema::Schema;
 
-/// Path prefix of publishes. They have their own share of memory, because they may wait for a long
-/// time and must not delay settlements.
-const PUBLISHES: &str = "/millrace.v1.Publisher/";
+/// Path prefixes of publishes. They have their own share of memory, because they may wait for a
+/// long time and must not delay settlements.
+const PUBLISHES: [&str; 2] = ["/millrace.v1.Publisher/", "/millrace.v1.Live/PublishLastValue"];
 /// Path prefixes of calls that are answered with messages.
-const READS: [&str; 4] = [
+const READS: [&str; 6] = [
     "/millrace.v1.Answers/",
     "/millrace.v1.Consumer/",
+    "/millrace.v1.Live/ListLastValues",
+    "/millrace.v1.Live/Watch",
     "/millrace.v1.Messages/Search",
     "/millrace.v1.StreamReader/",
 ];
@@ -87,7 +89,7 @@ impl Traffic {
         let path = request.uri().path();
         let method = self.0.schema.method(path);
         let reads = READS.iter().any(|service| path.starts_with(service));
-        let share = if path.starts_with(PUBLISHES) {
+        let share = if PUBLISHES.iter().any(|service| path.starts_with(service)) {
             &self.0.budget.publishes
         } else {
             &self.0.budget.requests

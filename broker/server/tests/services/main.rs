@@ -35,6 +35,7 @@ mod login;
 mod memory_budget;
 mod metrics;
 mod mqtt;
+mod native_live;
 mod ordered_producers;
 mod other_protocol;
 mod overview;

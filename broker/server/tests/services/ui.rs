@@ -4,6 +4,7 @@
 mod actions;
 mod guards;
 mod logins;
+mod sessions;
 
 use std::fmt::Write as _;
 use std::time::Duration;
