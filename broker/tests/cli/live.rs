@@ -51,7 +51,9 @@ fn a_last_value_is_set_listed_read_and_deleted() {
 fn a_watch_says_that_it_broke_off_and_goes_on_after_a_restart() {
     let mut node = Node::without_yaml();
     node.text(&words("last-values set a.1 --message kept"), b"");
-    let mut watch = millrace(&words("watch a.* --last-values --format raw --count 3 --wait 30s"));
+    let mut watch = millrace(&words(
+        "watch a.* --last-values --format raw --count 3 --wait 30s",
+    ));
     watch.env("MILLRACE_SERVER", node.server());
     let mut watch = Process::spawn(watch.stdout(Stdio::piped()).stderr(Stdio::piped())).unwrap();
     let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
@@ -107,7 +109,10 @@ fn the_session_of_a_device_is_listed_described_and_deleted() {
 
     assert_eq!(json("sessions delete sensor -o json")["inbox_messages"], 1);
     let mut socket = sensor(&address);
-    assert_eq!(json("sessions delete sensor -o json")["was_connected"], true);
+    assert_eq!(
+        json("sessions delete sensor -o json")["was_connected"],
+        true
+    );
     assert_eq!(socket.read(&mut [0]).unwrap(), 0);
     for (line, code) in [
         ("sessions describe sensor", 4),

@@ -28,7 +28,10 @@ use schema::Schema;
 
 /// Path prefixes of publishes. They have their own share of memory, because they may wait for a
 /// long time and must not delay settlements.
-const PUBLISHES: [&str; 2] = ["/millrace.v1.Publisher/", "/millrace.v1.Live/PublishLastValue"];
+const PUBLISHES: [&str; 2] = [
+    "/millrace.v1.Publisher/",
+    "/millrace.v1.Live/PublishLastValue",
+];
 /// Path prefixes of calls that are answered with messages.
 const READS: [&str; 6] = [
     "/millrace.v1.Answers/",

@@ -107,7 +107,13 @@ async fn pages(node: &Node, mut request: v1::ListLastValuesRequest) -> Vec<Vec<S
 
 /// Connects a client with a lasting session, a subscription to `devices.*.cmd` and a will.
 pub(crate) async fn device(node: &Node, client_id: &str) -> ClientSession {
-    let will = LiveMessage::new(&about("gone"), Qos::AtLeastOnce, false, None, Wall::default());
+    let will = LiveMessage::new(
+        &about("gone"),
+        Qos::AtLeastOnce,
+        false,
+        None,
+        Wall::default(),
+    );
     let connect = ConnectClient {
         exchange: EXCHANGE.parse().unwrap(),
         client_id: client_id.to_owned(),
@@ -138,7 +144,11 @@ async fn metric(node: &Node, name: &str, label: &str) -> String {
     let series = text.lines().filter_map(|line| {
         let rest = line.strip_prefix("millrace_")?.strip_prefix(name)?;
         let is_meant = rest.starts_with([' ', '{']) && rest.contains(label);
-        rest.rsplit(' ').next()?.parse::<f64>().ok().filter(|_| is_meant)
+        rest.rsplit(' ')
+            .next()?
+            .parse::<f64>()
+            .ok()
+            .filter(|_| is_meant)
     });
     series.reduce(|a, b| a + b).expect(name).to_string()
 }
@@ -146,7 +156,12 @@ async fn metric(node: &Node, name: &str, label: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_gets_each_last_value_once_and_then_what_is_published() {
     let node = node().await;
-    for (subject, value) in [("a.1", "old"), ("a.1", "one"), ("b.1", "two"), ("c.2", "no")] {
+    for (subject, value) in [
+        ("a.1", "old"),
+        ("a.1", "one"),
+        ("b.1", "two"),
+        ("c.2", "no"),
+    ] {
         assert!(!set(&node, subject, value).await);
     }
 
@@ -174,7 +189,10 @@ async fn a_watch_is_told_of_a_stop_and_does_not_delay_it() {
     let mut node = node().await;
     let (mut replies, _) = watch(&node, &[]).await;
     within(node.stop()).await;
-    assert!(matches!(next(&mut replies).await.reply, Some(Reply::Drain(_))));
+    assert!(matches!(
+        next(&mut replies).await.reply,
+        Some(Reply::Drain(_))
+    ));
     assert_eq!(detail(&ending(&mut replies).await).reason, "DRAINING");
 }
 
@@ -214,7 +232,10 @@ async fn a_wrong_request_is_refused_with_its_field() {
     list.page_token = "guessed".to_owned();
     assert_invalid(live.list_last_values(list).await, "page_token");
     let mut publish = valued("", "a");
-    assert_invalid(live.publish_last_value(publish.clone()).await, "message.subject");
+    assert_invalid(
+        live.publish_last_value(publish.clone()).await,
+        "message.subject",
+    );
     publish.qos = Some(3);
     assert_invalid(live.publish_last_value(publish).await, "qos");
 
@@ -225,7 +246,11 @@ async fn a_wrong_request_is_refused_with_its_field() {
         ("topic/test/none", "NO_SUCH_TOPIC"),
     ] {
         let (mut watch, mut list, mut publish) = (watching(&[]), listing(""), valued("a", "a"));
-        for exchange in [&mut watch.exchange, &mut list.exchange, &mut publish.exchange] {
+        for exchange in [
+            &mut watch.exchange,
+            &mut list.exchange,
+            &mut publish.exchange,
+        ] {
             address.clone_into(exchange);
         }
         let refusals = [

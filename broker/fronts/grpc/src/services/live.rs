@@ -84,7 +84,9 @@ impl LiveService {
         let count_max = PAGE_SIZE.check(request.page_size)? as usize;
         let after = subject_in(&request.page_token)?;
         let cluster = &self.0.cluster;
-        let mut values = cluster.last_values(&client.caller, &exchange, filter).await?;
+        let mut values = cluster
+            .last_values(&client.caller, &exchange, filter)
+            .await?;
         if let Some(subject) = after {
             values = values.after(subject);
         }
@@ -94,7 +96,10 @@ impl LiveService {
         Ok(holding(room.fit(page.encoded_len() as u64), page))
     }
 
-    async fn publish(&self, request: Request<v1::PublishLastValueRequest>) -> Result<bool, Refusal> {
+    async fn publish(
+        &self,
+        request: Request<v1::PublishLastValueRequest>,
+    ) -> Result<bool, Refusal> {
         let (caller, request) = (caller(&request), request.into_inner());
         let exchange = argument::address(&request.exchange)?;
         let options = LiveOptions {

@@ -1480,7 +1480,10 @@ type Exchange struct {
 	// The header `x-delay`, in milliseconds, sets `deliver_at` of a message that is published here.
 	Delayed bool `protobuf:"varint,5,opt,name=delayed,proto3" json:"delayed,omitempty"`
 	// What the front of another protocol keeps with the exchange; at most 4 KiB.
-	ClientData    []byte `protobuf:"bytes,6,opt,name=client_data,json=clientData,proto3" json:"client_data,omitempty"`
+	ClientData []byte `protobuf:"bytes,6,opt,name=client_data,json=clientData,proto3" json:"client_data,omitempty"`
+	// Narrows the rights `publish` and `consume` to subjects, for every protocol. Without rules, they
+	// hold for all subjects. Not for the exchanges of clients.
+	Subjects      []*SubjectRule `protobuf:"bytes,7,rep,name=subjects,proto3" json:"subjects,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1557,6 +1560,86 @@ func (x *Exchange) GetClientData() []byte {
 	return nil
 }
 
+func (x *Exchange) GetSubjects() []*SubjectRule {
+	if x != nil {
+		return x.Subjects
+	}
+	return nil
+}
+
+// The subjects of an exchange that some callers may use. In a pattern, the word `{user}` stands for
+// the caller's name, and is never a wildcard.
+type SubjectRule struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The rule is for these users, and for the members of these groups.
+	Users  []string `protobuf:"bytes,1,rep,name=users,proto3" json:"users,omitempty"`
+	Groups []string `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`
+	// Patterns of the subjects that they may publish to.
+	Publish []string `protobuf:"bytes,3,rep,name=publish,proto3" json:"publish,omitempty"`
+	// Patterns of the subjects that they may receive.
+	Subscribe     []string `protobuf:"bytes,4,rep,name=subscribe,proto3" json:"subscribe,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SubjectRule) Reset() {
+	*x = SubjectRule{}
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SubjectRule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SubjectRule) ProtoMessage() {}
+
+func (x *SubjectRule) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SubjectRule.ProtoReflect.Descriptor instead.
+func (*SubjectRule) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *SubjectRule) GetUsers() []string {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+func (x *SubjectRule) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *SubjectRule) GetPublish() []string {
+	if x != nil {
+		return x.Publish
+	}
+	return nil
+}
+
+func (x *SubjectRule) GetSubscribe() []string {
+	if x != nil {
+		return x.Subscribe
+	}
+	return nil
+}
+
 type TopologyObject struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// `queue/NAMESPACE/NAME` or `topic/NAMESPACE/NAME`.
@@ -1576,7 +1659,7 @@ type TopologyObject struct {
 
 func (x *TopologyObject) Reset() {
 	*x = TopologyObject{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1588,7 +1671,7 @@ func (x *TopologyObject) String() string {
 func (*TopologyObject) ProtoMessage() {}
 
 func (x *TopologyObject) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1601,7 +1684,7 @@ func (x *TopologyObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopologyObject.ProtoReflect.Descriptor instead.
 func (*TopologyObject) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{10}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TopologyObject) GetAddress() string {
@@ -1679,7 +1762,7 @@ type QueueSpec_Delivery struct {
 
 func (x *QueueSpec_Delivery) Reset() {
 	*x = QueueSpec_Delivery{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1691,7 +1774,7 @@ func (x *QueueSpec_Delivery) String() string {
 func (*QueueSpec_Delivery) ProtoMessage() {}
 
 func (x *QueueSpec_Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1747,7 +1830,7 @@ type QueueSpec_Backoff struct {
 
 func (x *QueueSpec_Backoff) Reset() {
 	*x = QueueSpec_Backoff{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1759,7 +1842,7 @@ func (x *QueueSpec_Backoff) String() string {
 func (*QueueSpec_Backoff) ProtoMessage() {}
 
 func (x *QueueSpec_Backoff) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1820,7 +1903,7 @@ type QueueSpec_DeadLetter struct {
 
 func (x *QueueSpec_DeadLetter) Reset() {
 	*x = QueueSpec_DeadLetter{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1832,7 +1915,7 @@ func (x *QueueSpec_DeadLetter) String() string {
 func (*QueueSpec_DeadLetter) ProtoMessage() {}
 
 func (x *QueueSpec_DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1908,7 +1991,7 @@ type TopicSpec_Compaction struct {
 
 func (x *TopicSpec_Compaction) Reset() {
 	*x = TopicSpec_Compaction{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1920,7 +2003,7 @@ func (x *TopicSpec_Compaction) String() string {
 func (*TopicSpec_Compaction) ProtoMessage() {}
 
 func (x *TopicSpec_Compaction) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1976,7 +2059,7 @@ type TopicSpec_Retention struct {
 
 func (x *TopicSpec_Retention) Reset() {
 	*x = TopicSpec_Retention{}
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1988,7 +2071,7 @@ func (x *TopicSpec_Retention) String() string {
 func (*TopicSpec_Retention) ProtoMessage() {}
 
 func (x *TopicSpec_Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_topology_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2179,7 +2262,7 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\x03age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x1a\n" +
 	"\bmessages\x18\x03 \x01(\x04R\bmessagesB\x0e\n" +
-	"\f_replication\"\xa7\x02\n" +
+	"\f_replication\"\xe7\x02\n" +
 	"\bExchange\x128\n" +
 	"\x04type\x18\x01 \x01(\x0e2$.millrace_go_client.v1.Exchange.TypeR\x04type\x12\x1c\n" +
 	"\talternate\x18\x02 \x01(\tR\talternate\x12\x1a\n" +
@@ -2188,7 +2271,8 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"autoDelete\x12\x18\n" +
 	"\adelayed\x18\x05 \x01(\bR\adelayed\x12\x1f\n" +
 	"\vclient_data\x18\x06 \x01(\fR\n" +
-	"clientData\"K\n" +
+	"clientData\x12>\n" +
+	"\bsubjects\x18\a \x03(\v2\".millrace_go_client.v1.SubjectRuleR\bsubjects\"K\n" +
 	"\x04Type\x12\t\n" +
 	"\x05TOPIC\x10\x00\x12\n" +
 	"\n" +
@@ -2196,7 +2280,12 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\n" +
 	"\x06FANOUT\x10\x02\x12\v\n" +
 	"\aHEADERS\x10\x03\x12\x13\n" +
-	"\x0fCONSISTENT_HASH\x10\x04\"\xd8\x01\n" +
+	"\x0fCONSISTENT_HASH\x10\x04\"s\n" +
+	"\vSubjectRule\x12\x14\n" +
+	"\x05users\x18\x01 \x03(\tR\x05users\x12\x16\n" +
+	"\x06groups\x18\x02 \x03(\tR\x06groups\x12\x18\n" +
+	"\apublish\x18\x03 \x03(\tR\apublish\x12\x1c\n" +
+	"\tsubscribe\x18\x04 \x03(\tR\tsubscribe\"\xd8\x01\n" +
 	"\x0eTopologyObject\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\tR\x03uid\x12\x1e\n" +
@@ -2246,7 +2335,7 @@ func file_millrace_go_client_v1_topology_proto_rawDescGZIP() []byte {
 }
 
 var file_millrace_go_client_v1_topology_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_millrace_go_client_v1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_millrace_go_client_v1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_millrace_go_client_v1_topology_proto_goTypes = []any{
 	(QueueMetrics)(0),             // 0: millrace_go_client.v1.QueueMetrics
 	(Paused)(0),                   // 1: millrace_go_client.v1.Paused
@@ -2268,73 +2357,75 @@ var file_millrace_go_client_v1_topology_proto_goTypes = []any{
 	(*HeaderMatch)(nil),           // 17: millrace_go_client.v1.HeaderMatch
 	(*TopicSpec)(nil),             // 18: millrace_go_client.v1.TopicSpec
 	(*Exchange)(nil),              // 19: millrace_go_client.v1.Exchange
-	(*TopologyObject)(nil),        // 20: millrace_go_client.v1.TopologyObject
-	(*QueueSpec_Delivery)(nil),    // 21: millrace_go_client.v1.QueueSpec.Delivery
-	(*QueueSpec_Backoff)(nil),     // 22: millrace_go_client.v1.QueueSpec.Backoff
-	(*QueueSpec_DeadLetter)(nil),  // 23: millrace_go_client.v1.QueueSpec.DeadLetter
-	(*TopicSpec_Compaction)(nil),  // 24: millrace_go_client.v1.TopicSpec.Compaction
-	(*TopicSpec_Retention)(nil),   // 25: millrace_go_client.v1.TopicSpec.Retention
-	(*durationpb.Duration)(nil),   // 26: google.protobuf.Duration
-	(Durability)(0),               // 27: millrace_go_client.v1.Durability
-	(Verdict_Kind)(0),             // 28: millrace_go_client.v1.Verdict.Kind
-	(*timestamppb.Timestamp)(nil), // 29: google.protobuf.Timestamp
-	(*Header)(nil),                // 30: millrace_go_client.v1.Header
+	(*SubjectRule)(nil),           // 20: millrace_go_client.v1.SubjectRule
+	(*TopologyObject)(nil),        // 21: millrace_go_client.v1.TopologyObject
+	(*QueueSpec_Delivery)(nil),    // 22: millrace_go_client.v1.QueueSpec.Delivery
+	(*QueueSpec_Backoff)(nil),     // 23: millrace_go_client.v1.QueueSpec.Backoff
+	(*QueueSpec_DeadLetter)(nil),  // 24: millrace_go_client.v1.QueueSpec.DeadLetter
+	(*TopicSpec_Compaction)(nil),  // 25: millrace_go_client.v1.TopicSpec.Compaction
+	(*TopicSpec_Retention)(nil),   // 26: millrace_go_client.v1.TopicSpec.Retention
+	(*durationpb.Duration)(nil),   // 27: google.protobuf.Duration
+	(Durability)(0),               // 28: millrace_go_client.v1.Durability
+	(Verdict_Kind)(0),             // 29: millrace_go_client.v1.Verdict.Kind
+	(*timestamppb.Timestamp)(nil), // 30: google.protobuf.Timestamp
+	(*Header)(nil),                // 31: millrace_go_client.v1.Header
 }
 var file_millrace_go_client_v1_topology_proto_depIdxs = []int32{
 	16, // 0: millrace_go_client.v1.QueueSpec.bindings:type_name -> millrace_go_client.v1.Binding
-	21, // 1: millrace_go_client.v1.QueueSpec.delivery:type_name -> millrace_go_client.v1.QueueSpec.Delivery
+	22, // 1: millrace_go_client.v1.QueueSpec.delivery:type_name -> millrace_go_client.v1.QueueSpec.Delivery
 	15, // 2: millrace_go_client.v1.QueueSpec.limits:type_name -> millrace_go_client.v1.QueueLimits
-	23, // 3: millrace_go_client.v1.QueueSpec.dead_letter:type_name -> millrace_go_client.v1.QueueSpec.DeadLetter
+	24, // 3: millrace_go_client.v1.QueueSpec.dead_letter:type_name -> millrace_go_client.v1.QueueSpec.DeadLetter
 	3,  // 4: millrace_go_client.v1.QueueSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
-	26, // 5: millrace_go_client.v1.QueueSpec.dedup_window:type_name -> google.protobuf.Duration
-	27, // 6: millrace_go_client.v1.QueueSpec.durability:type_name -> millrace_go_client.v1.Durability
-	26, // 7: millrace_go_client.v1.QueueSpec.orphan_ttl:type_name -> google.protobuf.Duration
+	27, // 5: millrace_go_client.v1.QueueSpec.dedup_window:type_name -> google.protobuf.Duration
+	28, // 6: millrace_go_client.v1.QueueSpec.durability:type_name -> millrace_go_client.v1.Durability
+	27, // 7: millrace_go_client.v1.QueueSpec.orphan_ttl:type_name -> google.protobuf.Duration
 	14, // 8: millrace_go_client.v1.QueueSpec.rules:type_name -> millrace_go_client.v1.QueueRules
-	26, // 9: millrace_go_client.v1.QueueSpec.receive_wait:type_name -> google.protobuf.Duration
+	27, // 9: millrace_go_client.v1.QueueSpec.receive_wait:type_name -> google.protobuf.Duration
 	13, // 10: millrace_go_client.v1.QueueSpec.labels:type_name -> millrace_go_client.v1.Label
-	26, // 11: millrace_go_client.v1.QueueSpec.unused_ttl:type_name -> google.protobuf.Duration
+	27, // 11: millrace_go_client.v1.QueueSpec.unused_ttl:type_name -> google.protobuf.Duration
 	12, // 12: millrace_go_client.v1.QueueSpec.owner:type_name -> millrace_go_client.v1.QueueOwner
 	11, // 13: millrace_go_client.v1.QueueSpec.alerts:type_name -> millrace_go_client.v1.QueueAlerts
 	0,  // 14: millrace_go_client.v1.QueueSpec.metrics:type_name -> millrace_go_client.v1.QueueMetrics
-	26, // 15: millrace_go_client.v1.QueueAlerts.oldest:type_name -> google.protobuf.Duration
-	28, // 16: millrace_go_client.v1.QueueAlerts.disabled:type_name -> millrace_go_client.v1.Verdict.Kind
+	27, // 15: millrace_go_client.v1.QueueAlerts.oldest:type_name -> google.protobuf.Duration
+	29, // 16: millrace_go_client.v1.QueueAlerts.disabled:type_name -> millrace_go_client.v1.Verdict.Kind
 	1,  // 17: millrace_go_client.v1.QueueRules.paused:type_name -> millrace_go_client.v1.Paused
-	26, // 18: millrace_go_client.v1.QueueRules.delay:type_name -> google.protobuf.Duration
-	26, // 19: millrace_go_client.v1.QueueRules.ttl:type_name -> google.protobuf.Duration
+	27, // 18: millrace_go_client.v1.QueueRules.delay:type_name -> google.protobuf.Duration
+	27, // 19: millrace_go_client.v1.QueueRules.ttl:type_name -> google.protobuf.Duration
 	5,  // 20: millrace_go_client.v1.QueueRules.overflow:type_name -> millrace_go_client.v1.QueueRules.Overflow
 	6,  // 21: millrace_go_client.v1.QueueRules.ordering:type_name -> millrace_go_client.v1.QueueRules.Ordering
 	17, // 22: millrace_go_client.v1.Binding.headers:type_name -> millrace_go_client.v1.HeaderMatch
 	8,  // 23: millrace_go_client.v1.Binding.match:type_name -> millrace_go_client.v1.Binding.Match
 	7,  // 24: millrace_go_client.v1.Binding.start:type_name -> millrace_go_client.v1.Binding.Start
-	29, // 25: millrace_go_client.v1.Binding.start_at:type_name -> google.protobuf.Timestamp
-	30, // 26: millrace_go_client.v1.HeaderMatch.typed:type_name -> millrace_go_client.v1.Header
-	25, // 27: millrace_go_client.v1.TopicSpec.retention:type_name -> millrace_go_client.v1.TopicSpec.Retention
+	30, // 25: millrace_go_client.v1.Binding.start_at:type_name -> google.protobuf.Timestamp
+	31, // 26: millrace_go_client.v1.HeaderMatch.typed:type_name -> millrace_go_client.v1.Header
+	26, // 27: millrace_go_client.v1.TopicSpec.retention:type_name -> millrace_go_client.v1.TopicSpec.Retention
 	3,  // 28: millrace_go_client.v1.TopicSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
-	26, // 29: millrace_go_client.v1.TopicSpec.dedup_window:type_name -> google.protobuf.Duration
-	27, // 30: millrace_go_client.v1.TopicSpec.durability:type_name -> millrace_go_client.v1.Durability
-	26, // 31: millrace_go_client.v1.TopicSpec.orphan_ttl:type_name -> google.protobuf.Duration
+	27, // 29: millrace_go_client.v1.TopicSpec.dedup_window:type_name -> google.protobuf.Duration
+	28, // 30: millrace_go_client.v1.TopicSpec.durability:type_name -> millrace_go_client.v1.Durability
+	27, // 31: millrace_go_client.v1.TopicSpec.orphan_ttl:type_name -> google.protobuf.Duration
 	2,  // 32: millrace_go_client.v1.TopicSpec.partitioner:type_name -> millrace_go_client.v1.Partitioner
 	13, // 33: millrace_go_client.v1.TopicSpec.labels:type_name -> millrace_go_client.v1.Label
 	19, // 34: millrace_go_client.v1.TopicSpec.exchange:type_name -> millrace_go_client.v1.Exchange
-	24, // 35: millrace_go_client.v1.TopicSpec.compaction:type_name -> millrace_go_client.v1.TopicSpec.Compaction
+	25, // 35: millrace_go_client.v1.TopicSpec.compaction:type_name -> millrace_go_client.v1.TopicSpec.Compaction
 	16, // 36: millrace_go_client.v1.TopicSpec.bindings:type_name -> millrace_go_client.v1.Binding
 	9,  // 37: millrace_go_client.v1.Exchange.type:type_name -> millrace_go_client.v1.Exchange.Type
-	10, // 38: millrace_go_client.v1.TopologyObject.queue:type_name -> millrace_go_client.v1.QueueSpec
-	18, // 39: millrace_go_client.v1.TopologyObject.topic:type_name -> millrace_go_client.v1.TopicSpec
-	26, // 40: millrace_go_client.v1.QueueSpec.Delivery.ack_deadline:type_name -> google.protobuf.Duration
-	22, // 41: millrace_go_client.v1.QueueSpec.Delivery.backoff:type_name -> millrace_go_client.v1.QueueSpec.Backoff
-	26, // 42: millrace_go_client.v1.QueueSpec.Backoff.initial:type_name -> google.protobuf.Duration
-	26, // 43: millrace_go_client.v1.QueueSpec.Backoff.max:type_name -> google.protobuf.Duration
-	15, // 44: millrace_go_client.v1.QueueSpec.DeadLetter.limits:type_name -> millrace_go_client.v1.QueueLimits
-	26, // 45: millrace_go_client.v1.TopicSpec.Compaction.tombstones:type_name -> google.protobuf.Duration
-	26, // 46: millrace_go_client.v1.TopicSpec.Compaction.min_lag:type_name -> google.protobuf.Duration
-	26, // 47: millrace_go_client.v1.TopicSpec.Compaction.max_lag:type_name -> google.protobuf.Duration
-	26, // 48: millrace_go_client.v1.TopicSpec.Retention.age:type_name -> google.protobuf.Duration
-	49, // [49:49] is the sub-list for method output_type
-	49, // [49:49] is the sub-list for method input_type
-	49, // [49:49] is the sub-list for extension type_name
-	49, // [49:49] is the sub-list for extension extendee
-	0,  // [0:49] is the sub-list for field type_name
+	20, // 38: millrace_go_client.v1.Exchange.subjects:type_name -> millrace_go_client.v1.SubjectRule
+	10, // 39: millrace_go_client.v1.TopologyObject.queue:type_name -> millrace_go_client.v1.QueueSpec
+	18, // 40: millrace_go_client.v1.TopologyObject.topic:type_name -> millrace_go_client.v1.TopicSpec
+	27, // 41: millrace_go_client.v1.QueueSpec.Delivery.ack_deadline:type_name -> google.protobuf.Duration
+	23, // 42: millrace_go_client.v1.QueueSpec.Delivery.backoff:type_name -> millrace_go_client.v1.QueueSpec.Backoff
+	27, // 43: millrace_go_client.v1.QueueSpec.Backoff.initial:type_name -> google.protobuf.Duration
+	27, // 44: millrace_go_client.v1.QueueSpec.Backoff.max:type_name -> google.protobuf.Duration
+	15, // 45: millrace_go_client.v1.QueueSpec.DeadLetter.limits:type_name -> millrace_go_client.v1.QueueLimits
+	27, // 46: millrace_go_client.v1.TopicSpec.Compaction.tombstones:type_name -> google.protobuf.Duration
+	27, // 47: millrace_go_client.v1.TopicSpec.Compaction.min_lag:type_name -> google.protobuf.Duration
+	27, // 48: millrace_go_client.v1.TopicSpec.Compaction.max_lag:type_name -> google.protobuf.Duration
+	27, // 49: millrace_go_client.v1.TopicSpec.Retention.age:type_name -> google.protobuf.Duration
+	50, // [50:50] is the sub-list for method output_type
+	50, // [50:50] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_topology_proto_init() }
@@ -2349,19 +2440,19 @@ func file_millrace_go_client_v1_topology_proto_init() {
 	file_millrace_go_client_v1_topology_proto_msgTypes[4].OneofWrappers = []any{}
 	file_millrace_go_client_v1_topology_proto_msgTypes[7].OneofWrappers = []any{}
 	file_millrace_go_client_v1_topology_proto_msgTypes[8].OneofWrappers = []any{}
-	file_millrace_go_client_v1_topology_proto_msgTypes[10].OneofWrappers = []any{
+	file_millrace_go_client_v1_topology_proto_msgTypes[11].OneofWrappers = []any{
 		(*TopologyObject_Queue)(nil),
 		(*TopologyObject_Topic)(nil),
 	}
-	file_millrace_go_client_v1_topology_proto_msgTypes[13].OneofWrappers = []any{}
 	file_millrace_go_client_v1_topology_proto_msgTypes[14].OneofWrappers = []any{}
+	file_millrace_go_client_v1_topology_proto_msgTypes[15].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_topology_proto_rawDesc), len(file_millrace_go_client_v1_topology_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -91,7 +91,9 @@ impl WatchStream {
     }
 
     async fn serve(&mut self, outbox: &Replies) -> Result<(), End> {
-        outbox.send(reply(Reply::Opened(v1::WatchOpened {}))).await?;
+        outbox
+            .send(reply(Reply::Opened(v1::WatchOpened {})))
+            .await?;
         if !self.stored.is_empty() {
             self.send_last_values(outbox).await?;
             let sent = Reply::LastValuesSent(v1::LastValuesSent {});
