@@ -261,7 +261,7 @@ impl TestHost {
         let start = self.0.start;
         let deadlines = state.routines.iter().filter_map(|slot| slot.deadline);
         let deadlines = deadlines.map(|at| at.saturating_duration_since(start));
-        let timers = state.timers.keys().map(|(at, _)| *at);
+        let timers = state.timers.keys().next().map(|(at, _)| *at);
         let Some(next) = deadlines.chain(timers).min() else {
             return false;
         };
