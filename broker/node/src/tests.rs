@@ -18,6 +18,7 @@ mod limits;
 mod managing;
 mod moving;
 mod older;
+mod outbox;
 mod recorded;
 mod restart;
 mod simulated;

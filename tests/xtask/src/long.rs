@@ -58,7 +58,7 @@ pub(crate) enum Area {
     Packages,
     /// Every kind of fault on real processes, with the ledger and a check of linearizability
     Faults,
-    /// The simulator, with 3000 further seeds
+    /// The simulator, with 3000 further seeds, and 380 with devices
     Simulation,
     /// The simulators have to find each bug that is switched on for them
     KnownBugs,

@@ -38,6 +38,7 @@ pub(crate) struct ConnectionFacts {
     /// Number of events and time at which a connect that began later succeeded.
     pub replaced: Option<(u64, u64)>,
     pub closed_ms: Option<u64>,
+    pub received: Vec<u64>,
     farewell: Farewell,
     /// True if another connect of the device may have ended it before its farewell.
     is_contested: bool,
@@ -124,7 +125,10 @@ impl DeviceFacts {
             DeviceEvent::Received {
                 connection,
                 message,
-            } => self.session(connection).received.push(message),
+            } => {
+                self.connection(connection).received.push(message);
+                self.session(connection).received.push(message);
+            }
             DeviceEvent::Observed {
                 observer,
                 subject,
@@ -183,6 +187,7 @@ impl DeviceFacts {
             connected: None,
             replaced: None,
             closed_ms: None,
+            received: Vec::new(),
             farewell: Farewell::WithWill,
             is_contested,
         };

@@ -19,7 +19,17 @@ pub(super) fn check(facts: &DeviceFacts, event: &DeviceEvent, _now_ms: u64) -> R
             let session = &facts.sessions[&facts.connections[connection].session];
             let granted = facts.fleet.devices[session.device].qos;
             let since = session.subscribed.unwrap_or(u64::MAX);
-            let checked = follows(facts, *message, &session.received, (granted, since));
+            // Nothing stores which messages with QoS 0 a session got. A node that was cut off gets
+            // them late, and passes them to the connections that it has then.
+            let is_stored = facts
+                .messages
+                .get(message)
+                .is_none_or(|it| it.qos > Qos::AtMostOnce);
+            let before = match is_stored || facts.fleet.is_gentle {
+                true => &session.received,
+                false => &facts.connections[connection].received,
+            };
+            let checked = follows(facts, *message, before, (granted, since));
             checked.map_err(|what| format!("device {}: {what}", session.device))
         }
         DeviceEvent::Held { log, messages } => {
