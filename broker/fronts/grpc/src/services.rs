@@ -15,6 +15,7 @@ mod publisher;
 mod queues;
 mod routing;
 pub(crate) mod scaler;
+mod serve;
 mod shared_stream;
 mod stream;
 

@@ -10,6 +10,7 @@ use millrace_proto::v1::admin_server::Admin;
 use millrace_types::Offset;
 use tonic::{Request, Response, Status};
 
+use super::serve::serve;
 use super::{Front, caller};
 use crate::convert::facts;
 use crate::status::status;
@@ -18,8 +19,23 @@ use crate::status::status;
 #[derive(Clone, Debug)]
 pub(super) struct AdminService(pub(super) Front);
 
-#[tonic::async_trait]
-impl Admin for AdminService {
+serve! {
+    impl Admin for AdminService {
+        fn list(v1::ListRequest) -> v1::ListResponse;
+        fn describe(v1::DescribeRequest) -> v1::DescribeResponse;
+        fn route(v1::RouteRequest) -> v1::RouteResponse;
+        fn declare(v1::DeclareRequest) -> v1::DeclareResponse;
+        fn delete(v1::DeleteRequest) -> v1::DeleteResponse;
+        fn bind(v1::BindRequest) -> v1::BindResponse;
+        fn quotas(v1::QuotasRequest) -> v1::QuotasResponse;
+        fn list_connections(v1::ListConnectionsRequest) -> v1::ListConnectionsResponse;
+        fn close_connection(v1::CloseConnectionRequest) -> v1::CloseConnectionResponse;
+        fn change_topic(v1::ChangeTopicRequest) -> v1::ChangeTopicResponse;
+        fn trim(v1::TrimRequest) -> v1::TrimResponse;
+    }
+}
+
+impl AdminService {
     async fn list(
         &self,
         request: Request<v1::ListRequest>,

@@ -3,6 +3,7 @@
 
 use millrace_cluster::{AnswerEvent, AnswerStream, Kind, Stop, draining};
 use millrace_proto::encoded::answers_reply::Reply;
+use millrace_proto::encoded::answers_server::Answers;
 use millrace_proto::{encoded, v1};
 use millrace_types::Refusal;
 use tonic::{Request, Response, Status};
@@ -10,6 +11,7 @@ use tonic::{Request, Response, Status};
 use super::Front;
 use super::consumer::Client;
 use super::outbox::{Gone, Outbox, Replies, outbox};
+use super::serve::serve;
 use crate::convert::time::duration;
 use crate::status::status;
 
@@ -17,14 +19,18 @@ use crate::status::status;
 #[derive(Clone, Debug)]
 pub(super) struct AnswersService(pub(super) Front);
 
-#[tonic::async_trait]
-impl encoded::answers_server::Answers for AnswersService {
-    type OpenStream = Replies<encoded::AnswersReply>;
+serve! {
+    impl Answers for AnswersService {
+        type OpenStream = Replies<encoded::AnswersReply>;
+        fn open(v1::OpenAnswersRequest) -> Replies<encoded::AnswersReply>;
+    }
+}
 
+impl AnswersService {
     async fn open(
         &self,
         request: Request<v1::OpenAnswersRequest>,
-    ) -> Result<Response<Self::OpenStream>, Status> {
+    ) -> Result<Response<Replies<encoded::AnswersReply>>, Status> {
         self.0.admit()?;
         let client = self.0.client(&request);
         let session = request.into_inner().session;

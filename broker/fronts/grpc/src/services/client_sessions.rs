@@ -4,6 +4,7 @@ use millrace_proto::v1;
 use millrace_proto::v1::client_sessions_server::ClientSessions;
 use tonic::{Request, Response, Status};
 
+use super::serve::serve;
 use super::{Front, caller};
 use crate::status::status;
 
@@ -11,8 +12,15 @@ use crate::status::status;
 #[derive(Clone, Debug)]
 pub(super) struct ClientSessionsService(pub(super) Front);
 
-#[tonic::async_trait]
-impl ClientSessions for ClientSessionsService {
+serve! {
+    impl ClientSessions for ClientSessionsService {
+        fn list(v1::ListClientSessionsRequest) -> v1::ListClientSessionsResponse;
+        fn describe(v1::DescribeClientSessionRequest) -> v1::DescribeClientSessionResponse;
+        fn delete(v1::DeleteClientSessionRequest) -> v1::DeleteClientSessionResponse;
+    }
+}
+
+impl ClientSessionsService {
     async fn list(
         &self,
         request: Request<v1::ListClientSessionsRequest>,

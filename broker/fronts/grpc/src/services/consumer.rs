@@ -25,6 +25,7 @@ use prost::Message as _;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::outbox::{Replies, outbox};
+use super::serve::serve;
 use super::{Front, caller};
 use crate::convert;
 use crate::convert::time;
@@ -63,14 +64,21 @@ impl Client {
     }
 }
 
-#[tonic::async_trait]
-impl Consumer for ConsumerService {
-    type ConsumeStream = Replies<encoded::ConsumeReply>;
+serve! {
+    impl Consumer for ConsumerService {
+        type ConsumeStream = Replies<encoded::ConsumeReply>;
+        fn consume(Streaming<v1::ConsumeFrame>) -> Replies<encoded::ConsumeReply>;
+        fn receive(v1::ReceiveRequest) -> encoded::ReceiveResponse;
+        fn settle(v1::SettleRequest) -> v1::SettleResponse;
+        fn peek(v1::PeekRequest) -> encoded::PeekResponse;
+    }
+}
 
+impl ConsumerService {
     async fn consume(
         &self,
         request: Request<Streaming<v1::ConsumeFrame>>,
-    ) -> Result<Response<Self::ConsumeStream>, Status> {
+    ) -> Result<Response<Replies<encoded::ConsumeReply>>, Status> {
         self.0.admit()?;
         let client = self.0.client(&request);
         let frames = request.into_inner().into();

@@ -6,6 +6,7 @@ use millrace_proto::v1;
 use millrace_proto::v1::groups_server::Groups;
 use tonic::{Request, Response, Status};
 
+use super::serve::serve;
 use super::{Front, caller};
 use crate::convert;
 use crate::status::status;
@@ -14,8 +15,16 @@ use crate::status::status;
 #[derive(Clone, Debug)]
 pub(super) struct GroupsService(pub(super) Front);
 
-#[tonic::async_trait]
-impl Groups for GroupsService {
+serve! {
+    impl Groups for GroupsService {
+        fn list(v1::ListGroupsRequest) -> v1::ListGroupsResponse;
+        fn describe(v1::DescribeGroupRequest) -> v1::DescribeGroupResponse;
+        fn reset(v1::ResetGroupRequest) -> v1::ResetGroupResponse;
+        fn delete(v1::DeleteGroupRequest) -> v1::DeleteGroupResponse;
+    }
+}
+
+impl GroupsService {
     async fn list(
         &self,
         request: Request<v1::ListGroupsRequest>,

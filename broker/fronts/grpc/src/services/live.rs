@@ -13,6 +13,7 @@ use tonic::{Request, Response, Status};
 
 use super::consumer::Client;
 use super::outbox::{Replies, outbox};
+use super::serve::serve;
 use super::{Front, caller};
 use crate::convert::live::{self, Source};
 use crate::status::status;
@@ -33,14 +34,20 @@ const TOKEN_PREFIX: &str = "after:";
 #[derive(Clone, Debug)]
 pub(super) struct LiveService(pub(super) Front);
 
-#[tonic::async_trait]
-impl Live for LiveService {
-    type WatchStream = Replies<v1::WatchReply>;
+serve! {
+    impl Live for LiveService {
+        type WatchStream = Replies<v1::WatchReply>;
+        fn watch(v1::WatchRequest) -> Replies<v1::WatchReply>;
+        fn list_last_values(v1::ListLastValuesRequest) -> v1::ListLastValuesResponse;
+        fn publish_last_value(v1::PublishLastValueRequest) -> v1::PublishLastValueResponse;
+    }
+}
 
+impl LiveService {
     async fn watch(
         &self,
         request: Request<v1::WatchRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    ) -> Result<Response<Replies<v1::WatchReply>>, Status> {
         self.0.admit()?;
         let (client, cluster) = (self.0.client(&request), &self.0.cluster);
         let stream = WatchStream::open(cluster, client, request.get_ref()).await;

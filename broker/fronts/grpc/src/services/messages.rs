@@ -8,6 +8,7 @@ use prost::Message as _;
 use tonic::{Request, Response, Status};
 
 use super::consumer::Client;
+use super::serve::serve;
 use super::{Front, caller};
 use crate::status::status;
 use crate::traffic::holding;
@@ -16,8 +17,14 @@ use crate::traffic::holding;
 #[derive(Clone, Debug)]
 pub(super) struct MessagesService(pub(super) Front);
 
-#[tonic::async_trait]
-impl Messages for MessagesService {
+serve! {
+    impl Messages for MessagesService {
+        fn search(v1::SearchRequest) -> v1::SearchResponse;
+        fn causes(v1::CausesRequest) -> v1::CausesResponse;
+    }
+}
+
+impl MessagesService {
     async fn search(
         &self,
         request: Request<v1::SearchRequest>,

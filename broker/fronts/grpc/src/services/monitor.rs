@@ -4,6 +4,7 @@ use millrace_proto::v1;
 use millrace_proto::v1::monitor_server::Monitor;
 use tonic::{Request, Response, Status};
 
+use super::serve::serve;
 use super::{Front, caller};
 use crate::status::status;
 
@@ -11,8 +12,14 @@ use crate::status::status;
 #[derive(Clone, Debug)]
 pub(super) struct MonitorService(pub(super) Front);
 
-#[tonic::async_trait]
-impl Monitor for MonitorService {
+serve! {
+    impl Monitor for MonitorService {
+        fn overview(v1::OverviewRequest) -> v1::OverviewResponse;
+        fn brokers(v1::BrokersRequest) -> v1::BrokersResponse;
+    }
+}
+
+impl MonitorService {
     async fn overview(
         &self,
         request: Request<v1::OverviewRequest>,

@@ -21,6 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::credit::{Account, Idle};
 use super::outbox::{Gone, Outbox, Replies, outbox};
+use super::serve::serve;
 use super::{Front, caller, has_had_time, unreadable};
 use crate::convert;
 use crate::convert::durability;
@@ -36,10 +37,15 @@ const FRAMES_MAX: usize = 256;
 #[derive(Clone, Debug)]
 pub(super) struct PublisherService(pub(super) Front);
 
-#[tonic::async_trait]
-impl Publisher for PublisherService {
-    type PublishStreamStream = Replies<v1::PublishReply>;
+serve! {
+    impl Publisher for PublisherService {
+        type PublishStreamStream = Replies<v1::PublishReply>;
+        fn publish(v1::PublishRequest) -> v1::PublishResponse;
+        fn publish_stream(Streaming<v1::PublishFrame>) -> Replies<v1::PublishReply>;
+    }
+}
 
+impl PublisherService {
     async fn publish(
         &self,
         request: Request<v1::PublishRequest>,
@@ -91,7 +97,7 @@ impl Publisher for PublisherService {
     async fn publish_stream(
         &self,
         request: Request<Streaming<v1::PublishFrame>>,
-    ) -> Result<Response<Self::PublishStreamStream>, Status> {
+    ) -> Result<Response<Replies<v1::PublishReply>>, Status> {
         self.0.admit()?;
         let caller = caller(&request);
         let needs_offsets = !caller.is_passed_on() && durability::needs_offsets(request.metadata());

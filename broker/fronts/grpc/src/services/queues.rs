@@ -7,6 +7,7 @@ use millrace_proto::v1::queues_server::Queues;
 use millrace_types::{AddressError, Offset};
 use tonic::{Request, Response, Status};
 
+use super::serve::serve;
 use super::{Front, caller};
 use crate::status::status;
 
@@ -14,8 +15,20 @@ use crate::status::status;
 #[derive(Clone, Debug)]
 pub(super) struct QueuesService(pub(super) Front);
 
-#[tonic::async_trait]
-impl Queues for QueuesService {
+serve! {
+    impl Queues for QueuesService {
+        fn purge(v1::PurgeRequest) -> v1::PurgeResponse;
+        fn pause(v1::PauseRequest) -> v1::PauseResponse;
+        fn cancel(v1::CancelRequest) -> v1::CancelResponse;
+        fn retry(v1::RetryRequest) -> v1::RetryResponse;
+        fn send(v1::SendRequest) -> v1::SendResponse;
+        fn start_redrive(v1::StartRedriveRequest) -> v1::Redrive;
+        fn list_redrives(v1::ListRedrivesRequest) -> v1::ListRedrivesResponse;
+        fn cancel_redrive(v1::CancelRedriveRequest) -> v1::CancelRedriveResponse;
+    }
+}
+
+impl QueuesService {
     async fn purge(
         &self,
         request: Request<v1::PurgeRequest>,

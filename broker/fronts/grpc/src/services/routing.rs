@@ -10,6 +10,7 @@ use millrace_types::{Refusal, Term};
 use tonic::{Request, Response, Status};
 
 use super::outbox::{Gone, Outbox, Replies, outbox};
+use super::serve::serve;
 use super::{Front, caller};
 use crate::convert;
 use crate::status::status;
@@ -24,10 +25,16 @@ const LISTENER_HEADER: &str = "millrace-listener";
 #[derive(Clone, Debug)]
 pub(super) struct RoutingService(pub(super) Front);
 
-#[tonic::async_trait]
-impl Routing for RoutingService {
-    type WatchMetadataStream = Replies<v1::RoutingState>;
+serve! {
+    impl Routing for RoutingService {
+        type WatchMetadataStream = Replies<v1::RoutingState>;
+        fn metadata(v1::RoutingRequest) -> v1::RoutingState;
+        fn watch_metadata(v1::RoutingRequest) -> Replies<v1::RoutingState>;
+        fn locate(v1::LocateRequest) -> v1::LocateResponse;
+    }
+}
 
+impl RoutingService {
     async fn metadata(
         &self,
         request: Request<v1::RoutingRequest>,
@@ -50,7 +57,7 @@ impl Routing for RoutingService {
     async fn watch_metadata(
         &self,
         request: Request<v1::RoutingRequest>,
-    ) -> Result<Response<Self::WatchMetadataStream>, Status> {
+    ) -> Result<Response<Replies<v1::RoutingState>>, Status> {
         self.0.admit()?;
         let (outbox, replies) = outbox();
         let (cluster, caller) = (self.0.cluster.clone(), caller(&request));

@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::Front;
 use super::consumer::{Client, answer_bytes};
 use super::outbox::{Replies, outbox};
+use super::serve::serve;
 use crate::convert;
 use crate::status::status;
 use crate::traffic::holding;
@@ -28,10 +29,15 @@ const READ_MESSAGES_DEFAULT: u32 = 100;
 #[derive(Clone, Debug)]
 pub(super) struct StreamReaderService(pub(super) Front);
 
-#[tonic::async_trait]
-impl StreamReader for StreamReaderService {
-    type SubscribeStream = Replies<encoded::SubscribeReply>;
+serve! {
+    impl StreamReader for StreamReaderService {
+        type SubscribeStream = Replies<encoded::SubscribeReply>;
+        fn read(v1::ReadRequest) -> encoded::ReadResponse;
+        fn subscribe(Streaming<v1::SubscribeFrame>) -> Replies<encoded::SubscribeReply>;
+    }
+}
 
+impl StreamReaderService {
     async fn read(
         &self,
         request: Request<v1::ReadRequest>,
@@ -60,7 +66,7 @@ impl StreamReader for StreamReaderService {
     async fn subscribe(
         &self,
         request: Request<Streaming<v1::SubscribeFrame>>,
-    ) -> Result<Response<Self::SubscribeStream>, Status> {
+    ) -> Result<Response<Replies<encoded::SubscribeReply>>, Status> {
         self.0.admit()?;
         let (outbox, replies) = outbox();
         let client = self.0.client(&request);
