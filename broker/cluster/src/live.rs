@@ -8,7 +8,7 @@ mod watch;
 
 use std::sync::{Arc, Mutex};
 
-use millrace_node::{CatalogueView, LiveMessage};
+use millrace_node::LiveMessage;
 use millrace_proto::v1;
 use millrace_types::{Address, AddressError, LIVE_LEVEL, Qos, Refusal, Wall};
 use tokio::sync::Semaphore;
@@ -101,7 +101,7 @@ impl Cluster {
             .await?;
         self.find_live_exchange(caller, exchange).await?;
         let view = self.broker().catalogue().borrow().clone();
-        self.checked_live(&view, exchange, &mut message, options)
+        self.checked_live(&Entrance::open(&view, exchange)?, &mut message, options)
     }
 
     pub(crate) async fn find_live_exchange(
@@ -117,12 +117,10 @@ impl Cluster {
     /// Checks and stamps a message, and encodes it for subscribers.
     fn checked_live(
         &self,
-        view: &CatalogueView,
-        exchange: &Address,
+        entrance: &Entrance<'_>,
         message: &mut v1::Message,
         options: LiveOptions,
     ) -> Result<LiveMessage, Refusal> {
-        let entrance = Entrance::open(view, exchange)?;
         content::message("message", message, entrance.rules)?;
         entrance.stamp(message);
         let (

@@ -1,5 +1,6 @@
 //! What an exchange checks and changes when a client publishes to it, whatever the way in.
 
+use std::borrow::Cow;
 use std::time::{Duration, SystemTime};
 
 use millrace_engine::exchange::DeclaredExchange;
@@ -16,7 +17,7 @@ const DELAY_HEADER: &str = "x-delay";
 /// An exchange that takes publishes of clients.
 pub(crate) struct Entrance<'a> {
     exchange: &'a DeclaredExchange,
-    published_to: String,
+    published_to: Cow<'a, str>,
     pub(crate) rules: Rules,
 }
 
@@ -24,6 +25,16 @@ impl<'a> Entrance<'a> {
     /// # Errors
     /// `NO_SUCH_TOPIC`, `ORPHANED`, `WRONG_KIND`; `NOT_ALLOWED` for an internal exchange.
     pub(crate) fn open(view: &'a CatalogueView, address: &Address) -> Result<Self, Refusal> {
+        Self::open_as(view, address, address.to_string().into())
+    }
+
+    /// Like `open`, for a caller that has the address as text already.
+    #[inline]
+    pub(crate) fn open_as(
+        view: &'a CatalogueView,
+        address: &Address,
+        published_to: Cow<'a, str>,
+    ) -> Result<Self, Refusal> {
         let object = view.require(address)?;
         let exchange = view.topology()?.exchange(address);
         let exchange = exchange.ok_or_else(|| not_exchange(address))?;
@@ -40,7 +51,7 @@ impl<'a> Entrance<'a> {
         }
         Ok(Self {
             exchange,
-            published_to: address.to_string(),
+            published_to,
             rules: Rules {
                 message_bytes_max: exchange.message_bytes_max,
                 feature_level: view.roster().feature_level(),
@@ -48,9 +59,14 @@ impl<'a> Entrance<'a> {
         })
     }
 
+    /// True if the exchange passes on the messages that no binding matches.
+    pub(crate) const fn has_alternate(&self) -> bool {
+        self.exchange.alternate.is_some()
+    }
+
     /// Notes the exchange in a message, and applies its delay.
     pub(crate) fn stamp(&self, message: &mut v1::Message) {
-        message.published_to.clone_from(&self.published_to);
+        str::clone_into(&self.published_to, &mut message.published_to);
         if self.exchange.is_delayed && message.deliver_at.is_none() {
             message.deliver_at = delay(message).map(|delay| (SystemTime::now() + delay).into());
         }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use millrace_node::{CatalogueView, LiveConfirm, LiveExchange, LiveMessage};
+use millrace_node::{CatalogueView, LiveConfirm, LiveExchange, LiveMessage, MessageRoutes};
 use millrace_proto::v1;
 use millrace_types::{Address, Refusal};
 
@@ -15,6 +15,7 @@ use super::held_back::HeldBack;
 use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::door::subjects::SubjectRights;
+use crate::exchanges::entrance::Entrance;
 use crate::publish::Amount;
 use crate::repeating::RepeatingPublisher;
 use crate::watch::RoutedCounts;
@@ -114,6 +115,7 @@ impl LivePublisher {
     /// others may have the message.
     #[expect(
         clippy::manual_async_fn,
+        clippy::async_yields_async,
         reason = "an async fn keeps the large message twice"
     )]
     pub fn send(
@@ -201,10 +203,17 @@ impl LivePublisher {
         options: LiveOptions,
     ) -> Result<(AdmittedLive, Amount), Refusal> {
         let (cluster, exchange) = (&self.cluster, self.exchange.address());
-        let live = cluster.checked_live(view, exchange, message, options)?;
+        let entrance = Entrance::open_as(view, exchange, self.exchange.address_text().into())?;
+        let live = cluster.checked_live(&entrance, message, options)?;
         let is_delayed = LiveMessage::is_delayed(message, live.published_at);
-        let mut routes = view.routes(exchange, &[&message.subject], &message.headers)?;
-        let has_listeners = !routes.listened.is_empty() && !is_delayed;
+        let (topology, mut routes) = (view.topology()?, MessageRoutes::default());
+        // Routing allocates, and most exchanges of devices have no binding.
+        if entrance.has_alternate() || topology.exchange_bindings().of(exchange).next().is_some() {
+            routes = view.routes(exchange, &[&message.subject], &message.headers)?;
+            routes.listened.retain(|it| *it != exchange);
+        }
+        let is_listened = topology.listeners(exchange).next().is_some();
+        let has_listeners = (is_listened || !routes.listened.is_empty()) && !is_delayed;
         let is_routed = !routes.targets.is_empty() || has_listeners || live.retain;
         let counts = RoutedCounts {
             messages: 1,
@@ -212,7 +221,6 @@ impl LivePublisher {
         };
         cluster.count_routed(exchange, counts);
         let amount = cluster.routed_amount(routes.targets.iter().copied(), message);
-        routes.listened.retain(|it| *it != exchange);
         let mut bound = None;
         if !routes.targets.is_empty() || !routes.listened.is_empty() {
             let queues = match &self.queues {

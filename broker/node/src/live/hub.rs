@@ -20,6 +20,8 @@ use crate::node::Node;
 pub(super) struct ExchangeHub {
     pub(super) node: Arc<Node>,
     pub(super) exchange: Address,
+    /// The address as text, which each message carries.
+    pub(super) exchange_text: String,
     /// Id of this node.
     pub(super) own: NodeId,
     watchers: RwLock<WatcherIndex>,
@@ -58,6 +60,7 @@ impl ExchangeHub {
         let hub = Arc::new(Self {
             node: Arc::clone(node),
             exchange: exchange.clone(),
+            exchange_text: exchange.to_string(),
             own: node.disk.data_dir.node(),
             watchers: RwLock::default(),
             registration: watch::Sender::new(ListenerState::Idle),

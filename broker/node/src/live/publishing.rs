@@ -82,6 +82,12 @@ impl LiveExchange {
         &self.0.exchange
     }
 
+    /// The address as text, without the work of formatting it.
+    #[must_use]
+    pub fn address_text(&self) -> &str {
+        &self.0.exchange_text
+    }
+
     /// Sends a message to the watchers on all nodes and, from QoS 1 on, to the inboxes. `view` has
     /// to come from `routing_view`. Messages keep the order of the calls. Waits while a lane is
     /// full; a call that is dropped has sent the message to all or to none.
@@ -218,7 +224,12 @@ impl Node {
         live.ttl_ms.take_if(|_| message.death.is_some());
         let live = Arc::new(live);
         for exchange in exchanges {
-            let subscribers = LiveExchange(ExchangeHub::of(self, exchange));
+            let hub = ExchangeHub::of(self, exchange);
+            // The entry in the catalogue may be left over from an earlier start of this node.
+            if (view.topology()).is_ok_and(|it| it.watched_since(exchange, hub.own).is_some()) {
+                hub.review_registration();
+            }
+            let subscribers = LiveExchange(hub);
             confirm = confirm.and(subscribers.publish(view, Arc::clone(&live)).await);
         }
         confirm

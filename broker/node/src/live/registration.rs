@@ -76,7 +76,7 @@ impl ExchangeHub {
             }
             is_idle
         };
-        if !self.registration.send_if_modified(begin) {
+        if self.is_registered() || !self.registration.send_if_modified(begin) {
             return;
         }
         let hub = Arc::clone(self);
