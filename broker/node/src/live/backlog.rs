@@ -23,7 +23,7 @@ const CROWDED_BYTES: usize = 1 << 20;
 const DROPPING_BYTES: usize = 8 << 20;
 /// Upper bound of the waiting messages with QoS 1 and 2.
 const ASSURED_BYTES_MAX: usize = 32 << 20;
-/// Upper bound of a backlog while the node's budget is used up.
+/// A backlog below this size still takes QoS 0 when longer ones have used up the node's budget.
 const SHARE_BYTES: usize = 64 << 10;
 /// A confirm is delayed by a millisecond for each such part beyond `CROWDED_BYTES`.
 const BYTES_PER_PAUSE_MS: usize = 16 << 10;
@@ -42,7 +42,7 @@ const MESSAGE_OVERHEAD_BYTES: usize = 256;
 #[derive(Debug)]
 pub(super) struct BacklogBudget {
     used: AtomicUsize,
-    /// Beyond this, each watcher has only `SHARE_BYTES`; beyond twice as much, nothing.
+    /// For QoS 0. Messages that must not be dropped may use twice as much.
     bytes: usize,
 }
 
@@ -113,10 +113,15 @@ impl BacklogBudget {
         BudgetCharge { budget, bytes }
     }
 
-    /// True if a backlog of this size may grow.
-    fn allows(&self, backlog_bytes: usize) -> bool {
+    /// True if a backlog of this size may take a further message. It has to be smaller than what is
+    /// left, so long backlogs stop first and leave room for the watchers that read.
+    fn allows(&self, backlog_bytes: usize, qos: Qos) -> bool {
         let used = self.used();
-        used < self.bytes || (backlog_bytes < SHARE_BYTES && used / 2 < self.bytes)
+        match qos {
+            Qos::AtMostOnce if backlog_bytes < SHARE_BYTES => used < self.bytes + self.bytes / 2,
+            Qos::AtMostOnce => used + backlog_bytes < self.bytes,
+            Qos::AtLeastOnce | Qos::ExactlyOnce => used + backlog_bytes < self.bytes * 2,
+        }
     }
 }
 
@@ -147,7 +152,7 @@ impl Backlog {
             true => state.assured_bytes < ASSURED_BYTES_MAX,
             false => state.bytes < DROPPING_BYTES,
         };
-        if !has_room || !budget.allows(state.bytes) {
+        if !has_room || !budget.allows(state.bytes, delivery.qos) {
             if !is_assured {
                 state.dropped += 1;
                 return Appended::Dropped;

@@ -275,8 +275,16 @@ fn a_message_counts_once_against_the_budget_and_a_reader_survives_when_others_us
             cluster.send_large(0, Qos::AtLeastOnce).await.await.unwrap();
             assert_eq!(waiting(&reading).len(), 1);
         }
+        for _ in 0..8 {
+            cluster.send_large(0, Qos::AtLeastOnce).await.await.unwrap();
+        }
+        assert_eq!(
+            waiting(&reading).len(),
+            8,
+            "there is still room for a burst"
+        );
         assert!(
-            stuck.iter().all(|it| it.dropped() == 14),
+            stuck.iter().all(|it| it.dropped() == 30),
             "{}",
             stuck[0].dropped()
         );
