@@ -110,6 +110,36 @@ fn the_page_answers_under_the_name_of_its_service_and_the_listed_ones() {
 }
 
 #[test]
+fn the_listener_for_mqtt_gets_its_topic_its_origins_and_a_port_for_tls() {
+    let origins = ["https://a.example", "http://b.example:3000"];
+    let mqtt = json!({
+        "port": 1883, "tlsPort": 8883, "topic": "fleet", "allowedOrigins": origins,
+    });
+    let spec = json!({ "listeners": { "mqtt": mqtt }, "networkPolicy": { "mode": "Managed" } });
+    let desired = validated(&with_spec(spec), claimless());
+    let text = |desired: &Desired, kind| {
+        let objects = objects(desired).into_iter().filter(|it| it.kind == kind);
+        objects.map(|it| it.body.to_string()).collect::<String>()
+    };
+
+    let expected = [("mqtt".to_owned(), 1883), ("mqtt-tls".to_owned(), 8883)];
+    assert_eq!(ports(&desired, "orders")[1..], expected);
+    assert!(text(&desired, Kind::NetworkPolicy).contains(r#""port":1883"#));
+    let set = text(&desired, Kind::StatefulSet);
+    for (name, value) in [
+        ("LISTEN", "0.0.0.0:1883"),
+        ("TOPIC", "fleet"),
+        ("ALLOWED_ORIGINS", &origins.join(",")),
+    ] {
+        let variable = format!(r#""name":"MILLRACE_MQTT_{name}","value":"{value}""#);
+        assert!(set.contains(&variable), "{variable}");
+    }
+    // The broker would refuse empty values.
+    let plain = text(&listening(json!({ "mqtt": { "port": 1 } })), Kind::StatefulSet);
+    assert!(!plain.contains("MQTT_TOPIC") && !plain.contains("MQTT_ALLOWED"));
+}
+
+#[test]
 fn a_row_of_the_table_is_all_that_pods_services_and_policy_need() {
     const LINE: ListenerKind = ListenerKind {
         name: "line",

@@ -2,7 +2,7 @@
 
 use crate::allocation;
 use crate::targets::{
-    amqp, catalogue, commands, directory, journal, kafka, peers, records, routing, tag, texts,
+    amqp, catalogue, commands, directory, journal, kafka, mqtt, peers, records, routing, tag, texts,
     wire, yaml,
 };
 
@@ -29,7 +29,7 @@ const ALLOCATED_BASE: usize = 64 << 20;
 const ALLOCATED_PER_BYTE: usize = 4096;
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 18] = [
+pub const TARGETS: [Target; 20] = [
     Target {
         name: "journal_files",
         promises: "a journal with any content opens or returns an error, also the second time",
@@ -129,6 +129,22 @@ pub const TARGETS: [Target; 18] = [
         check: kafka::batch,
         seeds: kafka::batch_seeds,
         bytes_max: 4096,
+    },
+    Target {
+        name: "mqtt",
+        promises: "a packet of MQTT is refused, or is the same after it was encoded and decoded \
+                   again",
+        check: mqtt::packets,
+        seeds: mqtt::packet_seeds,
+        bytes_max: 2048,
+    },
+    Target {
+        name: "websocket",
+        promises: "a handshake is accepted or refused; frames give the same bytes wherever reads \
+                   end",
+        check: mqtt::websocket,
+        seeds: mqtt::websocket_seeds,
+        bytes_max: 1024,
     },
     Target {
         name: "peers",

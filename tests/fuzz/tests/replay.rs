@@ -70,6 +70,8 @@ replay![
     amqp,
     kafka_requests,
     kafka_batch,
+    mqtt,
+    websocket,
     peers,
     tag,
     routing,

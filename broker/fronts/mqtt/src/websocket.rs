@@ -5,8 +5,13 @@
 //! of its own: the limit for packets would come too late, and idle connections would hold memory.
 
 mod frames;
+#[cfg(feature = "test-util")]
+#[doc(hidden)]
+pub mod fuzz;
 mod handshake;
 mod stream;
+#[cfg(test)]
+mod tests;
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
