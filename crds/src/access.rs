@@ -26,7 +26,7 @@ pub struct AccessFile {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub mode_is_assumed: bool,
     /// Whether ServiceAccounts may publish, consume and browse in their own namespace without any
-    /// other right; with a listener for Kafka, AMQP or MQTT, also declare. Default: Allow.
+    /// other right; with a listener for Kafka or AMQP, also declare. Default: Allow.
     pub same_namespace: SameNamespace,
     /// How long the last answer that allowed something counts while no new answer can be had.
     /// Default 24h.

@@ -115,7 +115,7 @@ pub const LISTENERS: &[ListenerKind] = &[
         scheme: "mqtt",
         tls: TlsMode::RequiredInEnforce,
         addressing: Addressing::AnyNode,
-        clients_declare: true,
+        clients_declare: false,
         since: "0.3.0",
     },
 ];

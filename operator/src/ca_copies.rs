@@ -88,10 +88,11 @@ pub(crate) async fn reconcile(
     Ok(Action::requeue(EVERY))
 }
 
-/// The namespaces that use a cluster if it admits them. `None` stands for all: clients of Kafka and
-/// AMQP need no resource.
+/// The namespaces that use a cluster if it admits them. `None` stands for all: clients of Kafka,
+/// AMQP and MQTT need no resource.
 fn users(ctx: &Context, cluster: &BrokerCluster, key: &ClusterKey) -> Option<BTreeSet<String>> {
-    (!cluster.spec.listeners.any(|kind| kind.clients_declare)).then(|| {
+    let listeners = &cluster.spec.listeners;
+    (!listeners.any(|kind| kind.clients_declare || kind.is_for_mqtt())).then(|| {
         let mut homes = homes(&ctx.stores.queues, key);
         homes.extend(self::homes(&ctx.stores.topics, key));
         homes
@@ -207,5 +208,7 @@ mod tests {
         assert_eq!(written(json!({})).await, ["new", "outdated"]);
         let amqp = json!({ "amqp": { "port": 5672 } });
         assert_eq!(written(amqp).await, ["full", "new", "outdated"]);
+        let mqtt = json!({ "mqtt": { "port": 1883 } });
+        assert_eq!(written(mqtt).await, ["full", "new", "outdated"]);
     }
 }

@@ -34,7 +34,7 @@ pub struct Auth {
     #[schemars(schema_with = "mode")]
     pub mode: Option<Mode>,
     /// Whether ServiceAccounts may publish to, consume from and browse the queues and topics of
-    /// their own namespace without a RoleBinding. With a listener for Kafka, AMQP or MQTT, they may also
+    /// their own namespace without a RoleBinding. With a listener for Kafka or AMQP, they may also
     /// declare them. Default: Allow.
     #[serde(default)]
     pub same_namespace: SameNamespace,

@@ -25,7 +25,7 @@ pub struct Tenancy {
     pub allowed_namespaces: AllowedNamespaces,
     /// Lets clients with the right `declare` create queues and topics while they run, without
     /// resources. The brokers restart when this is turned on or off, and take over other changes
-    /// within two minutes. Default: with a listener for Kafka, AMQP or MQTT, 10000 in each of
+    /// within two minutes. Default: with a listener for Kafka or AMQP, 10000 in each of
     /// `allowedNamespaces`; otherwise clients cannot declare anything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_objects: Option<ClientObjects>,
