@@ -135,7 +135,10 @@ fn the_listener_for_mqtt_gets_its_topic_its_origins_and_a_port_for_tls() {
         assert!(set.contains(&variable), "{variable}");
     }
     // The broker would refuse empty values.
-    let plain = text(&listening(json!({ "mqtt": { "port": 1 } })), Kind::StatefulSet);
+    let plain = text(
+        &listening(json!({ "mqtt": { "port": 1 } })),
+        Kind::StatefulSet,
+    );
     assert!(!plain.contains("MQTT_TOPIC") && !plain.contains("MQTT_ALLOWED"));
 }
 

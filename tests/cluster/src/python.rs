@@ -26,6 +26,8 @@ pub enum Environment {
     Kubernetes,
     /// pika, a client of RabbitMQ.
     Pika,
+    /// paho-mqtt, and pika for its requests.
+    Mqtt,
     /// A client for each protocol, for the demonstration.
     Demo,
 }
@@ -44,6 +46,7 @@ impl Environment {
             Self::Celery => "celery",
             Self::Kubernetes => "kubernetes",
             Self::Pika => "pika",
+            Self::Mqtt => "mqtt",
             Self::Demo => "demo",
         };
         let requirements = format!("tests/cluster/python/requirements/{name}.txt");

@@ -2,8 +2,8 @@
 
 use crate::allocation;
 use crate::targets::{
-    amqp, catalogue, commands, directory, journal, kafka, mqtt, peers, records, routing, tag, texts,
-    wire, yaml,
+    amqp, catalogue, commands, directory, journal, kafka, mqtt, peers, records, routing, tag,
+    texts, wire, yaml,
 };
 
 /// A function under test, and the promises that it checks.

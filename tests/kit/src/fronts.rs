@@ -16,6 +16,7 @@ pub use self::actor::{Actor, Held, Record};
 pub use self::driver::{
     Answer, Connection, Driver, Front, Habits, Outgoing, Queue, QueueKind, Receipt, Refusal, Taken,
 };
+pub use self::fixture::{NAMESPACE, STRICT};
 pub use self::service::Service;
 pub use self::subprocess::Subprocess;
 

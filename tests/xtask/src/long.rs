@@ -48,6 +48,8 @@ pub(crate) enum Area {
     Sqs,
     /// Clients of RabbitMQ with their own tests, and random sequences beside RabbitMQ itself
     Rabbitmq,
+    /// Clients of MQTT for Java, Go and the browser
+    Mqtt,
     /// The web page in Chromium, and each verdict from a real fault
     Page,
     /// Prometheus scrapes three brokers: alerts from real faults, and the dashboard's queries
@@ -114,6 +116,7 @@ impl Area {
                     rabbitmq::suites(house)
                 });
             }
+            Self::Mqtt => _ = report.run("mqtt", &[], || nextest::run(house, Group::MqttClients)),
             Self::Page => _ = report.run("page", &[], || nextest::run(house, Group::Page)),
             Self::Monitoring => {
                 report.run("monitoring", &[], || nextest::run(house, Group::Monitoring));

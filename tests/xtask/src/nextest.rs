@@ -33,6 +33,8 @@ pub(crate) enum Group {
     Languages,
     /// The scenarios with clients of RabbitMQ other than pika.
     RabbitmqClients,
+    /// The scenarios with clients of MQTT other than paho-mqtt.
+    MqttClients,
     /// The client libraries' own tests, and their conformance.
     Clients,
     /// Other tests that start broker processes.
@@ -70,6 +72,10 @@ const GROUPS: &[(Group, &str)] = &[
         "binary(suite) & test(/^rabbitmq_clients::/)",
     ),
     (
+        Group::MqttClients,
+        "binary(suite) & test(/^mqtt_clients::/)",
+    ),
+    (
         Group::Processes,
         "kind(test) & package(/^millrace(-cluster-tests)?$/)",
     ),
@@ -78,10 +84,10 @@ const GROUPS: &[(Group, &str)] = &[
 
 /// What tests of the process suite need, as patterns of their names.
 const NEEDS: [(Need, &str); 12] = [
-    (Need::Chromium, "^page::"),
+    (Need::Chromium, "^page::|in_chromium"),
     (
         Need::Go,
-        "^go_client::|the_go_client|go_programs|_for_go_|amqp091_go",
+        "^go_client::|the_go_client|go_programs|_for_go_|amqp091_go|paho_golang",
     ),
     (Need::Java, "java_"),
     (
@@ -90,7 +96,7 @@ const NEEDS: [(Need, &str); 12] = [
     ),
     (
         Need::Python,
-        "python|^fronts::kafka::|^page::long::|(^|:)sqs(_clients)?::",
+        "python|^fronts::(kafka|mqtt)::|^page::long::|(^|:)sqs(_clients)?::",
     ),
     (Need::Helm, "^monitoring::(chart::|long::alerts)"),
     (Need::Prometheus, "^monitoring::(promtool|long::alerts)"),
@@ -119,7 +125,7 @@ impl Group {
         match self {
             // These install what they need, or start several unoptimised brokers under load.
             Self::Released | Self::SqsClients | Self::KafkaClients | Self::Benchmarks => "1",
-            Self::Page => "1",
+            Self::Page | Self::MqttClients => "1",
             _ => "num-cpus",
         }
     }

@@ -3,4 +3,5 @@
 pub(crate) mod amqp;
 pub(crate) mod grpc;
 pub(crate) mod kafka;
+pub(crate) mod mqtt;
 pub(crate) mod sqs;

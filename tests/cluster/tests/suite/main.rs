@@ -21,6 +21,7 @@ mod kafka_clients;
 mod lifecycle;
 mod manual;
 mod monitoring;
+mod mqtt_clients;
 mod node_client;
 mod page;
 mod power;

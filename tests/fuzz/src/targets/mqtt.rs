@@ -12,7 +12,9 @@ const MESSAGE: &[u8] = b"\x01\x01\x02\0\0\0\x09\x08\0\x01r\x09\0\x01\xff\x26\0\x
 
 pub(crate) fn packets(bytes: &[u8]) {
     // Most mutations break the length of a packet, so the bytes also count with a right one.
-    let mended = bytes.get(2..bytes.len().min(129)).map(|body| packet(bytes[0], body));
+    let mended = bytes
+        .get(2..bytes.len().min(129))
+        .map(|body| packet(bytes[0], body));
     for stream in [bytes, &mended.unwrap_or_default()] {
         for version in [Version::V31, Version::V311, Version::V5] {
             read(stream, version, codec::decode);
@@ -37,7 +39,10 @@ pub(crate) fn packet_seeds() -> Vec<Vec<u8>> {
     let publish = [b"\0\x03a/b\0\x01", &counted(MESSAGE)[..], b"payload"].concat();
     let mut seeds = vec![
         packet(0x10, &[connect, &will[..]].concat()),
-        packet(0x10, b"\0\x04MQTT\x04\xc6\0\0\0\x01c\0\x01w\0\0\0\x01u\0\x01p"),
+        packet(
+            0x10,
+            b"\0\x04MQTT\x04\xc6\0\0\0\x01c\0\x01w\0\0\0\x01u\0\x01p",
+        ),
         packet(0x10, b"\0\x06MQIsdp\x03\x02\0\0\0\x01c"),
         packet(0x20, b"\x01\0\x09\x24\x01\x22\0\x10\x12\0\x01c"),
         packet(0x3b, &publish),

@@ -18,6 +18,10 @@ pub trait Front {
     /// How the protocol differs from others.
     const HABITS: Habits;
 
+    /// For a protocol that cannot publish to a queue: the name of an exchange that the scenarios
+    /// declare. Each queue is bound to the subjects whose first word is its name.
+    const EXCHANGE: Option<&str> = None;
+
     /// Lets a node serve the protocol at this address.
     fn listen(node: &mut Node, address: SocketAddr);
 

@@ -30,7 +30,7 @@ pub(super) const LIMIT: Duration = Duration::from_secs(180);
 const NODES: usize = 3;
 
 /// The namespace of all queues.
-pub(super) const NAMESPACE: &str = "shop";
+pub const NAMESPACE: &str = "shop";
 /// A lease that ends soon, so that messages that were lost with a client or node come back.
 pub(super) const LEASE: Duration = Duration::from_secs(2);
 /// A queue with short leases.
@@ -38,7 +38,7 @@ pub(super) const PLAIN: Queue = queue("orders", QueueKind::Plain);
 /// The same with order by key.
 pub(super) const ORDERED: Queue = queue("steps", QueueKind::Ordered);
 /// A queue whose leases outlast the scenario, so that only consumers make a delivery fail.
-pub(super) const STRICT: Queue = queue("jobs", QueueKind::Plain);
+pub const STRICT: Queue = queue("jobs", QueueKind::Plain);
 /// Number of failures after which a message of [`STRICT`] is dead.
 pub(super) const DELIVERIES_MAX: u32 = 3;
 
@@ -50,7 +50,7 @@ const fn queue(name: &'static str, kind: QueueKind) -> Queue {
     }
 }
 
-fn topology() -> String {
+fn topology(exchange: Option<&str>) -> String {
     let backoff = json!({"initial": "0s", "max": "0s"});
     let short = json!({"ackDeadline": format!("{LEASE:?}"), "backoff": backoff});
     let long = json!({"ackDeadline": "1h", "backoff": backoff, "maxDeliveries": DELIVERIES_MAX});
@@ -59,14 +59,21 @@ fn topology() -> String {
         (ORDERED, json!({"delivery": short, "ordering": "Key"})),
         (STRICT, json!({"delivery": long})),
     ];
-    let resources = specs.map(|(queue, spec)| {
-        let metadata = json!({"name": queue.name, "namespace": queue.namespace});
+    let resource = |kind: &str, name: &str, spec: Value| {
+        let metadata = json!({"name": name, "namespace": NAMESPACE});
         let version = "millrace.dev/v1alpha1";
-        json!({"apiVersion": version, "kind": "Queue", "metadata": metadata, "spec": spec})
+        json!({"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec}).to_string()
+    };
+    let queues = specs.map(|(queue, mut spec)| {
+        if let Some(name) = exchange {
+            let subject = format!("{}.#", queue.name);
+            spec["bindings"] = json!([{"topic": {"name": name}, "subject": subject}]);
+        }
+        resource("Queue", queue.name, spec)
     });
-    resources
-        .map(|resource| resource.to_string())
-        .join("\n---\n")
+    let exchange = exchange.map(|name| resource("Topic", name, json!({"storage": "None"})));
+    let resources: Vec<String> = exchange.into_iter().chain(queues).collect();
+    resources.join("\n---\n")
 }
 
 /// Runs a scenario on a new cluster with these fields in its access file.
@@ -74,7 +81,7 @@ pub(super) async fn run<F: Front>(
     access: Value,
     scenario: impl AsyncFnOnce(&mut Nodes, &Fixture<F>) -> Result<()>,
 ) -> Result<()> {
-    let mut nodes = Nodes::new(NODES, &topology(), &[]).await?;
+    let mut nodes = Nodes::new(NODES, &topology(F::EXCHANGE), &[]).await?;
     let fixture = Fixture::start(&mut nodes, access).await?;
     fixture.tell("the cluster serves");
     let result = timeout(LIMIT, scenario(&mut nodes, &fixture)).await;

@@ -41,7 +41,11 @@ impl Subprocess {
         Ok(Self { program, lines })
     }
 
-    async fn ask<T: DeserializeOwned>(&mut self, command: Value) -> Result<T> {
+    /// Sends a command, and reads its answer. For a program that has commands of its own.
+    ///
+    /// # Errors
+    /// When the program has ended, or its answer has another type.
+    pub async fn ask<T: DeserializeOwned>(&mut self, command: Value) -> Result<T> {
         self.program.input().tell(&command);
         let name = &command["command"];
         let line = self.lines.recv().await.flatten();

@@ -105,19 +105,43 @@ fn replies_have_only_the_codes_and_fields_of_their_version() {
         ..Disconnect::default()
     });
     for (version, packet, expected) in [
-        (V5, connack(ReasonCode::Success), &b"\x20\x06\x01\0\x03\x22\0\x10"[..]),
+        (
+            V5,
+            connack(ReasonCode::Success),
+            &b"\x20\x06\x01\0\x03\x22\0\x10"[..],
+        ),
         (V311, connack(ReasonCode::Success), b"\x20\x02\x01\0"),
         (V31, connack(ReasonCode::Success), b"\x20\x02\0\0"),
         (V311, connack(ReasonCode::NotAuthorized), b"\x20\x02\0\x05"),
         (V311, connack(ReasonCode::QuotaExceeded), b"\x20\x02\0\x03"),
-        (V5, Packet::SubAck(codes.clone()), b"\x90\x05\0\x01\0\x02\x87"),
-        (V311, Packet::SubAck(codes.clone()), b"\x90\x04\0\x01\x02\x80"),
+        (
+            V5,
+            Packet::SubAck(codes.clone()),
+            b"\x90\x05\0\x01\0\x02\x87",
+        ),
+        (
+            V311,
+            Packet::SubAck(codes.clone()),
+            b"\x90\x04\0\x01\x02\x80",
+        ),
         (V311, Packet::UnsubAck(codes), b"\xb0\x02\0\x01"),
         (V5, ack(ReasonCode::Success), b"\x40\x02\0\x01"),
-        (V5, ack(ReasonCode::NoMatchingSubscribers), b"\x40\x03\0\x01\x10"),
+        (
+            V5,
+            ack(ReasonCode::NoMatchingSubscribers),
+            b"\x40\x03\0\x01\x10",
+        ),
         (V5, ack(ReasonCode::ServerBusy), b"\x40\x03\0\x01\x80"),
-        (V311, ack(ReasonCode::NoMatchingSubscribers), b"\x40\x02\0\x01"),
-        (V5, Packet::PubRel(Ack::new(1, ReasonCode::Success)), b"\x62\x02\0\x01"),
+        (
+            V311,
+            ack(ReasonCode::NoMatchingSubscribers),
+            b"\x40\x02\0\x01",
+        ),
+        (
+            V5,
+            Packet::PubRel(Ack::new(1, ReasonCode::Success)),
+            b"\x62\x02\0\x01",
+        ),
         (V5, taken_over, b"\xe0\x07\x8e\x05\x1f\0\x02ab"),
         (V5, Packet::PingResp, b"\xd0\0"),
     ] {
@@ -310,7 +334,10 @@ fn diagnostics_give_way_to_the_receivers_limit() {
     });
     for (bytes_max, expected) in [(11, 11), (10, 5), (4, 0)] {
         let mut out = BytesMut::from("x");
-        assert_eq!(encode_within(&packet, V5, bytes_max, &mut out), expected > 0);
+        assert_eq!(
+            encode_within(&packet, V5, bytes_max, &mut out),
+            expected > 0
+        );
         assert_eq!(out.len(), 1 + expected);
     }
 }
@@ -328,8 +355,12 @@ fn values_of_other_protocols_never_make_a_packet_malformed() {
     let mut expected = Publish::new("t", "p");
     expected.properties.user_properties.push(kept);
 
-    let (body, mut out) = (PublishBody::new("t", &properties, "p".into()), BytesMut::new());
-    body.unwrap().encode(&PublishHeader::of(&expected), V5, &mut out);
+    let (body, mut out) = (
+        PublishBody::new("t", &properties, "p".into()),
+        BytesMut::new(),
+    );
+    body.unwrap()
+        .encode(&PublishHeader::of(&expected), V5, &mut out);
 
     assert_eq!(read(V5, &out), Ok(Some(Packet::Publish(expected))));
     for topic in ["", "a#", "\0"] {

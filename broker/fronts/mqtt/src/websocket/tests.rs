@@ -94,11 +94,26 @@ fn a_page_needs_an_allowed_origin_and_a_library_does_not() {
     const BROWSER: &str = "User-Agent: Mozilla/5.0\r\n";
     for (origin, agent, listed, is_allowed) in [
         ("https://app.example", BROWSER, "https://App.example", true),
-        ("https://app.example", BROWSER, "https://app.example:443", true),
+        (
+            "https://app.example",
+            BROWSER,
+            "https://app.example:443",
+            true,
+        ),
         ("null", BROWSER, "*", true),
         ("http://app.example", BROWSER, "https://app.example", false),
-        ("https://app.example:8443", BROWSER, "https://app.example", false),
-        ("https://app.example.evil", BROWSER, "https://app.example", false),
+        (
+            "https://app.example:8443",
+            BROWSER,
+            "https://app.example",
+            false,
+        ),
+        (
+            "https://app.example.evil",
+            BROWSER,
+            "https://app.example",
+            false,
+        ),
         ("null", BROWSER, "https://app.example", false),
         // A page whose DNS name was pointed at the broker.
         ("http://broker:1883", BROWSER, "https://app.example", false),
@@ -125,7 +140,10 @@ async fn a_request_is_read_in_pieces_and_up_to_its_limit() {
             async move { upgrade(&mut server, &[]).await },
         );
         read.unwrap();
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{answer}");
+        assert!(
+            answer.starts_with(&format!("HTTP/1.1 {status} ")),
+            "{answer}"
+        );
         assert_eq!(upgraded.is_ok(), status == "101");
     }
 }
