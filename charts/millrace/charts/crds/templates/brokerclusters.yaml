@@ -300,7 +300,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` as many more as the memory of a broker allows.
+                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -344,7 +344,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` as many more as the memory of a broker allows.
+                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -435,7 +435,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` as many more as the memory of a broker allows.
+                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -537,7 +537,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` as many more as the memory of a broker allows.
+                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -569,6 +569,63 @@ spec:
                     - advertisedHost
                     - port
                     type: object
+                  mqtt:
+                    description: |-
+                      Port for clients of MQTT, usually 1883; `tls` is RequiredInEnforce unless it is set.
+                      The brokers restart when it is added or removed. Default: no such port.
+                    properties:
+                      allowedOrigins:
+                        description: |-
+                          The web pages that may connect by WebSocket, such as `https://app.example.com`, or `*` for
+                          all. The brokers restart when it changes. At most 64. Default: no page.
+                        items:
+                          maxLength: 300
+                          pattern: ^(\*|[a-z][-a-z0-9+.]*://[-a-zA-Z0-9._:\[\]]+)$
+                          type: string
+                        maxItems: 64
+                        type: array
+                      maxConnections:
+                        description: |-
+                          Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
+                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                        maximum: 1048576.0
+                        minimum: 1.0
+                        type: integer
+                      port:
+                        description: >-
+                          Port of the Service that clients connect to. Can be changed at any time. 1 to
+                          65535.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                        x-kubernetes-validations:
+                        - message: is the port for gRPC
+                          rule: self != 7070
+                      tls:
+                        description: Whether clients have to use TLS.
+                        enum:
+                        - Optional
+                        - Required
+                        - RequiredInEnforce
+                        type: string
+                      tlsPort:
+                        description: |-
+                          A second port of the Service, for clients that expect TLS at a port of its own. Both lead to
+                          the same listener. 1 to 65535. Default: none.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
+                      topic:
+                        description: |-
+                          The Topic, an exchange, whose subjects are the topics of MQTT, in the namespace of each
+                          client. The brokers restart when it changes. Default: `amq.topic`, which needs no YAML.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                    required:
+                    - port
+                    type: object
                   rabbithttp:
                     description: |-
                       Port for clients of RabbitMQ's HTTP API, usually 15672; `tls` is RequiredInEnforce unless it is set.
@@ -577,7 +634,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` as many more as the memory of a broker allows.
+                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -616,7 +673,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` as many more as the memory of a broker allows.
+                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -675,7 +732,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` as many more as the memory of a broker allows.
+                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
