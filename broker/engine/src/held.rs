@@ -155,3 +155,49 @@ impl HeldBodies {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn range(start: u64, end: u64) -> Range<Offset> {
+        Offset::new(start)..Offset::new(end)
+    }
+
+    fn discard(start: u64, end: u64) -> BodyChange {
+        let (log, offsets) = (HELD_LOG, range(start, end));
+        BodyChange::Discard { log, offsets }
+    }
+
+    #[test]
+    fn a_body_goes_with_its_last_reference() {
+        let (mut held, mut changes) = (HeldBodies::default(), Changes::default());
+        let first = held.append([10, 20, 30], &mut changes);
+        held.hold(first);
+        held.hold(first);
+        held.drop_unheld(range(0, 3), &mut changes);
+        let (log, offsets) = (HELD_LOG, range(0, 3));
+        let stored = BodyChange::Store { log, offsets };
+        assert_eq!(changes.bodies, [stored, discard(1, 3)]);
+
+        changes.bodies.clear();
+        held.release(first, &mut changes);
+        assert_eq!((held.bytes(), changes.bodies.len()), (10, 0));
+        held.release(first, &mut changes);
+        assert_eq!(changes.bodies, [discard(0, 1)]);
+        assert_eq!((held.len(), held.bytes()), (0, 0));
+        assert_eq!(held.append([1], &mut changes), Offset::new(3));
+    }
+
+    #[test]
+    fn a_new_body_can_be_held_again_within_its_entry() {
+        let (mut held, mut changes) = (HeldBodies::default(), Changes::default());
+        let body = held.append([10], &mut changes);
+        held.hold(body);
+        held.release(body, &mut changes);
+        held.hold(body);
+        held.drop_unheld(range(0, 1), &mut changes);
+        assert!(held.references().eq([(body, 1)]));
+        assert_eq!(changes.bodies.len(), 1, "nothing is discarded");
+    }
+}

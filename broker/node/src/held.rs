@@ -83,3 +83,27 @@ pub(crate) fn is_sparse(state: &DataState) -> bool {
     let on_disk = state.store.unthinned_bytes(HELD_LOG);
     on_disk.is_some_and(|bytes| bytes > SPARSE_FACTOR * live + SPARED_BYTES_MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_must_have_the_sizes_that_their_command_names() {
+        let mut body = Vec::new();
+        records::push_record(&mut body, b"one");
+        records::push_record(&mut body, &[7; 200]);
+        check_records([3, 200], &body).unwrap();
+        check_records([], &[]).unwrap();
+        for (sizes, body) in [
+            (&[3][..], &body[..]),
+            (&[200, 3], &body),
+            (&[3, 200, 1], &body),
+            (&[3, 200], &body[..body.len() - 1]),
+            (&[], &body),
+        ] {
+            let refusal = check_records(sizes.iter().copied(), body).unwrap_err();
+            assert_eq!(refusal.code, ErrorCode::InvalidArgument, "{sizes:?}");
+        }
+    }
+}

@@ -98,7 +98,7 @@ impl Node {
     ///
     /// # Errors
     /// `SHARD_UNAVAILABLE` while this node does not know it.
-    pub(crate) fn ordinary_shards(&self) -> Result<u32, Refusal> {
+    fn ordinary_shards(&self) -> Result<u32, Refusal> {
         match self.disk.data_dir.data_shards() {
             0 => Err(unavailable("this node does not know its cluster yet")),
             shards => Ok(shards),

@@ -78,7 +78,7 @@ impl Node {
         shard: ShardId,
         mut unused: Vec<UnusedGroup>,
     ) -> Result<u64, Refusal> {
-        for home in (1..=self.ordinary_shards()?).map(ShardId::new) {
+        for home in self.home_shards() {
             if unused.is_empty() {
                 break;
             }

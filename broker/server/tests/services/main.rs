@@ -54,6 +54,7 @@ mod routed_dead_letters;
 mod scaler;
 mod search;
 mod shared_streams;
+mod shared_subscriptions;
 mod sqs;
 mod sqs_habits;
 mod sqs_keys;

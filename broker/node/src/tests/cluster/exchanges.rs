@@ -11,7 +11,7 @@ const EVEN: &str = "queue/test/even";
 const ALL: &str = "queue/test/all";
 
 impl Cluster {
-    async fn has_exchanges(&self) {
+    pub(super) async fn has_exchanges(&self) {
         for node in self.alive() {
             let mut view = self.broker(node).catalogue();
             let known = view.wait_for(|view| view.roster().feature_level() > 0);
