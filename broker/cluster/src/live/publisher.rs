@@ -156,8 +156,8 @@ impl LivePublisher {
         self.rights = self.cluster.subject_rights(caller, self.exchange.address());
     }
 
-    /// Waits until the messages that were sent before are in the last values and in bound queues,
-    /// and on their way to subscribers. Cancel-safe.
+    /// Waits until the messages that were sent before have arrived, so that a will does not
+    /// overtake them. Cancel-safe.
     pub async fn flushed(&self) {
         if let Some(held_back) = &self.held_back {
             held_back.emptied().await;
@@ -165,6 +165,7 @@ impl LivePublisher {
         if let Some(queues) = &self.queues {
             queues.flushed().await;
         }
+        Box::pin(self.exchange.flushed()).await;
     }
 
     /// Checks, routes and charges a message. Takes `message` if a binding matches it.

@@ -153,6 +153,16 @@ impl ExchangeHub {
         waiting.any(|entry| entry.receipt.is_some())
     }
 
+    /// True if the lanes of a source have passed a number, apart from those that are stalled.
+    pub(super) fn has_sent(&self, source: LiveSource, number: u64) -> bool {
+        let now = self.node.host.now();
+        lock(&self.lanes).iter().all(|(id, lane)| {
+            id.source != source
+                || now >= lane.moved_at + STALLED_AFTER
+                || lane.waiting.front().is_none_or(|it| it.number > number)
+        })
+    }
+
     /// Removes the first messages of a lane, one for each answer.
     pub(super) fn settle(&self, id: LaneId, answers: &[Reach]) {
         let now = self.node.host.now();

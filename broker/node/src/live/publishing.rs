@@ -106,7 +106,7 @@ impl LiveExchange {
             let receipt = awaited.as_ref().map(|(receipt, _)| receipt);
             let enqueue = || hub.try_enqueue(topology, &message, receipt);
             if !enqueue() {
-                Box::pin(hub.when_room(enqueue)).await;
+                Box::pin(hub.until_lanes_allow(enqueue)).await;
             }
         }
         count(&node.live.counters.published, 1);
@@ -125,6 +125,18 @@ impl LiveExchange {
             give_way().await;
         }
         confirm
+    }
+
+    /// Waits until the messages that were published before have arrived, also those with QoS 0.
+    /// Does not wait for a node or shard that has stopped answering. Cancel-safe.
+    pub async fn flushed(&self) {
+        let live = &self.0.node.live;
+        if let Some(&source) = live.source.get() {
+            let last = live.last_number.load(Ordering::Relaxed);
+            self.0
+                .until_lanes_allow(|| self.0.has_sent(source, last))
+                .await;
+        }
     }
 }
 
@@ -191,11 +203,11 @@ impl ExchangeHub {
         true
     }
 
-    /// Calls `enqueue` whenever a lane may have changed, until it returns true.
-    async fn when_room(&self, enqueue: impl Fn() -> bool) {
+    /// Calls `attempt` whenever a lane may have changed, until it returns true.
+    async fn until_lanes_allow(&self, attempt: impl Fn() -> bool) {
         loop {
             let moved = self.lane_room.notified();
-            if enqueue() {
+            if attempt() {
                 return;
             }
             tokio::select! {
@@ -252,7 +264,7 @@ impl Node {
         let hub = ExchangeHub::of(self, exchange);
         let (receipt, confirm) = LiveReceipt::new(&self.host);
         let enqueue = || hub.try_enqueue_numbered(topology, source, &messages, &receipt);
-        hub.when_room(enqueue).await;
+        hub.until_lanes_allow(enqueue).await;
         count(&self.live.counters.published, messages.len() as u64);
         for reach in hub.receive(source, &messages).await {
             receipt.expect_answer().answer(reach, self.host.now());

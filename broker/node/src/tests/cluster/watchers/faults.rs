@@ -206,3 +206,20 @@ fn a_node_that_stops_gracefully_is_not_waited_for() {
     };
     live(428, |_| {}, story);
 }
+
+#[test]
+fn a_flush_waits_for_qos_0_to_arrive_but_not_for_a_silent_node() {
+    let story = |cluster: Cluster| async move {
+        let [leader, other, cut] = cluster.leader_and_others().await;
+        let healthy = cluster.watch(other, "a", Qos::AtMostOnce).await;
+        let _silent = cluster.watch(cut, "a", Qos::AtMostOnce).await;
+        cluster.isolate(cut);
+        drop(cluster.send_text(leader, "last", Qos::AtMostOnce).await);
+        let since = cluster.host.elapsed();
+        let exchange = cluster.broker(leader).live_exchange(&address(EXCHANGE));
+        exchange.flushed().await;
+        assert_eq!(waiting(&healthy), ["last"]);
+        assert!(cluster.host.elapsed() - since < Duration::from_millis(600));
+    };
+    live(429, |_| {}, story);
+}
