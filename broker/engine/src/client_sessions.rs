@@ -20,6 +20,8 @@ mod limits;
 mod session;
 mod stored;
 mod table;
+#[cfg(test)]
+mod tests;
 mod views;
 mod work;
 

@@ -10,6 +10,7 @@ mod browsing;
 mod catalogue;
 mod catalogue_scale;
 mod classes;
+mod client_sessions;
 mod clients;
 mod compaction;
 mod dead_letters;

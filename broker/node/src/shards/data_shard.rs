@@ -3,6 +3,7 @@
 //! and what other parts of the node know of it.
 
 mod client_hosts;
+mod client_exchanges;
 mod compacting;
 mod connections;
 mod coordinating;
@@ -86,6 +87,8 @@ pub(crate) struct DataWork {
     losses: losses::Losses,
     waking: Waking,
     groups: coordinating::Coordinating,
+    /// The exchange of client sessions that housekeeping checked last; `None` after a round.
+    client_exchange: Option<millrace_types::Address>,
     /// Commands that this replica has ordered as leader and not applied yet.
     ahead: Ahead,
     /// Queues and partitions that had many dedup ids at the last check.

@@ -13,6 +13,7 @@ mod exchanges;
 mod failover;
 mod full_disk;
 mod handover;
+mod inboxes;
 mod joining;
 mod last_values;
 mod load;

@@ -121,9 +121,10 @@ fn continue_work(mut shard: Shard) {
     );
 }
 
-/// An input with the engine's golden entries.
+/// Inputs with the engine's golden entries.
 pub(crate) fn entry_seeds() -> Vec<Vec<u8>> {
-    golden_entries("entries.v2", |bytes| Entry::decode(bytes).is_ok())
+    let entries = |name| golden_entries(name, |bytes| Entry::decode(bytes).is_ok());
+    [entries("entries.v2"), entries("fields/client_command")].concat()
 }
 
 /// One input with all entries of a golden file of the engine. In that file, each entry follows its

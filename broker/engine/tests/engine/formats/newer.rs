@@ -50,5 +50,11 @@ pub(super) fn commands() -> Vec<Command> {
             partition: PARTITION,
             step: None,
         },
+        Command::Outbox {
+            outbox_change: None,
+        },
+        Command::Clients {
+            client_command: None,
+        },
     ]
 }

@@ -77,6 +77,7 @@ impl DataShard {
             || self.work.sweep.is_due(applied)
             || self.node.peers.neighbours.asks(&self.node)
             || !self.shard().groups().is_empty()
+            || !self.shard().clients().is_empty()
             || self.shard().partitions().any(retention::has_bounds)
             || self.has_client_hosts()
             || self.has_compaction()
@@ -104,6 +105,7 @@ impl DataShard {
         self.work.tallies.bound();
         self.watch_overdue(now);
         self.check_groups(now);
+        self.check_client_exchanges(now);
         self.sweep(now);
         self.trim(now);
         self.compact(now);
