@@ -267,7 +267,7 @@ fn inbox(details: &ClientDetails) -> v1::ClientInbox {
         bytes_max,
         oldest_at: details.oldest_at.map(timestamp),
         dropped_full: session.dropped,
-        dropped_expired: 0,
+        dropped_expired: session.expired,
     }
 }
 

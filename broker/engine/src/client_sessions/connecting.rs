@@ -56,6 +56,9 @@ impl ClientTable {
         let expiry_ms = connect.expiry_ms.min(CLIENT_EXPIRY_MS_MAX);
         self.edit(number, |session| {
             session.presence = Presence::Connected(link);
+            if session.user.is_empty() {
+                session.user.clone_from(&connect.user);
+            }
             (session.since, session.expiry_ms) = (work.stamp.wall, expiry_ms);
             session.will = connect.will.map(|will| {
                 work.held.hold(body);
@@ -92,7 +95,7 @@ impl ClientTable {
         }
         let (namespace, limit) = (connect.exchange.namespace(), NAMESPACE_CLIENTS_MAX);
         match found {
-            Some(session) if session.user != connect.user => Err(Refusal::new(
+            Some(session) if session.refuses(&connect.user) => Err(Refusal::new(
                 ErrorCode::Forbidden,
                 "the session with this client id belongs to another user",
             )),

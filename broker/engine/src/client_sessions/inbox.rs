@@ -73,6 +73,8 @@ pub(super) struct Inbox {
     sweep_at: Option<Elapsed>,
     /// Number of messages that were dropped for lack of room.
     dropped: u64,
+    /// Number of messages that have expired while they waited.
+    expired: u64,
     /// Size of all messages. Computed, not stored.
     #[serde(skip)]
     bytes: u64,
@@ -125,6 +127,10 @@ impl Inbox {
         self.dropped
     }
 
+    pub(super) const fn expired(&self) -> u64 {
+        self.expired
+    }
+
     pub(super) const fn sweep_at(&self) -> Option<Elapsed> {
         self.sweep_at
     }
@@ -162,13 +168,7 @@ impl Inbox {
         while (self.len() >= messages_max || self.bytes > bytes_max)
             && let Some(oldest) = self.waiting.pop_front()
         {
-            if oldest.is_expired(work.proven) {
-                work.counts.dropped_expired += 1;
-            } else {
-                work.counts.dropped_full += 1;
-                self.dropped = self.dropped.saturating_add(1);
-            }
-            self.release(&oldest, work);
+            self.give_up(&oldest, work);
         }
         work.held.hold(message.body);
         self.plan_sweep(&message, work);
@@ -184,8 +184,7 @@ impl Inbox {
         {
             let window_bytes = self.window_bytes + u64::from(message.bytes);
             if message.is_expired(work.proven) {
-                work.counts.dropped_expired += 1;
-                self.release(&message, work);
+                self.give_up(&message, work);
             } else if window_bytes > WINDOW_BYTES_MAX && self.window_bytes > 0 {
                 self.waiting.push_front(message);
                 break;
@@ -255,8 +254,7 @@ impl Inbox {
         work.spend(self.waiting.len() / 16);
         for message in core::mem::take(&mut self.waiting) {
             if message.is_expired(work.proven) {
-                work.counts.dropped_expired += 1;
-                self.release(&message, work);
+                self.give_up(&message, work);
             } else {
                 self.plan_sweep(&message, work);
                 self.waiting.push_back(message);
@@ -274,6 +272,16 @@ impl Inbox {
         self.window_bytes = self.window.iter().map(|it| size(&it.message)).sum();
         self.bytes = self.window_bytes + self.waiting.iter().map(size).sum::<u64>();
         Ok(())
+    }
+
+    /// Releases a message that was never sent, and counts it as expired or as dropped.
+    fn give_up(&mut self, message: &Reference, work: &mut Work<'_>) {
+        let (own, all) = match message.is_expired(work.proven) {
+            true => (&mut self.expired, &mut work.counts.dropped_expired),
+            false => (&mut self.dropped, &mut work.counts.dropped_full),
+        };
+        (*own, *all) = (own.saturating_add(1), *all + 1);
+        self.release(message, work);
     }
 
     fn release(&mut self, message: &Reference, work: &mut Work<'_>) {

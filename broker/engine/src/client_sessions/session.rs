@@ -75,7 +75,7 @@ impl StoredSession {
         &self.client_id
     }
 
-    /// The user that it belongs to.
+    /// The user that it belongs to; empty if none.
     #[must_use]
     pub fn user(&self) -> &str {
         &self.user
@@ -185,10 +185,20 @@ impl StoredSession {
         self.inbox.dropped()
     }
 
+    /// Number of messages that have expired while they waited in the inbox.
+    #[must_use]
+    pub const fn expired(&self) -> u64 {
+        self.inbox.expired()
+    }
+
     /// The ids of the client's messages with QoS 2 that it has not released.
     #[must_use]
     pub const fn packet_ids(&self) -> &BTreeSet<u16> {
         &self.packet_ids
+    }
+
+    pub(super) fn refuses(&self, user: &str) -> bool {
+        !self.user.is_empty() && !user.is_empty() && self.user != user
     }
 
     pub(super) fn subscriptions_len(&self) -> usize {

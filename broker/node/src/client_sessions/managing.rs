@@ -100,6 +100,8 @@ pub struct ClientSummary {
     pub inbox_bytes: u64,
     /// Messages that did not fit into the inbox.
     pub dropped: u64,
+    /// Number of messages that have expired in the inbox.
+    pub expired: u64,
     /// True if a will is stored that has not been sent.
     pub has_will: bool,
 }
@@ -384,6 +386,7 @@ fn summary(state: &Shard, exchange: &Address, session: &StoredSession) -> Client
         inbox_messages: session.inbox_len() as u64,
         inbox_bytes: session.inbox_bytes(),
         dropped: session.dropped(),
+        expired: session.expired(),
         has_will: session.will_body().is_some(),
     }
 }

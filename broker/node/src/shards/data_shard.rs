@@ -2,8 +2,8 @@
 //! orders them, answers their callers and carries out effects. A follower only updates the state
 //! and what other parts of the node know of it.
 
-mod client_hosts;
 mod client_exchanges;
+mod client_hosts;
 mod compacting;
 mod connections;
 mod coordinating;

@@ -129,6 +129,27 @@ fn a_polite_takeover_and_another_user_change_nothing() {
 }
 
 #[test]
+fn a_session_without_a_user_goes_to_the_first_one_and_stays_with_it() {
+    let mut fleet = Fleet::new();
+    let mut connect = |user: &str| {
+        let user = user.into();
+        let connect = ClientConnect {
+            user,
+            ..lasting("c")
+        };
+        match fleet.change(ClientChange::Connect(connect.into())) {
+            Ok(ClientAnswer::Connected { is_resumed, .. }) => Ok(is_resumed),
+            other => Err(other.unwrap_err().code),
+        }
+    };
+    let answers = ["", "ann", "", "bob"].map(&mut connect);
+    assert_eq!(
+        answers,
+        [Ok(false), Ok(true), Ok(true), Err(ErrorCode::Forbidden)]
+    );
+}
+
+#[test]
 fn a_session_lasts_a_week_at_most_and_the_shard_notes_the_time_each_minute() {
     let mut fleet = Fleet::new();
     let epoch = fleet.connect(expiring(u64::MAX));

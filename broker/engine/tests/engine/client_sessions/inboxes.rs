@@ -137,6 +137,7 @@ fn an_expired_message_leaves_the_disk_unless_it_may_have_been_sent() {
     fleet.pass(1);
     assert_eq!(fleet.shard.held().len(), 2);
     assert_eq!(fleet.shard.clients().counts().dropped_expired, 2);
+    assert_eq!(fleet.session("c").unwrap().expired(), 2);
     fleet.check();
 
     let epoch = fleet.connect(lasting("c"));
