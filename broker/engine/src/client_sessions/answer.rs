@@ -37,8 +37,6 @@ pub enum ClientAnswer {
         is_resumed: bool,
         /// The expiry that was granted.
         expiry_ms: u64,
-        /// True if this change has put the will of an earlier connection into the outbox.
-        has_sent_will: bool,
     },
     /// For `Takeover::Refuse`: the client id is connected, and nothing has changed.
     Occupied {

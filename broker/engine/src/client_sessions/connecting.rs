@@ -28,7 +28,6 @@ impl ClientTable {
         body: Offset,
         work: &mut Work<'_>,
     ) -> Result<ClientAnswer, Refusal> {
-        let wills = work.counts.wills;
         if let Some(number) = self.find(&connect.exchange, &connect.client_id) {
             // An entry ends only so much, and this session may have been left for the next.
             self.catch_up(number, work);
@@ -80,7 +79,6 @@ impl ClientTable {
             epoch: link.epoch,
             is_resumed: resumed.is_some(),
             expiry_ms,
-            has_sent_will: work.counts.wills > wills,
         })
     }
 

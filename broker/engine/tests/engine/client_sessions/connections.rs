@@ -46,7 +46,6 @@ fn a_takeover_sends_the_will_unless_it_is_delayed_and_the_session_goes_on() {
             epoch: old + 1,
             is_resumed,
             expiry_ms: HOUR_MS,
-            has_sent_will: is_sent,
         };
         assert_eq!(fleet.batch(host(2, 1), vec![connect]), [Ok(connected)]);
         assert_eq!(
