@@ -120,12 +120,15 @@ impl Conversation {
                 if self.traffic.want() != want {
                     return Poll::Ready(Ok((turn.unwrap_or_default(), None)));
                 }
-                match (turn, event.as_mut().poll(context)) {
-                    (turn, Poll::Ready(it)) => {
-                        Poll::Ready(Ok((turn.unwrap_or_default(), Some(it))))
-                    }
-                    (Some(turn), Poll::Pending) => Poll::Ready(Ok((turn, None))),
-                    (None, Poll::Pending) => Poll::Pending,
+                if let Poll::Ready(event) = event.as_mut().poll(context) {
+                    return Poll::Ready(Ok((turn.unwrap_or_default(), Some(event))));
+                }
+                // Shared subscriptions get the room that is left: their backlog is safe in a queue.
+                let has_call = turn.as_ref().is_some_and(|it| it.call.is_some());
+                let has_sent = !has_call && self.traffic.send_shared(context)?;
+                match turn.or(has_sent.then(Turn::default)) {
+                    Some(turn) => Poll::Ready(Ok((turn, None))),
+                    None => Poll::Pending,
                 }
             })
             .await?
@@ -245,6 +248,10 @@ impl Conversation {
                 self.traffic.requests.replies.push(ticket, confirm, memory);
                 return Ok(());
             }
+            SessionCall::Forget(packet_id) => {
+                drop(self.session.release(packet_id));
+                return Ok(());
+            }
             SessionCall::Release(packet_id) => {
                 let confirm = Confirm::Released(self.session.release(packet_id));
                 let ticket = Ticket::Release(packet_id);
@@ -349,7 +356,7 @@ impl Traffic {
             self.socket.release_read_bytes();
         }
         self.socket.flush(context, &self.client.link);
-        let has_sent = self.send_others(context)?;
+        let has_sent = self.send_retained(context)?;
         let mut has_input = false;
         if !self.requests.has_room() {
             self.socket.pause();
@@ -362,15 +369,26 @@ impl Traffic {
         Ok((has_sent || has_input).then_some(Turn { call, has_input }))
     }
 
-    /// Sends retained messages and those of shared subscriptions. Returns true if there were any.
-    fn send_others(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
+    /// Returns true if there were any retained messages to send.
+    fn send_retained(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
+        let mut count = 0;
+        while count < TURN_MESSAGES_MAX
+            && self.has_room()
+            && let Poll::Ready(Some(next)) = self.retained.poll_next(context, &self.client)?
+        {
+            (self.deliveries).send_live(&next, &self.client, &mut self.socket.output);
+            count += 1;
+        }
+        Ok(count > 0)
+    }
+
+    /// Returns true if shared subscriptions had any messages to send.
+    fn send_shared(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
         let mut count = 0;
         while count < TURN_MESSAGES_MAX && self.has_room() {
-            let (client, out) = (&self.client, &mut self.socket.output);
-            let deliveries = &mut self.deliveries;
-            if let Poll::Ready(Some(retained)) = self.retained.poll_next(context, client)? {
-                deliveries.send_live(&retained, client, out);
-            } else if (self.members.poll_send(context, deliveries, client, out)?).is_pending() {
+            let (deliveries, out) = (&mut self.deliveries, &mut self.socket.output);
+            let sent = (self.members).poll_send(context, deliveries, &self.client, out)?;
+            if sent.is_pending() {
                 break;
             }
             count += 1;

@@ -45,6 +45,8 @@ pub(super) struct Replies {
     unacknowledged: usize,
     /// The ids of publishes with QoS 2 that have no PUBREL.
     unreleased: HashSet<u16>,
+    /// The ids of publishes with QoS 2 that were just refused.
+    refused: Vec<u16>,
 }
 
 impl Replies {
@@ -97,6 +99,10 @@ impl Replies {
         Ok(())
     }
 
+    pub(super) fn take_refused(&mut self) -> Option<u16> {
+        self.refused.pop()
+    }
+
     pub(super) fn shrink(&mut self) {
         if self.pending.is_empty() {
             self.pending.shrink_to_fit();
@@ -137,6 +143,7 @@ impl Replies {
                 } else {
                     if ack.reason.is_failure() {
                         self.release(packet_id);
+                        self.refused.push(packet_id);
                     }
                     Packet::PubRec(ack)
                 }

@@ -42,6 +42,9 @@ pub(super) enum SessionCall {
     Unsubscribe(Unsubscribe),
     PublishOnce(u16, Ticket, Box<LiveMessage>, Option<Reservation>),
     Release(u16),
+    /// Frees the id of a refused publish, for which no PUBREL comes. The session may have it from
+    /// an earlier connection, and would take the next message with it for a repeat.
+    Forget(u16),
 }
 
 enum Request {
@@ -142,6 +145,11 @@ impl Requests {
                 self.waiting.clear();
                 (self.waiting_bytes, self.admitting) = (0, None);
                 return Err(fault);
+            }
+            while let Some(packet_id) = self.replies.take_refused() {
+                if self.ids == IdStore::Session {
+                    return Ok(Some(SessionCall::Forget(packet_id)));
+                }
             }
             if let Some(admitting) = &mut self.admitting {
                 let Poll::Ready((publisher, admitted)) = admitting.poll_unpin(context) else {

@@ -71,6 +71,31 @@ async fn a_publish_with_qos_2_counts_once_until_its_id_is_released() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_refused_repeat_frees_the_id_that_an_earlier_connection_has_stored() {
+    let (_node, address) = node().await;
+    let mut reader = Device::connect(address, clean("reader")).await;
+    reader.subscribe("a", AtLeastOnce).await;
+    let mut writer = Device::connect(address, lasting("writer")).await;
+    writer
+        .send([Packet::Publish(message_at("a", "first", ExactlyOnce))])
+        .await;
+    writer.expect(Packet::PubRec(ack(1))).await;
+
+    let mut writer = Device::connect(address, lasting("writer")).await;
+    writer
+        .send([Packet::Publish(message_at(
+            &"a".repeat(256),
+            "",
+            ExactlyOnce,
+        ))])
+        .await;
+    assert!(matches!(writer.next().await, Some(Packet::PubRec(it)) if it.reason.is_failure()));
+    writer.publish(message_at("a", "second", ExactlyOnce)).await;
+    assert_eq!(reader.receive().await.payload, "first");
+    assert_eq!(reader.receive().await.payload, "second");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_will_is_sent_unless_the_client_leaves_normally() {
     let (_node, address) = node().await;
     let mut reader = Device::connect(address, clean("reader")).await;
