@@ -53,6 +53,8 @@ struct OpenConnection {
     node: usize,
     device: usize,
     packets: UnboundedSender<DevicePacket>,
+    /// True once its node has begun to stop gracefully.
+    is_drained: bool,
 }
 
 /// A publish of a device.
@@ -137,12 +139,16 @@ impl ClientState {
 
     /// Asks the connections of a node to end as in a graceful stop. Returns whether it has any.
     pub(crate) fn drain_devices(&self, node: usize) -> bool {
-        let devices = self.devices();
-        let there = Vec::from_iter(devices.open.iter().filter(|(_, it)| it.node == node));
-        for (connection, _) in &there {
-            devices.send(**connection, DevicePacket::Leave(Farewell::Drain));
+        let mut devices = self.devices();
+        let there = devices.open.values_mut().filter(|it| it.node == node);
+        let mut has_any = false;
+        for open in there {
+            (open.is_drained, has_any) = (true, true);
+            let leave = DevicePacket::Leave(Farewell::Drain);
+            // The node's end may have stopped reading.
+            open.packets.unbounded_send(leave).ok();
         }
-        !there.is_empty()
+        has_any
     }
 
     /// Describes a device that is not connected, or waits for an answer.
@@ -160,6 +166,13 @@ impl ClientState {
         let Some(open) = devices.open.remove(&connection) else {
             return;
         };
+        if open.is_drained && !self.watch.with(|it| it.facts.devices.fleet.is_gentle) {
+            // A fault has kept it from its farewell, and the node has ended it as part of its stop.
+            self.tell_of_device(DeviceEvent::Leaving {
+                connection,
+                farewell: Farewell::Drain,
+            });
+        }
         self.tell_of_device(DeviceEvent::Closed { connection, why });
         if let Some(device) = devices.listening(connection) {
             device.current = None;
@@ -243,6 +256,7 @@ impl Client {
             node,
             device,
             packets,
+            is_drained: false,
         };
         devices.open.insert(connection, open);
         let it = &mut devices.all[device];

@@ -194,9 +194,14 @@ impl DeviceConnection<'_> {
             let kept = broker.keep_last_value(&exchange, Arc::clone(&message));
             kept.await.await?;
         }
-        let confirm = broker.publish_live(&exchange, message).await;
-        if publish.qos > Qos::AtMostOnce {
-            self.replies.push_back(confirm.map_ok(accepted).boxed());
+        let mut confirm = broker.publish_live(&exchange, message).await;
+        if publish.qos == Qos::AtMostOnce {
+            return Ok(());
+        }
+        // No later publish may pass one that is refused at once.
+        match (&mut confirm).now_or_never() {
+            Some(decided) => self.after(0, decided.map(accepted)?),
+            None => self.replies.push_back(confirm.map_ok(accepted).boxed()),
         }
         Ok(())
     }
