@@ -197,15 +197,15 @@ func (c *client) ping() {
 	})
 }
 
-// leave disconnects, and waits until the server has closed the connection.
+// leave disconnects, and waits until the server has closed the connection. If the client closed
+// first, its port would stay in TIME_WAIT.
 func (c *client) leave() error {
 	defer c.drop()
 	if _, err := c.socket.Write([]byte{kindDisconnect, 0}); err != nil {
 		return err
 	}
-	if err := c.socket.CloseWrite(); err != nil {
-		// The server was quicker.
-		return nil
+	if err := c.socket.SetReadDeadline(time.Now().Add(setupLimit)); err != nil {
+		return err
 	}
 	_, err := io.Copy(io.Discard, c.reader)
 	return err

@@ -116,7 +116,8 @@ func (r *run) topic(number int) string {
 
 func (r *run) connectPublisher(number int) {
 	id := fmt.Sprintf("%s-publisher-%d", r.prefix, number)
-	c, err := session{server: r.server(number), id: id, receiveMaximum: 1, readBytes: 2048}.connect()
+	plan := session{server: r.server(number), id: id, receiveMaximum: 1, readBytes: 2048}
+	c, err := plan.connect()
 	check(err)
 	if r.qos > 0 && c.receiveMaximum < r.window {
 		log.Fatalf("the broker's Receive Maximum of %d is below the window", c.receiveMaximum)

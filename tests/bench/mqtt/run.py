@@ -16,6 +16,7 @@ import sys
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from statistics import median
 
@@ -174,7 +175,7 @@ class Bench:
         most = self.options.rabbitmq_returning if self.chosen(RABBITMQ) else self.options.returning
         for devices in sorted({min(most, self.options.returning), self.options.returning}):
             systems = SYSTEMS if devices <= most else [MOSQUITTO, MILLRACE]
-            results = self.idle(systems, lambda loads, devices=devices: loads.restart(devices))
+            results = self.idle(systems, partial(Loads.restart, devices=devices))
             title = f"seconds until {devices} lasting sessions are back after a restart"
             show(title, results, RESTART_DETAILS, against(results, RABBITMQ, "0.33"))
 
