@@ -1,6 +1,6 @@
 //! Turns bytes into packets and back. The decoder refuses all that the standard calls malformed,
-//! and each protocol error that shows in a single packet. Rules that need the state of a connection,
-//! and the syntax of topic filters, are left to the caller.
+//! and each protocol error that shows in a single packet. Rules that need the state of a
+//! connection, and the syntax of topic filters, are left to the caller.
 
 mod connect;
 mod decode;

@@ -6,6 +6,7 @@ mod device;
 mod flow;
 mod sessions;
 mod subscriptions;
+mod transports;
 
 use std::net::SocketAddr;
 

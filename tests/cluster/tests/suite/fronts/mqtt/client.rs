@@ -1,7 +1,7 @@
 //! A real client of MQTT 5 in another process. It connects again by itself, as its library does.
 //!
-//! The program's arguments are `PORT CLIENT_ID EXPIRY_SECONDS [TOKEN_FILE]`, and its Receive Maximum
-//! is 10. It answers each line of JSON with one:
+//! The program's arguments are `PORT CLIENT_ID EXPIRY_SECONDS [TOKEN_FILE]`, and its Receive
+//! Maximum is 10. It answers each line of JSON with one:
 //!
 //! | `command` | other fields | answer |
 //! |---|---|---|
