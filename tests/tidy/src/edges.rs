@@ -102,6 +102,7 @@ const ALLOWED: [(&str, &[&str]); 26] = [
             "millrace-crds",
             "millrace-engine",
             "millrace-kafka",
+            "millrace-mqtt",
             "millrace-node",
             "millrace-peers",
             "millrace-proto",

@@ -82,7 +82,7 @@ pub struct Ack {
     pub diagnostics: Diagnostics,
 }
 
-/// SUBSCRIBE.
+/// A client's request for the messages that match some filters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscribe {
     /// Never 0.
@@ -122,7 +122,7 @@ pub enum RetainHandling {
     Never = 2,
 }
 
-/// UNSUBSCRIBE.
+/// A client's request to end subscriptions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unsubscribe {
     /// Never 0.
@@ -144,7 +144,7 @@ pub struct SubAck {
     pub diagnostics: Diagnostics,
 }
 
-/// DISCONNECT.
+/// The reason why one side ends the connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Disconnect {
     /// `Success` is a normal disconnection, which discards the will.
@@ -157,7 +157,7 @@ pub struct Disconnect {
     pub diagnostics: Diagnostics,
 }
 
-/// AUTH.
+/// A challenge or a response of enhanced authentication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Auth {
     /// `Success`, `ContinueAuthentication` or `ReAuthenticate`.

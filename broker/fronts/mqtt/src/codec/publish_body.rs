@@ -31,7 +31,7 @@ pub struct PublishHeader<'a> {
     pub retain: bool,
     /// What is left of the Message Expiry Interval.
     pub expiry_s: Option<u32>,
-    /// Those of the subscriptions that match.
+    /// One identifier for each matching subscription that has one.
     pub subscription_ids: &'a [u32],
     /// Ignored before version 5.
     pub alias: Option<TopicAlias>,
@@ -65,7 +65,7 @@ impl PublishBody {
         })
     }
 
-    /// The topic.
+    /// The name as it was given, whatever alias a subscriber has for it.
     #[must_use]
     pub fn topic(&self) -> &str {
         str::from_utf8(&self.encoded[2..self.topic_bytes]).expect("it was written from a string")

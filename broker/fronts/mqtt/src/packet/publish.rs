@@ -5,7 +5,7 @@ use millrace_types::Qos;
 
 use super::UserProperties;
 
-/// PUBLISH.
+/// One message on its way from a client to the server, or back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Publish {
     /// Without wildcards. Empty only together with a topic alias.
