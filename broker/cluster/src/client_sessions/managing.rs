@@ -165,9 +165,10 @@ impl Cluster {
 
     fn shown_session(&self, session: ClientSummary) -> v1::ClientSessionSummary {
         let view = self.broker().catalogue().borrow().clone();
-        let node = session.node.map(|node| match view.roster().node(node) {
-            Some(known) => broker_name(&known.facts),
-            None => node.to_string(),
+        let node = session.node.map(|node| {
+            let name = view.roster().node(node).map(|it| broker_name(&it.facts));
+            let name = name.filter(|it| !it.is_empty());
+            name.unwrap_or_else(|| node.to_string())
         });
         v1::ClientSessionSummary {
             exchange: session.exchange.to_string(),
