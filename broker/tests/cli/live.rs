@@ -37,7 +37,7 @@ fn a_last_value_is_set_listed_read_and_deleted() {
         ("last-values get devices.7.config", 4),
         ("last-values -e topic/none", 4),
         ("last-values delete devices.#", 2),
-        ("last-values set empty", 2),
+        ("last-values set a --message=", 2),
         ("last-values get a --ttl 1s", 2),
         ("last-values -e queue/q", 2),
         ("watch #.a", 2),
