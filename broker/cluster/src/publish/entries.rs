@@ -87,7 +87,7 @@ impl Entries {
         self.requires_route = true;
     }
 
-    /// Replaces the subject of the single messages. Their amount stays as the client has counted it.
+    /// Replaces the subject of the single messages. Their amount stays as the client counts it.
     pub(crate) fn set_subject(&mut self, subject: &str) {
         for message in &mut self.messages {
             subject.clone_into(&mut message.subject);
