@@ -74,7 +74,7 @@ impl LiveMessage {
         }
     }
 
-    /// True if a message is due after `now`. Only queues can hold it back, so no subscriber gets it.
+    /// True if a message is due after `now`. Only queues can hold it back; no subscriber gets it.
     #[must_use]
     pub fn is_delayed(message: &v1::Message, now: Wall) -> bool {
         message.deliver_at.is_some_and(|due| marks::wall(due) > now)
