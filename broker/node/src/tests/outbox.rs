@@ -54,6 +54,19 @@ impl Running {
         self.broker.connect_client("", connect).await.unwrap()
     }
 
+    /// As `killed`. Sessions keep their node, and with it the lock of its directory.
+    async fn killed_with(self, sessions: Vec<ClientSession>) -> Self {
+        let old = Arc::downgrade(&self.broker.node);
+        self.broker.abort().await;
+        drop(sessions);
+        until("the node is gone", || async { old.strong_count() == 0 }).await;
+        Self {
+            broker: Broker::start(self.options.clone()).unwrap(),
+            options: self.options,
+            dir: self.dir,
+        }
+    }
+
     /// The sum of a figure over the data shards.
     async fn sum_of_shards(&self, figure: fn(&millrace_engine::Shard) -> u64) -> u64 {
         let shards = (1..=self.options.shards).map(ShardId::new);
@@ -86,7 +99,7 @@ async fn wills_of_a_killed_node_leave_in_batches_though_their_targets_alternate(
     }
     let before = node.sum_of_shards(|shard| shard.applied().get()).await;
 
-    let node = node.killed().await;
+    let node = node.killed_with(sessions).await;
     until("it serves", || node.broker.has_level(LIVE_LEVEL)).await;
     for queue in [even, odd] {
         node.until_ready(queue, CLIENTS / 2).await;
