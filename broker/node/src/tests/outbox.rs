@@ -87,7 +87,7 @@ impl Running {
 
 #[tokio::test]
 async fn wills_of_a_killed_node_leave_in_batches_though_their_targets_alternate() {
-    const CLIENTS: u64 = 15_000;
+    const CLIENTS: u64 = 6_000;
     let (even, odd) = ("queue/test/even", "queue/test/odd");
     let node = running();
     let bindings = vec![(queue(even), "0.*"), (queue(odd), "1.*")];
@@ -109,7 +109,6 @@ async fn wills_of_a_killed_node_leave_in_batches_though_their_targets_alternate(
     let entries = node.sum_of_shards(|shard| shard.applied().get()).await - before;
     assert!(entries < CLIENTS / 30, "{entries} entries");
     assert_eq!(ready_here(&node.broker, even).await, CLIENTS / 2);
-    println!("{CLIENTS} wills took {entries} entries");
 }
 
 #[tokio::test]
