@@ -87,7 +87,7 @@ public class Tasks {
 
   /** Plays both the service that asks and the one that answers. */
   private static void ask(Client client) {
-    // task: Ask and answer
+    // task: Request and reply
     var answering = client.work("queue/rates", question -> question.reply(Message.of("1.08")));
 
     var rate = client.request("queue/rates", Message.of("EUR"), Duration.ofSeconds(30));

@@ -113,7 +113,7 @@ func receive(ctx context.Context, client *millrace.Client) error {
 func ask(ctx context.Context, client *millrace.Client) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	// task: Ask and answer
+	// task: Request and reply
 	go client.Work(ctx, "queue/rates", func(ctx context.Context, question *millrace.Delivery) error {
 		return question.Reply(ctx, millrace.Message{Payload: []byte("1.08")})
 	})

@@ -56,7 +56,7 @@ for await (const event of client.read("topic/orders", { from: "earliest", follow
 }
 // end
 
-// task: Ask and answer
+// task: Request and reply
 const done = new AbortController();
 const lookUp = (question) => question.reply("1.08");
 const answering = client.work("queue/rates", lookUp, { signal: done.signal });

@@ -58,7 +58,7 @@ async def receive(client: Client) -> None:
 async def ask(client: Client) -> None:
     """Plays both the service that asks and the one that answers."""
 
-    # task: Ask and answer
+    # task: Request and reply
     async def look_up(question: Delivery) -> None:
         await question.reply("1.08")
 

@@ -110,7 +110,7 @@ async fn receive(client: &Client) -> Result<()> {
 
 /// Plays both the service that asks and the one that answers.
 async fn ask(client: &Client) -> Result<()> {
-    // task: Ask and answer
+    // task: Request and reply
     async fn look_up(question: Arc<Delivery>) -> Result<(), Failure> {
         question.reply(message("1.08")).await?;
         Ok(())
