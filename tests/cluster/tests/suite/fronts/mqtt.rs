@@ -65,7 +65,8 @@ impl<L: Library> Front for Mqtt<L> {
     // Publishers send the user property `x-dedup-id`, so each message is stored once.
     const HABITS: Habits = Habits {
         unauthenticated: "0x86",
-        unauthorized: "0x87",
+        // A client cannot name another namespace, and its own lacks the listener's exchange.
+        unauthorized: "0x83",
         over_quota: "0x97",
         ..Grpc::HABITS
     };

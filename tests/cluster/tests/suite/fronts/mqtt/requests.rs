@@ -1,7 +1,7 @@
 //! Workers that know nothing of MQTT reply to its requests.
 
 use anyhow::{Context as _, Result, ensure};
-use millrace_client::{Client, ConsumerOptions, Message, PublisherOptions};
+use millrace_client::{Client, ConsumerOptions, Message};
 use millrace_test_kit::nodes::Nodes;
 use millrace_test_kit::{ports, program};
 
@@ -48,11 +48,9 @@ async fn work(client: Client) -> Result<()> {
         let request = &delivery.message;
         let reply = Message {
             payload: [b"grpc: ", &request.payload[..]].concat().into(),
-            correlation_id: request.correlation_id.clone(),
             ..Message::default()
         };
-        let publisher = client.publisher(request.reply_to.clone(), PublisherOptions::default());
-        publisher.publish(reply).await?;
+        delivery.reply(reply).await?;
         delivery.accept().await?;
     }
 }
