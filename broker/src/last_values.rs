@@ -34,7 +34,7 @@ const PREVIEW_CHARS: usize = 48;
 
 /// What `millrace last-values` does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Action {
+enum ValueAction {
     /// List the last values of the subjects that match a pattern
     List,
     /// Print the last value of one subject
@@ -61,7 +61,7 @@ enum Format {
 pub(crate) struct Args {
     /// What to do
     #[arg(value_enum, default_value = "list", value_name = "ACTION")]
-    action: Action,
+    action: ValueAction,
     /// The subject. With `list`: a pattern, with * for one word and, at the end, # for any number
     /// of words; without one, all are listed
     #[arg(value_name = "SUBJECT")]
@@ -98,14 +98,14 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let named = args.subject.as_deref().unwrap_or("#");
     let client = args.connection.client()?;
     match args.action {
-        Action::List => {
+        ValueAction::List => {
             let (filter, format) = (args.subjects.filter(named)?, Format::Table);
             if print(&args, &client, &filter, args.format.unwrap_or(format)).await? == 0 {
                 tell::line(format_args!("{exchange} has no such last values"));
             }
             Ok(())
         }
-        Action::Get => {
+        ValueAction::Get => {
             let filter = args.subjects.exact(named)?;
             match print(&args, &client, &filter, args.format.unwrap_or(Format::Raw)).await? {
                 0 => Err(Failure::not_found(format_args!(
@@ -115,21 +115,21 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
                 _ => Ok(()),
             }
         }
-        Action::Set | Action::Delete => change(&args, &client, &exchange, named).await,
+        ValueAction::Set | ValueAction::Delete => change(&args, &client, &exchange, named).await,
     }
 }
 
 impl Args {
     /// Refuses options that the action would ignore.
     fn check(&self) -> Result<(), Failure> {
-        let reads = matches!(self.action, Action::List | Action::Get);
+        let reads = matches!(self.action, ValueAction::List | ValueAction::Get);
         let has_content = self.message.is_some()
             || !self.header.is_empty()
             || self.content_type.is_some()
             || self.ttl.is_some();
-        let wrong = if self.subject.is_none() && self.action != Action::List {
+        let wrong = if self.subject.is_none() && self.action != ValueAction::List {
             "`get`, `set` and `delete` need a subject"
-        } else if has_content && self.action != Action::Set {
+        } else if has_content && self.action != ValueAction::Set {
             "--message, --header, --content-type and --ttl are for `set`"
         } else if self.qos.is_some() && reads {
             "--qos is for `set` and `delete`"
@@ -143,7 +143,7 @@ impl Args {
 
     fn payload(&self) -> Result<Vec<u8>, Failure> {
         let payload = match (self.action, &self.message) {
-            (Action::Delete, _) => return Ok(Vec::new()),
+            (ValueAction::Delete, _) => return Ok(Vec::new()),
             (_, Some(text)) => text.clone().into_bytes(),
             (_, None) => input::whole().map_err(|it| Failure::local("cannot read stdin", &it))?,
         };
@@ -241,7 +241,7 @@ async fn change(
     let failed = |error: Error| Failure::call(exchange, client.url(), &error);
     client.publish_last_value(request).await.map_err(failed)?;
     let done = match args.action {
-        Action::Delete => "deleted",
+        ValueAction::Delete => "deleted",
         _ => "set",
     };
     let named = terminal::inline(named);

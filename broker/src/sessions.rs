@@ -34,7 +34,7 @@ const PAGE_SESSIONS: u32 = 1000;
 
 /// What `millrace sessions` does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Action {
+enum SessionAction {
     /// List sessions with their inboxes
     List,
     /// Show the subscriptions, inbox and will of one session
@@ -57,7 +57,7 @@ enum Presence {
 pub(crate) struct Args {
     /// What to do
     #[arg(value_enum, default_value = "list", value_name = "ACTION")]
-    action: Action,
+    action: SessionAction,
     /// The client id, for all but `list`
     #[arg(value_name = "CLIENT_ID")]
     client_id: Option<String>,
@@ -72,7 +72,7 @@ pub(crate) struct Args {
     #[arg(short, long, value_name = "ADDRESS")]
     exchange: Option<String>,
     #[command(flatten)]
-    filter: Filter,
+    filter: ListOptions,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     output: ListFormat,
@@ -80,7 +80,7 @@ pub(crate) struct Args {
 
 /// The options that only `list` takes.
 #[derive(Debug, Default, PartialEq, Eq, clap::Args)]
-struct Filter {
+struct ListOptions {
     /// With `list`: all namespaces
     #[arg(short = 'A', long, conflicts_with = "exchange")]
     all_namespaces: bool,
@@ -114,8 +114,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.connection.client()?;
     let failed = |error: Error| Failure::call(&session, client.url(), &error);
     match args.action {
-        Action::List => list(&args, &client, exchange).await,
-        Action::Describe => {
+        SessionAction::List => list(&args, &client, exchange).await,
+        SessionAction::Describe => {
             let request = DescribeClientSessionRequest {
                 exchange,
                 client_id,
@@ -127,7 +127,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
                 ListFormat::Table => output::text(&shown::described_text(&found)),
             }
         }
-        Action::Delete => {
+        SessionAction::Delete => {
             let request = DeleteClientSessionRequest {
                 exchange,
                 client_id,
@@ -146,10 +146,10 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 impl Args {
     /// Refuses options that the action would ignore.
     fn check(&self) -> Result<(), Failure> {
-        let lists = self.action == Action::List;
+        let lists = self.action == SessionAction::List;
         let wrong = if lists == self.client_id.is_some() {
             "`list` takes no client id, and the other actions need one; --search filters a list"
-        } else if !lists && self.filter != Filter::default() {
+        } else if !lists && self.filter != ListOptions::default() {
             "--all-namespaces, --search, --user, --state, --with-backlog, --with-dropped and \
              --count are for `list`"
         } else {

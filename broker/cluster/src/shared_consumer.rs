@@ -23,7 +23,7 @@ use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::tasks::{Kind, draining};
 use joining::Joining;
-use member::{Member, Order};
+use member::{Member, ShareRequest};
 
 /// Upper bound of the unacknowledged messages of one member.
 pub const SHARED_WINDOW_MAX: u16 = 1_000;
@@ -51,7 +51,7 @@ pub struct SharedDelivery {
 pub struct SharedConsumer {
     queue: Address,
     /// The window of the session bounds both channels.
-    orders: mpsc::UnboundedSender<Order>,
+    orders: mpsc::UnboundedSender<ShareRequest>,
     deliveries: mpsc::UnboundedReceiver<Result<SharedDelivery, Refusal>>,
     ended: Option<Refusal>,
 }
@@ -131,26 +131,26 @@ impl SharedConsumer {
 
     /// Removes a message from the queue.
     pub fn accept(&self, tag: SharedTag) {
-        self.order(Order::Settle(tag, Settle::Accept));
+        self.order(ShareRequest::Settle(tag, Settle::Accept));
     }
 
     /// Gives a message to no other member. A group drops it; in a declared queue it becomes a dead
     /// letter.
     pub fn reject(&self, tag: SharedTag) {
         let note = "refused by a member of a shared subscription".to_owned();
-        self.order(Order::Settle(tag, Settle::Reject { note }));
+        self.order(ShareRequest::Settle(tag, Settle::Reject { note }));
     }
 
     /// Ends the member. Its other messages go to other members, and have not failed. The queue of a
     /// group is deleted unless a session still has the subscription.
     pub async fn leave(self) {
         let (done, left) = oneshot::channel();
-        self.order(Order::Leave(done));
+        self.order(ShareRequest::Leave(done));
         // The task drops the sender when it has ended, for whatever reason.
         left.await.ok();
     }
 
-    fn order(&self, order: Order) {
+    fn order(&self, order: ShareRequest) {
         // A member that has ended holds no messages.
         self.orders.send(order).ok();
     }

@@ -22,7 +22,7 @@ use crate::outcome::Outcome;
 use crate::shard::Changes;
 
 pub use change::{ExchangeLife, KeepValues, LastValueChange, NewValue, ValueAmount};
-use exchange_values::{ExchangeValues, Fault, Value};
+use exchange_values::{ExchangeValues, Value, ValueFault};
 pub use search::{FOUND_MAX, FoundValues, ValueSearch};
 
 /// Upper bound of the last values of all namespaces in one shard. Each takes about 120 bytes of
@@ -139,7 +139,7 @@ impl LastValueTable {
         new: &NewValue,
         body: Option<Offset>,
         at: &mut ValueContext<'_>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), ValueFault> {
         let (life, now) = (&keep.exchange, at.stamp.wall);
         let subject: Arc<str> = new.subject.as_str().into();
         let exchange = self.exchanges.get(life);
@@ -148,7 +148,7 @@ impl LastValueTable {
         // The outbox has acknowledged its messages already, and cannot refuse them any more.
         let can_refuse = matches!(keep.source, LiveSource::Node { .. });
         if can_refuse && old.is_some_and(|old| old.supersedes(new, now)) {
-            return Err(Fault::Superseded);
+            return Err(ValueFault::Superseded);
         }
         let old_size = old.and_then(|old| at.held.size(old.body?));
         let room = self.check_room(keep, old_size, new.size);
@@ -179,17 +179,17 @@ impl LastValueTable {
         keep: &KeepValues,
         old: Option<u32>,
         new: Option<u32>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), ValueFault> {
         let Some(new) = new.filter(|new| Some(*new) > old) else {
             return Ok(());
         };
         let used = self.namespaces.get(&keep.exchange.namespace());
         let used = used.copied().unwrap_or_default();
         match old {
-            None if self.total.count >= SHARD_VALUES_MAX => Err(Fault::ShardFull),
-            None if used.count >= keep.limit.count => Err(Fault::TooMany),
+            None if self.total.count >= SHARD_VALUES_MAX => Err(ValueFault::ShardFull),
+            None if used.count >= keep.limit.count => Err(ValueFault::TooMany),
             _ if used.bytes + u64::from(new - old.unwrap_or(0)) > keep.limit.bytes => {
-                Err(Fault::TooLarge)
+                Err(ValueFault::TooLarge)
             }
             _ => Ok(()),
         }

@@ -70,7 +70,8 @@ pub(crate) struct ClientSessions {
 }
 
 impl Node {
-    /// Number of the shards that hold sessions. Shards that were added after the founding hold none.
+    /// Number of the shards that hold sessions. Shards that were added after the founding hold
+    /// none.
     pub(crate) fn home_shards_len(&self) -> u32 {
         self.disk.data_dir.data_shards().min(HOME_SHARDS_MAX)
     }

@@ -310,7 +310,7 @@ pub enum Step {
     Device {
         /// Index of the device.
         device: usize,
-        /// What it does.
+        /// The next step of the device.
         call: DeviceCall,
     },
     /// A person changes what a queue holds or does.

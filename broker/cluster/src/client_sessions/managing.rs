@@ -76,8 +76,8 @@ impl Cluster {
     /// One session with its subscriptions, inbox and will. Needs the right `browse`.
     ///
     /// # Errors
-    /// `NO_SUCH_SESSION`, `INVALID_ARGUMENT`, `FORBIDDEN`; a retryable refusal if the session's shard
-    /// has no leader.
+    /// `NO_SUCH_SESSION`, `INVALID_ARGUMENT`, `FORBIDDEN`; a retryable refusal if the session's
+    /// shard has no leader.
     pub async fn describe_client_session(
         &self,
         caller: &Caller,

@@ -42,11 +42,11 @@ pub(super) struct Joining {
     exchange: Address,
     pub(super) queue: Address,
     /// `None` for a declared queue.
-    pub(super) group: Option<Group>,
+    pub(super) group: Option<SharedGroup>,
     window: u16,
 }
 
-pub(super) struct Group {
+pub(super) struct SharedGroup {
     pub(super) filter: SubjectFilter,
     pub(super) rights: SubjectRights,
 }
@@ -63,7 +63,7 @@ impl Joining {
         let group = match target {
             SharedTarget::Group { filter, .. } => {
                 let rights = cluster.subject_rights(caller, exchange);
-                Some(Group { filter, rights })
+                Some(SharedGroup { filter, rights })
             }
             SharedTarget::Queue(_) => None,
         };
@@ -78,7 +78,7 @@ impl Joining {
     }
 
     pub(super) async fn join(&mut self) -> Result<Consumer, Refusal> {
-        let Some(Group { filter, rights }) = &mut self.group else {
+        let Some(SharedGroup { filter, rights }) = &mut self.group else {
             if self.queue.name().starts_with(GROUP_QUEUE_PREFIX) {
                 let text = "the queue of a group is only joined with $share";
                 return Err(Refusal::new(ErrorCode::Forbidden, text));

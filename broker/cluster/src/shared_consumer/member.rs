@@ -13,7 +13,7 @@ use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use super::joining::{Group, Joining, SESSION_TTL};
+use super::joining::{Joining, SESSION_TTL, SharedGroup};
 use super::{SHARED_WINDOW_MAX, SharedDelivery, SharedTag};
 use crate::consumer::Consumer;
 use crate::tasks::draining;
@@ -24,7 +24,7 @@ const REJOIN_PAUSE: Duration = Duration::from_millis(100);
 
 /// What the handle asks of the task.
 #[derive(Debug)]
-pub(super) enum Order {
+pub(super) enum ShareRequest {
     Settle(SharedTag, Settle),
     /// The sender is dropped when the member has left.
     Leave(oneshot::Sender<()>),
@@ -32,7 +32,7 @@ pub(super) enum Order {
 
 pub(super) struct Member {
     joining: Joining,
-    orders: mpsc::UnboundedReceiver<Order>,
+    orders: mpsc::UnboundedReceiver<ShareRequest>,
     deliveries: mpsc::UnboundedSender<Result<SharedDelivery, Refusal>>,
     /// The deliveries of the present session that are not settled. Other tags are ignored.
     held: BTreeSet<Bytes>,
@@ -55,7 +55,7 @@ enum End {
 impl Member {
     pub(super) const fn new(
         joining: Joining,
-        orders: mpsc::UnboundedReceiver<Order>,
+        orders: mpsc::UnboundedReceiver<ShareRequest>,
         deliveries: mpsc::UnboundedSender<Result<SharedDelivery, Refusal>>,
     ) -> Self {
         Self {
@@ -120,8 +120,8 @@ impl Member {
                     }
                     for order in orders.drain(..) {
                         match order {
-                            Order::Settle(SharedTag(tag), settle) => self.gather(tag, settle),
-                            Order::Leave(done) => return End::Left(done),
+                            ShareRequest::Settle(SharedTag(tag), settle) => self.gather(tag, settle),
+                            ShareRequest::Leave(done) => return End::Left(done),
                         }
                     }
                 }
@@ -153,7 +153,7 @@ impl Member {
                 self.gather(one.tag, Settle::Reject { note });
                 continue;
             };
-            if let Some(Group { filter, rights }) = &mut self.joining.group {
+            if let Some(SharedGroup { filter, rights }) = &mut self.joining.group {
                 // A binding takes more than its filter: first words with `$`, any word in place of
                 // a word `*`, and messages by their further keys.
                 if !filter.matches(&message.subject) {

@@ -37,7 +37,7 @@ pub enum ClientCommand {
     /// Puts messages into the inboxes that have a matching subscription. It may take only the first
     /// ones, so a source must know the outcome before it sends later numbers.
     Deliver {
-        /// Who has numbered the messages.
+        /// The sender that has numbered the messages.
         source: LiveSource,
         /// The exchange that they were published to.
         exchange: Address,
@@ -56,7 +56,7 @@ pub enum ClientCommand {
     Delete {
         /// The exchange of the session.
         exchange: Address,
-        /// Its client id.
+        /// Names the session within the exchange.
         client_id: String,
         /// A session with a higher [`super::StoredSession::number`] stays.
         upto: u64,

@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 
 use millrace_types::{Address, Elapsed, LiveSource, Offset, Qos, Refusal, Wall};
 
-use super::inbox::Reference;
+use super::inbox::InboxReference;
 use super::index::{ClientUsage, Subscriber};
 use super::limits::{CLIENT_WORK_MAX, NAMESPACE_REFERENCES_MAX, OFFERS_MAX, REFERENCES_ASSURED};
-use super::stored::{Passed, forgettable};
+use super::stored::{DeliveredUpTo, forgettable};
 use super::{ClientOutcome, ClientTable, Offer, Work};
 use crate::refusal::invalid;
 
@@ -102,7 +102,7 @@ impl ClientTable {
             };
             let mut ids: Vec<u32> = own.iter().filter_map(|it| it.id).collect();
             ids.dedup();
-            let message = Reference {
+            let message = InboxReference {
                 body,
                 bytes: offer.bytes,
                 qos: offer.qos.min(best.qos),
@@ -135,7 +135,7 @@ impl ClientTable {
                 passed.remove(&idle);
             }
         }
-        passed.insert(source, Passed { number, at });
+        passed.insert(source, DeliveredUpTo { number, at });
     }
 }
 

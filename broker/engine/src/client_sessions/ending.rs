@@ -9,7 +9,7 @@ use millrace_types::{Address, Elapsed, LiveSource, Wall};
 
 use super::limits::SESSION_WORK;
 use super::session::Will;
-use super::stored::Gone;
+use super::stored::HostLoss;
 use super::{ClientHost, ClientTable, ConnectionEnd, Farewell, StoredClients, Work};
 use crate::outbox::Outgoing;
 use crate::shard::NUMBERS_PER_MS;
@@ -80,7 +80,7 @@ impl ClientTable {
             false => farewell,
         };
         if stored.gone.is_none_or(|gone| gone.upto < upto) {
-            stored.gone = Some(Gone { upto, farewell });
+            stored.gone = Some(HostLoss { upto, farewell });
         }
         true
     }

@@ -46,7 +46,7 @@ pub struct InboxEntry {
 
 /// One session's reference to a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Reference {
+pub(super) struct InboxReference {
     pub(super) body: Offset,
     pub(super) bytes: u32,
     pub(super) qos: Qos,
@@ -58,7 +58,7 @@ pub(super) struct Reference {
 
 /// The size beyond which an inbox does not grow.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Capacity {
+pub(super) struct InboxCapacity {
     pub(super) messages: usize,
     pub(super) bytes: u64,
 }
@@ -67,8 +67,8 @@ pub(super) struct Capacity {
 pub(super) struct Inbox {
     /// The number of the next message that enters the window.
     next: u64,
-    window: VecDeque<Numbered>,
-    waiting: VecDeque<Reference>,
+    window: VecDeque<WindowEntry>,
+    waiting: VecDeque<InboxReference>,
     /// When to look for expired messages among the waiting ones.
     sweep_at: Option<Elapsed>,
     /// Number of messages that were dropped for lack of room.
@@ -84,10 +84,10 @@ pub(super) struct Inbox {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Numbered {
+struct WindowEntry {
     number: u64,
     stage: Stage,
-    message: Reference,
+    message: InboxReference,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,7 +100,7 @@ enum Stage {
     Received,
 }
 
-impl Reference {
+impl InboxReference {
     fn expiry(&self) -> Option<Wall> {
         Some(self.expires).filter(|at| *at != Wall::default())
     }
@@ -161,7 +161,12 @@ impl Inbox {
 
     /// Adds a message, for which the oldest waiting ones make room. An inbox that is above its
     /// capacity keeps its size: a client loses no backlog by being away for a moment.
-    pub(super) fn push(&mut self, message: Reference, capacity: Capacity, work: &mut Work<'_>) {
+    pub(super) fn push(
+        &mut self,
+        message: InboxReference,
+        capacity: InboxCapacity,
+        work: &mut Work<'_>,
+    ) {
         let messages_max = capacity.messages.max(self.len());
         let bytes_max = capacity.bytes.max(self.bytes);
         self.bytes += u64::from(message.bytes);
@@ -189,7 +194,7 @@ impl Inbox {
                 self.waiting.push_front(message);
                 break;
             } else {
-                self.window.push_back(Numbered {
+                self.window.push_back(WindowEntry {
                     number: self.next,
                     stage: Stage::Fresh,
                     message,
@@ -230,11 +235,11 @@ impl Inbox {
     /// The connection has ended. Messages that were never sent wait again; the others are repeats.
     pub(super) fn close_window(&mut self, sent_end: Option<u64>, work: &mut Work<'_>) {
         work.spend(self.window.len());
-        let is_unsent = |it: &Numbered| {
+        let is_unsent = |it: &WindowEntry| {
             it.stage == Stage::Fresh && sent_end.is_some_and(|end| it.number >= end)
         };
         while self.window.back().is_some_and(is_unsent)
-            && let Some(Numbered { message, .. }) = self.window.pop_back()
+            && let Some(WindowEntry { message, .. }) = self.window.pop_back()
         {
             self.window_bytes -= u64::from(message.bytes);
             self.plan_sweep(&message, work);
@@ -268,14 +273,14 @@ impl Inbox {
         if !numbers.is_sorted_by(|a, b| a < b) || self.next > u64::MAX / 2 {
             return Err(DecodeError::Inconsistent("inbox numbers are not in order"));
         }
-        let size = |message: &Reference| u64::from(message.bytes);
+        let size = |message: &InboxReference| u64::from(message.bytes);
         self.window_bytes = self.window.iter().map(|it| size(&it.message)).sum();
         self.bytes = self.window_bytes + self.waiting.iter().map(size).sum::<u64>();
         Ok(())
     }
 
     /// Releases a message that was never sent, and counts it as expired or as dropped.
-    fn give_up(&mut self, message: &Reference, work: &mut Work<'_>) {
+    fn give_up(&mut self, message: &InboxReference, work: &mut Work<'_>) {
         let (own, all) = match message.is_expired(work.proven) {
             true => (&mut self.expired, &mut work.counts.dropped_expired),
             false => (&mut self.dropped, &mut work.counts.dropped_full),
@@ -284,12 +289,12 @@ impl Inbox {
         self.release(message, work);
     }
 
-    fn release(&mut self, message: &Reference, work: &mut Work<'_>) {
+    fn release(&mut self, message: &InboxReference, work: &mut Work<'_>) {
         self.bytes -= u64::from(message.bytes);
         work.release(message.body);
     }
 
-    fn plan_sweep(&mut self, message: &Reference, work: &Work<'_>) {
+    fn plan_sweep(&mut self, message: &InboxReference, work: &Work<'_>) {
         if let Some(expires) = message.expiry() {
             let left_ms = expires.plus_millis(1).millis_since(work.proven);
             let at = work.stamp.elapsed.plus_millis(left_ms.max(SWEEP_MS_MIN));

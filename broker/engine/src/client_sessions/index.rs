@@ -1,4 +1,4 @@
-//! What is computed from the stored sessions to find, count and wake them.
+//! Indexes that are computed from the stored sessions to find, count and wake them.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;

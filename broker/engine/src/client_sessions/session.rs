@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use millrace_types::{Elapsed, Offset, SubjectFilter, SubjectSubscription, Wall};
 use serde::{Deserialize, Serialize};
 
-use super::inbox::{Capacity, Inbox};
+use super::inbox::{Inbox, InboxCapacity};
 use super::limits::{
     CONNECTED_INBOX_BYTES_MAX, CONNECTED_INBOX_MESSAGES_MAX, DRAIN_GRACE_MS, INBOX_BYTES_MAX,
     INBOX_MESSAGES_MAX, WINDOW_FACTOR, WINDOW_MESSAGES_MAX, WINDOW_MESSAGES_MIN,
@@ -215,12 +215,12 @@ impl StoredSession {
         all.into_iter().flatten().min()
     }
 
-    pub(super) const fn capacity(&self) -> Capacity {
+    pub(super) const fn capacity(&self) -> InboxCapacity {
         let (messages, bytes) = match self.presence {
             Presence::Connected(_) => (CONNECTED_INBOX_MESSAGES_MAX, CONNECTED_INBOX_BYTES_MAX),
             Presence::Absent(_) => (INBOX_MESSAGES_MAX, INBOX_BYTES_MAX),
         };
-        Capacity { messages, bytes }
+        InboxCapacity { messages, bytes }
     }
 
     /// Fills the window if the client is connected, and notes the news.

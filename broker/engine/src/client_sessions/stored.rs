@@ -32,12 +32,12 @@ pub(super) struct StoredExchange {
     pub(super) revision: u64,
     /// True while its last sessions are being removed. The address may be in use again.
     pub(super) is_removed: bool,
-    pub(super) passed: BTreeMap<LiveSource, Passed>,
+    pub(super) passed: BTreeMap<LiveSource, DeliveredUpTo>,
 }
 
 /// The last message of a source that was delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Passed {
+pub(super) struct DeliveredUpTo {
     pub(super) number: u64,
     pub(super) at: Elapsed,
 }
@@ -46,7 +46,7 @@ pub(super) struct Passed {
 pub(super) struct StoredHost {
     pub(super) last: Option<LastBatch>,
     /// Set while connections of the host are being ended.
-    pub(super) gone: Option<Gone>,
+    pub(super) gone: Option<HostLoss>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +58,7 @@ pub(super) struct LastBatch {
 
 /// The connections of a host that end, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Gone {
+pub(super) struct HostLoss {
     /// The latest epoch that ends.
     pub(super) upto: u64,
     pub(super) farewell: Farewell,

@@ -44,13 +44,13 @@ pub(super) struct Passed {
     pub(super) number: Option<u64>,
     /// The refused values of the last command, by number, so that a repetition has the same
     /// outcome.
-    pub(super) faults: Vec<(u64, Fault)>,
+    pub(super) faults: Vec<(u64, ValueFault)>,
     heard: Elapsed,
 }
 
 /// Why a value was not stored. Variants keep their positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Fault {
+pub(super) enum ValueFault {
     TooMany,
     TooLarge,
     ShardFull,
@@ -97,13 +97,13 @@ impl Value {
 }
 
 impl Passed {
-    pub(super) fn fault(&self, number: u64) -> Option<Fault> {
+    pub(super) fn fault(&self, number: u64) -> Option<ValueFault> {
         let at = self.faults.binary_search_by_key(&number, |it| it.0).ok()?;
         Some(self.faults.get(at)?.1)
     }
 }
 
-impl Fault {
+impl ValueFault {
     pub(super) fn refusal(self, keep: &KeepValues) -> Refusal {
         let address = &keep.exchange.address;
         let namespace = || format!("namespace {}", address.namespace());

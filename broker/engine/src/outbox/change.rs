@@ -50,7 +50,7 @@ pub struct LaneTarget {
 /// What kind of log a target is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum TargetKind {
-    /// A queue.
+    /// The target is a queue that is bound to the exchange.
     Queue,
     /// A partition of a stored topic.
     Partition,

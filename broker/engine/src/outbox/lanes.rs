@@ -32,7 +32,7 @@ pub struct LaneMessage {
 pub(super) struct Lanes {
     /// One past the highest number that a lane has given.
     end: u64,
-    lanes: Chunks<LogId, Lane>,
+    lanes: Chunks<LogId, TargetLane>,
     /// Body and size, by target and number.
     messages: Chunks<(LogId, u64), (Offset, u32)>,
     bytes: u64,
@@ -41,7 +41,7 @@ pub(super) struct Lanes {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Lane {
+struct TargetLane {
     target: LaneTarget,
     next: u64,
     messages: u64,
@@ -104,7 +104,7 @@ impl Lanes {
         let log = target.log;
         let mut lane = self.lanes.get(&log).copied().unwrap_or_else(|| {
             changes.effects.push(Effect::OutboxDue { lane: Some(log) });
-            Lane {
+            TargetLane {
                 target,
                 next: self.end.max(floor),
                 messages: 0,

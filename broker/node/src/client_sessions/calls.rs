@@ -13,7 +13,7 @@ use millrace_engine::outcome::Outcome;
 use millrace_types::{Address, Offset, Refusal, ShardId, SubjectSubscription};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::feeds::Collected;
+use super::feeds::PollResult;
 use super::managing::{ClientDetails, ClientPage, ClientSearch};
 use super::order::unexpected;
 use crate::node::{Node, not_leader};
@@ -123,7 +123,8 @@ impl<'de> Deserialize<'de> for WholeBytes {
 }
 
 impl Node {
-    /// Makes one attempt to ask the leader of a shard. It ends early if another node takes the lead.
+    /// Makes one attempt to ask the leader of a shard. It ends early if another node takes the
+    /// lead.
     pub(super) async fn call_home(
         &self,
         shard: ShardId,
@@ -249,7 +250,7 @@ impl Node {
             false => self.ask(shard, collect()).await??,
         };
         if !poll.opens
-            && let Collected::Nothing(news) = &mut collected
+            && let PollResult::Nothing(news) = &mut collected
         {
             tokio::select! {
                 biased;
@@ -260,8 +261,8 @@ impl Node {
             }
         }
         let (mut answer, uses) = match collected {
-            Collected::News(answer, uses) => (*answer, uses),
-            Collected::Nothing(_) => Default::default(),
+            PollResult::News(answer, uses) => (*answer, uses),
+            PollResult::Nothing(_) => Default::default(),
         };
         let offsets: Vec<Offset> = uses.keys().copied().collect();
         let records = self.read_held_records(shard, &offsets).await?;

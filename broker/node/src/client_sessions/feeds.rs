@@ -57,7 +57,7 @@ struct Feed {
 }
 
 /// What a poll has found.
-pub(super) enum Collected {
+pub(super) enum PollResult {
     /// An answer without its bodies, and how often it refers to each of them.
     News(Box<FeedAnswer>, BTreeMap<Offset, usize>),
     /// Resolves when there may be news; fails when another poll has taken the place.
@@ -188,7 +188,7 @@ impl Feeds {
         shard: ShardId,
         poll: &FeedPoll,
         table: &ClientTable,
-    ) -> Result<Collected, Refusal> {
+    ) -> Result<PollResult, Refusal> {
         let collected = self.with(shard, |all| all.feed(poll)?.collect(table));
         collected.flatten().ok_or_else(|| not_leader(shard, None))
     }
@@ -223,7 +223,7 @@ impl Feed {
 
     /// `None` if the node has a connection that this replica does not know yet, so that the replica
     /// is behind or has been replaced as leader.
-    fn collect(&mut self, table: &ClientTable) -> Option<Collected> {
+    fn collect(&mut self, table: &ClientTable) -> Option<PollResult> {
         let mut draft = AnswerDraft::default();
         while draft.bytes < ANSWER_BYTES_TARGET
             && draft.items < ANSWER_ITEMS_TARGET
@@ -251,12 +251,12 @@ impl Feed {
         if is_empty && self.due.is_empty() {
             let (parked, news) = oneshot::channel();
             self.parked = Some(parked);
-            return Some(Collected::Nothing(news));
+            return Some(PollResult::Nothing(news));
         }
         if !self.due.is_empty() {
             self.wake();
         }
-        Some(Collected::News(Box::new(answer), draft.uses))
+        Some(PollResult::News(Box::new(answer), draft.uses))
     }
 }
 

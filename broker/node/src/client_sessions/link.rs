@@ -53,13 +53,13 @@ pub(super) struct LinkState {
 }
 
 /// How a connection leaves its session.
-pub(super) struct Leaving {
+pub(super) struct Departure {
     pub(super) farewell: Farewell,
     pub(super) expiry: Option<Duration>,
     pub(super) reply: OrderReply,
 }
 
-impl From<Farewell> for Leaving {
+impl From<Farewell> for Departure {
     fn from(farewell: Farewell) -> Self {
         Self {
             farewell,
@@ -159,7 +159,7 @@ impl HomeLink {
     }
 
     /// Disconnects a connection, unless that has happened.
-    pub(super) fn close(&self, epoch: u64, leaving: Leaving) {
+    pub(super) fn close(&self, epoch: u64, leaving: Departure) {
         let mut state = self.state();
         if let Some(mailbox) = state.connections.remove(&epoch) {
             state.disconnect(epoch, &mailbox, leaving);
@@ -213,7 +213,7 @@ impl HomeLink {
 }
 
 impl LinkState {
-    fn disconnect(&mut self, epoch: u64, mailbox: &Mailbox, leaving: Leaving) {
+    fn disconnect(&mut self, epoch: u64, mailbox: &Mailbox, leaving: Departure) {
         self.fetches.remove(&epoch);
         let change = ClientChange::Disconnect {
             epoch,

@@ -203,8 +203,8 @@ impl Broker {
         }
     }
 
-    /// Ends a session and its connection, and sends its will. Returns the session as it was a moment
-    /// before.
+    /// Ends a session and its connection, and sends its will. Returns the session as it was a
+    /// moment before.
     ///
     /// # Errors
     /// As `describe_client`.

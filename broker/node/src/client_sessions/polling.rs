@@ -1,10 +1,10 @@
 //! Fetches from the leader of a home shard what this node's connections wait for.
 //!
 //! A poll carries the new fetches and waits at the leader, which answers each fetch once. A second
-//! poll may overlap it, so that new fetches need not wait; the order of the answers does not matter,
-//! because a connection has one fetch at a time. After any failure the node begins a new feed with
-//! the fetches of all connections. The mailboxes know their positions, so nothing is skipped or
-//! repeated.
+//! poll may overlap it, so that new fetches need not wait; the order of the answers does not
+//! matter, because a connection has one fetch at a time. After any failure the node begins a new
+//! feed with the fetches of all connections. The mailboxes know their positions, so nothing is
+//! skipped or repeated.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -73,7 +73,7 @@ pub(super) async fn guard_lease(node: Arc<Node>, link: Arc<HomeLink>) {
         let left = (confirmed + LEASE).saturating_duration_since(node.host.now());
         if left.is_zero() {
             tracing::warn!(shard = %link.shard, connections,
-                "no leader of the shard answers; the clients whose sessions it has are disconnected");
+                "no leader of the shard answers; the clients of its sessions are disconnected");
             link.close_all(&SessionEnd::CutOff, Farewell::WithWill);
         } else {
             node.host.sleep(left).await;

@@ -75,7 +75,7 @@ async fn decide(node: &Node, link: &HomeLink, number: &mut u64) -> DecidedBatch 
             Err(refusal) => refusal,
         };
         if !has_logged && !refusal.code.is_retryable() && refusal.applied == Applied::No {
-            tracing::error!(shard = %link.shard, %refusal, "changes of client sessions are refused");
+            tracing::error!(shard = %link.shard, %refusal, "changes of sessions are refused");
             has_logged = true;
         }
         link.state().orders.drop_cancelled();

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use super::api::{ClientConfirm, ClientEvent, ConnectClient, SessionEnd, StoredDelivery, Want};
 use super::connecting::{Attachment, record_of};
-use super::link::Leaving;
+use super::link::Departure;
 use super::mailbox::Fetched;
 use super::order::{OrderReply, SessionOrder};
 use super::overlap::{Overlap, Path};
@@ -124,9 +124,10 @@ impl ClientSession {
         self.confirm(ClientChange::Received { epoch, number })
     }
 
-    /// Publishes a message through the shard's outbox, unless the session has its packet id already;
-    /// then it confirms with false. Waits only for capacity. If the future is dropped, nothing is
-    /// published. After a refusal, publishes are refused until its confirmation has been awaited.
+    /// Publishes a message through the shard's outbox, unless the session has its packet id
+    /// already; then it confirms with false. Waits only for capacity. If the future is dropped,
+    /// nothing is published. After a refusal, publishes are refused until its confirmation has been
+    /// awaited.
     pub async fn publish_once(&mut self, packet_id: u16, message: LiveMessage) -> ClientConfirm {
         let (bytes, record) = match record_of(&message) {
             Ok(encoded) => encoded,
@@ -177,7 +178,7 @@ impl ClientSession {
     /// are committed, or after two seconds; they are made also if nobody waits.
     pub async fn disconnect(self, farewell: Farewell, expiry: Option<Duration>) {
         let (reply, committed) = oneshot::channel();
-        let leaving = Leaving {
+        let leaving = Departure {
             farewell,
             expiry,
             reply: OrderReply::Answer(reply),

@@ -12,12 +12,12 @@ use tokio::sync::oneshot;
 use crate::node::{Node, draining};
 use crate::pumps::Pumps;
 
-type Readers = Vec<oneshot::Sender<Result<LogIndex, Refusal>>>;
+type WaitingReads = Vec<oneshot::Sender<Result<LogIndex, Refusal>>>;
 
 /// The readers that wait for the next confirmation. A shard is here as long as its task runs.
 #[derive(Debug, Default)]
 pub(crate) struct ReadBarriers {
-    waiting: Mutex<BTreeMap<ShardId, Readers>>,
+    waiting: Mutex<BTreeMap<ShardId, WaitingReads>>,
     /// Number of confirmations so far.
     #[cfg(test)]
     pub(crate) rounds: std::sync::atomic::AtomicU64,
@@ -31,7 +31,7 @@ struct Rounds {
 }
 
 impl ReadBarriers {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ShardId, Readers>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ShardId, WaitingReads>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -71,7 +71,7 @@ impl Rounds {
         }
     }
 
-    fn take(&mut self) -> Option<(ShardId, Readers)> {
+    fn take(&mut self) -> Option<(ShardId, WaitingReads)> {
         let mut waiting = self.node.barriers.lock();
         let shard = self.shard.take()?;
         let readers = waiting.remove(&shard).filter(|it| !it.is_empty())?;

@@ -67,7 +67,7 @@ struct Waiting {
 }
 
 /// The task of one shard and exchange.
-struct Lane {
+struct ValueLane {
     node: Arc<Node>,
     source: LiveSource,
     shards: u32,
@@ -141,7 +141,7 @@ impl Node {
                 let key = Some(place.key().clone());
                 place.insert(VecDeque::from([waiting]));
                 drop(state);
-                let lane = Lane {
+                let lane = ValueLane {
                     node: Arc::clone(self),
                     source,
                     shards,
@@ -162,7 +162,7 @@ impl Node {
     }
 }
 
-impl Lane {
+impl ValueLane {
     async fn run(mut self) {
         while let Some((life, taken)) = self.take() {
             let numbered = taken.iter().map(|it| (it.number, Arc::clone(&it.message)));
@@ -214,7 +214,7 @@ impl Lane {
 }
 
 /// A node that stops drops its tasks, and the values that wait are refused.
-impl Drop for Lane {
+impl Drop for ValueLane {
     fn drop(&mut self) {
         if let Some(key) = self.key.take() {
             self.node.values.lock().lanes.remove(&key);

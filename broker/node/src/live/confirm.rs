@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use millrace_types::Refusal;
 use tokio::sync::oneshot;
 
-use super::hub::Reach;
+use super::hub::LiveOutcome;
 use super::lock;
 use crate::host::Host;
 use crate::node::unanswered;
@@ -134,7 +134,7 @@ impl LiveReceipt {
         Arc::clone(self)
     }
 
-    pub(super) fn answer(&self, reach: Reach, now: Instant) {
+    pub(super) fn answer(&self, reach: LiveOutcome, now: Instant) {
         let mut answers = lock(&self.answers);
         answers.missing -= 1;
         answers.is_hit |= reach.is_hit;

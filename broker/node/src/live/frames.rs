@@ -7,7 +7,7 @@ use bytes::Bytes;
 use millrace_types::{Address, ErrorCode, LiveSource, NodeId, Refusal};
 use serde::{Deserialize, Serialize};
 
-use super::hub::{ExchangeHub, LocalReach, Reach};
+use super::hub::{ExchangeHub, LiveOutcome, LocalReach};
 use super::message::LiveMessage;
 use super::{give_way, lock};
 use crate::node::Node;
@@ -34,7 +34,7 @@ impl ExchangeHub {
         node: NodeId,
         source: LiveSource,
         batch: &[(u64, Arc<LiveMessage>)],
-    ) -> Option<Vec<Reach>> {
+    ) -> Option<Vec<LiveOutcome>> {
         let mut body = Vec::with_capacity(batch.iter().map(|(_, it)| it.size()).sum());
         let mut messages = Vec::with_capacity(batch.len());
         for (number, message) in batch {
@@ -47,7 +47,7 @@ impl ExchangeHub {
             exchange: self.exchange.clone(),
             messages,
         });
-        let answers: Vec<Reach> = self.node.ask_node(node, &question, &body).await?;
+        let answers: Vec<LiveOutcome> = self.node.ask_node(node, &question, &body).await?;
         (answers.len() == batch.len()).then_some(answers)
     }
 
@@ -56,7 +56,7 @@ impl ExchangeHub {
         &self,
         source: LiveSource,
         batch: &[(u64, Arc<LiveMessage>)],
-    ) -> Vec<Reach> {
+    ) -> Vec<LiveOutcome> {
         let (mut answers, mut deliveries) = (Vec::with_capacity(batch.len()), 0);
         let mut is_crowded = false;
         for (number, message) in batch {

@@ -35,7 +35,7 @@ pub(super) struct ExchangeHub {
 
 /// What has become of a message on one node or shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Reach {
+pub(super) struct LiveOutcome {
     /// True if a subscription has matched.
     pub(super) is_hit: bool,
     /// The time by which a slow watcher delays the confirm.
@@ -45,7 +45,7 @@ pub(super) struct Reach {
 /// What the watchers of this node have done with a message.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LocalReach {
-    pub(super) reach: Reach,
+    pub(super) reach: LiveOutcome,
     pub(super) deliveries: u64,
     /// True if a watcher is behind, so that its task should get a turn.
     pub(super) is_crowded: bool,

@@ -12,7 +12,7 @@ use millrace_types::{LiveSource, NodeId, Qos, Refusal, ShardId};
 use super::backlog::weight;
 use super::confirm::LiveReceipt;
 use super::figures::count;
-use super::hub::{ExchangeHub, Reach};
+use super::hub::{ExchangeHub, LiveOutcome};
 use super::lock;
 use super::message::LiveMessage;
 
@@ -164,7 +164,7 @@ impl ExchangeHub {
     }
 
     /// Removes the first messages of a lane, one for each answer.
-    pub(super) fn settle(&self, id: LaneId, answers: &[Reach]) {
+    pub(super) fn settle(&self, id: LaneId, answers: &[LiveOutcome]) {
         let now = self.node.host.now();
         let mut lanes = lock(&self.lanes);
         let Some(lane) = lanes.get_mut(&id) else {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use millrace_types::{NodeId, Refusal, ShardId};
 use tokio::sync::Semaphore;
 
-use super::hub::{ExchangeHub, Reach};
+use super::hub::{ExchangeHub, LiveOutcome};
 use super::lanes::{LaneId, LaneTarget, NumberedBatch};
 use super::lock;
 use crate::broker::pipeline::Pipeline;
@@ -55,7 +55,11 @@ impl ExchangeHub {
     }
 
     /// Returns one answer for each message.
-    async fn send_batch(&self, id: LaneId, batch: &NumberedBatch) -> Result<Vec<Reach>, Refusal> {
+    async fn send_batch(
+        &self,
+        id: LaneId,
+        batch: &NumberedBatch,
+    ) -> Result<Vec<LiveOutcome>, Refusal> {
         let node = match id.target {
             LaneTarget::Shard(shard) => return self.send_to_shard(id, shard, batch).await,
             LaneTarget::Node(node) => node,
@@ -67,7 +71,7 @@ impl ExchangeHub {
                 () = self.remove_if_silent(id, node) => {}
             }
         }
-        Ok(vec![Reach::default(); batch.len()])
+        Ok(vec![LiveOutcome::default(); batch.len()])
     }
 
     async fn send_to_shard(
@@ -75,7 +79,7 @@ impl ExchangeHub {
         id: LaneId,
         shard: ShardId,
         batch: &NumberedBatch,
-    ) -> Result<Vec<Reach>, Refusal> {
+    ) -> Result<Vec<LiveOutcome>, Refusal> {
         let calls = self.calls(id.target);
         loop {
             // The semaphore is never closed.
@@ -84,7 +88,7 @@ impl ExchangeHub {
                 (self.node).offer_to_inboxes(shard, id.source, &self.exchange, batch.clone());
             match offered.await {
                 Ok(hits) if hits.len() == batch.len() => {
-                    let reach = |is_hit| Reach {
+                    let reach = |is_hit| LiveOutcome {
                         is_hit,
                         pause_ms: 0,
                     };
@@ -104,7 +108,7 @@ impl ExchangeHub {
         id: LaneId,
         node: NodeId,
         batch: &NumberedBatch,
-    ) -> Option<Vec<Reach>> {
+    ) -> Option<Vec<LiveOutcome>> {
         let calls = self.calls(id.target);
         while self.is_listener(node) {
             let turn = calls.acquire().await;

@@ -19,14 +19,14 @@ pub const WATCHER_SUBSCRIPTIONS_MAX: usize = 10_000;
 /// Which deliveries a watcher takes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Takes {
-    /// Those of every QoS.
+    /// Deliveries of every QoS.
     #[default]
     All,
-    /// Those with QoS 0, because the inbox of a lasting session has the others.
+    /// Deliveries with QoS 0, because the inbox of a lasting session has the others.
     AtMostOnceOnly,
 }
 
-/// Who watches.
+/// The client that a watcher is for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WatchOptions {
     /// Subscriptions with `no_local` skip the messages of this sender.

@@ -1,4 +1,4 @@
-//! What is certain about the connections and messages of devices, and what follows from it for
+//! Certain facts about the connections and messages of devices, and their consequences for
 //! their wills.
 
 use std::collections::BTreeMap;

@@ -20,8 +20,8 @@ pub struct SubjectRights {
     client: Box<Client>,
     rights: watch::Receiver<u64>,
     catalogue: watch::Receiver<Arc<CatalogueView>>,
-    publish: Decided,
-    consume: Decided,
+    publish: Grant,
+    consume: Grant,
     scope: SubjectScope,
     /// False until `scope` belongs to the view that `catalogue` has seen last.
     is_scope_known: bool,
@@ -36,14 +36,14 @@ struct Client {
 
 /// How long a verb counts as granted.
 #[derive(Clone, Copy, Debug)]
-enum Decided {
+enum Grant {
     No,
     Until(Instant),
     /// Rights are not checked.
     UntilChange,
 }
 
-impl Decided {
+impl Grant {
     fn holds(self) -> bool {
         match self {
             Self::No => false,
@@ -65,8 +65,8 @@ impl Cluster {
             }),
             rights: self.access().changes(),
             catalogue: self.broker().catalogue(),
-            publish: Decided::No,
-            consume: Decided::No,
+            publish: Grant::No,
+            consume: Grant::No,
             scope: SubjectScope::default(),
             is_scope_known: false,
         }
@@ -121,8 +121,8 @@ impl SubjectRights {
         Ok(self.scope.receives(subject))
     }
 
-    fn knows(&self, verb: Decided) -> bool {
-        let is_open = matches!(verb, Decided::UntilChange);
+    fn knows(&self, verb: Grant) -> bool {
+        let is_open = matches!(verb, Grant::UntilChange);
         verb.holds()
             && !has_changed(&self.rights)
             && (is_open || (self.is_scope_known && !has_changed(&self.catalogue)))
@@ -137,19 +137,19 @@ impl SubjectRights {
         self.is_scope_known = false;
         if has_changed(&self.rights) {
             self.rights.mark_unchanged();
-            (self.publish, self.consume) = (Decided::No, Decided::No);
+            (self.publish, self.consume) = (Grant::No, Grant::No);
         }
         let decided = match verb {
             Verb::Publish => &mut self.publish,
             _ => &mut self.consume,
         };
         if cluster.access().mode() == Mode::Open {
-            (*decided, self.scope) = (Decided::UntilChange, SubjectScope::default());
+            (*decided, self.scope) = (Grant::UntilChange, SubjectScope::default());
             return Ok(());
         }
         if !decided.holds() {
             let admitted = cluster.admit(caller, verb, exchange).await.map_err(shown)?;
-            *decided = Decided::Until(Instant::now() + next_look(&admitted));
+            *decided = Grant::Until(Instant::now() + next_look(&admitted));
         }
         // A view without the exchange would have no rules for it.
         let find = || cluster.broker().find(exchange);

@@ -1,4 +1,4 @@
-//! Who gets the messages of an exchange besides its bindings: the nodes that have watchers, and
+//! The receivers of an exchange's messages besides its bindings: the nodes that have watchers, and
 //! the inboxes of lasting sessions. The catalogue knows no filter and no single subscriber.
 
 use alloc::format;

@@ -6,11 +6,16 @@ use super::*;
 use crate::formats::{framed, golden};
 
 /// Every kind of command and change. They leave sessions in every kind of state.
+fn with_every_option() -> millrace_types::SubjectSubscription {
+    let mut own = subscription("a.*.#", Qos::ExactlyOnce);
+    (own.id, own.no_local, own.retain_as_published) = (Some(9), true, true);
+    own
+}
+
 fn commands() -> Vec<Command> {
     let (mut fleet, epoch, packet_id) = (Fleet::new(), 1, 300);
     let connect = |id: &str| ClientChange::Connect(with_will(lasting(id), 20, 5_000).into());
-    let mut own = subscription("a.*.#", Qos::ExactlyOnce);
-    (own.id, own.no_local, own.retain_as_published) = (Some(9), true, true);
+    let own = with_every_option();
     let filters = vec![own.filter.clone()];
     let subscribe = |epoch| ClientChange::Subscribe {
         epoch,

@@ -20,7 +20,7 @@ use crate::packet::{Ack, Packet, ReasonCode};
 /// The packet ids below this one belong to the session's inbox.
 const FIRST_OWN_ID: u16 = 32_769;
 
-/// Who learns that the client has a message.
+/// The source of a delivery, which learns when the client has it.
 #[derive(Debug)]
 pub(super) enum Source {
     Live,

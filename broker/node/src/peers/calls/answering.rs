@@ -39,6 +39,7 @@ pub(crate) fn answer(node: &Arc<Node>, from: NodeId, request: Bytes) -> BoxFutur
 
 impl Node {
     async fn answer(self: &Arc<Self>, from: NodeId, question: Question, body: Bytes) -> Bytes {
+        let room = |shard, queue, way| self.room_here(shard, queue, way);
         match question {
             Question::Propose { shard, command } => {
                 encoded(self.take_order(shard, command, body).await)
@@ -52,20 +53,18 @@ impl Node {
                 source,
                 exchange,
                 numbers,
-            } => encoded(
-                self.take_offer(shard, source, &exchange, numbers, body)
-                    .await,
-            ),
+            } => {
+                let taken = self.take_offer(shard, source, &exchange, numbers, body);
+                encoded(taken.await)
+            }
             Question::Sessions { shard, call } => {
                 encoded(self.answer_session_call(shard, call, body).await)
             }
             Question::Standing => encoded(Ok(self.standing_here().await)),
             Question::HandOver { shard, to } => encoded(self.take_hand_over(shard, to).await),
-            Question::Room { shard, queue } => {
-                encoded(self.room_here(shard, queue, Way::DeadLetter).await)
-            }
+            Question::Room { shard, queue } => encoded(room(shard, queue, Way::DeadLetter).await),
             Question::RoomForRedrive { shard, queue } => {
-                encoded(self.room_here(shard, queue, Way::Redrive).await)
+                encoded(room(shard, queue, Way::Redrive).await)
             }
             Question::Sends { shard, queue } => {
                 let sends = self.ask(shard, move |shard| asking::sends(shard, queue));

@@ -39,7 +39,7 @@ impl DataShard {
             }
         }
         for exchange in removed {
-            tracing::info!(shard = %self.id, %exchange, "ending the sessions of a removed exchange");
+            tracing::info!(shard = %self.id, %exchange, "ending sessions of a removed exchange");
             let command = Command::clients(ClientCommand::RemoveExchange { exchange, revision });
             self.propose(Proposal::silent(self.id, command), now);
         }

@@ -95,7 +95,7 @@ async fn a_client_consumes_a_declared_queue_and_its_refusal_makes_a_dead_letter(
     );
     device.send([Packet::PubAck(bad)]).await;
     assert_eq!(
-        payloads(&node.receive("queue/test/work/dead", 9).await),
+        payloads(&node.receive(&format!("{WORK}/dead"), 9).await),
         ["bad"]
     );
 }

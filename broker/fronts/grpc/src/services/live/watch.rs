@@ -17,7 +17,7 @@ use crate::services::outbox::{Gone, Outbox};
 /// Upper bound for the messages of one reply, so that making it is a short step.
 const REPLY_MESSAGES_MAX: usize = 1000;
 
-type Replies = Outbox<v1::WatchReply>;
+type WatchReplies = Outbox<v1::WatchReply>;
 
 pub(super) struct WatchStream {
     cluster: Cluster,
@@ -67,7 +67,7 @@ impl WatchStream {
     }
 
     /// Serves the stream until the client leaves, the watch is refused, or the node drains.
-    pub(super) async fn run(mut self, outbox: Replies) {
+    pub(super) async fn run(mut self, outbox: WatchReplies) {
         let stop = self.cluster.tasks().stop().clone();
         let end = tokio::select! {
             biased;
@@ -90,7 +90,7 @@ impl WatchStream {
         }
     }
 
-    async fn serve(&mut self, outbox: &Replies) -> Result<(), End> {
+    async fn serve(&mut self, outbox: &WatchReplies) -> Result<(), End> {
         outbox
             .send(reply(Reply::Opened(v1::WatchOpened {})))
             .await?;
@@ -123,7 +123,7 @@ impl WatchStream {
         }
     }
 
-    async fn send_last_values(&mut self, outbox: &Replies) -> Result<(), End> {
+    async fn send_last_values(&mut self, outbox: &WatchReplies) -> Result<(), End> {
         let filters = std::mem::take(&mut self.stored);
         let (cluster, client) = (&self.cluster, &self.client);
         for (at, filter) in filters.iter().enumerate() {
@@ -149,7 +149,7 @@ impl WatchStream {
 
 async fn send(
     client: &Client,
-    outbox: &Replies,
+    outbox: &WatchReplies,
     messages: Vec<v1::WatchedMessage>,
     dropped: u64,
 ) -> Result<(), Gone> {
