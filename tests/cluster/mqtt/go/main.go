@@ -115,6 +115,10 @@ func (d *driver) publish(m message, qos byte) int {
 		log.Print(err)
 		return unknown
 	}
+	// The PUBCOMP for a PUBREL that was repeated after a lost connection is no failure.
+	if qos == 2 && response.ReasonCode == 0x92 {
+		return 0
+	}
 	return int(response.ReasonCode)
 }
 
