@@ -179,7 +179,10 @@ impl Authority {
         }
         let prefixed = |text: &String| format!("{}{text}", self.prefix);
         let groups = groups.iter().map(prefixed).collect();
-        Ok(Principal::new(prefixed(name), groups, Proof::Certificate))
+        Ok(Principal {
+            prefix_bytes: self.prefix.len(),
+            ..Principal::new(prefixed(name), groups, Proof::Certificate)
+        })
     }
 }
 

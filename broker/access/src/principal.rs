@@ -52,6 +52,8 @@ pub struct Principal {
     pub pod: Option<String>,
     /// The ServiceAccount that the token was issued for, if the token has its uid.
     pub account: Option<AccountId>,
+    /// Length of the authority's prefix in the name of a certificate's user; otherwise 0.
+    pub prefix_bytes: usize,
 }
 
 impl Proof {
@@ -82,6 +84,7 @@ impl Principal {
             serial: None,
             pod: None,
             account: None,
+            prefix_bytes: 0,
         }
     }
 
@@ -109,6 +112,12 @@ impl Principal {
     #[must_use]
     pub fn user(&self) -> &str {
         &self.subject.user
+    }
+
+    /// The `CN` of a certificate; for other principals the name of the user.
+    #[must_use]
+    pub fn short_name(&self) -> &str {
+        self.user().get(self.prefix_bytes..).unwrap_or_default()
     }
 
     /// Whether the caller showed the control token, to this node or to the one that forwarded the

@@ -97,8 +97,8 @@ impl Cluster {
         mut message: v1::Message,
         options: LiveOptions,
     ) -> Result<LiveMessage, Refusal> {
-        self.admit_subject(caller, exchange, &message.subject)
-            .await?;
+        let mut rights = self.subject_rights(caller, exchange);
+        rights.check_message(&message).await?;
         self.find_live_exchange(caller, exchange).await?;
         let view = self.broker().catalogue().borrow().clone();
         self.checked_live(&Entrance::open(&view, exchange)?, &mut message, options)

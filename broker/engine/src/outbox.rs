@@ -188,13 +188,13 @@ impl Outbox {
         changes: &mut Changes,
     ) -> Outcome {
         match change {
-            None => {}
-            Some(OutboxChange::Routed { first, end, shares }) => {
-                // Positions in the shares are only valid for the step that the pump has read.
-                if self.unrouted.first_key() == Some(*first) {
-                    self.route(*end, shares, wall, (held, changes));
-                }
+            // Positions in the shares are only valid for the step that the pump has read.
+            Some(OutboxChange::Routed { first, end, shares })
+                if self.unrouted.first_key() == Some(*first) =>
+            {
+                self.route(*end, shares, wall, (held, changes));
             }
+            None | Some(OutboxChange::Routed { .. }) => {}
             Some(OutboxChange::Arrived { log, end }) => {
                 for body in self.lanes.remove(*log, *end) {
                     held.release(body, changes);

@@ -15,7 +15,7 @@ const PATTERN: &str = "^(([^.#*+{}]*|[*]|[{]user[}]|[{]name[}])[.])*\
 
 /// Grants subjects to users and groups. In a pattern, dots divide words, as `/` divides the levels
 /// of MQTT: `*` is one word, and `#` all further ones. The word `{user}` is the caller's name, and
-/// `{name}` what follows its first colon, such as the `CN` of a certificate.
+/// `{name}` the same, or for a certificate its `CN`.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = has_callers())]

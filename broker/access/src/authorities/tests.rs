@@ -148,6 +148,7 @@ fn other_names_have_the_prefix_of_their_authority() {
         });
         let principal = authorities.verify(&shown(certificate), NOW).unwrap();
         assert_eq!(principal.user(), format!("tls:partners:{name}"));
+        assert_eq!(principal.short_name(), name);
         let groups = &principal.subject.groups;
         assert_eq!(groups, &[format!("tls:partners:{group}")]);
         assert!(!principal.is_control());

@@ -110,7 +110,7 @@ impl Cluster {
         caller: &Caller,
         request: v1::DeleteClientSessionRequest,
     ) -> Result<v1::DeleteClientSessionResponse, Refusal> {
-        let caller = &caller.doing("delete session");
+        let caller = &caller.doing("delete_session");
         let exchange = self.admit_sessions(caller, Verb::Manage, &request.exchange);
         let exchange = exchange.await?;
         let deleted = self.broker().delete_client(&exchange, &request.client_id);

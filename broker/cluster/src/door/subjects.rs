@@ -11,6 +11,7 @@ use millrace_access::{Access, Mode, Moment, Principal, Verb};
 use millrace_node::CatalogueView;
 use millrace_types::{Address, ErrorCode, Refusal, SubjectFilter};
 
+use crate::answers::ReplySubject;
 use crate::caller::Caller;
 use crate::cluster::Cluster;
 use grants::Granted;
@@ -53,6 +54,21 @@ impl SubjectScope {
     /// `FORBIDDEN`, as the other checks.
     pub(crate) fn check_publish(&self, subject: &str) -> Result<(), Refusal> {
         self.check(Verb::Publish, &subject, |it| it.has_subject(subject))
+    }
+
+    /// Checks the subject at which a message asks for replies. A worker replies with its own
+    /// rights, so the caller may name only what it could receive or publish itself.
+    pub(crate) fn check_reply(&self, reply_to: &str) -> Result<(), Refusal> {
+        let Some(narrowed) = &self.0 else {
+            return Ok(());
+        };
+        let reply = ReplySubject::parse(reply_to).filter(|it| it.exchange == narrowed.exchange);
+        match reply.map(|it| it.subject) {
+            Some(subject) if !self.publishes(&subject) => {
+                self.check(Verb::Consume, &subject, |it| it.has_subject(&subject))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn check_filter(&self, filter: &SubjectFilter) -> Result<(), Refusal> {
@@ -152,34 +168,6 @@ impl Cluster {
     ) -> Result<(), Refusal> {
         self.admit_pattern(caller, Verb::Consume, exchange, ALL_SUBJECTS)
             .await
-    }
-
-    /// Checks that a caller may subscribe to a filter.
-    ///
-    /// # Errors
-    /// As [`SubjectRights::check_filter`].
-    pub async fn admit_filter(
-        &self,
-        caller: &Caller,
-        exchange: &Address,
-        filter: &SubjectFilter,
-    ) -> Result<(), Refusal> {
-        let mut rights = self.subject_rights(caller, exchange);
-        rights.check_filter(filter).await
-    }
-
-    /// Checks that a caller may publish to a subject.
-    ///
-    /// # Errors
-    /// As [`SubjectRights::check_publish`].
-    pub async fn admit_subject(
-        &self,
-        caller: &Caller,
-        exchange: &Address,
-        subject: &str,
-    ) -> Result<(), Refusal> {
-        let mut rights = self.subject_rights(caller, exchange);
-        rights.check_publish(subject).await
     }
 }
 

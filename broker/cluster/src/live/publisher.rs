@@ -174,7 +174,7 @@ impl LivePublisher {
         message: &mut v1::Message,
         options: LiveOptions,
     ) -> Result<(Arc<CatalogueView>, AdmittedLive), Refusal> {
-        self.rights.check_publish(&message.subject).await?;
+        self.rights.check_message(message).await?;
         let (cluster, exchange) = (&self.cluster, self.exchange.address());
         if !self.is_found {
             let find = async {

@@ -89,8 +89,10 @@ impl Fanout {
         };
         for entry in 0..entries.len() {
             let added = checked(&entrance, entries, entry).and_then(|messages| {
-                let mut subjects = messages.iter().map(|it| &it.subject);
-                subjects.try_for_each(|it| scope.check_publish(it))?;
+                for message in &messages {
+                    scope.check_publish(&message.subject)?;
+                    scope.check_reply(&message.reply_to)?;
+                }
                 fanout.add(entry, messages, entries)
             });
             if let Err(refusal) = added {

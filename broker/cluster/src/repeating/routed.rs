@@ -145,6 +145,7 @@ impl RepeatingPublisher {
         let scope = self.0.cluster.subject_scope(&client, &view, exchange);
         let scope = scope.await?;
         keys.iter().try_for_each(|key| scope.check_publish(key))?;
+        scope.check_reply(&message.reply_to)?;
         let MessageRoutes { targets, listened } = view.routes(exchange, &keys, &message.headers)?;
         let counts = RoutedCounts {
             messages: 1,

@@ -34,7 +34,7 @@ fn rule(field: &str, wire: &v1::SubjectRule) -> Result<SubjectRule, Refusal> {
     }
     let list = |name: &str, texts: &[String], limit, check: fn(&str, &str) -> Result<(), _>| {
         if texts.len() > limit {
-            return Err(over(&format!("{field}.{name}"), limit, texts.len()));
+            return Err(over(format!("{field}.{name}"), limit, texts.len()));
         }
         for (n, text) in texts.iter().enumerate() {
             check(&format!("{field}.{name}[{n}]"), text)?;

@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::mutant::{self, Mutant};
+use millrace_types::mutant;
 use millrace_types::{Elapsed, ErrorCode, Offset, Refusal, Wall};
 
 use super::inbox::Inbox;
@@ -67,7 +67,7 @@ impl ClientTable {
                     delay_ms: will.delay_ms,
                 }
             });
-            if mutant::is_on(Mutant::PacketIdForgotten) {
+            if mutant!(PacketIdForgotten) {
                 session.packet_ids.clear();
             }
             if session.inbox.window_len() > 0 {

@@ -4,7 +4,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::mutant::{self, Mutant};
+use millrace_types::mutant;
 use millrace_types::{Address, Elapsed, LiveSource, Wall};
 
 use super::limits::SESSION_WORK;
@@ -75,7 +75,7 @@ impl ClientTable {
         let (Some(&upto), Some(stored)) = (latest, self.stored.hosts.get_mut(&host)) else {
             return false;
         };
-        let farewell = match mutant::is_on(Mutant::WillLostWithNode) {
+        let farewell = match mutant!(WillLostWithNode) {
             true => Farewell::Normal,
             false => farewell,
         };

@@ -18,7 +18,6 @@ use crate::codec::DecodeError;
 
 /// The packet id of the message with an inbox number: 1 to `INBOX_PACKET_IDS`.
 #[must_use]
-#[expect(clippy::cast_possible_truncation, reason = "the remainder fits")]
 pub const fn packet_id(number: u64) -> u16 {
     (number % INBOX_PACKET_IDS) as u16 + 1
 }

@@ -122,7 +122,7 @@ fn repeated_steps_of_an_earlier_leader_change_nothing() {
 #[test]
 fn full_lane_holds_back_only_the_sessions_that_add_to_it() {
     let mut bench = Bench::default();
-    bench.push(Some("first"), LANE_BYTES_MAX as u32);
+    bench.push(Some("first"), u32::try_from(LANE_BYTES_MAX).unwrap());
     bench.push(Some("late"), 10);
     bench.push(Some("elsewhere"), 10);
 
@@ -140,7 +140,8 @@ fn full_lane_holds_back_only_the_sessions_that_add_to_it() {
 #[test]
 fn full_outbox_drops_only_the_wills_for_a_full_lane() {
     let mut bench = Bench::default();
-    let large = [(); 2].map(|()| bench.push(Some("large"), (OUTBOX_BYTES_MAX / 2) as u32));
+    let half = u32::try_from(OUTBOX_BYTES_MAX / 2).unwrap();
+    let large = [(); 2].map(|()| bench.push(Some("large"), half));
     let (will, publish) = (bench.push(None, 10), bench.push(Some("small"), 10));
 
     bench.route(&[(FULL, &[0, 1, 2, 3]), (OTHER, &[2])]);

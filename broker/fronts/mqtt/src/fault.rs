@@ -100,8 +100,10 @@ pub(crate) fn lasting_reason(refusal: &Refusal) -> Option<ReasonCode> {
             | ErrorCode::SessionExpired
             | ErrorCode::Internal
     );
+    // Others may have what one queue refuses, and would get it again with each attempt.
+    let is_of_queue = matches!(refusal.code, ErrorCode::QueueFull | ErrorCode::Paused);
     match reason_of(refusal) {
-        _ if is_connection_over || refusal.applied == Applied::Unknown => None,
+        _ if is_connection_over || (refusal.applied == Applied::Unknown && !is_of_queue) => None,
         ReasonCode::ServerBusy | ReasonCode::ServerShuttingDown | ReasonCode::SessionTakenOver => {
             None
         }

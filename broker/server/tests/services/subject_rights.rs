@@ -1,8 +1,8 @@
 //! Tests that the rules by subject of an exchange hold at each way in and out.
 
-use millrace_cluster::Caller;
+use millrace_cluster::{Caller, LiveOptions};
 use millrace_proto::v1;
-use millrace_types::{Address, ErrorCode, Refusal, SubjectFilter};
+use millrace_types::{Address, ErrorCode, Qos, Refusal, SubjectFilter};
 use tonic::Code;
 
 use crate::access::using;
@@ -100,6 +100,24 @@ async fn a_caller_publishes_only_what_a_rule_grants() {
     let copied = ["d.d2.cmd".to_owned()];
     assert_eq!(outside(send("d.d1.up", &copied).await), "d.d2.cmd");
     assert_eq!(send("d.d1.up", &[]).await, Ok(1));
+
+    let mut live = cluster.live_publisher(&user("d1"), &at(X)).await;
+    let request = |words: &str| v1::Message {
+        reply_to: format!("reply/{X}/{words}"),
+        ..about("d.d1.up")
+    };
+    let foreign = publisher
+        .send_routed(&at(X), request("d/d2/cmd"), &[])
+        .await;
+    assert_eq!(outside(foreign.await), "d.d2.cmd");
+    let options = || LiveOptions {
+        qos: Qos::AtLeastOnce,
+        retain: false,
+        sender: None,
+    };
+    let foreign = live.prepare(request("d/d2/cmd"), options()).await;
+    assert_eq!(outside(foreign), "d.d2.cmd");
+    live.prepare(request("d/d1/cmd"), options()).await.unwrap();
 
     using(&node, &format!("mode: Audit{RIGHTS}"));
     assert_eq!(published(&node, "other", &["audited"]).await, [true]);

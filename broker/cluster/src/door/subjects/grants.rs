@@ -9,7 +9,7 @@ use millrace_types::{FilterWord, SubjectFilter};
 
 /// The word that stands for the name of the user.
 pub(crate) const USER: &str = "{user}";
-/// The word that stands for the name after its first colon, such as the `CN` of a certificate.
+/// The word that stands for the `CN` of a certificate, and otherwise for the name of the user.
 pub(crate) const NAME: &str = "{name}";
 
 /// A set of subjects, as patterns.
@@ -25,7 +25,7 @@ impl Granted {
     ) -> Self {
         let own = rules.iter().filter(|rule| is_for(rule, principal));
         let own = own.flat_map(patterns);
-        Self(own.filter_map(|it| filled(it, principal.user())).collect())
+        Self(own.filter_map(|it| filled(it, principal)).collect())
     }
 
     pub(super) fn has_subject(&self, subject: &str) -> bool {
@@ -84,12 +84,12 @@ fn is_for(rule: &SubjectRule, principal: &Principal) -> bool {
 }
 
 /// The words of a pattern; `None` if it needs a name that is no word.
-fn filled(pattern: &str, user: &str) -> Option<Box<[FilterWord]>> {
+fn filled(pattern: &str, principal: &Principal) -> Option<Box<[FilterWord]>> {
     let words = pattern.split('.').map(|word| match word {
         "*" => Some(FilterWord::One),
         "#" => Some(FilterWord::Rest),
-        USER => as_word(user),
-        NAME => as_word(user.split_once(':').map_or(user, |(_, name)| name)),
+        USER => as_word(principal.user()),
+        NAME => as_word(principal.short_name()),
         text => Some(FilterWord::Text(text.to_owned())),
     });
     words.collect()
@@ -115,7 +115,10 @@ mod tests {
             ..SubjectRule::default()
         };
         let rules = [rule("tls:dev*", pattern), rule("services", "#")];
-        let principal = Principal::new(user, vec!["tls:devices".to_owned()], Proof::Certificate);
+        let principal = Principal {
+            prefix_bytes: "tls:".len(),
+            ..Principal::new(user, vec!["tls:devices".to_owned()], Proof::Certificate)
+        };
         Granted::of(&rules, &principal, |rule| &rule.publish)
     }
 

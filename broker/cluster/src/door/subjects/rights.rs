@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use millrace_access::{Mode, Verb};
 use millrace_node::CatalogueView;
+use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal, SubjectFilter};
 use tokio::sync::watch;
 
@@ -74,12 +75,6 @@ impl Cluster {
 }
 
 impl SubjectRights {
-    /// True if the client is known to have the right. Otherwise `check_publish` decides.
-    #[must_use]
-    pub fn publishes_now(&self, subject: &str) -> bool {
-        self.knows(self.publish) && self.scope.publishes(subject)
-    }
-
     /// The answer of `may_receive`, if it is known without waiting.
     #[must_use]
     pub fn receives_now(&self, subject: &str) -> Option<bool> {
@@ -97,6 +92,12 @@ impl SubjectRights {
             Box::pin(self.decide(Verb::Publish)).await?;
         }
         self.scope.check_publish(subject)
+    }
+
+    /// Like `check_publish`, and checks the subject at which the message asks for replies.
+    pub(crate) async fn check_message(&mut self, message: &v1::Message) -> Result<(), Refusal> {
+        self.check_publish(&message.subject).await?;
+        self.scope.check_reply(&message.reply_to)
     }
 
     /// Checks the verb `consume`, and that one pattern grants all subjects of the filter.

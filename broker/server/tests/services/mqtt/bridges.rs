@@ -25,7 +25,15 @@ async fn a_bound_queue_has_what_is_acknowledged_and_refuses_when_it_is_full() {
     let reading = message_at("devices/7/temp", "21", AtLeastOnce);
 
     assert_eq!(device.publish(reading.clone()).await, ReasonCode::Success);
+    assert_eq!(
+        device.publish(reading.clone()).await,
+        ReasonCode::QuotaExceeded
+    );
+    // The publisher stays connected also if a subscriber has got the message.
+    let mut display = Device::connect(address, clean("display")).await;
+    display.subscribe("devices/#", AtLeastOnce).await;
     assert_eq!(device.publish(reading).await, ReasonCode::QuotaExceeded);
+    assert_eq!(display.receive().await.topic, "devices/7/temp");
     let stored = node.receive(WORK, 9).await;
     assert_eq!(payloads(&stored), ["21"]);
     assert_eq!(
