@@ -115,7 +115,17 @@ async fn accept(port: &Port, socket: &mut Socket, connect: Connect) -> Result<We
     check(&connect)?;
     let (asked, is_unnamed) = (expiry(&connect), connect.client_id.is_empty());
     socket.keep_alive(connect.keep_alive_s);
-    let welcome = join(port, link.clone(), connect).await.map_err(|refusal| {
+    let joined = tokio::select! {
+        biased;
+        // A client that has given up on a stalled broker may be connected elsewhere by now. Its
+        // old CONNECT would end that connection, and could discard the session.
+        () = socket.abandoned() => {
+            let text = "the client has closed the connection before CONNACK";
+            return Err(Fault::new(ReasonCode::UnspecifiedError, text));
+        }
+        joined = join(port, link.clone(), connect) => joined,
+    };
+    let welcome = joined.map_err(|refusal| {
         link.count_refusals(refusal.code, 1);
         fault::of_connect(refusal)
     })?;

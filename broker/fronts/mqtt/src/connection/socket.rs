@@ -103,6 +103,14 @@ impl Socket {
         Poll::Ready(Ok(()))
     }
 
+    /// Resolves when the client has closed the connection without sending more than what has been
+    /// decoded; never once it has sent more. Cancel-safe.
+    pub(super) async fn abandoned(&mut self) {
+        if !self.input.is_empty() || poll_fn(|it| self.poll_fill(it)).await.is_ok() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Writes as much as the socket takes, and has the task woken when it takes more.
     pub(super) fn flush(&mut self, context: &mut Context<'_>, link: &Link) {
         let before = self.output.len();

@@ -106,15 +106,17 @@ impl Subscriptions<'_> {
         Ok(reply(request.packet_id, outcomes))
     }
 
-    /// Joins the queues of a resumed session again. One that is gone or forbidden is forgotten, and
-    /// the end of this connection tells the client so.
+    /// Joins the queues of a resumed session again. A refusal ends the connection. A queue that is
+    /// gone is forgotten; a forbidden one is not, because the right may return, and a group would
+    /// be deleted with its messages.
     pub(super) async fn restore(&mut self) -> Result<(), Fault> {
         for (text, subscription) in self.session.shared_subscriptions() {
             let Filter::Shared(target) = Filter::parse(&text)? else {
                 continue;
             };
             if let Err(refusal) = self.join(&text, &target).await {
-                if !refusal.code.is_retryable() && lasting_reason(&refusal).is_some() {
+                let may_pass = refusal.code.is_retryable() || refusal.code == ErrorCode::Forbidden;
+                if !may_pass && lasting_reason(&refusal).is_some() {
                     self.session.remember_shared(text, None).await?;
                 }
                 return Err(self.client.refused(refusal));

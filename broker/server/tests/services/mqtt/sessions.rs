@@ -128,3 +128,48 @@ async fn a_drain_tells_the_client_and_its_return_cancels_the_will() {
     };
     tokio::join!(nodes[0].stop(), returning);
 }
+
+// With one thread, the broker reads nothing before the test awaits, as if it were stalled.
+#[tokio::test]
+async fn a_connect_that_its_client_has_given_up_does_not_end_a_later_connection() {
+    let (_node, address) = node().await;
+    let mut later = Device::connect(address, lasting("7")).await;
+    let mut bytes = bytes::BytesMut::new();
+    let connect = Packet::Connect(Box::new(clean("7")));
+    millrace_mqtt::codec::encode(&connect, Version::V5, &mut bytes);
+    let mut given_up = std::net::TcpStream::connect(address).unwrap();
+    std::io::Write::write_all(&mut given_up, &bytes).unwrap();
+    given_up.shutdown(std::net::Shutdown::Write).unwrap();
+
+    given_up.set_nonblocking(true).unwrap();
+    let mut given_up = tokio::net::TcpStream::from_std(given_up).unwrap();
+    let mut reply = Vec::new();
+    let read = tokio::io::AsyncReadExt::read_to_end(&mut given_up, &mut reply);
+    within(read).await.unwrap();
+    assert_eq!(reply[3], 0x80, "the reason of CONNACK");
+    later.ping().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shared_subscription_outlasts_a_time_without_its_right() {
+    let (node, address) = node().await;
+    using(&node, USERS);
+    let ann = |client_id| Connect {
+        user: Some("ann".to_owned()),
+        password: Some("of-ann".into()),
+        ..lasting(client_id)
+    };
+    let mut member = Device::connect(address, ann("member")).await;
+    member.subscribe("$share/g/a", AtLeastOnce).await;
+    member.leave(ReasonCode::Success).await;
+    let mut writer = Device::connect(address, ann("writer")).await;
+    writer.publish(message_at("a", "kept", AtLeastOnce)).await;
+
+    using(&node, &USERS.replace("[publish, consume]", "[publish]"));
+    let member = Device::connect(address, ann("member")).await;
+    assert_eq!(member.disconnected().await, ReasonCode::NotAuthorized);
+
+    using(&node, USERS);
+    let mut member = Device::connect(address, ann("member")).await;
+    assert_eq!(member.receive().await.payload, "kept");
+}
