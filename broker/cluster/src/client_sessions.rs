@@ -47,13 +47,21 @@ impl Cluster {
                 },
                 _ => refusal,
             })?;
-            // A session with a user is refused to others, which only this mode may do.
-            let is_enforced = self.access().mode() == Mode::Enforce;
-            let principal = admitted.principal().filter(|_| is_enforced);
+            let mode = self.access().mode();
+            let principal = admitted.principal().filter(|_| mode != Mode::Open);
             let user = principal.map_or("", |principal| principal.user());
+            let rights = self.subject_rights(caller, &connect.exchange);
+            // `Audit` records the owner for later, and lets others in without their names.
+            let unnamed = (mode == Mode::Audit).then(|| connect.clone());
+            let session = match (self.broker().connect_client(user, connect).await, unnamed) {
+                (Err(refusal), Some(connect)) if refusal.code == ErrorCode::Forbidden => {
+                    self.broker().connect_client("", connect).await?
+                }
+                (session, _) => session?,
+            };
             Ok(ClientSession {
-                rights: self.subject_rights(caller, &connect.exchange),
-                session: self.broker().connect_client(user, connect).await?,
+                rights,
+                session,
                 undecided: None,
             })
         })

@@ -120,7 +120,7 @@ impl Member {
                     }
                     for order in orders.drain(..) {
                         match order {
-                            ShareRequest::Settle(SharedTag(tag), settle) => self.gather(tag, settle),
+                            ShareRequest::Settle(SharedTag(tag), how) => self.gather(tag, how),
                             ShareRequest::Leave(done) => return End::Left(done),
                         }
                     }

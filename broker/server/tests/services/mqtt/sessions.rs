@@ -173,3 +173,23 @@ async fn a_shared_subscription_outlasts_a_time_without_its_right() {
     let mut member = Device::connect(address, ann("member")).await;
     assert_eq!(member.receive().await.payload, "kept");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_from_mode_audit_belongs_to_its_user_once_rights_are_enforced() {
+    let (node, address) = node().await;
+    let attempt = async |user: &str| {
+        let connect = Connect {
+            user: Some(user.to_owned()),
+            password: Some(format!("of-{user}").into()),
+            ..lasting("7")
+        };
+        Device::open(address, connect).await.connack.reason
+    };
+    using(&node, &format!("mode: Audit{USERS}"));
+    assert_eq!(attempt("ann").await, ReasonCode::Success);
+    assert_eq!(attempt("eve").await, ReasonCode::Success);
+
+    using(&node, USERS);
+    assert_eq!(attempt("eve").await, ReasonCode::NotAuthorized);
+    assert_eq!(attempt("ann").await, ReasonCode::Success);
+}

@@ -400,7 +400,7 @@ spec:
                   description: |-
                     Grants subjects to users and groups. In a pattern, dots divide words, as `/` divides the levels
                     of MQTT: `*` is one word, and `#` all further ones. The word `{user}` is the caller's name, and
-                    `{name}` what follows its first colon, such as the `CN` of a certificate.
+                    `{name}` the same, or for a certificate its `CN`.
                   properties:
                     groups:
                       description: "The groups whose members the rule is for, likewise. At most 64. Default: none."
