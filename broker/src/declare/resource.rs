@@ -16,7 +16,7 @@ const ONLY_RESOURCES: &str = "it says what happens when a resource is deleted, a
      `millrace delete` removes the messages at once";
 
 /// The fields that a client cannot declare, each with the reason.
-pub(super) const REFUSED: [(&str, &str); 7] = [
+pub(super) const REFUSED: [(&str, &str); 8] = [
     ("bindings", "`millrace bind` makes bindings"),
     ("clusterRef", "the cluster is the one that is called"),
     ("deletionPolicy", ONLY_RESOURCES),
@@ -25,6 +25,10 @@ pub(super) const REFUSED: [(&str, &str); 7] = [
     (
         "paused",
         "nothing could end this state; `millrace pause` stops a queue until `millrace resume`",
+    ),
+    (
+        "subjects",
+        "only YAML can narrow rights: any client that may declare could delete this exchange",
     ),
     (
         "subscriberNamespaces",

@@ -56,5 +56,6 @@ pub(super) fn commands() -> Vec<Command> {
         Command::Clients {
             client_command: None,
         },
+        Command::LastValues { values: None },
     ]
 }
