@@ -253,7 +253,13 @@ impl Conversation {
                 return Ok(());
             }
             SessionCall::Release(packet_id) => {
-                let confirm = Confirm::Released(self.session.release(packet_id));
+                let released = self.session.release(packet_id);
+                // An earlier connection may have freed the id and lost its PUBCOMP. Clients report
+                // "not found" as a failed publish, and the program would send the message again.
+                let confirm = match self.session.is_resumed() {
+                    true => Confirm::Stored(released),
+                    false => Confirm::Released(released),
+                };
                 let ticket = Ticket::Release(packet_id);
                 self.traffic.requests.replies.push(ticket, confirm, None);
                 return Ok(());

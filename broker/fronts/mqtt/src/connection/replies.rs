@@ -33,7 +33,7 @@ pub(super) enum Ticket {
 pub(super) enum Confirm {
     Known(Result<bool, Refusal>),
     Live(LiveConfirm),
-    /// A publish that waits in the outbox, where nobody knows its subscribers yet.
+    /// Counts as true once it is committed, as a publish does whose subscribers are not known yet.
     Stored(ClientConfirm),
     Released(ClientConfirm),
 }

@@ -52,7 +52,8 @@ async fn a_publish_with_qos_2_counts_once_until_its_id_is_released() {
         let first = message_at("a", "first", ExactlyOnce);
         writer.send([Packet::Publish(first.clone())]).await;
         writer.expect(Packet::PubRec(ack(1))).await;
-        if !connect.clean_start {
+        let is_resumed = !connect.clean_start;
+        if is_resumed {
             writer = Device::connect(address, connect).await;
         }
         let again = Publish {
@@ -65,7 +66,10 @@ async fn a_publish_with_qos_2_counts_once_until_its_id_is_released() {
         assert_eq!(reader.receive().await.payload, "first");
         assert_eq!(reader.receive().await.payload, "second");
         writer.send([Packet::PubRel(ack(1))]).await;
-        let unknown = ReasonCode::PacketIdentifierNotFound;
+        let unknown = match is_resumed {
+            true => ReasonCode::Success,
+            false => ReasonCode::PacketIdentifierNotFound,
+        };
         assert!(matches!(writer.next().await, Some(Packet::PubComp(it)) if it.reason == unknown));
     }
 }
