@@ -247,7 +247,7 @@ impl Outbox {
                 .filter_map(|at| routed.get(usize::from(*at)))
             {
                 match (message.cause, self.lanes.is_full(log)) {
-                    // Nobody can be told to wait with a will.
+                    // A will has no connection that could be told to wait.
                     (Cause::Will(_), true) if is_full => {
                         self.wills_dropped += 1;
                         continue;

@@ -1,4 +1,4 @@
-//! Messages pass an outbox once and in order, and limits hold back only those who cause them.
+//! Messages pass an outbox once and in order, and a limit holds back only the sessions at fault.
 
 use alloc::vec;
 

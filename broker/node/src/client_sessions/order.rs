@@ -210,7 +210,7 @@ impl OrderQueue {
         }
     }
 
-    /// Frees the memory of connects that nobody waits for.
+    /// Frees the memory of cancelled connects.
     pub(super) fn drop_cancelled(&mut self) {
         self.waiting.retain(|order| !order.is_cancelled());
     }

@@ -175,7 +175,7 @@ impl ClientSession {
     }
 
     /// Ends the connection, perhaps with another expiry. Returns when that and all earlier changes
-    /// are committed, or after two seconds; they are made also if nobody waits.
+    /// are committed, or after two seconds; dropping the future does not stop them.
     pub async fn disconnect(self, farewell: Farewell, expiry: Option<Duration>) {
         let (reply, committed) = oneshot::channel();
         let leaving = Departure {

@@ -41,7 +41,7 @@ pub enum ExchangeCommand {
         /// Refuses if the exchange has bindings.
         if_unused: bool,
     },
-    /// Changes who gets the messages of exchanges besides their bindings.
+    /// Changes which nodes and inboxes get the messages of exchanges.
     Listen(ListenerChange),
 }
 

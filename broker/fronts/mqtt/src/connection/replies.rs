@@ -29,7 +29,7 @@ pub(super) enum Ticket {
     Release(u16),
 }
 
-/// For a publish, true means that somebody gets the message; for a release, that its id was open.
+/// For a publish, true means that it has a receiver; for a release, that its id was open.
 pub(super) enum Confirm {
     Known(Result<bool, Refusal>),
     Live(LiveConfirm),

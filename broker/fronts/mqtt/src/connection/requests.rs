@@ -290,7 +290,7 @@ pub(super) fn check_topic(topic: &str) -> Result<(), Refusal> {
     }
 }
 
-/// Returns false if nobody waits for the reply any more.
+/// Returns false if the requester no longer waits for the reply.
 async fn to_inbox(
     client: &Client,
     inbox: AnswerAddress,

@@ -34,7 +34,7 @@ reason_codes! {
     GrantedQos2 = 0x02,
     /// The client leaves, and wants its will to be published.
     DisconnectWithWill = 0x04,
-    /// The message was accepted, and nobody gets it.
+    /// The message was accepted, and matches no subscription or binding.
     NoMatchingSubscribers = 0x10,
     /// The session did not have this filter.
     NoSubscriptionExisted = 0x11,
