@@ -3,6 +3,7 @@
 Node N has the address 127.0.0.N with the usual ports.
 """
 
+import errno
 import os
 import shutil
 import signal
@@ -181,6 +182,19 @@ class Brokers:
         for process in self.processes:
             process.kill()
             process.wait()
+        # RabbitMQ's virtual machine is no child of ours, and has its port until it has ended.
+        until = time.monotonic() + STOP_SECONDS_MAX
+        while any(map(listens, self.hosts())):
+            if time.monotonic() > until:
+                raise LoadError(f"{self.setup.system} does not end")
+            time.sleep(0.1)
+
+
+def listens(host: str) -> bool:
+    """True unless the port for MQTT refuses connections."""
+    with socket.socket() as probe:
+        probe.settimeout(10)
+        return probe.connect_ex((host, 1883)) != errno.ECONNREFUSED
 
 
 def takes_clients(host: str) -> bool:
