@@ -128,7 +128,7 @@ impl Area {
             }
             Self::Faults => faults(house, report),
             Self::Simulation => {
-                let seeds = sim::Options::of_seeds(400..3_400);
+                let seeds = sim::Options::of_seeds(200..3_400);
                 report.run("simulation", &[], || sim::run(house, &seeds));
                 let seeds = sim::Options::of_devices(20..400);
                 report.run("simulation of devices", &[], || sim::run(house, &seeds));

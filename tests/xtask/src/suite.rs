@@ -156,7 +156,7 @@ impl Part {
             }
             Self::Simulation => {
                 let mut tally = nextest::run(house, Group::Simulator)?;
-                tally += sim::run(house, &sim::Options::of_seeds(0..400))?;
+                tally += sim::run(house, &sim::Options::of_seeds(0..200))?;
                 tally += sim::run(house, &sim::Options::of_devices(0..20))?;
                 Ok(tally)
             }
