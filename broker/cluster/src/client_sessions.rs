@@ -70,6 +70,12 @@ impl Cluster {
 }
 
 impl ClientSession {
+    /// Number of the connection. A later connection with the same client id has a higher one.
+    #[must_use]
+    pub const fn epoch(&self) -> u64 {
+        self.session.epoch()
+    }
+
     /// True if the connection continues an earlier session.
     #[must_use]
     pub const fn is_resumed(&self) -> bool {

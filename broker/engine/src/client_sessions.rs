@@ -1,5 +1,5 @@
-//! The sessions of clients that subscribe by subject, as MQTT defines them: who is connected under
-//! a client id, and the subscriptions, inbox, open packet ids and will of each.
+//! The sessions of clients that subscribe by subject, as MQTT defines them: the connection that
+//! holds a client id, and the subscriptions, inbox, open packet ids and will of each session.
 //!
 //! A session belongs to an exchange and a client id, and to the user that made it. Each connection
 //! has an *epoch*, which the shard gives only once. The changes of a connection that is over are

@@ -2,7 +2,8 @@
 //! to this shard, a reference to a held body.
 //!
 //! Promises: a value that its source repeats is skipped, and so is one that arrives after a later
-//! one of the same source. No clock decides whether an acknowledged value is stored.
+//! one of the same source. A node's value is refused if the subject has one from a later connection
+//! of the same client. No clock decides whether an acknowledged value is stored.
 
 mod change;
 mod exchange_values;
@@ -30,8 +31,8 @@ pub use search::{FOUND_MAX, FoundValues, ValueSearch};
 pub const SHARD_VALUES_MAX: u64 = 2_000_000;
 /// Upper bound of the values that one entry removes, which takes about a millisecond.
 pub const REMOVED_MAX: usize = 2_048;
-/// How long a value or its deletion keeps out an older value of the same publisher. Nodes stop
-/// repeating a value long before.
+/// How long a deletion is remembered, and how long a value keeps out one of the same publisher with
+/// an earlier date. Nodes stop repeating a value long before.
 pub const GUARD_MS: u64 = 60_000;
 /// Upper bound of the deletions that an exchange remembers in a shard.
 const DELETIONS_MAX: u64 = 10_000;
@@ -166,6 +167,7 @@ impl LastValueTable {
             body,
             expires,
             publisher: new.publisher,
+            epoch: new.epoch,
             published_at: new.published_at.min(now),
         };
         self.index(life, &subject, &value, at.held);

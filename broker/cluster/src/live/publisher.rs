@@ -26,6 +26,8 @@ pub struct LivePublisher {
     cluster: Cluster,
     exchange: LiveExchange,
     rights: SubjectRights,
+    /// `None` if the connection has no client session.
+    epoch: Option<u64>,
     /// False until the exchange was found to be one for subscribers.
     is_found: bool,
     /// Made for the first message that a binding matches.
@@ -57,6 +59,7 @@ impl Cluster {
             cluster: self.clone(),
             exchange: self.broker().live_exchange(exchange),
             rights: self.subject_rights(caller, exchange),
+            epoch: None,
             is_found: false,
             queues: None,
             held_back: None,
@@ -106,6 +109,14 @@ impl Cluster {
 }
 
 impl LivePublisher {
+    /// Names the connection by the epoch of its client session. Its last values then do not replace
+    /// those of the client's later connections, however late this node reads them.
+    #[must_use]
+    pub const fn with_epoch(mut self, epoch: u64) -> Self {
+        self.epoch = Some(epoch);
+        self
+    }
+
     /// Takes a message. Waits while too many are undecided, the namespace publishes too fast, or
     /// the catalogue has no leader. If this call is dropped, the message may have gone out in part.
     ///
@@ -205,7 +216,8 @@ impl LivePublisher {
     ) -> Result<(AdmittedLive, Amount), Refusal> {
         let (cluster, exchange) = (&self.cluster, self.exchange.address());
         let entrance = Entrance::open_as(view, exchange, self.exchange.address_text().into())?;
-        let live = cluster.checked_live(&entrance, message, options)?;
+        let mut live = cluster.checked_live(&entrance, message, options)?;
+        live.epoch = self.epoch.filter(|_| live.retain);
         let is_delayed = LiveMessage::is_delayed(message, live.published_at);
         let (topology, mut routes) = (view.topology()?, MessageRoutes::default());
         // Routing allocates, and most exchanges of devices have no binding.

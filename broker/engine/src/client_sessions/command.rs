@@ -158,7 +158,7 @@ pub struct ClientConnect {
     /// 1 to `CLIENT_ID_BYTES_MAX` bytes.
     pub client_id: String,
     /// The session of another user is refused with `FORBIDDEN`. Empty while rights are not
-    /// enforced: such a client may use any session, and its own go to the first user who comes.
+    /// enforced: such a client may use any session, and its own go to the first user to resume.
     pub user: String,
     /// What becomes of an existing session.
     pub start: SessionStart,

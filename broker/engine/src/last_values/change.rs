@@ -53,7 +53,9 @@ pub struct NewValue {
     /// The last time of day at which the value is found.
     pub expires: Option<Wall>,
     /// A hash of the publisher's client id.
-    pub publisher: u32,
+    pub publisher: u64,
+    /// The epoch of the publisher's connection; `None` for a will, and without a client session.
+    pub epoch: Option<u64>,
     /// When a node took the message.
     pub published_at: Wall,
 }

@@ -18,6 +18,9 @@ const NODE_IDLE_MS: u64 = 3_600_000;
 /// A value that has taken longer to reach its shard may have been overtaken. Clocks of nodes that
 /// differ by less have no effect.
 const LATE_MS: u64 = 1_000;
+/// How long a value keeps out those of its client's earlier connections. The bound exists because
+/// epochs begin again in a shard that is restored to the time before its first session.
+const EPOCH_GUARD_MS: u64 = 3_600_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct ExchangeValues {
@@ -33,7 +36,8 @@ pub(super) struct Value {
     /// `None` records a deletion for a while.
     pub(super) body: Option<Offset>,
     pub(super) expires: Option<Wall>,
-    pub(super) publisher: u32,
+    pub(super) publisher: u64,
+    pub(super) epoch: Option<u64>,
     /// Not later than the leader's time of day when the value was stored.
     pub(super) published_at: Wall,
 }
@@ -86,11 +90,21 @@ impl ExchangeValues {
 }
 
 impl Value {
-    /// True if a new value comes late, and its publisher has stored this one since, through another
-    /// node. Wrong clocks can only cause a refusal, and only for a limited time.
+    /// True if the publisher of a new value has stored this one after it sent the new one.
+    ///
+    /// Epochs order the connections of a client. Dates cannot: a node that was frozen dates a
+    /// message when it wakes up and reads it. Dates decide only where epochs do not, and wrong
+    /// clocks can then cause a refusal for a limited time.
     pub(super) fn supersedes(&self, new: &NewValue, now: Wall) -> bool {
-        self.publisher == new.publisher
-            && new.published_at < self.published_at
+        if self.publisher != new.publisher {
+            return false;
+        }
+        if let (Some(stored), Some(epoch)) = (self.epoch, new.epoch)
+            && stored != epoch
+        {
+            return epoch < stored && now < self.published_at.plus_millis(EPOCH_GUARD_MS);
+        }
+        new.published_at < self.published_at
             && new.published_at.plus_millis(LATE_MS) < now
             && (self.published_at..self.published_at.plus_millis(GUARD_MS)).contains(&now)
     }

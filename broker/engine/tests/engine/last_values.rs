@@ -49,6 +49,7 @@ fn value(number: u64, subject: &str, size: u32) -> NewValue {
         size: Some(size).filter(|size| *size > 0),
         expires: None,
         publisher: 1,
+        epoch: None,
         published_at: Wall::from_millis(EPOCH),
     }
 }
@@ -179,6 +180,36 @@ fn a_delayed_value_is_refused_if_its_publisher_has_stored_a_newer_one_elsewhere(
         let mut late = value(1, "a", 10);
         late.publisher = publisher;
         assert_eq!(values.keep(source, vec![late]), [result], "{why}");
+        assert_eq!(values.all(), left, "{why}");
+    }
+}
+
+#[test]
+fn the_later_connection_of_a_client_wins_whatever_the_dates_are() {
+    const REFUSED: Option<ErrorCode> = Some(ErrorCode::RevisionConflict);
+    // The stored value has the epoch 5 and the date 500.
+    for (why, stored_size, publisher, epoch, date, now, result, left) in [
+        ("a short freeze", 20, 1, 4, 9_000, 9_000, REFUSED, "a=20"),
+        ("a long freeze", 20, 1, 4, 600_000, 600_000, REFUSED, "a=20"),
+        ("deleted since", 0, 1, 4, 9_000, 9_000, REFUSED, ""),
+        ("newer, by a slow clock", 20, 1, 6, 0, 9_000, None, "a=10"),
+        ("the same connection", 20, 1, 5, 9_000, 9_000, None, "a=10"),
+        ("another client", 20, 2, 4, 9_000, 9_000, None, "a=10"),
+        ("epochs began again", 20, 1, 1, 0, 4_000_000, None, "a=10"),
+    ] {
+        let mut values = Values::new();
+        values.bench.now = 500;
+        let mut stored = value(2, "a", stored_size);
+        (stored.epoch, stored.published_at) = (Some(5), Wall::from_millis(EPOCH + 500));
+        values.keep(node(2), vec![value(1, "a", 5), stored]);
+        values.bench.now = now;
+        let new = NewValue {
+            publisher,
+            epoch: Some(epoch),
+            published_at: Wall::from_millis(EPOCH + date),
+            ..value(1, "a", 10)
+        };
+        assert_eq!(values.keep(node(1), vec![new]), [result], "{why}");
         assert_eq!(values.all(), left, "{why}");
     }
 }

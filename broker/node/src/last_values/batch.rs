@@ -81,7 +81,8 @@ impl ValueBatch {
                 subject: message.subject.clone(),
                 size: record.as_ref().map(size),
                 expires: message.expires_at(),
-                publisher: crc32c::crc32c(message.sender.as_deref().unwrap_or("").as_bytes()),
+                publisher: publisher_hash(message.sender.as_deref().unwrap_or("")),
+                epoch: message.epoch,
                 published_at: message.published_at,
             });
             records.extend(record);
@@ -172,4 +173,11 @@ impl Node {
         });
         join_all(Vec::from_iter(kept)).await.into_iter().collect()
     }
+}
+
+/// FNV-1a of a client id; stored values depend on it. It has 64 bits because two clients with one
+/// hash would be taken for two connections of one client.
+fn publisher_hash(client_id: &str) -> u64 {
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    client_id.bytes().fold(0xcbf2_9ce4_8422_2325, step)
 }

@@ -17,7 +17,7 @@ use crate::marks;
 /// Format version of an encoded message.
 const VERSION: u8 = 1;
 /// Bytes of an encoded message besides its texts and its record, at most.
-const HEAD_BYTES_MAX: usize = 32;
+const HEAD_BYTES_MAX: usize = 40;
 
 /// A message for watchers, inboxes and last values. All of its subscribers share one `Arc`.
 pub struct LiveMessage {
@@ -29,6 +29,8 @@ pub struct LiveMessage {
     pub retain: bool,
     /// Client id of the publisher, for subscriptions with `no_local`.
     pub sender: Option<String>,
+    /// For a last value, the [`crate::ClientSession::epoch`] of the publisher's connection.
+    pub epoch: Option<u64>,
     /// When a node took the message.
     pub published_at: Wall,
     /// How long after `published_at` the message is of use.
@@ -47,6 +49,7 @@ struct Head<'a> {
     qos: Qos,
     retain: bool,
     sender: Option<&'a str>,
+    epoch: Option<u64>,
     published_at: Wall,
     ttl_ms: Option<u64>,
 }
@@ -66,6 +69,7 @@ impl LiveMessage {
             qos,
             retain,
             sender,
+            epoch: None,
             published_at: now,
             ttl_ms: message.ttl.map(marks::millis),
             record: message.encode_to_vec().into(),
@@ -93,6 +97,7 @@ impl LiveMessage {
             qos: self.qos,
             retain: self.retain,
             sender: self.sender.as_deref(),
+            epoch: self.epoch,
             published_at: self.published_at,
             ttl_ms: self.ttl_ms,
         };
@@ -113,6 +118,7 @@ impl LiveMessage {
             qos: head.qos,
             retain: head.retain,
             sender: head.sender.map(Into::into),
+            epoch: head.epoch,
             published_at: head.published_at,
             ttl_ms: head.ttl_ms,
             record: bytes.slice_ref(record),

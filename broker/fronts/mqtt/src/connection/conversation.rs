@@ -61,6 +61,7 @@ impl Conversation {
             true => IdStore::Session,
             false => IdStore::Connection,
         };
+        let requests = Requests::new(ids, welcome.session.epoch());
         Self {
             session: welcome.session,
             lapse: welcome.lapse,
@@ -68,7 +69,7 @@ impl Conversation {
             traffic: Traffic {
                 client: welcome.client,
                 socket,
-                requests: Requests::new(ids),
+                requests,
                 deliveries: welcome.deliveries,
                 retained: Retained::default(),
                 members: Members::default(),

@@ -72,10 +72,12 @@ pub(super) struct Requests {
     pub(super) replies: Replies,
     aliases: InboundAliases,
     ids: IdStore,
+    /// The epoch of the connection in its session.
+    epoch: u64,
 }
 
 impl Requests {
-    pub(super) fn new(ids: IdStore) -> Self {
+    pub(super) fn new(ids: IdStore, epoch: u64) -> Self {
         Self {
             waiting: VecDeque::new(),
             waiting_bytes: 0,
@@ -84,6 +86,7 @@ impl Requests {
             replies: Replies::default(),
             aliases: InboundAliases::default(),
             ids,
+            epoch,
         }
     }
 
@@ -173,6 +176,7 @@ impl Requests {
                         client: Arc::clone(client),
                         publisher: self.publisher.take(),
                         ids: self.ids,
+                        epoch: self.epoch,
                         bytes,
                         read_at,
                     };
@@ -227,6 +231,7 @@ struct Admission {
     client: Arc<Client>,
     publisher: Publisher,
     ids: IdStore,
+    epoch: u64,
     bytes: usize,
     read_at: Instant,
 }
@@ -268,7 +273,10 @@ impl Admission {
         }
         let publisher = match &mut self.publisher {
             Some(publisher) => publisher,
-            none => none.insert(Box::new(cluster.live_publisher(caller, exchange).await)),
+            none => {
+                let publisher = cluster.live_publisher(caller, exchange).await;
+                none.insert(Box::new(publisher.with_epoch(self.epoch)))
+            }
         };
         if options.qos == Qos::ExactlyOnce && self.ids == IdStore::Session {
             let checked = Box::pin(publisher.prepare(message, options)).await?;

@@ -389,8 +389,9 @@ fn watchers_need_an_exchange_of_the_type_topic_and_end_with_it() {
 fn a_stored_message_stays_what_it_is() {
     let (sender, now) = (Some("c".to_owned()), millrace_types::Wall::from_millis(5));
     let mut sent = LiveMessage::new(&message("m", "a"), Qos::ExactlyOnce, true, sender, now);
-    sent.ttl_ms = Some(7);
-    let bytes = Bytes::from_static(b"\x01\x01a\x02\x01\x01\x01c\x05\x01\x07\x0a\x01m\x1a\x01a");
+    (sent.epoch, sent.ttl_ms) = (Some(9), Some(7));
+    let bytes =
+        Bytes::from_static(b"\x01\x01a\x02\x01\x01\x01c\x01\x09\x05\x01\x07\x0a\x01m\x1a\x01a");
     assert_eq!(sent.encode(), bytes);
     assert_eq!(LiveMessage::decode(bytes.clone()), Some(sent));
     assert_eq!(LiveMessage::decode(bytes.slice(..6)), None);

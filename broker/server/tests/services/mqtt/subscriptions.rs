@@ -1,6 +1,11 @@
 //! Tests the options of subscriptions, retained messages, and shared subscriptions.
 
+use std::time::Duration;
+
+use millrace_cluster::{Caller, ConnectClient, LiveOptions, SessionStart};
 use millrace_mqtt::packet::{RetainHandling, SubscribeFilter};
+use millrace_proto::v1;
+use millrace_types::{Address, ErrorCode};
 
 use super::*;
 
@@ -88,6 +93,54 @@ async fn live_messages_wait_behind_the_retained_ones() {
     }
     let last = reader.receive().await;
     assert_eq!((&*last.payload, last.retain), (&b"new"[..], false));
+}
+
+/// The test acts as the front of a frozen node: its connection does not close when it is taken
+/// over, and reads a publish only after the next connection has stored a value.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_publish_that_is_read_after_a_takeover_does_not_replace_the_newer_retained_message() {
+    let (node, address) = node().await;
+    let (cluster, caller) = (node.running().cluster(), Caller::anyone());
+    let exchange: Address = EXCHANGE.parse().unwrap();
+    // With QoS 2, the value of a lasting session goes through the outbox.
+    for (id, qos) in [("a", AtLeastOnce), ("b", ExactlyOnce)] {
+        let connect = ConnectClient {
+            exchange: exchange.clone(),
+            client_id: id.to_owned(),
+            start: SessionStart::Clean,
+            expiry: Duration::ZERO,
+            will: None,
+            receive_max: 1,
+        };
+        let frozen = within(cluster.connect_client(&caller, connect)).await;
+        let frozen = frozen.unwrap();
+        let mut reader = Device::connect(address, clean("")).await;
+        reader.subscribe(id, AtMostOnce).await;
+        let mut moved = Device::connect(address, lasting(id)).await;
+        let mut new = retained(id, "new");
+        new.qos = qos;
+        moved.publish(new).await;
+        assert_eq!(reader.receive().await.payload, "new");
+
+        let publisher = cluster.live_publisher(&caller, &exchange).await;
+        let mut publisher = publisher.with_epoch(frozen.epoch());
+        let old = v1::Message {
+            subject: id.to_owned(),
+            payload: "old".into(),
+            ..v1::Message::default()
+        };
+        let options = LiveOptions {
+            qos: AtLeastOnce,
+            retain: true,
+            sender: Some(id.to_owned()),
+        };
+        let result = within(publisher.send(old, options).await).await;
+
+        assert_eq!(result.unwrap_err().code, ErrorCode::RevisionConflict);
+        reader.subscribe(id, AtMostOnce).await;
+        let found = reader.receive().await;
+        assert_eq!((&*found.payload, found.retain), (&b"new"[..], true));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
