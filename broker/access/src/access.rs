@@ -36,6 +36,7 @@ use crate::protected::Protected;
 use crate::reviews::Reviews;
 use crate::tokens::KnownTokens;
 use crate::verifier::{TOLERANCE, Unproven};
+use crate::waiters::Waiters;
 
 pub use account_checks::CheckedAccounts;
 pub use kept::KeptDecisions;
@@ -43,8 +44,6 @@ pub use named_rights::NamedRights;
 pub use scram_logins::ScramLogin;
 pub use signers::{AccountKey, DayKey, Signer, SigningSecret};
 
-/// When this many questions have waiting calls, questions whose callers have given up are removed.
-const WAITING_MAX: usize = 4_096;
 /// Upper bound for a name in a question to the operator. Only the name of a consumer group can be
 /// longer, or empty; such a group needs a right to all groups of its namespace.
 const ASKED_NAME_BYTES_MAX: usize = 1_024;
@@ -149,8 +148,7 @@ struct Shared {
     /// Access keys of ServiceAccounts by id; `None` until the operator has brought them.
     account_keys: Mutex<Option<HashMap<String, Signer>>>,
     decisions: Mutex<DecisionMemory>,
-    /// For each open question, notifies the calls that wait for its answer.
-    waiting: Mutex<HashMap<Question, Arc<Notify>>>,
+    waiting: Mutex<Waiters<Question>>,
     keys: KeySearch,
     accounts: Mutex<Accounts>,
     /// Notified at the first use of a ServiceAccount.
@@ -461,11 +459,7 @@ impl Access {
         };
         // No answer can be missed here: `decide` takes the lock of the decisions first, which this
         // function still holds.
-        let mut waiting = lock(&self.0.waiting);
-        if waiting.len() >= WAITING_MAX {
-            waiting.retain(|_, answered| Arc::strong_count(answered) > 1);
-        }
-        let answered = Arc::clone(waiting.entry(question).or_default());
+        let answered = lock(&self.0.waiting).join(question);
         Look::Asked {
             was_allowed,
             answered: Answered(answered.notified_owned()),

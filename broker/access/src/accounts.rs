@@ -15,7 +15,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(30);
 const IDLE_AFTER: Duration = Duration::from_secs(180);
 /// Upper bound of the time that the first calls of an account wait for its check.
 const FIRST_CHECK_WITHIN: Duration = Duration::from_secs(2);
-/// Upper bound for remembered accounts: as many as principals with decisions.
+/// Upper bound for remembered accounts. The operator gets all of them in one reply.
 const ACCOUNTS_MAX: usize = 10_000;
 
 /// A ServiceAccount as its tokens name it. A new account of the same name has another uid.

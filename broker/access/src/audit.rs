@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use millrace_crds::access::{Mode, Verb};
 
-use crate::principal::Principal;
+use crate::principal::{PRINCIPALS_MAX, Principal};
 use crate::protected::Protected;
 use crate::refusals::verb_name;
 use crate::verifier::Unproven;
@@ -23,7 +23,8 @@ const USE_EVERY: Duration = Duration::from_secs(3_600);
 /// Equal refusals are logged again after this time, with their number.
 const REFUSAL_EVERY: Duration = Duration::from_secs(10);
 /// Upper bound for remembered lines. Above it, all are forgotten, so some lines are written twice.
-const LINES_MAX: usize = 100_000;
+/// A device has one line for `publish` and one for `consume`.
+const LINES_MAX: usize = 3 * PRINCIPALS_MAX;
 
 /// Where a call comes from.
 #[derive(Clone, Copy, Debug, Default)]

@@ -7,13 +7,13 @@
 //! about others.
 
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_crds::access::Verb;
 
-use crate::principal::Subject;
+use crate::principal::{PRINCIPALS_MAX, Subject};
 use crate::protected::{Protected, Resource};
 
 /// A granted right that is in use is confirmed after this time, so that a right which was taken
@@ -31,10 +31,11 @@ const ASKED_MAX: usize = 16;
 /// Upper bound for open questions of one principal. A page of a list can have objects in this many
 /// namespaces.
 const OPEN_OF_SUBJECT_MAX: usize = 1_000;
-/// Upper bound for all open questions.
+/// Upper bound for all open questions. A further one is asked at a later use of its right.
 const OPEN_MAX: usize = 16_000;
-/// Upper bound for principals with decisions. Above it, the least recently used are forgotten.
-const SUBJECTS_MAX: usize = 10_000;
+/// Upper bound for the decisions about all principals, which take a few hundred bytes each. Only
+/// principals with open questions can exceed it.
+const DECISIONS_MAX: usize = 1_000_000;
 /// Upper bound for the decisions about one principal.
 const DECISIONS_OF_SUBJECT_MAX: usize = 1_024;
 
@@ -117,15 +118,28 @@ struct SubjectDecisions {
     decisions: HashMap<Question, Decided>,
 }
 
+/// At either limit, the least recently used principals are forgotten.
+#[derive(Clone, Copy, Debug)]
+struct Capacity {
+    subjects: usize,
+    decisions: usize,
+}
+
 /// All decisions and open questions.
 #[derive(Debug)]
 pub(crate) struct DecisionMemory {
     subjects: HashMap<Arc<Subject>, SubjectDecisions>,
-    /// Open questions, with the time at which the operator got them; `None` if it has not got them
-    /// yet.
-    open: HashMap<Question, Option<Instant>>,
+    /// Number of decisions in `subjects`.
+    decision_count: usize,
+    capacity: Capacity,
+    /// Open questions, each with its last key in `waiting`. Each is in `waiting` or in `asked`.
+    open: HashMap<Question, u64>,
     /// Open questions that the operator has not got yet, in their order.
-    waiting: VecDeque<Question>,
+    waiting: BTreeMap<u64, Question>,
+    /// The next key in `waiting`.
+    next_turn: u64,
+    /// Open questions that the operator has got, with the time of that.
+    asked: HashMap<Question, Instant>,
     /// When something last showed that the API server can be reached.
     reached: Instant,
     /// Number of calls in which the operator waits for questions.
@@ -138,8 +152,15 @@ impl DecisionMemory {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             subjects: HashMap::new(),
+            decision_count: 0,
+            capacity: Capacity {
+                subjects: PRINCIPALS_MAX,
+                decisions: DECISIONS_MAX,
+            },
             open: HashMap::new(),
-            waiting: VecDeque::new(),
+            waiting: BTreeMap::new(),
+            next_turn: 0,
+            asked: HashMap::new(),
             reached: now,
             listening: 0,
             heard: None,
@@ -162,7 +183,7 @@ impl DecisionMemory {
     }
 
     fn note_listener(&mut self, now: Instant) {
-        let asked = self.open.values().flatten().min();
+        let asked = self.asked.values().min();
         let is_late = |asked: &Instant| now.saturating_duration_since(*asked) >= ANSWER_WITHIN;
         if !asked.is_some_and(is_late) {
             self.reached = self.reached.max(now);
@@ -251,12 +272,17 @@ impl DecisionMemory {
             return;
         }
         subject.open += 1;
-        self.open.insert(question.clone(), None);
-        self.waiting.push_back(question.clone());
+        self.enqueue(question.clone());
+    }
+
+    fn enqueue(&mut self, question: Question) {
+        self.open.insert(question.clone(), self.next_turn);
+        self.waiting.insert(self.next_turn, question);
+        self.next_turn += 1;
     }
 
     fn subject(&mut self, subject: &Arc<Subject>, now: Instant) -> &mut SubjectDecisions {
-        if self.subjects.len() >= SUBJECTS_MAX && !self.subjects.contains_key(subject) {
+        if self.subjects.len() >= self.capacity.subjects && !self.subjects.contains_key(subject) {
             self.forget_some();
         }
         let new = || SubjectDecisions {
@@ -271,40 +297,47 @@ impl DecisionMemory {
     /// at a time would need a search for each new principal.
     fn forget_some(&mut self) {
         let idle = self.subjects.iter().filter(|(_, known)| known.open == 0);
-        let mut idle: Vec<_> = idle
-            .map(|(it, known)| (known.used, Arc::clone(it)))
-            .collect();
-        idle.sort_unstable_by_key(|(used, _)| *used);
-        for (_, subject) in idle.into_iter().take(SUBJECTS_MAX / 16) {
-            self.subjects.remove(&subject);
+        let mut idle: Vec<_> = idle.map(|(it, known)| (known.used, it)).collect();
+        let count = self.subjects.len().div_ceil(16);
+        if count < idle.len() {
+            idle.select_nth_unstable_by_key(count, |(used, _)| *used);
+        }
+        let oldest = idle.into_iter().take(count);
+        let oldest: Vec<_> = oldest.map(|(_, it)| Arc::clone(it)).collect();
+        for subject in oldest {
+            let known = self.subjects.remove(&subject);
+            self.decision_count -= known.map_or(0, |known| known.decisions.len());
+        }
+    }
+
+    fn count_decision(&mut self) {
+        self.decision_count += 1;
+        if self.decision_count > self.capacity.decisions {
+            self.forget_some();
         }
     }
 
     /// The questions that the operator has to answer next. A question that was not answered in time
     /// is returned once more.
     pub(crate) fn take(&mut self, now: Instant) -> Vec<Question> {
-        let mut asked = 0;
-        for (question, since) in &mut self.open {
-            match since {
-                Some(at) if now.saturating_duration_since(*at) >= ANSWER_WITHIN => {
-                    *since = None;
-                    self.waiting.push_back(question.clone());
-                }
-                Some(_) => asked += 1,
-                None => {}
-            }
+        let is_late = |at: Instant| now.saturating_duration_since(at) >= ANSWER_WITHIN;
+        let late: Vec<_> = self.asked.extract_if(|_, at| is_late(*at)).collect();
+        for (question, _) in late {
+            self.enqueue(question);
         }
-        let room = ASKED_MAX.saturating_sub(asked).min(self.waiting.len());
-        let next: Vec<Question> = self.waiting.drain(..room).collect();
-        for question in &next {
-            self.open.insert(question.clone(), Some(now));
+        let mut next = Vec::new();
+        while self.asked.len() < ASKED_MAX
+            && let Some((_, question)) = self.waiting.pop_first()
+        {
+            self.asked.insert(question.clone(), now);
+            next.push(question);
         }
         next
     }
 
     /// When the next question without an answer can be returned once more.
     pub(crate) fn again_at(&self) -> Option<Instant> {
-        let asked = self.open.values().flatten().min();
+        let asked = self.asked.values().min();
         asked.map(|at| *at + ANSWER_WITHIN)
     }
 
@@ -329,6 +362,7 @@ impl DecisionMemory {
         let is_taken = known.len() < DECISIONS_OF_SUBJECT_MAX && !known.contains_key(&question);
         if is_taken {
             known.insert(question, Decided { allowed: true, at });
+            self.count_decision();
         }
         is_taken
     }
@@ -336,18 +370,16 @@ impl DecisionMemory {
     /// Notes a decision, which may also answer a question of another broker.
     pub(crate) fn decide(&mut self, question: Question, allowed: bool, now: Instant) -> Change {
         self.reached = now;
-        if let Some(asked) = self.open.remove(&question) {
-            if asked.is_none() {
-                self.waiting.retain(|waiting| *waiting != question);
-            }
+        if let Some(turn) = self.open.remove(&question) {
+            self.waiting.remove(&turn);
+            self.asked.remove(&question);
             if let Some(known) = self.subjects.get_mut(&question.subject) {
                 known.open = known.open.saturating_sub(1);
             }
         }
         let known = self.subject(&question.subject, now);
-        if known.decisions.len() >= DECISIONS_OF_SUBJECT_MAX
-            && !known.decisions.contains_key(&question)
-        {
+        let is_full = known.decisions.len() >= DECISIONS_OF_SUBJECT_MAX;
+        if is_full && !known.decisions.contains_key(&question) {
             let oldest = known.decisions.iter().min_by_key(|(_, decided)| decided.at);
             if let Some(oldest) = oldest.map(|(question, _)| question.clone()) {
                 known.decisions.remove(&oldest);
@@ -364,6 +396,9 @@ impl DecisionMemory {
             }
             Entry::Vacant(new) => {
                 new.insert(decided);
+                if !is_full {
+                    self.count_decision();
+                }
                 Change::Other
             }
         }

@@ -28,6 +28,7 @@ mod rights;
 mod scram;
 mod tokens;
 mod verifier;
+mod waiters;
 
 pub use access::{
     Access, AccountKey, Answered, CheckedAccounts, DayKey, KeptDecisions, Look, Moment,

@@ -18,6 +18,11 @@ pub struct Subject {
     pub groups: Vec<String>,
 }
 
+/// Upper bound for the principals in each cache. Every open connection uses its entries once a
+/// minute, so a smaller cache than the fleet misses nearly always. It has room for 100 000 devices,
+/// and for the connections of a broker with 4 GiB, also right after a sixteenth was evicted.
+pub(crate) const PRINCIPALS_MAX: usize = 150_000;
+
 /// How a client has proven its identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proof {

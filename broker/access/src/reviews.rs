@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use millrace_crds::access::Sensitive;
 
 use crate::fingerprint::Fingerprint;
+use crate::principal::PRINCIPALS_MAX;
 
 /// A valid token that is in use is reviewed again after this time. It counts meanwhile.
 const REVIEW_AGAIN_AFTER: Duration = Duration::from_secs(600);
@@ -21,7 +22,7 @@ const OPEN_MAX: usize = 1_000;
 /// Upper bound for the tokens that the operator gets at once.
 const TAKEN_MAX: usize = 20;
 /// Upper bound for valid tokens: as many as verified ones.
-const VALID_MAX: usize = 10_000;
+const VALID_MAX: usize = PRINCIPALS_MAX;
 
 /// What is known of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

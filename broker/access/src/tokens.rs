@@ -5,18 +5,26 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::fingerprint::Fingerprint;
-use crate::principal::Principal;
+use crate::principal::{PRINCIPALS_MAX, Principal};
 
-/// Upper bound for remembered tokens: as many as principals with decisions.
-const TOKENS_MAX: usize = 10_000;
+/// Verified tokens and certificates, each with its principal and its last use.
+pub(crate) struct KnownTokens {
+    known: HashMap<Fingerprint, (Arc<Principal>, Instant)>,
+    capacity: usize,
+}
 
-/// Verified tokens, each with its principal and its last use.
-#[derive(Default)]
-pub(crate) struct KnownTokens(HashMap<Fingerprint, (Arc<Principal>, Instant)>);
+impl Default for KnownTokens {
+    fn default() -> Self {
+        Self {
+            known: HashMap::new(),
+            capacity: PRINCIPALS_MAX,
+        }
+    }
+}
 
 impl KnownTokens {
     pub(crate) fn find(&mut self, token: &Fingerprint, now: Instant) -> Option<Arc<Principal>> {
-        let (principal, used) = self.0.get_mut(token)?;
+        let (principal, used) = self.known.get_mut(token)?;
         *used = now;
         Some(Arc::clone(principal))
     }
@@ -24,18 +32,18 @@ impl KnownTokens {
     /// Remembers a token. If there are too many, forgets a sixteenth of them: those that were used
     /// least recently.
     pub(crate) fn insert(&mut self, token: Fingerprint, principal: Arc<Principal>, now: Instant) {
-        if self.0.len() >= TOKENS_MAX {
-            let mut uses: Vec<Instant> = self.0.values().map(|(_, used)| *used).collect();
-            let (_, limit, _) = uses.select_nth_unstable(TOKENS_MAX / 16);
+        if self.known.len() >= self.capacity {
+            let mut uses: Vec<Instant> = self.known.values().map(|(_, used)| *used).collect();
+            let (_, limit, _) = uses.select_nth_unstable(self.capacity / 16);
             let limit = *limit;
-            self.0.retain(|_, (_, used)| *used > limit);
+            self.known.retain(|_, (_, used)| *used > limit);
         }
-        self.0.insert(token, (principal, now));
+        self.known.insert(token, (principal, now));
     }
 
     /// Forgets all tokens, because keys or audiences have changed.
     pub(crate) fn clear(&mut self) {
-        self.0.clear();
+        self.known.clear();
     }
 }
 
@@ -54,14 +62,18 @@ mod tests {
         let start = Instant::now();
         let at = |n: usize| start + Duration::from_millis(n as u64);
         let principal = Arc::new(Principal::new("a", Vec::new(), Proof::UserToken));
-        let mut known = KnownTokens::default();
-        for n in 0..=TOKENS_MAX {
+        let capacity = 100;
+        let mut known = KnownTokens {
+            capacity,
+            ..KnownTokens::default()
+        };
+        for n in 0..=capacity {
             known.find(&token(0), at(n));
             known.insert(token(n), Arc::clone(&principal), at(n));
         }
-        assert!(known.0.len() < TOKENS_MAX);
+        assert!(known.known.len() < capacity);
         assert!(known.find(&token(0), at(0)).is_some());
         assert!(known.find(&token(1), at(0)).is_none());
-        assert!(known.find(&token(TOKENS_MAX), at(0)).is_some());
+        assert!(known.find(&token(capacity), at(0)).is_some());
     }
 }

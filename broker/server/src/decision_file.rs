@@ -13,6 +13,7 @@ use std::{fs, io};
 use millrace_access::{Access, KeptDecisions, Moment};
 use millrace_cluster::{Kind, Stop, Tasks};
 use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -27,12 +28,29 @@ const VERSION: u32 = 1;
 const OPERATOR_CALLS_WITHIN: Duration = Duration::from_secs(6);
 /// Interval at which new and confirmed rights are written.
 const WRITE_EVERY: Duration = Duration::from_secs(30);
+/// The interval grows by `WRITE_EVERY` for each this many rights. The file is replaced as a whole,
+/// and a large fleet must not take more of the disk's time than a small one.
+const RIGHTS_PER_INTERVAL: usize = 20_000;
 
 /// The content of the file.
 #[derive(Serialize, Deserialize)]
 struct DecisionFile {
     version: u32,
     decisions: KeptDecisions,
+}
+
+/// What the file has now.
+struct Written {
+    decisions: KeptDecisions,
+    /// One moment for all conversions between the clocks, so that equal decisions give equal files.
+    moment: Moment,
+}
+
+impl Written {
+    fn new(decisions: KeptDecisions) -> Self {
+        let moment = Moment::now();
+        Self { decisions, moment }
+    }
 }
 
 /// Uses the decisions in the file, and keeps it up to date until the tasks end.
@@ -53,30 +71,31 @@ pub(crate) fn start(data_dir: &Path, access: &Access, tasks: &Tasks) {
 async fn keep(
     path: PathBuf,
     access: Access,
-    mut written: KeptDecisions,
+    mut kept: KeptDecisions,
     stop: Stop,
 ) -> Result<(), Infallible> {
     let mut withdrawals = access.changes();
-    if written.has_rights() {
+    if kept.has_rights() {
         tokio::select! {
             biased;
             () = stop.ended() => {}
             () = sleep(OPERATOR_CALLS_WITHIN) => {}
         }
-        let rights = access.restore_rights(&written, Moment::now());
+        let access = access.clone();
+        let restoring = spawn_blocking(move || (access.restore_rights(&kept, Moment::now()), kept));
+        let rights;
+        (rights, kept) = restoring.await.unwrap_or_default();
         info!(
             rights,
             "rights from before the restart count until the operator decides anew"
         );
     }
-    // One moment for all conversions between the clocks, so that equal decisions give equal files.
-    let mut moment = Moment::now();
+    let mut written = Written::new(kept);
     let mut is_over = false;
     loop {
-        if access.kept_decisions(moment) != written {
-            moment = Moment::now();
-            written = store(&path, access.kept_decisions(moment)).await;
-        }
+        let (path, access) = (path.clone(), access.clone());
+        let updated = spawn_blocking(move || update(&path, &access, written)).await;
+        written = updated.unwrap_or_else(|_| Written::new(KeptDecisions::default()));
         if is_over {
             return Ok(());
         }
@@ -84,27 +103,34 @@ async fn keep(
             biased;
             () = stop.ended() => is_over = true,
             Ok(()) = withdrawals.changed() => {}
-            () = sleep(WRITE_EVERY) => {}
+            () = sleep(write_interval(written.decisions.right_count())) => {}
         }
     }
 }
 
-/// Replaces the file, and returns what it has now.
-async fn store(path: &Path, decisions: KeptDecisions) -> KeptDecisions {
-    let path = path.to_owned();
-    let storing = tokio::task::spawn_blocking(move || {
-        let version = VERSION;
-        let file = DecisionFile { version, decisions };
-        let text = serde_json::to_vec(&file).map_err(io::Error::from);
-        if let Err(error) = text.and_then(|text| private_file::replace(&path, &text)) {
-            warn!(?path, %error, "decisions about rights cannot be kept");
-            // The next start must not bring back a right that was withdrawn.
-            drop(fs::remove_file(&path));
-            return KeptDecisions::default();
-        }
-        file.decisions
-    });
-    storing.await.unwrap_or_default()
+fn write_interval(rights: usize) -> Duration {
+    let intervals = rights.div_ceil(RIGHTS_PER_INTERVAL).max(1);
+    WRITE_EVERY.saturating_mul(intervals.try_into().unwrap_or(u32::MAX))
+}
+
+/// Replaces the file if the decisions have changed. Blocks for a time that grows with their number.
+fn update(path: &Path, access: &Access, written: Written) -> Written {
+    if access.kept_decisions(written.moment) == written.decisions {
+        return written;
+    }
+    drop(written);
+    let moment = Moment::now();
+    let (version, decisions) = (VERSION, access.kept_decisions(moment));
+    let file = DecisionFile { version, decisions };
+    let text = serde_json::to_vec(&file).map_err(io::Error::from);
+    if let Err(error) = text.and_then(|text| private_file::replace(path, &text)) {
+        warn!(?path, %error, "decisions about rights cannot be kept");
+        // The next start must not bring back a right that was withdrawn.
+        drop(fs::remove_file(path));
+        return Written::new(KeptDecisions::default());
+    }
+    let decisions = file.decisions;
+    Written { decisions, moment }
 }
 
 /// No decisions if there is no file.
@@ -120,5 +146,16 @@ fn read(path: &Path) -> Result<KeptDecisions, String> {
     match file.version {
         VERSION => Ok(file.decisions),
         other => Err(format!("its format {other} is not known")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_larger_file_is_written_less_often() {
+        let seconds = [0, 20_000, 20_001, 200_000].map(|rights| write_interval(rights).as_secs());
+        assert_eq!(seconds, [30, 30, 60, 300]);
     }
 }

@@ -10,11 +10,12 @@ use serde::{Deserialize, Serialize};
 use super::{Access, Moment, lock};
 use crate::accounts::{AccountId, AccountState};
 use crate::decisions::Question;
-use crate::principal::Subject;
+use crate::principal::{PRINCIPALS_MAX, Subject};
 use crate::protected::Resource;
 
 /// Upper bound for kept rights, which take about 300 bytes each. The latest confirmations count.
-const RIGHTS_MAX: usize = 20_000;
+/// A device needs two, `publish` and `consume`.
+const RIGHTS_MAX: usize = 2 * PRINCIPALS_MAX;
 
 /// Granted rights and deleted ServiceAccounts. Refusals are not kept: a missing decision grants
 /// nothing either.
@@ -43,6 +44,12 @@ impl KeptDecisions {
     #[must_use]
     pub fn has_rights(&self) -> bool {
         !self.rights.is_empty()
+    }
+
+    /// Number of kept rights.
+    #[must_use]
+    pub fn right_count(&self) -> usize {
+        self.rights.len()
     }
 }
 
@@ -114,12 +121,44 @@ impl Access {
     /// was confirmed in the future is unknown, so it is left out.
     pub fn restore_rights(&self, kept: &KeptDecisions, now: Moment) -> usize {
         let limit = self.policy().fail_static_for;
-        let mut decisions = lock(&self.0.decisions);
         let restored = kept.rights.iter().filter(|right| {
             let age = now.wall.checked_sub(right.confirmed_at);
             let age = age.map(Duration::from_secs).filter(|age| *age < limit);
-            age.is_some_and(|age| decisions.restore(right.question(), age, now.clock))
+            age.is_some_and(|age| {
+                // Locked for each right, so that clients need not wait for all of them.
+                let question = right.question();
+                lock(&self.0.decisions).restore(question, age, now.clock)
+            })
         });
         restored.count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A full fleet would take seconds in a debug build.
+    const DEVICES: usize = 12_000;
+
+    #[test]
+    fn every_device_of_a_fleet_keeps_both_its_rights() {
+        let now = Moment::now();
+        let access = Access::open([7; 32], now.clock);
+        for n in 0..DEVICES {
+            let (user, groups) = (format!("tls:device-{n}"), Vec::new());
+            let subject = Arc::new(Subject { user, groups });
+            for verb in [Verb::Publish, Verb::Consume] {
+                let question = Question {
+                    subject: Arc::clone(&subject),
+                    verb,
+                    resource: Resource::Topics,
+                    namespace: "fleet".to_owned(),
+                    name: None,
+                };
+                access.decide(question, true, now);
+            }
+        }
+        assert_eq!(access.kept_decisions(now).right_count(), 2 * DEVICES);
     }
 }

@@ -127,16 +127,36 @@ fn invented_namespaces_of_one_principal_do_not_push_others_out() {
 #[test]
 fn of_too_many_principals_the_least_recently_used_are_forgotten() {
     let mut it = Clocked::new();
+    it.memory.capacity.subjects = 100;
     let busy = question("busy", "a");
     it.decide(&busy, true);
-    for n in 0..SUBJECTS_MAX {
+    for n in 0..100 {
         it.pass(1);
         it.opinion(&busy);
         it.decide(&question(&format!("u{n}"), "a"), true);
     }
-    assert!(it.memory.subjects.len() <= SUBJECTS_MAX);
+    assert!(it.memory.subjects.len() <= 100);
     assert_eq!(it.opinion(&question("u0", "a")), Opinion::Unknown);
     assert!(it.memory.was_allowed(&busy));
+}
+
+#[test]
+fn of_too_many_decisions_those_of_the_least_recently_used_principal_are_forgotten() {
+    let mut it = Clocked::new();
+    it.memory.capacity.decisions = DECISIONS_OF_SUBJECT_MAX + 10;
+    for (user, count) in [("ann", DECISIONS_OF_SUBJECT_MAX + 5), ("bob", 10)] {
+        it.pass(1);
+        for n in 0..count {
+            it.decide(&question(user, &format!("n{n}")), true);
+        }
+    }
+    assert_eq!(it.memory.granted().count(), DECISIONS_OF_SUBJECT_MAX + 10);
+
+    it.decide(&question("bob", "more"), true);
+
+    assert_eq!(it.memory.granted().count(), 11);
+    assert_eq!(it.memory.decision_count, 11);
+    assert!(it.memory.was_allowed(&question("bob", "n0")));
 }
 
 #[test]
@@ -226,6 +246,7 @@ proptest! {
                 Step::Pass(seconds) => it.pass(seconds),
             }
             prop_assert_eq!(it.memory.open.len(), wanted.len());
+            prop_assert_eq!(it.memory.waiting.len() + it.memory.asked.len(), wanted.len());
         }
     }
 }
