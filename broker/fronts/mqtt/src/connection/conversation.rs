@@ -287,6 +287,10 @@ impl Conversation {
         let is_lost = matches!(ending, Ending::Lost);
         let (farewell, expiry, fault) = match ending {
             Ending::Left(farewell, expiry) => (farewell, expiry, None),
+            // A shared subscription can report the drain before the connection is told of it.
+            Ending::Failed(fault) if fault.reason == ReasonCode::ServerShuttingDown => {
+                (Farewell::Drain, None, Some(fault))
+            }
             Ending::Failed(fault) => (Farewell::WithWill, None, Some(fault)),
             Ending::Drain => (Farewell::Drain, None, Some(draining().into())),
             Ending::Lost => (Farewell::WithWill, None, None),

@@ -133,6 +133,28 @@ async fn a_drain_tells_the_client_and_its_return_cancels_the_will() {
     tokio::join!(nodes[0].stop(), returning);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_sends_no_will_of_the_members_of_a_shared_subscription() {
+    let mut nodes = declared(founders(with_mqtt).await).await;
+    let (first, second) = (address_of(&nodes[0]), address_of(&nodes[1]));
+    let mut reader = Device::connect(second, clean("reader")).await;
+    reader.subscribe("will/+", AtLeastOnce).await;
+    let mut members = Vec::new();
+    for id in ["a", "b", "c", "d"] {
+        let mut member = Device::connect(first, with_will(clean(id), "will/first")).await;
+        member.subscribe("$share/g/idle", AtLeastOnce).await;
+        members.push((id, member));
+    }
+    let returning = async {
+        for (id, member) in members {
+            assert_eq!(member.disconnected().await, ReasonCode::ServerShuttingDown);
+            drop(Device::connect(second, with_will(clean(id), "will/second")).await);
+            assert_eq!(reader.receive().await.topic, "will/second");
+        }
+    };
+    tokio::join!(nodes[0].stop(), returning);
+}
+
 // With one thread, the broker reads nothing before the test awaits, as if it were stalled.
 #[tokio::test]
 async fn a_connect_that_its_client_has_given_up_does_not_end_a_later_connection() {
