@@ -141,6 +141,7 @@ struct Shared {
     /// True if the node has a listener whose clients usually declare what they use.
     clients_declare: AtomicBool,
     offers_scram: AtomicBool,
+    serves_mqtt: AtomicBool,
     /// The namespaces that the cluster admits; `None` for all.
     namespaces: Mutex<Option<BTreeSet<String>>>,
     fingerprints: Fingerprints,
@@ -200,6 +201,7 @@ impl Access {
             policy: Mutex::new(Arc::new(policy)),
             clients_declare: AtomicBool::new(false),
             offers_scram: AtomicBool::new(false),
+            serves_mqtt: AtomicBool::new(false),
             namespaces: Mutex::default(),
             fingerprints,
             tokens: Mutex::default(),
@@ -228,6 +230,7 @@ impl Access {
         let (declare, scram) = (&self.0.clients_declare, &self.0.offers_scram);
         declare.fetch_or(kind.clients_declare, Ordering::Relaxed);
         scram.fetch_or(kind.is_for_kafka(), Ordering::Relaxed);
+        (self.0.serves_mqtt).fetch_or(kind.is_for_mqtt(), Ordering::Relaxed);
     }
 
     /// Prepares an access file. The caller has already read each user's `tokenFile` into `token`.

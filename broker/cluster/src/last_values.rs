@@ -1,13 +1,16 @@
-//! Reads the last values of an exchange for a client, within its rights.
+//! Reads the last values of an exchange for a client, within its rights, and says where it can
+//! store none.
 
 use std::sync::Arc;
 
+use millrace_access::Mode;
 use millrace_node::LiveMessage;
-use millrace_types::{Address, Refusal, SubjectFilter};
+use millrace_types::{Address, ErrorCode, Refusal, SubjectFilter};
 
 use crate::SubjectRights;
 use crate::caller::Caller;
 use crate::cluster::Cluster;
+use crate::topology::exchanges::builtin_exchange;
 
 /// A read of last values, in the order of their subjects. It finds every value that was confirmed
 /// before its first page, or a newer one in its place.
@@ -39,6 +42,35 @@ impl Cluster {
             rights,
             unchecked: (Vec::new(), 0),
         })
+    }
+
+    /// The refusal of a caller's last values in an exchange, if there is one. Every namespace has
+    /// the built-in exchanges, and its admin can grant every right to them. Without a listener for
+    /// MQTT, only a quota for clients shows that the cluster admits the namespace.
+    pub(crate) async fn bar_last_values(
+        &self,
+        caller: &Caller,
+        exchange: &Address,
+    ) -> Option<Refusal> {
+        let (access, namespace) = (self.access(), exchange.namespace());
+        if access.serves_mqtt()
+            || access.mode() != Mode::Enforce
+            || self.quota(namespace).is_ok()
+            || builtin_exchange(exchange).is_none()
+        {
+            return None;
+        }
+        match Box::pin(self.identity(caller)).await {
+            Ok(principal) if principal.namespace().is_none() => None,
+            Ok(_) => {
+                let text = format!(
+                    "a ServiceAccount cannot store last values in the built-in exchange \
+                     {exchange}: declare an exchange, or give the cluster a listener for MQTT"
+                );
+                Some(Refusal::new(ErrorCode::NotAllowed, text).with("namespace", namespace))
+            }
+            Err(refusal) => Some(refusal),
+        }
     }
 }
 

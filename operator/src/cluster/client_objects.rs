@@ -1,4 +1,7 @@
-//! Decides in which namespaces clients may declare queues and topics, and how many. Pure.
+//! Decides in which namespaces clients may declare queues and topics, and how many, and which
+//! namespaces are closed to clients. Pure.
+
+use std::collections::BTreeSet;
 
 use millrace_crds::{AllowedFrom, BrokerClusterSpec};
 
@@ -11,44 +14,57 @@ const QUOTA_DEFAULT: u32 = 10_000;
 const ONLY: &str = "only";
 
 /// The quotas in the form of the brokers' option `--client-objects`; `None` if clients may declare
-/// nothing.
+/// nothing, and no namespace has to be closed.
 pub(super) fn quotas(
     spec: &BrokerClusterSpec,
     own: &str,
     references: &References,
 ) -> Option<String> {
-    let entry = |namespace: &str, max: u32| format!("{namespace}={max}");
-    let mut entries = Vec::new();
-    match (
-        &spec.tenancy.client_objects,
-        spec.tenancy.allowed_namespaces.from,
-    ) {
-        (Some(objects), _) if objects.namespaces.is_empty() => {
-            entries.push(entry(own, objects.max))
+    let mut quotas: Vec<(&str, u32)> = Vec::new();
+    let mut usual = 0;
+    match &spec.tenancy.client_objects {
+        Some(objects) if objects.namespaces.is_empty() => quotas.push((own, objects.max)),
+        Some(objects) => {
+            quotas.extend(objects.namespaces.iter().map(|it| (&**it, objects.max)));
         }
-        (Some(objects), _) => {
-            entries.extend(objects.namespaces.iter().map(|it| entry(it, objects.max)));
+        None if has_default(spec) => usual = QUOTA_DEFAULT,
+        None => {}
+    }
+    let mut last = None;
+    match spec.tenancy.allowed_namespaces.from {
+        _ if !closes_others(spec) => {}
+        AllowedFrom::All => last = (usual > 0).then(|| usual.to_string()),
+        AllowedFrom::Same => {
+            quotas.push((own, usual));
+            last = Some(ONLY.to_owned());
         }
-        (None, _) if !has_default(spec) => return None,
-        (None, AllowedFrom::All) => entries.push(QUOTA_DEFAULT.to_string()),
-        (None, AllowedFrom::Same) => entries.extend([entry(own, QUOTA_DEFAULT), ONLY.to_owned()]),
-        (None, AllowedFrom::Selector) => {
-            let tenants = &references.tenants;
-            entries.push(entry(own, QUOTA_DEFAULT));
-            entries.extend(tenants.iter().map(|it| entry(it, QUOTA_DEFAULT)));
+        AllowedFrom::Selector => {
+            quotas.push((own, usual));
+            quotas.extend(references.tenants.iter().map(|it| (&**it, usual)));
             // Only labels that were read close a namespace.
             if let Some(undecided) = &references.undecided {
-                entries.extend(undecided.difference(tenants).map(|it| entry(it, 0)));
-                entries.push(ONLY.to_owned());
+                quotas.extend(undecided.iter().map(|it| (&**it, 0)));
+                last = Some(ONLY.to_owned());
             }
         }
     }
-    Some(entries.join(","))
+    // The first quota of a namespace counts.
+    let mut listed = BTreeSet::new();
+    quotas.retain(|(namespace, _)| listed.insert(*namespace));
+    let entry = |(namespace, max): &(&str, u32)| format!("{namespace}={max}");
+    let entries: Vec<String> = quotas.iter().map(entry).chain(last).collect();
+    (!entries.is_empty()).then(|| entries.join(","))
 }
 
 /// True if the quotas depend on the labels of namespaces.
 pub(crate) fn lists_tenants(spec: &BrokerClusterSpec) -> bool {
-    has_default(spec) && spec.tenancy.allowed_namespaces.from == AllowedFrom::Selector
+    closes_others(spec) && spec.tenancy.allowed_namespaces.from == AllowedFrom::Selector
+}
+
+/// True if the brokers have to know the admitted namespaces. Clients of MQTT store sessions and
+/// messages in an exchange that every namespace has without a declaration.
+fn closes_others(spec: &BrokerClusterSpec) -> bool {
+    has_default(spec) || spec.listeners.any(|kind| kind.is_for_mqtt())
 }
 
 fn has_default(spec: &BrokerClusterSpec) -> bool {

@@ -310,7 +310,7 @@ fn status_says_where_each_listener_is_and_warns_if_its_tls_cannot_work() {
 }
 
 #[test]
-fn a_listener_for_kafka_or_amqp_lets_the_admitted_namespaces_declare_unless_the_spec_says_more() {
+fn listeners_and_tenancy_decide_where_clients_declare_and_which_namespaces_are_closed() {
     let selector = json!({ "from": "Selector", "selector": { "matchLabels": { "a": "b" } } });
     let all = json!({ "from": "All" });
     for (listener, tenancy, expected) in [
@@ -326,6 +326,18 @@ fn a_listener_for_kafka_or_amqp_lets_the_admitted_namespaces_declare_unless_the_
             "kafka",
             json!({ "allowedNamespaces": all, "clientObjects": { "max": 0 } }),
             Some("shop=0"),
+        ),
+        ("mqtt", json!({}), Some("shop=0,only")),
+        ("mqtt", json!({ "allowedNamespaces": all }), None),
+        (
+            "mqtt",
+            json!({ "allowedNamespaces": selector }),
+            Some("shop=0,team=0"),
+        ),
+        (
+            "mqtt",
+            json!({ "clientObjects": { "max": 5, "namespaces": ["lab"] } }),
+            Some("lab=5,shop=0,only"),
         ),
     ] {
         let spec = json!({ "listeners": { listener: { "port": 1 } }, "tenancy": tenancy });

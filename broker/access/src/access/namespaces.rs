@@ -3,6 +3,7 @@
 //! A namespace's admin can grant every right there, so rights alone cannot shut a namespace out.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use super::{Access, lock};
 use crate::protected::{Protected, Resource};
@@ -17,6 +18,12 @@ impl Access {
             drop(known);
             self.0.changes.send_modify(|changes| *changes += 1);
         }
+    }
+
+    /// True if the node has a listener for MQTT. The operator then names the admitted namespaces.
+    #[must_use]
+    pub fn serves_mqtt(&self) -> bool {
+        self.0.serves_mqtt.load(Ordering::Relaxed)
     }
 
     /// True for a queue or topic of a namespace that is not admitted. Consumer groups stay open: a

@@ -28,6 +28,8 @@ pub struct LivePublisher {
     rights: SubjectRights,
     /// `None` if the connection has no client session.
     epoch: Option<u64>,
+    /// The reason why this client can store no last value here.
+    barred: Option<Box<Refusal>>,
     /// False until the exchange was found to be one for subscribers.
     is_found: bool,
     /// Made for the first message that a binding matches.
@@ -60,6 +62,7 @@ impl Cluster {
             exchange: self.broker().live_exchange(exchange),
             rights: self.subject_rights(caller, exchange),
             epoch: None,
+            barred: self.bar_last_values(caller, exchange).await.map(Box::new),
             is_found: false,
             queues: None,
             held_back: None,
@@ -186,6 +189,12 @@ impl LivePublisher {
         options: LiveOptions,
     ) -> Result<(Arc<CatalogueView>, AdmittedLive), Refusal> {
         self.rights.check_message(message).await?;
+        if let Some(refusal) = &self.barred
+            && options.retain
+            && !message.payload.is_empty()
+        {
+            return Err(Refusal::clone(refusal));
+        }
         let (cluster, exchange) = (&self.cluster, self.exchange.address());
         if !self.is_found {
             let find = async {

@@ -3,7 +3,11 @@
 use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
-use millrace_cluster::{Caller, LiveConfirm, LiveOptions, LivePublisher, SubjectWatch};
+use millrace_access::Moment;
+use millrace_access::issuer::{TestKey, claims};
+use millrace_cluster::{
+    Caller, ClientQuotas, LiveConfirm, LiveOptions, LivePublisher, SubjectWatch,
+};
 use millrace_proto::v1;
 use millrace_proto::v1::exchange::Type;
 use millrace_proto::v1::publish_reply::Reply;
@@ -11,7 +15,7 @@ use millrace_proto::v1::queue_spec::DeadLetter;
 use millrace_proto::v1::settlement::Outcome;
 use millrace_types::{Address, ErrorCode, Qos, SubjectFilter};
 
-use crate::access::using;
+use crate::access::{accepting, using};
 use crate::exchanges::{A, X, about, bind, binding, exchange, node};
 use crate::support::*;
 
@@ -239,4 +243,31 @@ async fn the_built_in_exchange_needs_only_publish_and_consume_and_a_watch_ends_w
         within(watch.next()).await.unwrap_err().code,
         ErrorCode::Forbidden
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_account_stores_last_values_only_in_a_namespace_that_is_admitted() {
+    let (node, key) = (
+        node(vec![exchange("x", Type::Topic)]).await,
+        TestKey::elliptic("a"),
+    );
+    using(&node, &accepting(&key, ""));
+    let cluster = node.running().cluster();
+    cluster.allow_clients(ClientQuotas::default());
+    let token = key.sign(&claims("test", "worker", Moment::now().wall));
+    let caller = Caller::anyone().showing(format!("Bearer {token}").into());
+    let retain = async |exchange: &str| {
+        let mut publisher = cluster.live_publisher(&caller, &at(exchange)).await;
+        let options = LiveOptions {
+            retain: true,
+            ..options(Qos::AtLeastOnce)
+        };
+        let confirm = publisher.send(about("a"), options).await;
+        within(confirm).await.map(drop).map_err(|it| it.code)
+    };
+
+    assert_eq!(retain(BUILT_IN).await, Err(ErrorCode::NotAllowed));
+    assert_eq!(retain(X).await, Ok(()));
+    cluster.allow_clients("test=1".parse().unwrap());
+    assert_eq!(retain(BUILT_IN).await, Ok(()));
 }
