@@ -156,7 +156,13 @@ async fn can_do_nothing(client: &mut Actor<impl Driver>, refusal: &str) -> Resul
     for answer in client.try_publish().await? {
         ensure!(is_refused(&answer, refusal), "not {refusal}: {answer:?}");
     }
-    let taken = client.driver.take(client.queue, BATCH).await?.map(drop);
+    // The queue has messages, so an empty batch only means that the reply has not come yet.
+    let taken = until("a reply to the consumer", LIMIT, async || {
+        let taken = client.driver.take(client.queue, BATCH).await?;
+        let is_pending = taken.as_ref().is_ok_and(Vec::is_empty);
+        Ok((!is_pending).then(|| taken.map(drop)))
+    })
+    .await?;
     let counted = client.driver.backlog(client.queue).await?.map(drop);
     for (call, result) in [("take", taken), ("backlog", counted)] {
         let is_right = result == Err(refusal.to_owned());
