@@ -23,6 +23,7 @@ mod recovery;
 mod scheduling;
 mod service;
 mod shapes;
+mod shared_subscriptions;
 mod status;
 mod storage;
 mod tenancy;
@@ -40,6 +41,9 @@ pub use quotas::{NamespaceQuota, QuotaLimits, Quotas};
 pub use recovery::{Recover, RecoveryStatus};
 pub use scheduling::{Scheduling, Spread, Toleration, TolerationEffect, TolerationOperator};
 pub use service::{ClientService, ServiceType, TrafficPolicy};
+pub use shared_subscriptions::{
+    SHARED_NAMED_MAX, SharedSubscriptionStatus, SharedSubscriptionsStatus,
+};
 pub use status::{
     BrokerClusterStatus, FounderStatus, FoundingStatus, NodeStatus, OperationStatus, TopologyStatus,
 };
@@ -114,6 +118,12 @@ pub(crate) const LABEL_VALUE_PATTERN: &str = "^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za
         name = "Age",
         type_ = "date",
         json_path = ".metadata.creationTimestamp"
+    ),
+    printcolumn(
+        name = "Shared",
+        type_ = "string",
+        json_path = ".status.sharedSubscriptions.backlog",
+        priority = "1"
     ),
     validation = storage::no_smaller_than_the_disks()
 )]

@@ -41,7 +41,8 @@ pub use cluster::{
     TolerationOperator, TopologyStatus, Update, UpdateStrategy, Window,
 };
 pub use cluster::{
-    BrokerOverride, Listener, ListenerStatus, Mesh, OperatorNamespace, TrafficPolicy,
+    BrokerOverride, Listener, ListenerStatus, Mesh, OperatorNamespace, SHARED_NAMED_MAX,
+    SharedSubscriptionStatus, SharedSubscriptionsStatus, TrafficPolicy,
 };
 pub use common::{ClusterRef, Dedup, DeletionPolicy, Durability, QueueRef, SourceRef, TopicRef};
 pub use documents::BYTES_MAX as FILE_BYTES_MAX;

@@ -169,6 +169,11 @@ impl Bells {
         ring(&self.figures, key.object_ref());
     }
 
+    /// Wakes the cluster controller to write a new backlog of shared subscriptions.
+    pub(crate) fn shared_backlog_changed(&self, key: &ClusterKey) {
+        ring(&self.clusters, key.object_ref());
+    }
+
     /// Wakes the controllers of the resources that declare queues or topics at these addresses.
     pub(crate) fn resources_at(&self, addresses: &BTreeSet<String>, stores: &Stores) {
         if !addresses.is_empty() {

@@ -1,5 +1,5 @@
 //! Copies the backlog of queues, the size of topics and the verdicts on both from the brokers to
-//! the status of their resources.
+//! the status of their resources, and the backlog of shared subscriptions to that of the cluster.
 //!
 //! Promises: the figures of a resource are written at most once in [`EVERY`] and only if they have
 //! changed noticeably. [`Allowance`] limits the writes for all resources together. While the
@@ -11,6 +11,7 @@ mod findings;
 mod lags;
 mod rounded;
 mod samples;
+mod shared;
 mod worth;
 
 use std::collections::BTreeMap;
@@ -21,7 +22,8 @@ use std::time::{Duration, Instant};
 use k8s_openapi::jiff::Timestamp;
 use kube::runtime::controller::Action;
 use kube::{Resource as _, ResourceExt as _};
-use millrace_crds::{Backlog, BrokerCluster};
+use millrace_crds::{Backlog, BrokerCluster, SharedSubscriptionsStatus};
+use millrace_proto::v1::Summary;
 
 pub(crate) use allowance::Allowance;
 pub(crate) use door::Door;
@@ -44,6 +46,40 @@ const EVERY: Duration = Duration::from_secs(30);
 /// Whether the cluster's spec asks for figures in the status of its queues and topics.
 pub(crate) fn are_told(cluster: &BrokerCluster) -> bool {
     cluster.spec.observability.backlog == Backlog::Sampled
+}
+
+/// Whether the cluster's spec asks for the backlog of shared subscriptions in its status.
+fn is_shared_told(cluster: &BrokerCluster) -> bool {
+    let mut listeners = cluster.spec.listeners.0.iter();
+    are_told(cluster) && listeners.any(|(kind, _)| kind.is_for_mqtt())
+}
+
+/// The backlog of shared subscriptions for the next status of a cluster: the one that it has,
+/// unless a new one is due.
+pub(crate) fn shared_status(
+    samples: &Samples,
+    key: &ClusterKey,
+    cluster: &BrokerCluster,
+) -> Option<SharedSubscriptionsStatus> {
+    if !is_shared_told(cluster) {
+        return None;
+    }
+    let due = samples.due_shared(key);
+    due.or_else(|| shown_shared(cluster).cloned())
+}
+
+fn shown_shared(cluster: &BrokerCluster) -> Option<&SharedSubscriptionsStatus> {
+    cluster.status.as_ref()?.shared_subscriptions.as_ref()
+}
+
+/// Wakes the cluster controller if the backlog of shared subscriptions in its status should change.
+fn look_at_shared(ctx: &Context, key: &ClusterKey, cluster: &BrokerCluster, listed: &[Summary]) {
+    let said = is_shared_told(cluster).then(|| shared::backlog(listed));
+    let (said, shown) = (said.flatten(), shown_shared(cluster));
+    let allow = || ctx.allowance.take(1, Instant::now()) > 0;
+    if ctx.samples.look_at_shared(key, said, shown, allow) {
+        ctx.bells.shared_backlog_changed(key);
+    }
 }
 
 /// Asks a cluster for its figures if it is time, and wakes the controllers of resources whose
@@ -72,6 +108,9 @@ pub(crate) async fn reconcile(
     };
     let told = match door.ask().await {
         Ok((told, lags)) => {
+            if let Ok(cluster) = &cluster.0 {
+                look_at_shared(&ctx, &key, cluster, &told);
+            }
             let (told, asked) = (told.into_iter(), Timestamp::now());
             told.filter_map(|summary| Findings::of(summary, &lags, asked))
                 .collect()

@@ -10,7 +10,9 @@ use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
 use super::auth::mode;
-use super::{AuthorityStatus, ListenerStatus, OrphansStatus, RecoveryStatus};
+use super::{
+    AuthorityStatus, ListenerStatus, OrphansStatus, RecoveryStatus, SharedSubscriptionsStatus,
+};
 use crate::access::Mode;
 use crate::status::{conditions, not_reconciled, unknown};
 
@@ -92,6 +94,10 @@ pub struct BrokerClusterStatus {
     /// Queues and topics whose resource was deleted; absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub orphans: Option<OrphansStatus>,
+    /// The backlog of the shared subscriptions of MQTT. Absent without `spec.listeners.mqtt`, and
+    /// with `spec.observability.backlog: None`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_subscriptions: Option<SharedSubscriptionsStatus>,
     /// The brokers that founded the cluster, and its first settings. Written before the brokers
     /// receive them, and never changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -244,6 +250,7 @@ impl Default for BrokerClusterStatus {
             nodes: Vec::new(),
             topology: None,
             orphans: None,
+            shared_subscriptions: None,
             founding: None,
             operation: None,
             recovery: None,

@@ -32,7 +32,13 @@ async fn no_column_is_empty_before_the_operator_has_come_by() {
         assert!(columns.len() >= 5, "{kind} has columns");
         for (column, cell) in columns.iter().zip(cells) {
             let empty = cell.is_null() || *cell == "" || *cell == "<none>";
-            assert!(!empty, "{kind}: {} is empty", column["name"]);
+            // Only a cluster with a listener for MQTT has shared subscriptions.
+            let may_be_empty = column["name"] == "Shared";
+            assert!(
+                !empty || may_be_empty,
+                "{kind}: {} is empty",
+                column["name"]
+            );
         }
     }
 }

@@ -26,6 +26,7 @@ use super::validate::{Invalid, validate};
 use crate::condition::{Truth, find};
 use crate::context::{Context, Guarded};
 use crate::events::Note;
+use crate::figures::shared_status;
 use crate::labels;
 use crate::names::{ClusterKey, STATUS_MANAGER};
 use crate::owner::{Owner, is_foreign, owner};
@@ -136,7 +137,8 @@ pub(crate) async fn reconcile(
         outcome: &outcome,
         report: report.as_deref(),
     };
-    let after = status(inputs, Timestamp::now());
+    let mut after = status(inputs, Timestamp::now());
+    after.shared_subscriptions = shared_status(&ctx.samples, &key, &cluster);
     if recorded != after
         && let Err(unwritten) = report_status(&ctx, &cluster, &after).await
     {
@@ -154,9 +156,8 @@ pub(crate) async fn reconcile(
     result?;
     let opening = course.desired.and_then(|it| opening(&it, Timestamp::now()));
     let expands = cluster.spec.storage.auto_expand.is_some();
-    let longest = disks_every(expands, ctx.stores.clusters.len());
-    let wait = next(&outcome, &after, opening).min(longest);
-    Ok(Action::requeue(wait))
+    let disks = disks_every(expands, ctx.stores.clusters.len());
+    Ok(Action::requeue(next(&outcome, &after, opening).min(disks)))
 }
 
 /// Whether this operator manages a cluster. Takes over a cluster that has no operator.

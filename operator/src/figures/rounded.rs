@@ -126,7 +126,7 @@ fn age(seconds: i64) -> &'static str {
     reached.map_or(AGES[0].1, |(_, name)| name)
 }
 
-fn count(number: u64) -> String {
+pub(super) fn count(number: u64) -> String {
     quantity(number, 1000, &["", "k", "M", "G", "T", "P", "E"])
 }
 

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use millrace_crds::VerdictStatus;
+use millrace_crds::{SharedSubscriptionsStatus, VerdictStatus};
 
 use super::door::Door;
 use super::findings::Findings;
+use super::shared;
 use super::worth::write_reason;
 use crate::names::ClusterKey;
 
@@ -37,6 +38,10 @@ struct Sampled {
     /// Address of the last resource that was chosen for a write; the next choice continues after
     /// it.
     turn: String,
+    /// The last backlog of shared subscriptions.
+    shared: Option<SharedSubscriptionsStatus>,
+    /// Whether `shared` is to be written to status.
+    is_shared_due: bool,
 }
 
 impl Samples {
@@ -149,6 +154,31 @@ impl Samples {
         due
     }
 
+    /// Stores the backlog of shared subscriptions that a cluster reports now, and returns whether
+    /// it is to replace `shown`. `allow` returns whether a write is granted.
+    pub(super) fn look_at_shared(
+        &self,
+        key: &ClusterKey,
+        said: Option<SharedSubscriptionsStatus>,
+        shown: Option<&SharedSubscriptionsStatus>,
+        allow: impl FnOnce() -> bool,
+    ) -> bool {
+        let mut samples = self.lock();
+        let sampled = samples.entry(key.clone()).or_default();
+        let before = sampled.shared.as_ref();
+        let is_worth = |now| shared::is_worth(shown, before, now);
+        let is_due = said.as_ref().is_some_and(is_worth) && allow();
+        (sampled.shared, sampled.is_shared_due) = (said, is_due);
+        is_due
+    }
+
+    /// The backlog of shared subscriptions, if it is to be written to status.
+    pub(super) fn due_shared(&self, key: &ClusterKey) -> Option<SharedSubscriptionsStatus> {
+        let samples = self.lock();
+        let sampled = samples.get(key).filter(|it| it.is_shared_due)?;
+        sampled.shared.clone()
+    }
+
     /// Removes the figures of a cluster that is gone or does not report any more.
     pub(crate) fn forget(&self, key: &ClusterKey) {
         self.lock().remove(key);
@@ -217,6 +247,21 @@ mod tests {
         assert!(written.figures.is_unknown());
         assert_eq!(written.verdict.name, "NoLeader");
         assert!(samples.without_verdicts(&key)["a"].is_doubtful());
+    }
+
+    #[test]
+    fn a_shared_backlog_is_due_only_if_it_is_known_new_and_granted() {
+        let samples = Samples::default();
+        let key = ClusterKey::new("shop", "main");
+        let empty = shared::backlog(&[]);
+
+        assert!(!samples.look_at_shared(&key, empty.clone(), None, || false));
+        assert_eq!(samples.due_shared(&key), None);
+        assert!(samples.look_at_shared(&key, empty.clone(), None, || true));
+        assert_eq!(samples.due_shared(&key), empty);
+        assert!(!samples.look_at_shared(&key, empty.clone(), empty.as_ref(), || true));
+        assert!(!samples.look_at_shared(&key, None, empty.as_ref(), || true));
+        assert_eq!(samples.due_shared(&key), None);
     }
 
     #[test]

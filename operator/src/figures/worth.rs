@@ -67,7 +67,7 @@ fn is_verdict_worth(
     is_urgent || (!is_same(shown) && before.is_some_and(is_same))
 }
 
-fn is_far(shown: &str, now: &str) -> bool {
+pub(super) fn is_far(shown: &str, now: &str) -> bool {
     let number = |text| Quantity::parse(text).and_then(Quantity::whole);
     let (Some(a), Some(b)) = (number(shown), number(now)) else {
         // One of the figures is an age or unknown, so there is no difference to compute.
