@@ -58,8 +58,7 @@ pub(crate) fn native(mut publish: Publish, exchange: &Address) -> v1::Message {
         headers: headers(&properties.user_properties),
         content_type: short(properties.content_type.clone(), PROPERTY_BYTES_MAX),
         correlation_id: short(correlation_id.map(replies::id_of), PROPERTY_BYTES_MAX),
-        reply_to: (response_topic.and_then(|it| replies::address_of(it, exchange)))
-            .unwrap_or_default(),
+        reply_to: response_topic.map_or_else(String::new, |it| replies::address_of(it, exchange)),
         traceparent: user_property(TRACEPARENT),
         dedup_id: user_property(DEDUP_ID),
         ttl: ttl.and_then(|seconds| Duration::from_secs(seconds.into()).try_into().ok()),
@@ -76,10 +75,16 @@ impl Outbound {
         exchange: &Address,
         other_topic: Option<&str>,
     ) -> Option<Self> {
-        let (qos, retain, properties) = match sent(message) {
+        let (qos, retain, mut properties) = match sent(message) {
             Some(sent) => (sent.qos, sent.retain, sent.properties),
             None => (Qos::AtLeastOnce, false, translated(message, exchange)),
         };
+        // Rights are checked for `reply_to`, and a client of another protocol can write `origin`.
+        if let Some(topic) = &properties.response_topic
+            && replies::address_of(topic, exchange) != message.reply_to
+        {
+            properties.response_topic = replies::topic_of(&message.reply_to, exchange);
+        }
         let body = |topic: &str| PublishBody::new(topic, &properties, message.payload.clone());
         let body = body(&swap_separators(&message.subject)).or_else(|| body(other_topic?))?;
         Some(Self { body, qos, retain })

@@ -6,14 +6,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use millrace_cluster::argument::{Destination, destination};
 use millrace_cluster::{AnswerAddress, ReplySubject};
-use millrace_types::{Address, PROPERTY_BYTES_MAX, swap_separators};
+use millrace_types::{Address, swap_separators};
 
 /// Marks a correlation id that stands for bytes.
 const BINARY: &str = "base64:";
 /// The topics that stand for reply inboxes: a `$`, and the address.
 const INBOX: &str = "$reply/";
-/// Leaves room for the longer prefix that a reply address has in AMQP.
-const ADDRESS_BYTES_MAX: usize = PROPERTY_BYTES_MAX - 16;
 
 /// The correlation id for Correlation Data.
 pub(super) fn id_of(data: &[u8]) -> String {
@@ -34,16 +32,17 @@ pub(super) fn data_of(id: &str) -> Option<Bytes> {
     (!id.is_empty()).then(|| data.unwrap_or_else(|| id.into()).into())
 }
 
-/// The reply address for a Response Topic; `None` if it would be too long.
-pub(super) fn address_of(topic: &str, exchange: &Address) -> Option<String> {
+/// The reply address for a Response Topic. One that is too long has the message refused: without
+/// the address, the right to the topic would not be checked.
+pub(super) fn address_of(topic: &str, exchange: &Address) -> String {
     if let Some(inbox) = reply_inbox(topic) {
-        return Some(inbox.to_string());
+        return inbox.to_string();
     }
     let reply = ReplySubject {
         exchange: exchange.clone(),
         subject: swap_separators(topic),
     };
-    Some(reply.to_string()).filter(|address| address.len() <= ADDRESS_BYTES_MAX)
+    reply.to_string()
 }
 
 /// The Response Topic by which a client of `exchange` reaches a reply address, if there is one.

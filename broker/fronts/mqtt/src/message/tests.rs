@@ -54,7 +54,7 @@ fn properties_beyond_the_native_limits_still_reach_mqtt_subscribers() {
         payload_format: Some(PayloadFormat::Utf8),
         expiry_s: None,
         content_type: Some(long.clone()),
-        response_topic: Some(long.clone()),
+        response_topic: None,
         correlation_data: Some(long.into()),
         user_properties,
     };
@@ -62,6 +62,32 @@ fn properties_beyond_the_native_limits_still_reach_mqtt_subscribers() {
 
     check_message(&message).unwrap();
     assert_eq!(sent(&message).unwrap().properties, properties);
+}
+
+fn asking_at(topic: &str) -> v1::Message {
+    let properties = MessageProperties {
+        response_topic: Some(topic.to_owned()),
+        ..MessageProperties::default()
+    };
+    native(with(properties), &exchange())
+}
+
+#[test]
+fn a_response_topic_that_is_too_long_to_be_checked_is_refused() {
+    check_message(&asking_at(&"x".repeat(200))).unwrap();
+    let refusal = check_message(&asking_at(&"x".repeat(250))).unwrap_err();
+    assert!(refusal.message.contains("reply_to"), "{refusal:?}");
+}
+
+#[test]
+fn subscribers_get_no_other_response_topic_than_the_checked_one() {
+    let body = |message: &v1::Message| Outbound::of(message, &exchange(), None).unwrap().body;
+    let (own, mut forged) = (asking_at("own/reply"), asking_at("other/command"));
+    assert_ne!(body(&forged), body(&own));
+
+    forged.reply_to.clone_from(&own.reply_to);
+
+    assert_eq!(body(&forged), body(&own));
 }
 
 #[test]
