@@ -38,6 +38,10 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.sharedSubscriptions.backlog
+      name: Shared
+      priority: 1
+      type: string
     name: v1alpha1
     schema:
       openAPIV3Schema:
@@ -3269,6 +3273,39 @@ spec:
                 description: Label selector of the pods, for the scale subresource.
                 maxLength: 512
                 type: string
+              sharedSubscriptions:
+                description: |-
+                  The backlog of the shared subscriptions of MQTT. Absent without `spec.listeners.mqtt`, and
+                  with `spec.observability.backlog: None`.
+                properties:
+                  backlog:
+                    description: Messages that can be delivered now, in all shared subscriptions.
+                    maxLength: 16
+                    type: string
+                  largest:
+                    description: |-
+                      The 10 subscriptions with the largest backlog, the largest first. Those without a backlog
+                      are left out.
+                    items:
+                      description: A shared subscription with a backlog.
+                      properties:
+                        address:
+                          description: "Address of its queue: `queue/NAMESPACE/share:NAME:PATTERN`."
+                          maxLength: 1024
+                          type: string
+                        backlog:
+                          description: Messages that can be delivered now.
+                          maxLength: 16
+                          type: string
+                      required:
+                      - address
+                      - backlog
+                      type: object
+                    maxItems: 10
+                    type: array
+                required:
+                - backlog
+                type: object
               topology:
                 description: Progress of the brokers in applying changes of queues and topics.
                 properties:
