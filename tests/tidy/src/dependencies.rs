@@ -23,7 +23,7 @@ const LICENCES: [&str; 9] = [
 const REGISTRY: &str = "registry+https://github.com/rust-lang/crates.io-index";
 
 /// Crates of which other crates need different versions.
-const SEVERAL_VERSIONS: [&str; 18] = [
+const SEVERAL_VERSIONS: [&str; 20] = [
     "base64",
     "bit-vec",
     "bitflags",
@@ -34,8 +34,10 @@ const SEVERAL_VERSIONS: [&str; 18] = [
     "embedded-io",
     "getrandom",
     "hashbrown",
+    "itertools",
     "jiff",
     "jiff-core",
+    "md-5",
     "rand",
     "rand_core",
     "syn",

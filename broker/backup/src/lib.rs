@@ -1,0 +1,1 @@
+//! Backups: their format, increments, pruning, verification and restore.
