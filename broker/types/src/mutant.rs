@@ -117,6 +117,12 @@ pub enum Mutant {
     RoutedBeforeRetained,
     /// The wills of a node's connections are dropped when the node is gone.
     WillLostWithNode,
+    /// A leader takes commands again before all shards have committed the cut of a backup.
+    ShardReleasedEarly,
+    /// Pruning deletes a pack that a remaining backup needs.
+    NeededPackPruned,
+    /// A backup leaves out the bodies of messages that were settled after its moment.
+    SettledAfterCutOmitted,
 }
 
 impl Mutant {
@@ -160,6 +166,12 @@ impl Mutant {
         Self::PacketIdForgotten,
         Self::RoutedBeforeRetained,
         Self::WillLostWithNode,
+    ];
+    /// Bugs that the seeds with backups find.
+    pub const BACKUPS: [Self; 3] = [
+        Self::ShardReleasedEarly,
+        Self::NeededPackPruned,
+        Self::SettledAfterCutOmitted,
     ];
     /// Bugs that the simulation of replicas (`broker/replica/tests`) finds.
     pub const REPLICA: [Self; 11] = [

@@ -9,11 +9,12 @@ use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::Type;
 
 /// Protocol files for clients and the operator.
-const PUBLIC: [&str; 19] = [
+const PUBLIC: [&str; 20] = [
     "millrace/v1/access.proto",
     "millrace/v1/activity.proto",
     "millrace/v1/admin.proto",
     "millrace/v1/answers.proto",
+    "millrace/v1/backups.proto",
     "millrace/v1/certificates.proto",
     "millrace/v1/cluster.proto",
     "millrace/v1/consumer.proto",

@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 /// Each crate of the workspace with the crates that it may depend on. Dependencies of tests are not
 /// restricted.
-const ALLOWED: [(&str, &[&str]); 26] = [
+const ALLOWED: [(&str, &[&str]); 28] = [
     ("millrace-types", &[]),
     ("millrace-engine", &["millrace-types"]),
     ("millrace-storage", &["millrace-types"]),
@@ -30,6 +30,16 @@ const ALLOWED: [(&str, &[&str]); 26] = [
         ],
     ),
     (
+        "millrace-backup",
+        &[
+            "millrace-engine",
+            "millrace-node",
+            "millrace-storage",
+            "millrace-types",
+        ],
+    ),
+    ("millrace-bucket", &["millrace-backup"]),
+    (
         "millrace-cluster",
         &[
             "millrace-access",
@@ -49,6 +59,8 @@ const ALLOWED: [(&str, &[&str]); 26] = [
         "millrace-server",
         &[
             "millrace-access",
+            "millrace-backup",
+            "millrace-bucket",
             "millrace-cluster",
             "millrace-crds",
             "millrace-engine",
@@ -63,6 +75,8 @@ const ALLOWED: [(&str, &[&str]); 26] = [
     (
         "millrace",
         &[
+            "millrace-backup",
+            "millrace-bucket",
             "millrace-client",
             "millrace-crds",
             "millrace-proto",
@@ -99,6 +113,7 @@ const ALLOWED: [(&str, &[&str]); 26] = [
     (
         "millrace-fuzz",
         &[
+            "millrace-backup",
             "millrace-crds",
             "millrace-engine",
             "millrace-kafka",
@@ -126,6 +141,7 @@ const ALLOWED: [(&str, &[&str]); 26] = [
     (
         "millrace-sim",
         &[
+            "millrace-backup",
             "millrace-engine",
             "millrace-node",
             "millrace-proto",
