@@ -192,9 +192,12 @@ pub enum EmptyTopology {
     Apply,
 }
 
+/// A new broker fills its journal files with zeros, so small ones let it start sooner.
+const LOCAL_JOURNAL_FILE_BYTES: u64 = 8 << 20;
+
 impl Config {
-    /// Default configuration for a data directory, with free loopback ports. For tests and
-    /// embedding.
+    /// Default configuration for a data directory, with free loopback ports and small journal
+    /// files. For tests and embedding.
     #[must_use]
     pub fn local(data_dir: impl Into<PathBuf>) -> Self {
         let anywhere = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -220,7 +223,7 @@ impl Config {
             workers: None,
             memory_limit: None,
             disk_reserve: None,
-            journal_file_size: None,
+            journal_file_size: Some(LOCAL_JOURNAL_FILE_BYTES),
             lead_at_least: None,
             verdict_hold: None,
             drain_timeout: DRAIN_TIMEOUT_DEFAULT,

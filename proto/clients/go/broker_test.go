@@ -54,7 +54,7 @@ func (broker *broker) start() {
 	broker.process = exec.Command(os.Getenv("MILLRACE_BIN"), "serve",
 		"--data-dir="+filepath.Join(broker.place, "data"), "--topology="+filepath.Join(broker.place, "topology.yaml"),
 		"--listen="+broker.listen, "--control-listen=127.0.0.1:0", "--metrics-listen=127.0.0.1:0",
-		"--ready-file="+ready)
+		"--journal-file-size=8Mi", "--ready-file="+ready)
 	broker.process.Args = append(broker.process.Args, broker.options...)
 	if err := broker.process.Start(); err != nil {
 		broker.test.Fatal(err)

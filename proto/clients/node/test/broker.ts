@@ -72,6 +72,7 @@ export class Broker {
       `--listen=${this.#listen}`,
       "--control-listen=127.0.0.1:0",
       "--metrics-listen=127.0.0.1:0",
+      "--journal-file-size=8Mi",
       `--ready-file=${ready}`,
       ...this.options,
     ];

@@ -58,6 +58,7 @@ class Broker:
             f"--listen={self._listen}",
             "--control-listen=127.0.0.1:0",
             "--metrics-listen=127.0.0.1:0",
+            "--journal-file-size=8Mi",
             f"--ready-file={self._ready}",
             *self.options,
         ]

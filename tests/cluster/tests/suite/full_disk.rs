@@ -107,7 +107,7 @@ async fn a_disk_that_others_fill_to_the_last_block_stops_publishing_only() -> Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_small_disk_with_default_options_has_room_again_once_all_is_taken() -> Result<()> {
-    let mut node = Node::new(given::TOPOLOGY)?;
+    let mut node = Node::new_in(&std::env::temp_dir(), given::TOPOLOGY)?;
     let disk = SmallDisk::mount(&node.data_dir(), &node.file("image"), SMALL_DISK_MEBIBYTES)?;
     let broker = node.start().await?;
     let mut book = fill(&broker.client()?).await?;

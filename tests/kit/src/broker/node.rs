@@ -18,6 +18,9 @@ use crate::{ports, program};
 /// and the broker waits up to 15 s for its clients.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 const TOPOLOGY_FILE: &str = "topology.yaml";
+/// A new broker fills its journal files with zeros. At their default size, that takes longer than
+/// most tests.
+const SMALL_JOURNAL: [&str; 2] = ["--journal-file-size", "8Mi"];
 
 /// The data directory of a broker, and the options to start one. Dropping it deletes the directory.
 #[derive(Debug)]
@@ -43,10 +46,10 @@ impl Node {
     /// # Errors
     /// When no directory can be created.
     pub fn new(topology: &str) -> Result<Self> {
-        Self::new_in(&std::env::temp_dir(), topology)
+        Ok(Self::new_in(&std::env::temp_dir(), topology)?.with(SMALL_JOURNAL))
     }
 
-    /// Like [`Self::new`], below this directory.
+    /// Like [`Self::new`], below this directory, and with all options at their defaults.
     ///
     /// # Errors
     /// When no directory can be created.

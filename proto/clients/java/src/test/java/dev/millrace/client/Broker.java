@@ -41,6 +41,7 @@ final class Broker {
             "--listen=127.0.0.1:0",
             "--control-listen=127.0.0.1:0",
             "--metrics-listen=127.0.0.1:0",
+            "--journal-file-size=8Mi",
             "--ready-file=" + ready);
     serve.command().addAll(List.of(options));
     process = serve.redirectErrorStream(true).redirectOutput(log.toFile()).start();
