@@ -41,6 +41,9 @@ pub struct IdentifyResponse {
     /// Shards of the node cannot elect leaders, and wait for a call of `Restore`.
     #[prost(bool, tag = "13")]
     pub awaits_restore: bool,
+    /// Set while a node that was started with a backup to restore has no cluster.
+    #[prost(message, optional, tag = "14")]
+    pub restoring: ::core::option::Option<Restoring>,
 }
 /// Nested message and enum types in `IdentifyResponse`.
 pub mod identify_response {
@@ -89,6 +92,23 @@ pub mod identify_response {
             }
         }
     }
+}
+/// How far the restore of a backup is.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Restoring {
+    /// The URL and the choice of backup that the node was started with. All founders need the same.
+    #[prost(string, tag = "1")]
+    pub source: ::prost::alloc::string::String,
+    /// `CLUSTER-ID/TIME`, once this node has chosen the backup. Only one node downloads.
+    #[prost(string, tag = "2")]
+    pub backup: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub bytes_done: u64,
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+    /// Why the last attempt failed; the node tries again.
+    #[prost(string, tag = "5")]
+    pub failure: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Disk {

@@ -5764,6 +5764,802 @@ pub mod answers_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Where backups are kept. Brokers store and log none of the credentials.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupBucket {
+    /// `s3://BUCKET/PREFIX`, or `file:///DIRECTORY` on the broker's machine.
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    /// Such as `<https://minio.storage:9000`;> empty for Amazon S3.
+    #[prost(string, tag = "2")]
+    pub endpoint: ::prost::alloc::string::String,
+    /// Empty for `us-east-1`.
+    #[prost(string, tag = "3")]
+    pub region: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub access_key_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub secret_access_key: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub session_token: ::prost::alloc::string::String,
+    /// Use the identity of the broker's pod or machine. Only then is a metadata address asked.
+    #[prost(bool, tag = "7")]
+    pub workload_identity: bool,
+    /// Certificates in PEM that the endpoint is verified with, beside the system's.
+    #[prost(string, tag = "8")]
+    pub ca_pem: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartBackupRequest {
+    /// Names the backups that belong together in status and metrics, such as those of one
+    /// BrokerBackup. Empty for `default`.
+    #[prost(string, tag = "1")]
+    pub series: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub bucket: ::core::option::Option<BackupBucket>,
+    /// Recognises a repeated order. Empty if the order is not repeated.
+    #[prost(string, tag = "3")]
+    pub order_id: ::prost::alloc::string::String,
+    /// After a success, this cluster's older backups in the bucket are pruned to so many; 0 keeps all.
+    #[prost(uint32, tag = "4")]
+    pub keep_last: u32,
+    /// The backup fails after this time. Six hours if it is not set.
+    #[prost(message, optional, tag = "5")]
+    pub timeout: ::core::option::Option<::prost_types::Duration>,
+    /// When the next backup of the series is due; alerts use it. Not set without a schedule.
+    #[prost(message, optional, tag = "6")]
+    pub next_due: ::core::option::Option<::prost_types::Timestamp>,
+    /// Upper bound for the upload; 0 for none.
+    #[prost(uint64, tag = "7")]
+    pub bytes_per_second_max: u64,
+    /// Send everything, and use no pack of an earlier backup.
+    #[prost(bool, tag = "8")]
+    pub full: bool,
+}
+/// One attempt to make a backup.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupRun {
+    /// Identifies the run within the cluster.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub series: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub order_id: ::prost::alloc::string::String,
+    /// The bucket's URL.
+    #[prost(string, tag = "4")]
+    pub url: ::prost::alloc::string::String,
+    /// The broker that uploads.
+    #[prost(string, tag = "5")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(enumeration = "BackupPhase", tag = "6")]
+    pub phase: i32,
+    #[prost(message, optional, tag = "7")]
+    pub started: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(message, optional, tag = "8")]
+    pub ended: ::core::option::Option<::prost_types::Timestamp>,
+    /// The backup has everything that was acknowledged before this time.
+    #[prost(message, optional, tag = "9")]
+    pub moment: ::core::option::Option<::prost_types::Timestamp>,
+    /// Its name in the bucket, `CLUSTER-ID/TIME`; empty until it is complete.
+    #[prost(string, tag = "10")]
+    pub backup: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "11")]
+    pub bytes_sent: u64,
+    /// An estimate while the backup runs.
+    #[prost(uint64, tag = "12")]
+    pub bytes_to_send: u64,
+    /// Size of the backup, with what it shares with earlier ones.
+    #[prost(uint64, tag = "13")]
+    pub bytes: u64,
+    /// Why it failed; of a success, why pruning failed.
+    #[prost(string, tag = "14")]
+    pub failure: ::prost::alloc::string::String,
+    /// How long the shards took no commands, for the moment.
+    #[prost(message, optional, tag = "15")]
+    pub pause: ::core::option::Option<::prost_types::Duration>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupSeries {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub last_success: ::core::option::Option<BackupRun>,
+    /// Set if a run has failed since the last success.
+    #[prost(message, optional, tag = "3")]
+    pub last_failure: ::core::option::Option<BackupRun>,
+    /// Runs that have failed since the last success.
+    #[prost(uint32, tag = "4")]
+    pub failures: u32,
+    #[prost(message, optional, tag = "5")]
+    pub next_due: ::core::option::Option<::prost_types::Timestamp>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupStatusRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupStatus {
+    /// By name.
+    #[prost(message, repeated, tag = "1")]
+    pub series: ::prost::alloc::vec::Vec<BackupSeries>,
+    #[prost(message, optional, tag = "2")]
+    pub running: ::core::option::Option<BackupRun>,
+    /// Set if the cluster began as a restore.
+    #[prost(message, optional, tag = "3")]
+    pub restored_from: ::core::option::Option<RestoredFrom>,
+    /// Deliveries, expiry and retention are stopped until Resume.
+    #[prost(bool, tag = "4")]
+    pub held: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoredFrom {
+    /// `CLUSTER-ID/TIME`.
+    #[prost(string, tag = "1")]
+    pub backup: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub moment: ::core::option::Option<::prost_types::Timestamp>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckBucketRequest {
+    #[prost(message, optional, tag = "1")]
+    pub bucket: ::core::option::Option<BackupBucket>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckBucketResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelBackupRequest {
+    #[prost(string, tag = "1")]
+    pub series: ::prost::alloc::string::String,
+    /// Also remove the series from status and metrics.
+    #[prost(bool, tag = "2")]
+    pub forget: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelBackupResponse {
+    #[prost(bool, tag = "1")]
+    pub was_running: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResumeClusterRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResumeClusterResponse {
+    #[prost(bool, tag = "1")]
+    pub was_held: bool,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum BackupPhase {
+    Unspecified = 0,
+    /// The shards agree on the moment, and write their checkpoints.
+    Cutting = 1,
+    Uploading = 2,
+    /// The backup is complete, and older ones are removed.
+    Pruning = 3,
+    Succeeded = 4,
+    Failed = 5,
+}
+impl BackupPhase {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "BACKUP_PHASE_UNSPECIFIED",
+            Self::Cutting => "BACKUP_PHASE_CUTTING",
+            Self::Uploading => "BACKUP_PHASE_UPLOADING",
+            Self::Pruning => "BACKUP_PHASE_PRUNING",
+            Self::Succeeded => "BACKUP_PHASE_SUCCEEDED",
+            Self::Failed => "BACKUP_PHASE_FAILED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "BACKUP_PHASE_UNSPECIFIED" => Some(Self::Unspecified),
+            "BACKUP_PHASE_CUTTING" => Some(Self::Cutting),
+            "BACKUP_PHASE_UPLOADING" => Some(Self::Uploading),
+            "BACKUP_PHASE_PRUNING" => Some(Self::Pruning),
+            "BACKUP_PHASE_SUCCEEDED" => Some(Self::Succeeded),
+            "BACKUP_PHASE_FAILED" => Some(Self::Failed),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod backups_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Backups of the whole cluster. Served on the control port of every broker. Needs feature level 4.
+    #[derive(Debug, Clone)]
+    pub struct BackupsClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> BackupsClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> BackupsClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            BackupsClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Checks the bucket, and starts a backup on the broker that is called. Returns while it runs.
+        /// Refused with IN_USE while another backup runs, and with INVALID_ARGUMENT if the bucket cannot
+        /// be used. A repeated order returns the first one's run.
+        pub async fn start(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StartBackupRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupRun>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Backups/Start",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Backups", "Start"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Writes, reads and deletes one small object. Refused with INVALID_ARGUMENT and the cause.
+        pub async fn check_bucket(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckBucketRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckBucketResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Backups/CheckBucket",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Backups", "CheckBucket"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Any broker answers for the whole cluster.
+        pub async fn status(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BackupStatusRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Backups/Status",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Backups", "Status"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends the series' backup if one runs. Deletes no finished backup.
+        pub async fn cancel(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CancelBackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelBackupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Backups/Cancel",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Backups", "Cancel"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends the hold of a restored cluster: deliveries, expiry and retention go on.
+        pub async fn resume(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ResumeClusterRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ResumeClusterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Backups/Resume",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Backups", "Resume"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod backups_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with BackupsServer.
+    #[async_trait]
+    pub trait Backups: std::marker::Send + std::marker::Sync + 'static {
+        /// Checks the bucket, and starts a backup on the broker that is called. Returns while it runs.
+        /// Refused with IN_USE while another backup runs, and with INVALID_ARGUMENT if the bucket cannot
+        /// be used. A repeated order returns the first one's run.
+        async fn start(
+            &self,
+            request: tonic::Request<super::StartBackupRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupRun>, tonic::Status>;
+        /// Writes, reads and deletes one small object. Refused with INVALID_ARGUMENT and the cause.
+        async fn check_bucket(
+            &self,
+            request: tonic::Request<super::CheckBucketRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckBucketResponse>,
+            tonic::Status,
+        >;
+        /// Any broker answers for the whole cluster.
+        async fn status(
+            &self,
+            request: tonic::Request<super::BackupStatusRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupStatus>, tonic::Status>;
+        /// Ends the series' backup if one runs. Deletes no finished backup.
+        async fn cancel(
+            &self,
+            request: tonic::Request<super::CancelBackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelBackupResponse>,
+            tonic::Status,
+        >;
+        /// Ends the hold of a restored cluster: deliveries, expiry and retention go on.
+        async fn resume(
+            &self,
+            request: tonic::Request<super::ResumeClusterRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ResumeClusterResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Backups of the whole cluster. Served on the control port of every broker. Needs feature level 4.
+    #[derive(Debug)]
+    pub struct BackupsServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> BackupsServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for BackupsServer<T>
+    where
+        T: Backups,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/millrace.v1.Backups/Start" => {
+                    #[allow(non_camel_case_types)]
+                    struct StartSvc<T: Backups>(pub Arc<T>);
+                    impl<
+                        T: Backups,
+                    > tonic::server::UnaryService<super::StartBackupRequest>
+                    for StartSvc<T> {
+                        type Response = super::BackupRun;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StartBackupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backups>::start(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StartSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Backups/CheckBucket" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckBucketSvc<T: Backups>(pub Arc<T>);
+                    impl<
+                        T: Backups,
+                    > tonic::server::UnaryService<super::CheckBucketRequest>
+                    for CheckBucketSvc<T> {
+                        type Response = super::CheckBucketResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CheckBucketRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backups>::check_bucket(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckBucketSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Backups/Status" => {
+                    #[allow(non_camel_case_types)]
+                    struct StatusSvc<T: Backups>(pub Arc<T>);
+                    impl<
+                        T: Backups,
+                    > tonic::server::UnaryService<super::BackupStatusRequest>
+                    for StatusSvc<T> {
+                        type Response = super::BackupStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BackupStatusRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backups>::status(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StatusSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Backups/Cancel" => {
+                    #[allow(non_camel_case_types)]
+                    struct CancelSvc<T: Backups>(pub Arc<T>);
+                    impl<
+                        T: Backups,
+                    > tonic::server::UnaryService<super::CancelBackupRequest>
+                    for CancelSvc<T> {
+                        type Response = super::CancelBackupResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CancelBackupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backups>::cancel(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CancelSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Backups/Resume" => {
+                    #[allow(non_camel_case_types)]
+                    struct ResumeSvc<T: Backups>(pub Arc<T>);
+                    impl<
+                        T: Backups,
+                    > tonic::server::UnaryService<super::ResumeClusterRequest>
+                    for ResumeSvc<T> {
+                        type Response = super::ResumeClusterResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ResumeClusterRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backups>::resume(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ResumeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for BackupsServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "millrace.v1.Backups";
+    impl<T> tonic::server::NamedService for BackupsServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeCertificateRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
