@@ -19,6 +19,7 @@ pub mod encoded {
     include!("generated/millrace.v1.encoded.rs");
 }
 
+mod backups;
 pub mod membership;
 mod message;
 pub mod peer;

@@ -1,5 +1,7 @@
 //! Calls of the control port, which steers a cluster. They need the control token.
 
+mod backups;
+
 use std::time::Duration;
 
 use millrace_proto::membership::v1::membership_client::MembershipClient;

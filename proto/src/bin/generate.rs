@@ -45,7 +45,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .nth(1)
         .map_or_else(|| root.join("src/generated"), PathBuf::from);
     fs::create_dir_all(&out)?;
-    let public = tonic_prost_build::configure();
+    // `backups.rs` has a `Debug` without the credentials.
+    let public = tonic_prost_build::configure().skip_debug([".millrace.v1.BackupBucket"]);
     generate(public, &PUBLIC, root, &out, "descriptor.bin")?;
     generate_encoded(root, &out)?;
     let peer = tonic_prost_build::configure().codec_path("crate::peer::FrameCodec");

@@ -5766,6 +5766,7 @@ pub mod answers_server {
 }
 /// Where backups are kept. Brokers store and log none of the credentials.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
 pub struct BackupBucket {
     /// `s3://BUCKET/PREFIX`, or `file:///DIRECTORY` on the broker's machine.
     #[prost(string, tag = "1")]
@@ -11681,6 +11682,12 @@ pub struct OverviewResponse {
     pub connections: ::prost::alloc::vec::Vec<ProtocolCount>,
     #[prost(string, tag = "16")]
     pub cluster_id: ::prost::alloc::string::String,
+    /// Unset unless the caller may browse all namespaces.
+    #[prost(message, optional, tag = "17")]
+    pub backups: ::core::option::Option<BackupStatus>,
+    /// The cluster was restored with a hold: deliveries, expiry and retention are stopped.
+    #[prost(bool, tag = "18")]
+    pub held: bool,
 }
 /// Sums over queues, topics and groups.
 #[derive(Clone, PartialEq, ::prost::Message)]
