@@ -105,8 +105,12 @@ type OverviewResponse struct {
 	Brokers        uint32 `protobuf:"varint,13,opt,name=brokers,proto3" json:"brokers,omitempty"`
 	BrokersServing uint32 `protobuf:"varint,14,opt,name=brokers_serving,json=brokersServing,proto3" json:"brokers_serving,omitempty"`
 	// By protocol, of the connections that the caller could list.
-	Connections   []*ProtocolCount `protobuf:"bytes,15,rep,name=connections,proto3" json:"connections,omitempty"`
-	ClusterId     string           `protobuf:"bytes,16,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Connections []*ProtocolCount `protobuf:"bytes,15,rep,name=connections,proto3" json:"connections,omitempty"`
+	ClusterId   string           `protobuf:"bytes,16,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// Unset unless the caller may browse all namespaces.
+	Backups *BackupStatus `protobuf:"bytes,17,opt,name=backups,proto3" json:"backups,omitempty"`
+	// The cluster was restored with a hold: deliveries, expiry and retention are stopped.
+	Held          bool `protobuf:"varint,18,opt,name=held,proto3" json:"held,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -251,6 +255,20 @@ func (x *OverviewResponse) GetClusterId() string {
 		return x.ClusterId
 	}
 	return ""
+}
+
+func (x *OverviewResponse) GetBackups() *BackupStatus {
+	if x != nil {
+		return x.Backups
+	}
+	return nil
+}
+
+func (x *OverviewResponse) GetHeld() bool {
+	if x != nil {
+		return x.Held
+	}
+	return false
 }
 
 // Sums over queues, topics and groups.
@@ -796,11 +814,11 @@ var File_millrace_go_client_v1_monitor_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_monitor_proto_rawDesc = "" +
 	"\n" +
-	"#millrace_go_client/v1/monitor.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/admin.proto\x1a\"millrace_go_client/v1/groups.proto\"P\n" +
+	"#millrace_go_client/v1/monitor.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/admin.proto\x1a#millrace_go_client/v1/backups.proto\x1a\"millrace_go_client/v1/groups.proto\"P\n" +
 	"\x0fOverviewRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1f\n" +
 	"\vobjects_max\x18\x02 \x01(\rR\n" +
-	"objectsMax\"\xfd\x05\n" +
+	"objectsMax\"\xd0\x06\n" +
 	"\x10OverviewResponse\x126\n" +
 	"\x06queues\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.SummaryR\x06queues\x12;\n" +
 	"\x06groups\x18\x02 \x03(\v2#.millrace_go_client.v1.GroupSummaryR\x06groups\x126\n" +
@@ -824,7 +842,9 @@ const file_millrace_go_client_v1_monitor_proto_rawDesc = "" +
 	"\x0fbrokers_serving\x18\x0e \x01(\rR\x0ebrokersServing\x12F\n" +
 	"\vconnections\x18\x0f \x03(\v2$.millrace_go_client.v1.ProtocolCountR\vconnections\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x10 \x01(\tR\tclusterIdB\x0e\n" +
+	"cluster_id\x18\x10 \x01(\tR\tclusterId\x12=\n" +
+	"\abackups\x18\x11 \x01(\v2#.millrace_go_client.v1.BackupStatusR\abackups\x12\x12\n" +
+	"\x04held\x18\x12 \x01(\bR\x04heldB\x0e\n" +
 	"\f_group_count\"\xf8\x01\n" +
 	"\x06Totals\x122\n" +
 	"\x05rates\x18\x01 \x01(\v2\x1c.millrace_go_client.v1.RatesR\x05rates\x128\n" +
@@ -896,11 +916,12 @@ var file_millrace_go_client_v1_monitor_proto_goTypes = []any{
 	(*BrokerState_Figures)(nil),   // 9: millrace_go_client.v1.BrokerState.Figures
 	(*Summary)(nil),               // 10: millrace_go_client.v1.Summary
 	(*GroupSummary)(nil),          // 11: millrace_go_client.v1.GroupSummary
-	(*Rates)(nil),                 // 12: millrace_go_client.v1.Rates
-	(*History)(nil),               // 13: millrace_go_client.v1.History
-	(Verdict_Kind)(0),             // 14: millrace_go_client.v1.Verdict.Kind
-	(*durationpb.Duration)(nil),   // 15: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
+	(*BackupStatus)(nil),          // 12: millrace_go_client.v1.BackupStatus
+	(*Rates)(nil),                 // 13: millrace_go_client.v1.Rates
+	(*History)(nil),               // 14: millrace_go_client.v1.History
+	(Verdict_Kind)(0),             // 15: millrace_go_client.v1.Verdict.Kind
+	(*durationpb.Duration)(nil),   // 16: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 17: google.protobuf.Timestamp
 }
 var file_millrace_go_client_v1_monitor_proto_depIdxs = []int32{
 	10, // 0: millrace_go_client.v1.OverviewResponse.queues:type_name -> millrace_go_client.v1.Summary
@@ -910,23 +931,24 @@ var file_millrace_go_client_v1_monitor_proto_depIdxs = []int32{
 	2,  // 4: millrace_go_client.v1.OverviewResponse.totals:type_name -> millrace_go_client.v1.Totals
 	3,  // 5: millrace_go_client.v1.OverviewResponse.verdicts:type_name -> millrace_go_client.v1.VerdictCount
 	4,  // 6: millrace_go_client.v1.OverviewResponse.connections:type_name -> millrace_go_client.v1.ProtocolCount
-	12, // 7: millrace_go_client.v1.Totals.rates:type_name -> millrace_go_client.v1.Rates
-	13, // 8: millrace_go_client.v1.Totals.history:type_name -> millrace_go_client.v1.History
-	14, // 9: millrace_go_client.v1.VerdictCount.kind:type_name -> millrace_go_client.v1.Verdict.Kind
-	7,  // 10: millrace_go_client.v1.BrokersResponse.brokers:type_name -> millrace_go_client.v1.BrokerState
-	8,  // 11: millrace_go_client.v1.BrokersResponse.shards:type_name -> millrace_go_client.v1.ShardState
-	9,  // 12: millrace_go_client.v1.BrokerState.figures:type_name -> millrace_go_client.v1.BrokerState.Figures
-	15, // 13: millrace_go_client.v1.BrokerState.Figures.sync_p99:type_name -> google.protobuf.Duration
-	16, // 14: millrace_go_client.v1.BrokerState.Figures.started_at:type_name -> google.protobuf.Timestamp
-	0,  // 15: millrace_go_client.v1.Monitor.Overview:input_type -> millrace_go_client.v1.OverviewRequest
-	5,  // 16: millrace_go_client.v1.Monitor.Brokers:input_type -> millrace_go_client.v1.BrokersRequest
-	1,  // 17: millrace_go_client.v1.Monitor.Overview:output_type -> millrace_go_client.v1.OverviewResponse
-	6,  // 18: millrace_go_client.v1.Monitor.Brokers:output_type -> millrace_go_client.v1.BrokersResponse
-	17, // [17:19] is the sub-list for method output_type
-	15, // [15:17] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	12, // 7: millrace_go_client.v1.OverviewResponse.backups:type_name -> millrace_go_client.v1.BackupStatus
+	13, // 8: millrace_go_client.v1.Totals.rates:type_name -> millrace_go_client.v1.Rates
+	14, // 9: millrace_go_client.v1.Totals.history:type_name -> millrace_go_client.v1.History
+	15, // 10: millrace_go_client.v1.VerdictCount.kind:type_name -> millrace_go_client.v1.Verdict.Kind
+	7,  // 11: millrace_go_client.v1.BrokersResponse.brokers:type_name -> millrace_go_client.v1.BrokerState
+	8,  // 12: millrace_go_client.v1.BrokersResponse.shards:type_name -> millrace_go_client.v1.ShardState
+	9,  // 13: millrace_go_client.v1.BrokerState.figures:type_name -> millrace_go_client.v1.BrokerState.Figures
+	16, // 14: millrace_go_client.v1.BrokerState.Figures.sync_p99:type_name -> google.protobuf.Duration
+	17, // 15: millrace_go_client.v1.BrokerState.Figures.started_at:type_name -> google.protobuf.Timestamp
+	0,  // 16: millrace_go_client.v1.Monitor.Overview:input_type -> millrace_go_client.v1.OverviewRequest
+	5,  // 17: millrace_go_client.v1.Monitor.Brokers:input_type -> millrace_go_client.v1.BrokersRequest
+	1,  // 18: millrace_go_client.v1.Monitor.Overview:output_type -> millrace_go_client.v1.OverviewResponse
+	6,  // 19: millrace_go_client.v1.Monitor.Brokers:output_type -> millrace_go_client.v1.BrokersResponse
+	18, // [18:20] is the sub-list for method output_type
+	16, // [16:18] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_monitor_proto_init() }
@@ -936,6 +958,7 @@ func file_millrace_go_client_v1_monitor_proto_init() {
 	}
 	file_millrace_go_client_v1_activity_proto_init()
 	file_millrace_go_client_v1_admin_proto_init()
+	file_millrace_go_client_v1_backups_proto_init()
 	file_millrace_go_client_v1_groups_proto_init()
 	file_millrace_go_client_v1_monitor_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
