@@ -58,12 +58,16 @@ COPY --from=compiled /out/ /
 
 FROM ${SOURCE:-compiled-binaries} AS binaries
 
+# The public CAs, with which brokers verify the bucket of their backups.
+FROM --platform=$BUILDPLATFORM alpine:3.22 AS certificates
+
 FROM scratch
 LABEL org.opencontainers.image.title="millrace" \
       org.opencontainers.image.description="Message broker and its Kubernetes operator" \
       org.opencontainers.image.licenses="Apache-2.0" \
       org.opencontainers.image.version="0.3.0"
 COPY --from=binaries /millrace /millrace-operator /LICENSES.txt* /
+COPY --from=certificates /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 # Large bodies go back to the system when they are freed: docs/storage.md
 ENV MALLOC_MMAP_THRESHOLD_=131072
 USER 65532:65532

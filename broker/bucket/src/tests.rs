@@ -1,0 +1,7 @@
+//! Tests against a temporary directory, and against a small server on loopback.
+
+mod contract;
+mod directory;
+mod failures;
+mod mock;
+mod settings;
