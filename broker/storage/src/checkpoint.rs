@@ -259,6 +259,12 @@ pub(crate) fn path(dir: &DataDir, shard: ShardId, index: LogIndex) -> PathBuf {
     dir.shard_path(shard).join(name)
 }
 
+/// Path for a file that is needed only while the process runs. `Checkpoint::load` removes it.
+pub(crate) fn scratch_path(dir: &DataDir, shard: ShardId, name: &str) -> PathBuf {
+    let name = format!("{PREFIX}{name}.{}", envelope::TEMPORARY);
+    dir.shard_path(shard).join(name)
+}
+
 /// Prepares writing a checkpoint to any path.
 pub(crate) fn write(
     path: &Path,

@@ -62,5 +62,9 @@ pub use scrubber::{
 };
 pub use signal::Signal;
 pub use snapshot::{Export, Import, ImportError, Staged, complete_install};
+pub use store::backup::{
+    BuildError, CutExport, CutRead, FrameChunk, FrozenCut, LiveOffsets, LogOutline, LogRange,
+    ShardBuilder, ShardCheck, ShardOutline,
+};
 pub use store::{Limits, PackedBatch, Store, StoreStats, StoredRecord, Stretch};
 pub use times::{Times, TimesSeen};

@@ -22,6 +22,7 @@ use crate::checkpoint::Manifest;
 use crate::data_dir::DataDir;
 use crate::error::{DiskFailure, OpenError, ReadError};
 
+pub(crate) mod backup;
 mod blocks;
 pub(crate) mod files;
 pub(crate) mod index;
@@ -44,6 +45,7 @@ mod tests;
 mod thinning;
 mod verify;
 
+use backup::Captures;
 use files::Files;
 use log::{BodyBatch, BodyLocation, Log, LogState};
 pub use packed::PackedBatch;
@@ -69,6 +71,7 @@ pub struct Store {
     retired: AtomicBool,
     /// Whether new segments may have frames with gaps between their messages.
     is_spaced: AtomicBool,
+    captures: Captures,
 }
 
 #[derive(Default)]
@@ -142,6 +145,7 @@ impl Store {
 
     #[inline]
     fn add(&self, log: LogId, batch: BodyBatch) {
+        self.before_change(log);
         self.stats.appended_bytes.add(batch.records.len() as u64);
         loop {
             {
@@ -163,6 +167,7 @@ impl Store {
 
     /// Discards the bodies of these messages. Unknown offsets are ignored.
     pub fn discard(&self, log: LogId, offsets: Range<Offset>) {
+        self.before_change(log);
         if let Some(log) = self.log(log) {
             let freed = log.lock().discard(offsets.start.get()..offsets.end.get());
             self.memory_bytes.fetch_sub(freed, Ordering::Relaxed);
@@ -171,6 +176,7 @@ impl Store {
 
     /// Discards all bodies of a log, and forgets the log.
     pub fn discard_all(&self, log: LogId) {
+        self.before_change(log);
         let removed = {
             let mut logs = self.logs.write().unwrap_or_else(PoisonError::into_inner);
             logs.settled.remove(&log);

@@ -41,6 +41,8 @@ pub(crate) struct FilesState {
     pub(crate) damaged: BTreeSet<u64>,
     /// Segments that are being sent to other nodes, with the number of pins.
     pins: BTreeMap<u64, u32>,
+    /// Number of cuts that do not know yet which segments they need, and so pin all of them.
+    pub(crate) holds: u32,
     /// Pinned segments that have to be removed when they are no longer pinned.
     doomed: BTreeSet<u64>,
     open: VecDeque<(u64, Arc<dyn DiskFile>)>,
@@ -137,7 +139,7 @@ impl Files {
         let path = self.path(number);
         let bytes = {
             let mut state = self.lock();
-            if state.pins.contains_key(&number) {
+            if state.holds > 0 || state.pins.contains_key(&number) {
                 state.doomed.insert(number);
                 // The file stays in `known`, so that checkpoints continue to list it as retired.
                 if let Some(known) = state.known.get_mut(&number) {
@@ -183,6 +185,13 @@ impl FilesState {
             }
         }
         doomed
+    }
+
+    /// Ends one of the `holds`. Returns the segments that may have to be removed now.
+    pub(crate) fn end_hold(&mut self) -> Vec<u64> {
+        self.holds -= 1;
+        let unpinned = |number: &&u64| !self.pins.contains_key(number);
+        self.doomed.iter().filter(unpinned).copied().collect()
     }
 
     /// Number and size of the newest segment of `owner`, or of the newest shared one, if it can

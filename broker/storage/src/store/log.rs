@@ -37,6 +37,8 @@ pub(crate) struct LogState {
     pub(crate) discarded: RangeSet,
     /// The offsets that `Store::thin` has discarded and no checkpoint has dealt with.
     pub(crate) thinned: Option<Box<RangeSet>>,
+    /// The log was thinned since the store was opened, so its gaps need not stay in `discarded`.
+    pub(crate) was_thinned: bool,
     /// How often offsets were taken out of `discarded`; wraps around. A place that was located
     /// before may have discarded messages that are no longer known as such.
     pub(crate) forgettings: u32,

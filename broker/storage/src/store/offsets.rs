@@ -22,7 +22,7 @@ pub(crate) enum Offsets {
 }
 
 impl Offsets {
-    fn ranges(&self) -> &[Range<u64>] {
+    pub(crate) fn ranges(&self) -> &[Range<u64>] {
         match self {
             Self::Dense(range) => std::slice::from_ref(range),
             Self::Spaced(ranges) => ranges,

@@ -19,6 +19,7 @@ use std::sync::{Arc, RwLock};
 
 use millrace_types::ShardId;
 
+use super::backup::Captures;
 use super::files::{self, Files, Known};
 use super::log::{Log, LogState};
 use super::pinned::Pinned;
@@ -90,6 +91,7 @@ pub(super) fn open_listed(
         stats: Counters::default(),
         retired: AtomicBool::new(false),
         is_spaced: AtomicBool::new(false),
+        captures: Captures::default(),
     }))
 }
 

@@ -1,4 +1,4 @@
-//! Keeps segments in place while they are sent to another node.
+//! Keeps segments in place while they are sent to another node or to a backup.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -24,12 +24,23 @@ impl Store {
         Pin { store, numbers }
     }
 
+    /// Pins these segments. The caller has to keep them from being removed until then.
+    pub(super) fn pin_these(self: &Arc<Self>, numbers: Vec<u64>) -> Pin {
+        self.files.lock().pin(&numbers);
+        let store = Arc::clone(self);
+        Pin { store, numbers }
+    }
+
     pub(crate) fn segment_path(&self, number: u64) -> PathBuf {
         self.files.path(number)
     }
 
     fn unpin(&self, numbers: &[u64]) {
         let doomed = self.files.lock().unpin(numbers);
+        self.remove_doomed(doomed);
+    }
+
+    pub(super) fn remove_doomed(&self, doomed: Vec<u64>) {
         for number in doomed {
             if let Err(error) = self.remove_segment(number) {
                 // The next checkpoint removes the segment, and reports a failure.

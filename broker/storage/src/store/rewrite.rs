@@ -201,7 +201,7 @@ impl Rewriting {
 }
 
 /// The parts of a frame with live messages; `None` if its records cannot be split.
-fn live_parts(frame: &Frame, live: &[Range<u64>]) -> Option<Vec<BatchPart>> {
+pub(super) fn live_parts(frame: &Frame, live: &[Range<u64>]) -> Option<Vec<BatchPart>> {
     if live.is_empty() {
         return Some(Vec::new());
     }

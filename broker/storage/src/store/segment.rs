@@ -45,7 +45,7 @@ pub(crate) const VERSION: u32 = 2;
 
 const MAGIC: [u8; 8] = *b"MRSEGMNT";
 /// Upper bound of the records in a frame, in bytes. A larger length is damage.
-const FRAME_BYTES_MAX: u32 = 64 << 20;
+pub(crate) const FRAME_BYTES_MAX: u32 = 64 << 20;
 /// Upper bound of the offsets that a frame covers.
 pub(crate) const FRAME_OFFSETS_MAX: u64 = (1 << 24) - 1;
 /// Position of the layout in the number that it shares with the covered offsets.

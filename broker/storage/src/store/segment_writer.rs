@@ -109,6 +109,8 @@ pub(super) struct SegmentWriter {
     pending_bytes: u64,
     /// Bytes passed to the disk since the last sync.
     unsynced_bytes: u64,
+    /// The file is synced each time this many bytes were written.
+    pub(super) sync_every_bytes: u64,
     run: Option<RunBegun>,
     /// Whether the format version of the segment allows gaps within frames.
     allows_gaps: bool,
@@ -139,6 +141,7 @@ impl SegmentWriter {
             pending: Vec::new(),
             pending_bytes: 0,
             unsynced_bytes: 0,
+            sync_every_bytes: SYNC_EVERY_BYTES,
             run: None,
             allows_gaps: version >= segment::VERSION,
             group: Vec::new(),
@@ -273,7 +276,7 @@ impl SegmentWriter {
         self.pending.push((header, records));
     }
 
-    /// Passes everything to the disk. Syncs the file after every `SYNC_EVERY_BYTES`.
+    /// Passes everything to the disk. Syncs the file after every `sync_every_bytes`.
     pub(super) fn flush(&mut self) -> Result<(), DiskFailure> {
         if self.pending.is_empty() {
             return Ok(());
@@ -291,7 +294,7 @@ impl SegmentWriter {
         self.unsynced_bytes += self.pending_bytes;
         self.pending_bytes = 0;
         self.pending.clear();
-        if self.unsynced_bytes >= SYNC_EVERY_BYTES {
+        if self.unsynced_bytes >= self.sync_every_bytes {
             self.sync()?;
         }
         Ok(())

@@ -29,7 +29,7 @@ const STEP_BYTES: u64 = 4 << 20;
 /// A log with at least this much to write gets a segment of its own, which is removed with its
 /// messages. Logs with less share a segment, because a file and a sync for each would cost more
 /// than they save.
-const OWN_BYTES_MIN: u64 = 1 << 20;
+pub(super) const OWN_BYTES_MIN: u64 = 1 << 20;
 
 /// Separates the bodies that were appended before a checkpoint was requested from later ones.
 #[derive(Clone, Copy, Debug)]

@@ -84,8 +84,12 @@ impl Store {
     }
 
     fn change_thinned(&self, id: LogId, change: impl FnOnce(&mut LogState)) {
+        self.before_change(id);
         if let Some(log) = self.log(id) {
-            change(&mut log.lock());
+            let mut state = log.lock();
+            state.was_thinned = true;
+            change(&mut state);
+            drop(state);
             let mut logs = self.logs.write().unwrap_or_else(PoisonError::into_inner);
             logs.thinned.insert(id);
         }
