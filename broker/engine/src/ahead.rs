@@ -78,6 +78,7 @@ impl Ahead {
             | Command::Clients { .. }
             | Command::LastValues { .. }
             | Command::Tick
+            | Command::Cut { .. }
             | Command::Configured { .. }
             | Command::ConfirmDead { .. }
             | Command::ConfirmRouted { .. }

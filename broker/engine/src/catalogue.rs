@@ -5,6 +5,7 @@
 //! Only the catalogue knows names; data shards know log ids. A data shard reports what it has
 //! applied with `CatalogueCommand::ShardConfigured`.
 
+mod backups;
 mod change;
 mod check;
 mod class;
@@ -36,8 +37,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use millrace_types::{
-    Address, CLIENT_OBJECTS_LEVEL, DIRECTORY_LEVEL, EXCHANGES_LEVEL, ErrorCode, LogId, LogIndex,
-    RESTORE_LEVEL, RULES_LEVEL, Refusal, ShardId, Stamp, Wall,
+    Address, BACKUP_LEVEL, CLIENT_OBJECTS_LEVEL, DIRECTORY_LEVEL, EXCHANGES_LEVEL, ErrorCode,
+    LogId, LogIndex, RESTORE_LEVEL, RULES_LEVEL, Refusal, ShardId, Stamp, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +53,10 @@ use index::TopologyIndex;
 
 pub use millrace_types::{BOUND_QUEUES_MAX, LOGS_MAX, OBJECTS_MAX};
 
+pub use backups::{
+    BACKUP_NAME_BYTES_MAX, BACKUP_SERIES_MAX, BACKUP_TEXT_BYTES_MAX, BackupCommand, BackupOrder,
+    BackupPhase, BackupProgress, BackupRecords, BackupRun, BackupRunner, BackupSeries,
+};
 pub use check::size as check_size;
 pub use class::{CLASS_SHARDS_MAX, ShardClass};
 pub use clients::{DeletionStep, Origin, QueueBinding, check_size as check_bindings, of_resource};
@@ -178,6 +183,18 @@ pub enum CatalogueCommand {
         #[serde(skip)]
         exchange: Option<ExchangeCommand>,
     },
+    /// Marks the place in the log whose state goes into a backup. Changes nothing.
+    Cut {
+        /// Random id of the cut; every broker of the cluster has to know this command.
+        #[serde(skip)]
+        cut: Option<u64>,
+    },
+    /// Changes the records of backups.
+    Backup {
+        /// The change; every broker of the cluster has to know this command.
+        #[serde(skip)]
+        backup: Option<Box<BackupCommand>>,
+    },
 }
 
 numbered! { enum CatalogueCommand {
@@ -188,6 +205,8 @@ numbered! { enum CatalogueCommand {
     Redeclare { 1: object, 140: quota since RULES_LEVEL },
     FileApplied { 40: digest since RULES_LEVEL },
     Exchange { 110: exchange since EXCHANGES_LEVEL },
+    Cut { 260: cut since BACKUP_LEVEL },
+    Backup { 261: backup since BACKUP_LEVEL },
 } }
 with_fields!(CatalogueCommand);
 
@@ -235,7 +254,8 @@ impl From<RosterCommand> for CatalogueCommand {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CatalogueApplied {
     /// The revision after the command: that of the roster for a `Roster` command, that of the
-    /// resources for `ApplyTopology`, otherwise that of the topology.
+    /// resources for `ApplyTopology`, that of the records for `Backup`, otherwise that of the
+    /// topology.
     pub outcome: Result<u64, Refusal>,
     /// Whether the command changed anything that queries can see.
     pub changed: bool,
@@ -254,6 +274,8 @@ pub struct Catalogue {
     topology: Topology,
     /// Queries get a shared copy.
     roster: Arc<Roster>,
+    /// Queries get a shared copy.
+    backups: Arc<BackupRecords>,
     /// Removed logs with the topology revision that removed them. Each is kept until its shard has
     /// removed it too.
     removed: BTreeMap<(ShardId, LogId), u64>,
@@ -316,9 +338,12 @@ impl Catalogue {
                 Ok(true)
             }
             CatalogueCommand::Roster(command) => Arc::make_mut(&mut self.roster).apply(command),
+            CatalogueCommand::Cut { .. } => Ok(false),
+            CatalogueCommand::Backup { backup } => self.change_backups(backup.as_deref(), now),
         };
         let revision = match entry.command {
             CatalogueCommand::Roster(_) => self.roster.revision(),
+            CatalogueCommand::Backup { .. } => self.backups.revision(),
             CatalogueCommand::ApplyTopology { .. } => self.topology.resources_revision(),
             _ => self.revision(),
         };
@@ -347,6 +372,7 @@ impl Catalogue {
         });
         self.index = TopologyIndex::of(&self.topology);
         Arc::make_mut(&mut self.roster).begin_anew(next);
+        Arc::make_mut(&mut self.backups).begin_anew(at);
     }
 
     fn init(&mut self, data_shards: u32) -> Result<bool, Refusal> {

@@ -20,9 +20,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, COMPACTION_LEVEL, Count, EXCHANGES_LEVEL, GROUPS_LEVEL, LIVE_LEVEL, LogId, Offset,
-    PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL, SessionId,
-    Stamp, Wall,
+    Address, BACKUP_LEVEL, COMPACTION_LEVEL, Count, EXCHANGES_LEVEL, GROUPS_LEVEL, LIVE_LEVEL,
+    LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL,
+    SessionId, Stamp, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -426,6 +426,12 @@ pub enum Command {
         #[serde(skip)]
         values: Option<Box<LastValueChange>>,
     },
+    /// Marks the place in the log whose state goes into a backup. The shard remembers the id.
+    Cut {
+        /// Random id of the cut; every broker of the cluster has to know this command.
+        #[serde(skip)]
+        cut: Option<u64>,
+    },
 }
 
 numbered! { enum Command {
@@ -458,6 +464,7 @@ numbered! { enum Command {
     LastValues { 231: values since LIVE_LEVEL },
     Clients { 235: client_command since LIVE_LEVEL },
     Outbox { 240: outbox_change since LIVE_LEVEL },
+    Cut { 260: cut since BACKUP_LEVEL },
 } }
 with_fields!(Command);
 

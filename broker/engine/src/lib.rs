@@ -63,5 +63,5 @@ pub use queue::{Queue, QueueWork, Way};
 pub use refusal::{QUEUE_FULL_RETRY_MS, abandoned, priority_in_order};
 pub use removed::{Exit, ExitCounts};
 pub use semantics::Semantics;
-pub use shard::{FrozenShard, Shard};
+pub use shard::{CUTS_MAX, FrozenShard, Shard};
 pub use spans::{BrowseCursor, PageSize, ReadOrder, SIZE_FACTOR_MAX};

@@ -8,6 +8,7 @@ mod advance;
 mod clients;
 mod clock;
 mod compacting;
+mod cuts;
 mod last_values;
 mod lives;
 mod ordered;
@@ -44,6 +45,7 @@ use crate::semantics::Semantics;
 use crate::spec::QueueSpec;
 
 use clock::OverdueQueues;
+pub use cuts::CUTS_MAX;
 pub(crate) use restored::NUMBERS_PER_MS;
 use schedule::Schedule;
 pub use snapshot::FrozenShard;
@@ -77,6 +79,8 @@ pub struct Shard {
     outbox: Outbox,
     held: HeldBodies,
     last_values: LastValueTable,
+    /// The ids of the latest cuts.
+    cuts: Vec<u64>,
     /// The queue of each session. Computed, not stored.
     sessions: BTreeMap<SessionId, LogId>,
     /// The next deadline of each queue that has one. Computed, not stored.
@@ -130,6 +134,7 @@ impl Shard {
             outbox: Outbox::default(),
             held: HeldBodies::default(),
             last_values: LastValueTable::default(),
+            cuts: Vec::new(),
             sessions: BTreeMap::new(),
             deadlines: Schedule::new(),
             appointments: Schedule::new(),
@@ -230,6 +235,7 @@ impl Shard {
                     .apply(change, stamp.wall, &mut self.held, changes)
             }
             Command::LastValues { values } => self.change_values(values.as_deref(), changes),
+            Command::Cut { cut } => self.note_cut(*cut),
             Command::Lead => {
                 self.leaders = self.leaders.saturating_add(1);
                 self.detaching = Some(SessionId::default());

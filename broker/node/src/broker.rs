@@ -180,6 +180,12 @@ impl Broker {
         })
     }
 
+    /// The node's clocks, random numbers and threads.
+    #[must_use]
+    pub fn host(&self) -> Arc<dyn Host> {
+        Arc::clone(&self.node.host)
+    }
+
     /// A receiver of the catalogue, which also reports each change.
     #[must_use]
     pub fn catalogue(&self) -> watch::Receiver<Arc<CatalogueView>> {

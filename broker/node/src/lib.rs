@@ -20,12 +20,14 @@
 //! - `groups`: the coordinator of consumer groups, a pure value
 //! - `activity`: what a leader counts for each queue, and the clients that consume
 //! - `marks`: what messages ask of a queue
+//! - `backups`: one moment across all shards, and the records of backups
 //! - `catalogue`: the node's view of the catalogue, and the placement of replicas
 //! - `peers`: calls to other nodes, leaders of shards, and snapshots in transit
 //! - `node`: the state that all of these share, the start of a node, its options and counters
 //! - `host`: time, random numbers, threads, and the shards' clocks
 
 mod activity;
+mod backups;
 mod broker;
 mod catalogue;
 mod client_sessions;
@@ -54,6 +56,7 @@ mod tests;
 pub use activity::attendance::{Audience, ConsumerClient, ConsumerExit};
 pub use activity::counts::{Counted, EventCounts};
 pub use activity::tallies::{LogTally, ShardTallies};
+pub use backups::records::{BackupBegun, BackupCancel, BackupStatus, BackupVerdict};
 pub use broker::PackedAnswer;
 pub use broker::api::{
     Acknowledge, Acknowledged, Batch, Credit, Delivered, Guarantee, OpenConsumer, Peek, PeekAnswer,
@@ -113,6 +116,9 @@ pub use live::figures::LiveFigures;
 pub use live::message::LiveMessage;
 pub use live::publishing::LiveExchange;
 pub use live::watcher::{Takes, WATCHER_SUBSCRIPTIONS_MAX, WatchOptions, Watcher};
+pub use millrace_engine::catalogue::{
+    BackupOrder, BackupPhase, BackupProgress, BackupRun, BackupSeries,
+};
 pub use millrace_engine::catalogue::{Hosting, Leading, NODE_ADDRESSES_MAX, NodeAddress};
 pub use millrace_engine::client_sessions::{Farewell, SessionStart};
 pub use millrace_engine::command::Change;

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use millrace_types::{ErrorCode, Refusal, ShardId, Wall};
 use tokio::sync::watch;
 
+use crate::backups::Backups;
 use crate::broker::bundle::HeldPublishes;
 use crate::broker::clients::Clients;
 use crate::catalogue::LocalCatalogue;
@@ -55,6 +56,7 @@ pub(super) struct Node {
     pub(super) barriers: ReadBarriers,
     pub(super) catalogue: LocalCatalogue,
     pub(super) peers: Peers,
+    pub(super) backups: Backups,
     pub(super) figures: Figures,
     /// Whether all effects are dropped, for tests.
     #[cfg(test)]

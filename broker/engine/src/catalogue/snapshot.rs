@@ -7,9 +7,10 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::{LogId, LogIndex, SHARDS_MAX, ShardId};
+use millrace_types::{BACKUP_LEVEL, LogId, LogIndex, SHARDS_MAX, ShardId};
 use serde::{Deserialize, Serialize};
 
+use super::backups::BackupRecords;
 use super::declared::DeclaredSpec;
 use super::index::TopologyIndex;
 use super::placed::{Placed, Placement};
@@ -31,9 +32,11 @@ pub struct FrozenCatalogue {
     topology: Topology,
     removed: BTreeMap<(ShardId, LogId), u64>,
     roster: Arc<Roster>,
+    #[serde(skip)]
+    backups: Arc<BackupRecords>,
 }
 
-numbered! { struct FrozenCatalogue { 1: topology, 2: roster } }
+numbered! { struct FrozenCatalogue { 1: topology, 2: roster, 260: backups since BACKUP_LEVEL } }
 
 impl FrozenCatalogue {
     pub(super) fn of(catalogue: &Catalogue) -> Self {
@@ -43,6 +46,7 @@ impl FrozenCatalogue {
             topology: catalogue.topology.clone(),
             removed: catalogue.removed.clone(),
             roster: Arc::clone(&catalogue.roster),
+            backups: Arc::clone(&catalogue.backups),
         }
     }
 
@@ -65,6 +69,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Catalogue, DecodeError> {
         mut topology,
         removed,
         roster,
+        backups,
     } = codec::decode_state(VERSION, bytes, first::frozen)?;
     if topology.data_shards > SHARDS_MAX {
         return Err(DecodeError::Inconsistent("there are too many data shards"));
@@ -98,6 +103,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Catalogue, DecodeError> {
         last_log,
         topology,
         roster,
+        backups,
         removed,
         index,
         specs,

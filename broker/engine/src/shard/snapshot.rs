@@ -8,8 +8,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    GROUPS_LEVEL, LIVE_LEVEL, LogId, LogIndex, RULES_LEVEL, STREAMS_LEVEL, SessionId, ShardId,
-    Stamp,
+    BACKUP_LEVEL, GROUPS_LEVEL, LIVE_LEVEL, LogId, LogIndex, RULES_LEVEL, STREAMS_LEVEL, SessionId,
+    ShardId, Stamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -59,6 +59,8 @@ pub struct FrozenShard {
     pub(super) outbox: Outbox,
     #[serde(skip)]
     pub(super) clients: StoredClients,
+    #[serde(skip)]
+    pub(super) cuts: Vec<u64>,
 }
 
 numbered! { struct FrozenShard {
@@ -72,6 +74,7 @@ numbered! { struct FrozenShard {
     231: last_values since LIVE_LEVEL,
     235: clients since LIVE_LEVEL,
     240: outbox since LIVE_LEVEL,
+    260: cuts since BACKUP_LEVEL,
 } }
 
 impl FrozenShard {
@@ -107,6 +110,7 @@ impl FrozenShard {
         shard.semantics = self.semantics;
         shard.departed = self.departed;
         shard.outbox = self.outbox;
+        shard.cuts = self.cuts;
         self.producers.check()?;
         shard.producers = self.producers;
         shard.schedule_producers();

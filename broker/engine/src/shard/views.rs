@@ -188,6 +188,7 @@ impl Shard {
             semantics: self.semantics,
             held: self.held.clone(),
             last_values: self.last_values.clone(),
+            cuts: self.cuts.clone(),
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use millrace_engine::catalogue::{Roster, Topology, not_stored};
+use millrace_engine::catalogue::{BackupRecords, Roster, Topology, not_stored};
 use millrace_engine::routing::TopicIndex;
 use millrace_types::{Address, EXCHANGES_LEVEL, ErrorCode, LogId, Refusal, ShardId};
 
@@ -14,6 +14,7 @@ pub use millrace_engine::catalogue::{Capacity, Object, ObjectKind};
 pub struct CatalogueView {
     topology: Topology,
     roster: Arc<Roster>,
+    backups: Arc<BackupRecords>,
     /// Digest of what resources and topology files declare, computed when it is first needed.
     digest: Arc<OnceLock<[u8; 32]>>,
     /// The bindings within namespaces, computed when they are first needed.
@@ -85,7 +86,19 @@ impl CatalogueView {
             topology: topology.clone(),
             roster: Arc::clone(roster),
             unavailable: None,
+            backups: Arc::clone(&self.backups),
         }
+    }
+
+    /// The same view with other records of backups.
+    pub(crate) fn with_backups(self, backups: &Arc<BackupRecords>) -> Self {
+        let backups = Arc::clone(backups);
+        Self { backups, ..self }
+    }
+
+    /// The records of backups; empty if this node has no catalogue.
+    pub(crate) const fn backups(&self) -> &Arc<BackupRecords> {
+        &self.backups
     }
 
     /// Everything that is declared.

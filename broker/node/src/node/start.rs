@@ -115,6 +115,7 @@ pub(crate) fn start(
         sessions: ClientSessions::default(),
         values: Default::default(),
         barriers: Default::default(),
+        backups: Default::default(),
         peers: Peers::new(network, snapshots),
         figures: Figures::default(),
         #[cfg(test)]

@@ -2,6 +2,7 @@
 //! and publishes its view. A leader also orders changes, and sends each data shard its missing
 //! configuration until all have logged it.
 
+mod backups;
 mod expiring;
 mod placing;
 
@@ -44,6 +45,10 @@ pub(crate) struct MetadataWork {
     unpublished: bool,
     /// Results of applied entries, until the changes are published.
     answers: Vec<(Reply<u64>, Result<u64, Refusal>)>,
+    /// The id of the running backup, as of the last command about backups.
+    backup_run: Option<u64>,
+    /// When housekeeping first ran after that backup's last report, or after the election.
+    backup_heard: Option<Instant>,
 }
 
 impl ShardWork for MetadataWork {
@@ -100,6 +105,7 @@ impl ShardWork for MetadataWork {
         shard.state.note(&next.entry);
         let applied = shard.state.catalogue.apply(next.index, &next.entry);
         shard.work.unpublished |= applied.changed;
+        shard.hear_backup(&next.entry.command);
         if let Some(reply) = next.caller {
             shard.work.answers.push((reply, applied.outcome));
         }
@@ -121,6 +127,7 @@ impl ShardWork for MetadataWork {
             shard.change(CatalogueCommand::Init { data_shards }, Reply::none(), now);
         }
         shard.begin_placing(now);
+        shard.work.backup_heard = None;
         shard.work.noted.clear();
         shard.work.untold = true;
     }
@@ -143,6 +150,7 @@ impl ShardWork for MetadataWork {
     fn housekeeping(shard: &mut MetadataShard, now: Instant) {
         shard.place(now);
         shard.expire(now);
+        shard.watch_backup(now);
         if shard.steering.needs_recheck() {
             shard.steering.mark_dirty();
         }
@@ -254,10 +262,10 @@ impl MetadataShard {
         let (topology, roster) = (catalogue.topology(), catalogue.roster());
         let revision = self.node.catalogue.view.borrow().roster().revision();
         let is_other = revision != roster.revision();
-        self.node
-            .catalogue
-            .view
-            .send_modify(|view| *view = Arc::new(view.next(topology, roster)));
+        self.node.catalogue.view.send_modify(|view| {
+            let next = view.next(topology, roster);
+            *view = Arc::new(next.with_backups(catalogue.backups()));
+        });
         if is_other {
             self.work.replan = true;
             let inboxes = self.node.workers.inboxes.iter();
@@ -273,6 +281,7 @@ impl MetadataShard {
         let mut behind =
             || shards.any(|shard| topology.done(shard) < topology.revision() && can_be_told(shard));
         self.plan.covered() < self.state.catalogue.applied()
+            || self.state.catalogue.backups().running().is_some()
             || (self.log.leads()
                 && (self.work.replan
                     || self.steering.needs_recheck()

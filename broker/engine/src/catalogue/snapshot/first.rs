@@ -76,6 +76,7 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenCatalogue, &[u8])>
     let now = FrozenCatalogue {
         applied: old.applied,
         last_log: old.last_log,
+        backups: Default::default(),
         topology: Topology {
             revision: old.topology.revision,
             data_shards: old.topology.data_shards,

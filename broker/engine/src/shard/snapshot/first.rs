@@ -46,6 +46,7 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
         last_values: Default::default(),
         clients: Default::default(),
         outbox: Default::default(),
+        cuts: Default::default(),
     };
     Ok((now, left))
 }

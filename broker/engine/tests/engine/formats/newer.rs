@@ -57,5 +57,6 @@ pub(super) fn commands() -> Vec<Command> {
             client_command: None,
         },
         Command::LastValues { values: None },
+        Command::Cut { cut: None },
     ]
 }

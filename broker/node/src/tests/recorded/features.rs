@@ -180,6 +180,7 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::LastValues { .. },
             Command::NoteUse { usage: Some(Usage::Unneeded { .. }), .. },
             Command::Compact { .. },
+            Command::Cut { .. },
             Command::Outbox { .. },
             Command::OpenSession { sharing: Sharing { is_exclusive: true, .. }, .. },
             Command::OpenSession { sharing: Sharing { priority: ..=-1 | 1.., .. }, .. },
@@ -317,7 +318,10 @@ fn catalogue_command(kinds: &mut Kinds, command: &CatalogueCommand) {
             CatalogueCommand::Init { .. }, CatalogueCommand::Roster(_),
         ],
         2: [CatalogueCommand::ExpireOrphans],
-        4: [CatalogueCommand::FileApplied { .. }, CatalogueCommand::Exchange { .. }],
+        4: [
+            CatalogueCommand::FileApplied { .. }, CatalogueCommand::Exchange { .. },
+            CatalogueCommand::Cut { .. }, CatalogueCommand::Backup { .. },
+        ],
         3: [
             CatalogueCommand::BeginAnew { .. }, CatalogueCommand::Declare { .. },
             CatalogueCommand::Delete { .. }, CatalogueCommand::Bind { .. },
