@@ -36,7 +36,7 @@ enum ReportFormat {
 /// Options of `millrace topology check`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// YAML files with BrokerClusters, Queues and Topics; - reads stdin
+    /// YAML files with BrokerClusters, BrokerBackups, Queues and Topics; - reads stdin
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Namespace of resources that name none

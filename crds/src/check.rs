@@ -153,7 +153,7 @@ impl Checker {
         }
         let kind = object["kind"].as_str().unwrap_or_default();
         self.schemas.get(kind).ok_or_else(|| {
-            let message = format!("{kind:?} is none of BrokerCluster, Queue, Topic");
+            let message = format!("{kind:?} is none of BrokerCluster, Queue, Topic, BrokerBackup");
             Violation::shape(root.field("kind"), message)
         })
     }

@@ -20,6 +20,7 @@ mod orphans;
 mod pod;
 mod quotas;
 mod recovery;
+mod restore;
 mod scheduling;
 mod service;
 mod shapes;
@@ -39,6 +40,7 @@ pub use pod::Pod;
 pub(crate) use quotas::QUOTA_PATTERN;
 pub use quotas::{NamespaceQuota, QuotaLimits, Quotas};
 pub use recovery::{Recover, RecoveryStatus};
+pub use restore::{Restore, RestoreStatus};
 pub use scheduling::{Scheduling, Spread, Toleration, TolerationEffect, TolerationOperator};
 pub use service::{ClientService, ServiceType, TrafficPolicy};
 pub use shared_subscriptions::{
@@ -54,6 +56,7 @@ pub use tenancy::{
 };
 pub use tls::{AuthorityStatus, NodeCertificates, Tls};
 pub use update::{Reconcile, Update, UpdateStrategy, Window};
+pub(crate) use update::{SCHEDULE_FORM, TIME_ZONE_FORM};
 
 /// An image must have a tag or digest. Without one it would be `latest`, which may change between
 /// two starts.
@@ -200,6 +203,10 @@ pub struct BrokerClusterSpec {
     /// condition `Ready` has the value. Default: the cluster waits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recover: Option<Recover>,
+    /// The backup that the cluster begins with; its shards count instead of `config.shards`. Has no
+    /// effect on a cluster that was founded already. Default: the cluster begins empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Restore>,
     /// Whether the operator carries out changes of this resource. Queues and topics are updated in
     /// any case. Default: Active.
     #[serde(default)]
@@ -382,6 +389,7 @@ impl Default for BrokerClusterSpec {
             update: Update::default(),
             replace_nodes: Vec::new(),
             recover: None,
+            restore: None,
             reconcile: Reconcile::default(),
             observability: Observability::default(),
             tenancy: Tenancy::default(),

@@ -6,6 +6,8 @@
 
 pub mod access;
 mod amount;
+mod backup;
+mod bucket;
 mod check;
 mod cluster;
 mod common;
@@ -28,6 +30,11 @@ mod values;
 mod verdict;
 
 pub use amount::{Cpu, ParseSizeError, Size};
+pub use backup::{
+    BACKUP_REQUEST, BackupColumns, BrokerBackup, BrokerBackupSpec, BrokerBackupStatus,
+    FailedBackup, FinishedBackup, Keep, LocalClusterRef, RunningBackup,
+};
+pub use bucket::BucketRef;
 pub use check::{Checker, DEFAULT_NAMESPACE, Problem, Report, check};
 pub use cluster::{
     AccountTokens, AllowedFrom, AllowedNamespaces, Amounts, Auth, AuthorityStatus, AutoExpand,
@@ -41,8 +48,8 @@ pub use cluster::{
     TolerationOperator, TopologyStatus, Update, UpdateStrategy, Window,
 };
 pub use cluster::{
-    BrokerOverride, Listener, ListenerStatus, Mesh, OperatorNamespace, SHARED_NAMED_MAX,
-    SharedSubscriptionStatus, SharedSubscriptionsStatus, TrafficPolicy,
+    BrokerOverride, Listener, ListenerStatus, Mesh, OperatorNamespace, Restore, RestoreStatus,
+    SHARED_NAMED_MAX, SharedSubscriptionStatus, SharedSubscriptionsStatus, TrafficPolicy,
 };
 pub use common::{ClusterRef, Dedup, DeletionPolicy, Durability, QueueRef, SourceRef, TopicRef};
 pub use documents::BYTES_MAX as FILE_BYTES_MAX;

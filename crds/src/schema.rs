@@ -8,13 +8,15 @@ use serde_json::{Value, json};
 use thiserror::Error;
 
 use crate::common::{CLUSTER_PATTERN, LABEL_PATTERN};
-use crate::{BrokerCluster, Queue, Topic};
+use crate::{BrokerBackup, BrokerCluster, Queue, Topic};
 
 /// Upper bound for the name of a BrokerCluster: pods, claims and Secrets append up to 11 characters
 /// to it, and some of these names are values of labels, which have at most 63 characters.
 const CLUSTER_NAME_MAX: u32 = 52;
 /// Upper bound for the name of a Queue or Topic: the length of a DNS label.
 const NAME_MAX: u32 = 63;
+/// Upper bound for the name of a BrokerBackup: with a prefix, it names a series of the brokers.
+const BACKUP_NAME_MAX: u32 = 50;
 /// Formats that the API server knows. The derive macro also writes formats for Rust's number types.
 const FORMATS: [&str; 3] = ["int32", "int64", "date-time"];
 
@@ -23,13 +25,14 @@ const FORMATS: [&str; 3] = ["int32", "int64", "date-time"];
 #[error("cannot write YAML")]
 pub struct WriteError(#[from] serde_saphyr::ser::Error);
 
-/// The definitions of BrokerCluster, Queue and Topic, in this order.
+/// The definitions of BrokerCluster, Queue, Topic and BrokerBackup, in this order.
 #[must_use]
 pub fn crds() -> Vec<CustomResourceDefinition> {
     vec![
         published(BrokerCluster::crd(), CLUSTER_NAME_MAX, CLUSTER_PATTERN),
         published(Queue::crd(), NAME_MAX, LABEL_PATTERN),
         published(Topic::crd(), NAME_MAX, LABEL_PATTERN),
+        published(BrokerBackup::crd(), BACKUP_NAME_MAX, LABEL_PATTERN),
     ]
 }
 
@@ -75,11 +78,15 @@ fn root(schema: &mut Value, name_max: u32, name_pattern: &str) {
     // With this default, the columns of `kubectl get` have values before the operator has seen the
     // resource.
     properties["status"]["default"] = json!({});
+    lists_without_defaults(&mut properties["spec"]);
+    // A spec with required fields is never empty, and is required itself.
+    if properties["spec"].get("required").is_some() {
+        return;
+    }
     // Server-side apply removes fields that their manager no longer sets. The manager of an empty
     // `spec` owns no field in it, so its next apply may remove `spec` itself. Without this default,
     // the API server would then refuse every apply, because a required field is missing.
     properties["spec"]["default"] = json!({});
-    lists_without_defaults(&mut properties["spec"]);
     // No other field is required. An empty list must be left out: the API server drops it, and
     // tools that compare definitions would add it again and again.
     if let Value::Object(fields) = schema {

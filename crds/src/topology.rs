@@ -140,8 +140,8 @@ pub fn compile_topic(topic: &Topic) -> Result<v1::TopologyObject, CompileError> 
 }
 
 /// Compiles the queues and topics in a text of YAML documents, for a broker without Kubernetes.
-/// BrokerClusters are checked, but not part of the result. Resources that name no namespace are
-/// placed in [`DEFAULT_NAMESPACE`].
+/// BrokerClusters and BrokerBackups are checked, but not part of the result. Resources that name no
+/// namespace are placed in [`DEFAULT_NAMESPACE`].
 ///
 /// # Errors
 /// When an API server would refuse one of the documents; the report names every wrong field.

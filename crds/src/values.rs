@@ -8,7 +8,10 @@ use crate::schema::crds;
 /// Schema of the values of `charts/millrace-cluster`.
 #[must_use]
 pub fn values_schema() -> Value {
-    let [cluster, queue, topic] = ["BrokerCluster", "Queue", "Topic"].map(spec);
+    let kinds = ["BrokerCluster", "Queue", "Topic", "BrokerBackup"];
+    let [cluster, queue, topic, mut backup] = kinds.map(spec);
+    // The chart names the cluster.
+    backup["required"] = json!(["to"]);
     let strings = json!({ "type": "object", "additionalProperties": { "type": "string" } });
     let named = |reference: &str| {
         json!({
@@ -22,7 +25,7 @@ pub fn values_schema() -> Value {
         "title": "Values of the millrace-cluster chart",
         "type": "object",
         "additionalProperties": false,
-        "definitions": { "queue": queue, "topic": topic },
+        "definitions": { "queue": queue, "topic": topic, "backup": backup },
         "properties": {
             "global": { "type": "object" },
             "name": { "type": "string", "maxLength": 52 },
@@ -30,6 +33,7 @@ pub fn values_schema() -> Value {
             "cluster": cluster,
             "topics": named("#/definitions/topic"),
             "queues": named("#/definitions/queue"),
+            "backups": named("#/definitions/backup"),
             "commonLabels": strings,
             "commonAnnotations": strings,
         },

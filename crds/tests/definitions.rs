@@ -72,7 +72,8 @@ fn what_may_be_empty_and_has_defaults_inside_is_filled_in_when_it_is_absent() {
     for (kind, schema) in schemas() {
         let required = schema["required"].as_array();
         let has_spec = required.is_some_and(|names| names.contains(&"spec".into()));
-        assert!(!has_spec, "{kind} requires a spec");
+        let needs_fields = schema["properties"]["spec"].get("required").is_some();
+        assert_eq!(has_spec, needs_fields, "whether {kind} requires a spec");
         each(&schema["properties"]["spec"], &kind, &mut |at, node| {
             let fields = node["properties"].as_object();
             let is_filled = fields

@@ -1572,6 +1572,82 @@ spec:
                 - fieldPath: .requests.memory
                   message: must not exceed limits.memory
                   rule: "!has(self.limits.memory) || !has(self.requests.memory) || quantity(string(self.requests.memory)).compareTo(quantity(string(self.limits.memory))) <= 0"
+              restore:
+                description: |-
+                  The backup that the cluster begins with; its shards count instead of `config.shards`. Has no
+                  effect on a cluster that was founded already. Default: the cluster begins empty.
+                properties:
+                  backup:
+                    default: latest
+                    description: |-
+                      Which backup: `latest` or `TIME` if the bucket has backups of one cluster only, otherwise
+                      `CLUSTER-ID/latest` or `CLUSTER-ID/TIME`. Default: latest.
+                    maxLength: 256
+                    minLength: 1
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        must be latest, CLUSTER-ID/latest, or a name like those of `millrace backup
+                        list`
+                      rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._:-]*(/[A-Za-z0-9][A-Za-z0-9._:-]*)?$')
+                  from:
+                    description: Where the backups are, as in `spec.to` of the BrokerBackup that took them.
+                    properties:
+                      endpoint:
+                        description: "Address of the S3 server, such as `https://minio.storage:9000`. Default: Amazon S3."
+                        maxLength: 512
+                        type: string
+                        x-kubernetes-validations:
+                        - message: must be an address without credentials, like https://minio.storage:9000
+                          rule: self.matches('^(https?://[^@?#[:space:]]+)?$')
+                      region:
+                        description: "Region of the bucket. Default: us-east-1."
+                        maxLength: 64
+                        type: string
+                        x-kubernetes-validations:
+                        - message: must be a region like eu-central-1
+                          rule: self.matches('^[A-Za-z0-9_-]*$')
+                      secretName:
+                        description: |-
+                          Name of a Secret in this namespace with the keys `AWS_ACCESS_KEY_ID` and
+                          `AWS_SECRET_ACCESS_KEY`. It may also have `AWS_SESSION_TOKEN`, and `ca.crt` to verify the
+                          endpoint with.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                        type: string
+                      url:
+                        description: |-
+                          `s3://BUCKET/PREFIX`; or `file:///DIRECTORY` in a volume of the cluster's
+                          `spec.pod.volumeMounts` that all brokers share.
+                        maxLength: 512
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: must be s3://BUCKET/PREFIX or file:///DIRECTORY, like s3://backups/main
+                          rule: >-
+                            self.matches('^(s3://[A-Za-z0-9][A-Za-z0-9._-]*(/[A-Za-z0-9._=+-]+)*|file://(/[A-Za-z0-9._=+-]+)+)/?$')
+                      workloadIdentity:
+                        description: |-
+                          Whether brokers log in with the identity of their pod or machine instead of a Secret. Only
+                          then do they ask a metadata address. Default: false.
+                        type: boolean
+                    required:
+                    - url
+                    type: object
+                    x-kubernetes-validations:
+                    - fieldPath: .secretName
+                      message: an s3 URL needs either secretName or workloadIdentity, and a file URL neither
+                      rule: "(has(self.secretName) ? 1 : 0) + (has(self.workloadIdentity) && self.workloadIdentity ? 1 : 0) == (self.url.startsWith('file:') ? 0 : 1)"
+                  hold:
+                    default: false
+                    description: |-
+                      Whether the cluster begins with deliveries, expiry and retention stopped. Set it to false to
+                      let them go on, which cannot be taken back. Default: false.
+                    type: boolean
+                required:
+                - from
+                type: object
               scheduling:
                 default:
                   spread: Preferred
@@ -3264,6 +3340,45 @@ spec:
                 description: Number of broker pods that exist.
                 format: int32
                 type: integer
+              restore:
+                description: The restore that the cluster begins or began with; absent if none was asked for.
+                properties:
+                  backup:
+                    description: Name of the backup, `CLUSTER-ID/TIME`. Absent until a broker has chosen it.
+                    maxLength: 256
+                    type: string
+                  bytes:
+                    description: "While restoring: all bytes to download."
+                    format: int64
+                    type: integer
+                  bytesDone:
+                    description: "While restoring: bytes that were downloaded."
+                    format: int64
+                    type: integer
+                  failure:
+                    description: Why the last attempt failed. The broker tries again.
+                    maxLength: 1024
+                    type: string
+                  held:
+                    description: >-
+                      Whether deliveries, expiry and retention are stopped. Absent until the brokers
+                      serve.
+                    type: boolean
+                  moment:
+                    description: The backup has everything that was acknowledged before this time.
+                    format: date-time
+                    type: string
+                  state:
+                    description: "`Restoring`; `Restored`; or `Ignored`, if the cluster was founded without `spec.restore`."
+                    maxLength: 64
+                    type: string
+                  url:
+                    description: URL of the bucket.
+                    maxLength: 512
+                    type: string
+                required:
+                - state
+                type: object
               selector:
                 description: Label selector of the pods, for the scale subresource.
                 maxLength: 512

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::auth::mode;
 use super::{
-    AuthorityStatus, ListenerStatus, OrphansStatus, RecoveryStatus, SharedSubscriptionsStatus,
+    AuthorityStatus, ListenerStatus, OrphansStatus, RecoveryStatus, RestoreStatus,
+    SharedSubscriptionsStatus,
 };
 use crate::access::Mode;
 use crate::status::{conditions, not_reconciled, unknown};
@@ -108,6 +109,9 @@ pub struct BrokerClusterStatus {
     /// The last order of `spec.recover`; absent if there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryStatus>,
+    /// The restore that the cluster begins or began with; absent if none was asked for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreStatus>,
     /// With `reconcile: DryRun`: the changes that the operator would make, in order. At most 16
     /// lines.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -254,6 +258,7 @@ impl Default for BrokerClusterStatus {
             founding: None,
             operation: None,
             recovery: None,
+            restore: None,
             pending: Vec::new(),
             replaced_nodes: Vec::new(),
         }

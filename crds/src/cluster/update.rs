@@ -13,7 +13,7 @@ use crate::rules::{between, form};
 
 /// Pattern of a cron schedule: five fields with numbers in their ranges. The operator checks
 /// whether their combination has a meaning.
-const SCHEDULE_FORM: &str = concat!(
+pub(crate) const SCHEDULE_FORM: &str = concat!(
     "^([*]|[0-5]?[0-9])([-,/][0-5]?[0-9])*",
     " ([*]|[01]?[0-9]|2[0-3])([-,/]([01]?[0-9]|2[0-3]))*",
     " ([*]|0?[1-9]|[12][0-9]|3[01])([-,/](0?[1-9]|[12][0-9]|3[01]))*",
@@ -21,7 +21,7 @@ const SCHEDULE_FORM: &str = concat!(
     " ([*]|[0-7]|[A-Z]{3})([-,/]([0-7]|[A-Z]{3}))*$",
 );
 /// Pattern for a name of the time zone database.
-const TIME_ZONE_FORM: &str = "^[A-Za-z][A-Za-z0-9_+-]*(/[A-Za-z0-9_+-]+)*$";
+pub(crate) const TIME_ZONE_FORM: &str = "^[A-Za-z][A-Za-z0-9_+-]*(/[A-Za-z0-9_+-]+)*$";
 
 /// Whether the operator carries out the spec.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

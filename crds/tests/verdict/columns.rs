@@ -16,11 +16,15 @@ async fn no_column_is_empty_before_the_operator_has_come_by() {
         let plural = crd.spec.names.plural.clone();
         let api = api(&client, &kind, &plural);
         let name = format!("columns-{}", std::process::id());
+        let spec = match kind.as_str() {
+            "BrokerBackup" => json!({ "cluster": { "name": "a" }, "to": { "url": "file:///b" } }),
+            _ => json!({}),
+        };
         let object = json!({
             "apiVersion": "millrace.dev/v1alpha1",
             "kind": kind,
             "metadata": { "name": name },
-            "spec": {},
+            "spec": spec,
         });
         let object: DynamicObject = serde_json::from_value(object).unwrap();
         api.create(&PostParams::default(), &object).await.unwrap();
