@@ -1,4 +1,5 @@
-//! `millrace delete`: deletes queues and topics that clients have declared.
+//! `millrace delete`: deletes queues and topics that clients have declared, or that wait for their
+//! resources since a restore.
 
 use millrace_proto::v1::DeleteRequest;
 

@@ -136,9 +136,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Deletes queues and topics that clients have declared: all of them, or none. Returns the
-    /// addresses of those that existed. Continues even if the caller gives up, because a queue
-    /// would otherwise stay frozen: it is frozen while the brokers check whether it is empty.
+    /// Deletes queues and topics that clients have declared, or that wait for their resources since
+    /// a restore: all of them, or none. Returns the addresses of those that existed. Continues even
+    /// if the caller gives up, because a queue would otherwise stay frozen: it is frozen while the
+    /// brokers check whether it is empty.
     ///
     /// # Errors
     /// `NOT_ALLOWED`, `NOT_EMPTY`, `INVALID_ARGUMENT`; a retryable refusal as for `declare`.
@@ -155,8 +156,9 @@ impl Cluster {
         for address in &addresses {
             self.admit_owner(caller, address).await?;
             self.check_owner(caller, address)?;
-            // Managers remove what a namespace has left behind.
-            if !self.access().is_closed(address) {
+            // Managers remove what a namespace has left behind, and what a restore has.
+            let is_waiting = self.broker().catalogue().borrow().is_waiting(address);
+            if !is_waiting && !self.access().is_closed(address) {
                 self.quota(address.namespace())?;
             }
         }

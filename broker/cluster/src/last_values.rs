@@ -44,6 +44,20 @@ impl Cluster {
         })
     }
 
+    /// Like `last_values`, for a subscriber. It waits while a restored cluster is held.
+    ///
+    /// # Errors
+    /// As `last_values`.
+    pub async fn last_values_to_deliver(
+        &self,
+        caller: &Caller,
+        exchange: &Address,
+        filter: SubjectFilter,
+    ) -> Result<LastValues, Refusal> {
+        self.broker().hold_ended().await;
+        self.last_values(caller, exchange, filter).await
+    }
+
     /// The refusal of a caller's last values in an exchange, if there is one. Every namespace has
     /// the built-in exchanges, and its admin can grant every right to them. Without a listener for
     /// MQTT, only a quota for clients shows that the cluster admits the namespace.

@@ -103,7 +103,9 @@ impl Cluster {
         object: &v1::TopologyObject,
     ) -> Result<Option<QueueDeclaration>, Refusal> {
         let is_local = home_of(address) == Some(self.broker().node_id());
-        let (true, Some(owner)) = (is_local, caller.owner()) else {
+        // The hold of a restored cluster covers only the queues in shards.
+        let may_be_in_memory = is_local && !self.broker().is_held();
+        let (true, Some(owner)) = (may_be_in_memory, caller.owner()) else {
             return Ok(None);
         };
         let (declared, queues) = (topology::declared_by_client(object)?, self.memory_queues());

@@ -20,6 +20,7 @@ mod partition_quota;
 mod placed;
 mod problem;
 mod references;
+mod restored;
 mod room;
 mod roster;
 mod snapshot;
@@ -195,6 +196,8 @@ pub enum CatalogueCommand {
         #[serde(skip)]
         backup: Option<Box<BackupCommand>>,
     },
+    /// Ends the hold of a restored cluster. Does nothing if there is none.
+    Resume,
 }
 
 numbered! { enum CatalogueCommand {
@@ -237,6 +240,10 @@ impl CatalogueCommand {
             } => Some(Needs {
                 level: RULES_LEVEL,
                 field: "deleting unused queues",
+            }),
+            Self::Resume => Some(Needs {
+                level: BACKUP_LEVEL,
+                field: "resuming a restored cluster",
             }),
             _ => by_client,
         };
@@ -332,6 +339,7 @@ impl Catalogue {
                 self.shard_configured(*shard, *revision)
             }
             CatalogueCommand::FileApplied { digest } => Ok(self.topology.note_file(*digest)),
+            CatalogueCommand::Resume => Ok(self.resume(now)),
             CatalogueCommand::Init { data_shards } => self.init(*data_shards),
             CatalogueCommand::BeginAnew { at } => {
                 self.begin_anew(*at);
@@ -363,16 +371,24 @@ impl Catalogue {
     fn begin_anew(&mut self, at: Wall) {
         let next = at.as_millis();
         let revision = self.topology.revision.saturating_add(1).max(next);
+        self.last_log = self.last_log.max(LogId::new(next));
+        self.configure_all(revision);
+        Arc::make_mut(&mut self.roster).begin_anew(next);
+        Arc::make_mut(&mut self.backups).begin_anew(at);
+    }
+
+    /// Goes to a revision at which every data shard gets its whole configuration again.
+    fn configure_all(&mut self, revision: u64) {
         self.topology.revision = revision;
         self.topology.resources = None;
-        self.last_log = self.last_log.max(LogId::new(next));
+        if self.topology.restored.is_some() {
+            self.topology.hold_revision = revision;
+        }
         self.topology.objects.for_each_mut(|placed| {
             let lanes: Vec<_> = placed.lanes().collect();
             placed.mark(&lanes, revision);
         });
         self.index = TopologyIndex::of(&self.topology);
-        Arc::make_mut(&mut self.roster).begin_anew(next);
-        Arc::make_mut(&mut self.backups).begin_anew(at);
     }
 
     fn init(&mut self, data_shards: u32) -> Result<bool, Refusal> {
@@ -504,10 +520,11 @@ impl Catalogue {
         self.topology.revision
     }
 
-    /// When `ExpireOrphans` next has an orphan to remove; `None` if all orphans stay.
+    /// When `ExpireOrphans` next has an orphan to remove; `None` if all orphans stay, as they do
+    /// while the cluster is held.
     #[must_use]
     pub fn next_expiry(&self) -> Option<Wall> {
-        self.index.first_expiry()
+        (self.index.first_expiry()).filter(|_| !self.topology.is_held())
     }
 
     /// A cheap copy of the present state, to be encoded later.

@@ -14,6 +14,7 @@ mod command;
 mod connecting;
 mod delivering;
 mod ending;
+mod hold;
 mod inbox;
 mod index;
 mod limits;

@@ -35,6 +35,7 @@ use crate::last_values::LastValueChange;
 use crate::marks::{Details, Marks};
 use crate::outbox::OutboxChange;
 use crate::policy::{FailurePolicy, Gone};
+use crate::restored::HoldStage;
 use crate::routing::Scan;
 use crate::semantics::Semantics;
 use crate::spec::{DeadLetters, PartitionSpec, QueueSpec};
@@ -432,6 +433,12 @@ pub enum Command {
         #[serde(skip)]
         cut: Option<u64>,
     },
+    /// Begins or ends the hold of a restored cluster in this shard. Can be repeated.
+    Hold {
+        /// Ignored unless it is later than the shard's.
+        #[serde(skip)]
+        stage: HoldStage,
+    },
 }
 
 numbered! { enum Command {
@@ -465,6 +472,7 @@ numbered! { enum Command {
     Clients { 235: client_command since LIVE_LEVEL },
     Outbox { 240: outbox_change since LIVE_LEVEL },
     Cut { 260: cut since BACKUP_LEVEL },
+    Hold { 270: stage since BACKUP_LEVEL },
 } }
 with_fields!(Command);
 

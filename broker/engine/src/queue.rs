@@ -19,6 +19,7 @@ mod consume;
 mod ending;
 mod failure;
 mod first;
+mod hold;
 mod ledger;
 mod legacy;
 mod outbox;
@@ -40,7 +41,8 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use millrace_types::{
-    Address, Elapsed, LogId, Offset, PATTERNS_LEVEL, RULES_LEVEL, SessionId, Stamp, Wall,
+    Address, BACKUP_LEVEL, Elapsed, LogId, Offset, PATTERNS_LEVEL, RULES_LEVEL, SessionId, Stamp,
+    Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -131,6 +133,17 @@ pub struct Queue {
     /// True if the queue waits for the catalogue to remove it, and takes no consumers.
     #[serde(skip)]
     is_abandoned: bool,
+    /// True if an auto-delete queue has lost its last consumer by a restore or during the hold. It
+    /// is abandoned only if no consumer comes soon after the hold.
+    #[serde(skip)]
+    awaits_consumer: bool,
+    /// True while the queue's shard is on hold. Stored with the shard.
+    #[serde(skip)]
+    is_on_hold: bool,
+    /// True while the queue is frozen or on hold: it delivers nothing, and no message or lease ends
+    /// because of time. Computed, not stored.
+    #[serde(skip)]
+    is_stopped: bool,
     /// True if the latest operation reached its limit of deliveries, and more messages could be
     /// delivered. Computed, not stored.
     #[serde(skip)]
@@ -159,6 +172,7 @@ numbered! { struct Queue {
     40: periods since RULES_LEVEL,
     100: unused_until since RULES_LEVEL,
     101: is_abandoned since RULES_LEVEL,
+    270: awaits_consumer since BACKUP_LEVEL,
 } }
 
 /// The declared state of a queue, as in `Command::ConfigureQueue`.
@@ -220,6 +234,9 @@ impl Queue {
             refused: RefusedKeys::default(),
             unused_until: None,
             is_abandoned: false,
+            awaits_consumer: false,
+            is_on_hold: false,
+            is_stopped: false,
             unfinished: false,
             semantics: Semantics::Legacy,
             notes: None,
@@ -259,6 +276,7 @@ impl Queue {
         self.reopen();
         if self.frozen {
             self.frozen = false;
+            self.update_stopped();
             self.restart_leases(now.elapsed);
         }
     }
@@ -394,9 +412,9 @@ impl Queue {
         }
     }
 
-    /// Whether the queue delivers messages at all: it is neither frozen nor paused.
+    /// Whether the queue delivers messages at all: it is neither stopped nor paused.
     fn hands_out(&self) -> bool {
-        !self.frozen && !self.paused().stops_delivery()
+        !self.is_stopped && !self.paused().stops_delivery()
     }
 
     fn available_effect(&self) -> Effect {
@@ -417,7 +435,7 @@ impl Queue {
         if self.unfinished {
             return Some(Elapsed::default());
         }
-        let message = if self.frozen {
+        let message = if self.is_stopped {
             None
         } else {
             self.ledger.next_deadline()
@@ -439,7 +457,7 @@ impl Queue {
     /// The next time of day at which a message becomes ready or expires.
     pub(crate) fn next_wall(&self) -> Option<Wall> {
         let next = self.ledger.next_wall(self.spec.rules.delay_ms);
-        next.filter(|_| !self.frozen)
+        next.filter(|_| !self.is_stopped)
     }
 
     /// Checks a state read from disk and computes the fields that are not stored. Fails if the

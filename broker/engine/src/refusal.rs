@@ -48,7 +48,10 @@ pub fn abandoned(address: &Address) -> Refusal {
 }
 
 pub(crate) fn orphaned(address: &Address) -> Refusal {
-    let message = format!("{address} is frozen: its resource was removed, its messages are kept");
+    let message = format!(
+        "{address} is frozen with its messages: its resource was removed, or has not been applied \
+         since a restore"
+    );
     Refusal::new(ErrorCode::Orphaned, message).with("address", format!("{address}"))
 }
 

@@ -9,6 +9,7 @@ mod clients;
 mod clock;
 mod compacting;
 mod cuts;
+mod hold;
 mod last_values;
 mod lives;
 mod ordered;
@@ -40,6 +41,7 @@ use crate::pool::Pool;
 use crate::producers::OrderedProducers;
 use crate::queue::{AcquireLimits, Arrivals, Move, Queue, SessionOwner};
 use crate::refusal;
+use crate::restored::HoldStage;
 use crate::routing::TopicIndex;
 use crate::semantics::Semantics;
 use crate::spec::QueueSpec;
@@ -63,6 +65,7 @@ pub struct Shard {
     guard: ClockGuard,
     configured: u64,
     semantics: Semantics,
+    hold: HoldStage,
     queues: Logs<Queue>,
     partitions: Logs<Partition>,
     producers: OrderedProducers,
@@ -123,6 +126,7 @@ impl Shard {
             },
             configured: 0,
             semantics: Semantics::Legacy,
+            hold: HoldStage::Never,
             queues: Chunks::new(),
             partitions: Chunks::new(),
             producers: OrderedProducers::new(),
@@ -236,6 +240,7 @@ impl Shard {
             }
             Command::LastValues { values } => self.change_values(values.as_deref(), changes),
             Command::Cut { cut } => self.note_cut(*cut),
+            Command::Hold { stage } => self.change_hold(*stage, changes),
             Command::Lead => {
                 self.leaders = self.leaders.saturating_add(1);
                 self.detaching = Some(SessionId::default());

@@ -12,6 +12,7 @@ pub(crate) mod facts;
 mod find;
 pub(crate) mod gate;
 pub(crate) mod groups;
+mod hold;
 mod inspect;
 pub(crate) mod log_facts;
 pub(crate) mod manage;

@@ -6,6 +6,7 @@ pub(crate) mod leases;
 pub(crate) mod logs;
 pub(crate) mod placement;
 mod queue_addresses;
+pub(crate) mod restored;
 pub(crate) mod routing;
 pub(crate) mod view;
 

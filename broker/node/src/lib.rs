@@ -86,6 +86,7 @@ pub use broker::{
     PublishFuture, Registered, Registration, Route, ShardLeader, TopologyDelta, Wanted,
 };
 pub use catalogue::placement::standing::{Blocker, BlockerReason, MemberStanding, ShardStanding};
+pub use catalogue::restored::cluster_held;
 pub use catalogue::routing::{MessageRoutes, header_value};
 pub use catalogue::view::{Capacity, CatalogueView, Object, ObjectKind};
 pub use client_sessions::api::{
@@ -116,6 +117,7 @@ pub use live::figures::LiveFigures;
 pub use live::message::LiveMessage;
 pub use live::publishing::LiveExchange;
 pub use live::watcher::{Takes, WATCHER_SUBSCRIPTIONS_MAX, WatchOptions, Watcher};
+pub use millrace_engine::Restored;
 pub use millrace_engine::catalogue::{
     BackupOrder, BackupPhase, BackupProgress, BackupRun, BackupSeries,
 };

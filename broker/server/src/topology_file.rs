@@ -3,6 +3,8 @@
 //! except for those that clients have declared. A file that declares nothing removes nothing,
 //! unless that is allowed: such a file is usually the output of a command that has failed.
 //!
+//! Objects from a backup wait until a file names them, and no file removes them before that.
+//!
 //! Objects keep the uid that the data directory has for them, and with it their messages. A new
 //! object gets a uid that is derived from its address.
 //!
@@ -282,8 +284,24 @@ impl TopologyFile {
             record.write(self.digest).await;
         }
         wait_applied(broker, revision).await;
+        warn_about_waiting(broker);
         topology_log::warn_about(broker, revision, &addresses).await;
         Ok(())
+    }
+}
+
+/// Logs the restored objects that the file has not taken.
+fn warn_about_waiting(broker: &Broker) {
+    let view = broker.catalogue().borrow().clone();
+    let mut waiting = view.iter().filter(|(_, object)| object.is_waiting);
+    if let Some((first, _)) = view.restored_from().and_then(|_| waiting.next()) {
+        warn!(
+            %first,
+            count = 1 + waiting.count(),
+            "restored queues and topics are not in the topology file, and stay frozen with their \
+             messages; `millrace backup show --topology` prints their YAML, and `millrace delete \
+             --force` removes one"
+        );
     }
 }
 

@@ -43,7 +43,11 @@ impl<'a> Entrance<'a> {
             Err(refusal.with("address", address.to_string()))
         };
         if object.orphaned {
-            return refused(ErrorCode::Orphaned, "is frozen: its resource was removed");
+            let why = match object.is_waiting {
+                true => "is frozen: its resource has not been applied since a restore",
+                false => "is frozen: its resource was removed",
+            };
+            return refused(ErrorCode::Orphaned, why);
         }
         if exchange.is_internal {
             let why = "is internal: it takes messages from other exchanges, and none from clients";

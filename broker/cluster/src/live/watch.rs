@@ -1,7 +1,7 @@
 //! A watcher for a client without a session. It gets only the subjects that it may receive.
 
 use millrace_access::Verb;
-use millrace_node::{LiveDelivery, WatchOptions, Watcher};
+use millrace_node::{LiveDelivery, WatchOptions, Watcher, cluster_held};
 use millrace_types::{Address, Qos, Refusal, SubjectFilter, SubjectSubscription};
 
 use crate::caller::Caller;
@@ -24,7 +24,8 @@ impl Cluster {
     /// Subscribes to filters. When this returns, they hold for the publishes at all nodes.
     ///
     /// # Errors
-    /// `FORBIDDEN`, `LIMIT_REACHED`; otherwise as `live_exchange`.
+    /// `FORBIDDEN`, `LIMIT_REACHED`; `PAUSED` while a restored cluster is held; otherwise
+    /// as `live_exchange`.
     pub async fn watch_subjects(
         &self,
         caller: &Caller,
@@ -34,6 +35,9 @@ impl Cluster {
         let lapse = self.lapse(caller, Some((&[Verb::Consume], exchange.clone())));
         self.admit(caller, Verb::Consume, exchange).await?;
         self.find_live_exchange(caller, exchange).await?;
+        if self.broker().is_held() {
+            return Err(cluster_held());
+        }
         let mut rights = self.subject_rights(caller, exchange);
         for filter in &filters {
             rights.check_filter(filter).await?;

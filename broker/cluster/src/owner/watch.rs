@@ -1,6 +1,7 @@
 //! Deletes the queues of connections that have ended without deleting them. The catalogue's leader
 //! asks the node of each owner once a second. A node that has started again, or was removed from
 //! the cluster, has no earlier connection, and a silent one is taken to have none after a while.
+//! While a restored cluster is held, all these queues stay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -61,7 +62,7 @@ impl Cluster {
     /// Deletes a queue if its owner's node says that the connection has ended.
     pub(crate) async fn delete_if_ended(&self, queue: &Address) {
         let view = self.broker().catalogue().borrow().clone();
-        let Some(owner) = owner_of(&view, queue) else {
+        let Some(owner) = owner_of(&view, queue).filter(|_| !view.is_held()) else {
             return;
         };
         let ended = self.ended(owner.node, vec![owner]).await;
@@ -101,7 +102,7 @@ impl Cluster {
 
 impl OwnerWatch {
     async fn look(&mut self, cluster: &Cluster) {
-        if !cluster.leads_catalogue() {
+        if !cluster.leads_catalogue() || cluster.broker().is_held() {
             *self = Self::default();
             return;
         }

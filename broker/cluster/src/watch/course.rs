@@ -81,7 +81,7 @@ impl Course {
         }
         let is_at_work = seen.consumers > 0 || timing.is_within(timing.quiet, self.polled, now);
         let has_work = seen.waiting() + seen.in_flight > 0 || (self.lapsed > 0 && seen.held() > 0);
-        if !is_at_work || !has_work || seen.paused.stops_delivery() {
+        if !is_at_work || !has_work || seen.is_delivery_stopped() {
             (self.stalled_since, self.lapsed) = (None, 0);
         } else if settled > 0 {
             (self.stalled_since, self.lapsed) = (Some(now), 0);

@@ -19,7 +19,7 @@ const FORECAST_SECONDS_MAX: f64 = 2_592_000.0;
 pub(super) fn of_cause(kind: Kind, it: &Situation<'_>) -> String {
     let sentences = match kind {
         Kind::Missed => [missed(it), unattended(it), None],
-        Kind::Paused => [Some(paused(it)), waiting(it), None],
+        Kind::Paused => [on_hold(it), paused(it), waiting(it)],
         Kind::Full => [Some(full(it)), behind(it), unattended(it)],
         Kind::BindingStalled => [stalled(it), behind(it), None],
         Kind::NobodyConsumes => [waiting(it).or(in_flight(it)), unattended(it), forecast(it)],
@@ -150,22 +150,31 @@ fn missed(it: &Situation<'_>) -> Option<String> {
     ))
 }
 
-fn paused(it: &Situation<'_>) -> String {
+fn on_hold(it: &Situation<'_>) -> Option<String> {
+    let text = "The cluster is held since its restore, until `millrace resume --all`.";
+    it.seen.is_on_hold.then(|| text.to_owned())
+}
+
+fn paused(it: &Situation<'_>) -> Option<String> {
     let seen = it.seen;
     let what = match seen.paused {
-        _ if seen.is_frozen => {
-            return "Its resource was deleted, so it is frozen with its messages.".to_owned();
+        _ if seen.is_waiting => {
+            return Some("It was restored, and is frozen until its resource comes.".to_owned());
         }
+        _ if seen.is_frozen => {
+            return Some("Its resource was deleted, so it is frozen with its messages.".to_owned());
+        }
+        Paused::Nothing => return None,
         Paused::Publishing => "Publishing is",
         Paused::Delivery => "Delivery is",
-        Paused::Everything | Paused::Nothing => "Publishing and delivery are",
+        Paused::Everything => "Publishing and delivery are",
     };
     let by = match seen.declared_pause {
         Paused::Nothing => "a command",
         declared if declared == seen.paused => "spec.paused",
         _ => "spec.paused and by a command",
     };
-    format!("{what} paused by {by}.")
+    Some(format!("{what} paused by {by}."))
 }
 
 fn full(it: &Situation<'_>) -> String {

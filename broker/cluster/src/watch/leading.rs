@@ -237,7 +237,8 @@ impl LedShard {
         for (at, (name, group)) in found.into_iter().enumerate() {
             let own = first..first + group.moves.len();
             first = own.end;
-            let (seen, marks) = group.observation(&lags[own]);
+            let (mut seen, marks) = group.observation(&lags[own]);
+            seen.is_on_hold = round.view.is_held();
             self.marks.insert(name.clone(), marks);
             self.trackers.observe(WatchedName::Group(name), seen, time);
             pause(at).await;

@@ -69,6 +69,10 @@ pub(super) struct Observation {
     /// The part of `paused` that is in the declaration.
     pub(super) declared_pause: Paused,
     pub(super) is_frozen: bool,
+    /// True if it is frozen because it was restored and its resource has not come yet.
+    pub(super) is_waiting: bool,
+    /// True while the hold of a restored cluster stops its deliveries.
+    pub(super) is_on_hold: bool,
     /// True if the queue would refuse every publish.
     pub(super) lacks_room: bool,
     /// The limits at which it refuses publishes.
@@ -107,6 +111,11 @@ impl Observation {
             counts,
             ..Self::default()
         }
+    }
+
+    /// True if a pause or the hold stops its deliveries.
+    pub(super) const fn is_delivery_stopped(&self) -> bool {
+        self.is_on_hold || self.paused.stops_delivery()
     }
 
     /// Messages that only a consumer can move on.

@@ -101,6 +101,8 @@ impl FoundQueue {
             paused: sample.paused,
             declared_pause: spec.rules.paused,
             is_frozen: sample.is_frozen,
+            is_waiting: sample.is_frozen && view.is_waiting(&sample.address),
+            is_on_hold: view.is_held(),
             lacks_room: !sample.has_room,
             messages_max: spec.messages_max.filter(|_| refuses),
             bytes_max: spec.bytes_max.filter(|_| refuses),

@@ -47,10 +47,10 @@ impl Situation<'_> {
         }
         let blockage = course.blockage.as_ref().map(|(blockage, _)| blockage);
         let is_open = !seen.is_frozen && !seen.paused.stops_publishing();
-        let delivers = !seen.is_frozen && !seen.paused.stops_delivery() && !seen.is_lag_unknown;
+        let delivers = !seen.is_frozen && !seen.is_delivery_stopped() && !seen.is_lag_unknown;
         match kind {
             Kind::Missed => course.missed.is_some(),
-            Kind::Paused => seen.is_frozen || seen.paused != Paused::Nothing,
+            Kind::Paused => seen.is_frozen || seen.is_on_hold || seen.paused != Paused::Nothing,
             Kind::Full => is_open && (self.is_at_limit() || self.shortage().is_some()),
             Kind::BindingStalled => matches!(blockage, Some(BindingBlockage::Stalled(_))),
             Kind::NobodyConsumes => delivers && self.lacks_consumers(),

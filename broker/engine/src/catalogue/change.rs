@@ -58,11 +58,11 @@ impl<'a> Transaction<'a> {
     }
 
     /// Removes or orphans an object whose resource is gone, as its deletion policy says. Unknown
-    /// objects and those of clients are ignored.
+    /// objects, those of clients, and those that wait since a restore are ignored.
     pub(super) fn remove(&mut self, removed: &Removed) {
         let address = &removed.address;
         let old = self.catalogue.topology.objects.get(address).cloned();
-        let Some(old) = old.filter(|old| old.origin != Origin::Client) else {
+        let Some(old) = old.filter(|old| old.follows_resource()) else {
             return;
         };
         let state = match old.spec.deletion() {
@@ -83,6 +83,9 @@ impl<'a> Transaction<'a> {
 
     /// Removes the orphans whose retention time has ended, the earliest first.
     pub(super) fn expire(&mut self) {
+        if self.catalogue.topology.is_held() {
+            return;
+        }
         let due = self.catalogue.index.due(self.now).take(DELTA_OBJECTS_MAX);
         let due: Vec<Arc<Address>> = due.cloned().collect();
         for address in due {
@@ -153,6 +156,7 @@ impl<'a> Transaction<'a> {
         if let Some(placed) = &placed {
             index.add(placed);
         }
+        (self.catalogue.topology).reindex_waiting(old.as_deref(), placed.as_deref());
         let mut unbound = self.catalogue.rebind(address, old.as_deref());
         self.unbound.append(&mut unbound);
         self.before.entry(address.clone()).or_insert(old);

@@ -10,7 +10,6 @@ use millrace_types::{
     PARTITIONS_MAX, Refusal, SHARDS_MAX, TEXT_BYTES_MAX,
 };
 
-use super::clients::Origin;
 use super::{
     Catalogue, DELTA_BYTES_MAX, DELTA_OBJECTS_MAX, Declared, DeclaredBinding, DeclaredLimits,
     DeclaredQueue, DeclaredSpec, DeletionPolicy, REPLICATION_MAX, Removed, ShardClass,
@@ -35,7 +34,7 @@ pub(super) fn delta(
         removal(catalogue, removed)?;
         // A client may have declared the address since the resource was removed.
         let object = catalogue.topology.objects.get(&removed.address);
-        if object.is_some_and(|object| object.origin != Origin::Client) {
+        if object.is_some_and(|object| object.follows_resource()) {
             gone.insert(&removed.address);
         }
     }
@@ -121,7 +120,7 @@ fn removal(catalogue: &Catalogue, removed: &Removed) -> Result<(), Refusal> {
         return Err(wrong(&removed.address, "address", message));
     }
     match catalogue.topology.objects.get(&removed.address) {
-        Some(placed) if placed.origin == Origin::Client => Ok(()),
+        Some(placed) if !placed.follows_resource() => Ok(()),
         Some(placed) if placed.uid != removed.uid => Err(wrong(
             &removed.address,
             "uid",

@@ -3,7 +3,7 @@
 //! resource or file declares the address of such an object, it adopts the object with its messages.
 //!
 //! Clients never change the objects of resources and topology files, except that they can bind such
-//! a queue to further topics.
+//! a queue to further topics, and delete an object that waits for its resource since a restore.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -205,14 +205,18 @@ impl Catalogue {
                     continue;
                 }
             }
-            if old.origin != Origin::Client {
+            if old.follows_resource() {
                 return Err(of_resource(address));
             }
+            let is_waiting = old.state == PlacedState::Waiting;
             let state = match step {
+                // Only a resource ends the waiting, which has frozen the object already.
+                DeletionStep::Freeze | DeletionStep::Thaw if is_waiting => continue,
                 DeletionStep::Freeze => PlacedState::Orphaned,
                 DeletionStep::Thaw => PlacedState::Active,
                 DeletionStep::RemoveFrozen { since } => {
-                    if !is_frozen(old) || old.lanes().any(|lane| lane.told > since) {
+                    let is_changed = old.lanes().any(|lane| lane.told > since);
+                    if is_changed || !(is_waiting || is_frozen(old)) {
                         return Err(changed_meanwhile(address, "is in use again"));
                     }
                     changes.push((address, None));

@@ -116,6 +116,8 @@ pub(super) enum PlacedState {
         /// When the messages are deleted, unless the resource returns before.
         at: Wall,
     },
+    /// The object comes from a backup, and is frozen until a resource declares it.
+    Waiting,
 }
 
 /// One log of an object: its shard, its log id, and the topology revision of the latest change that
@@ -141,9 +143,14 @@ impl Placed {
     /// When an orphan is removed; `None` if the object stays.
     pub(super) const fn expires_at(&self) -> Option<Wall> {
         match self.state {
-            PlacedState::Active | PlacedState::Orphaned => None,
+            PlacedState::Active | PlacedState::Orphaned | PlacedState::Waiting => None,
             PlacedState::Expiring { at } => Some(at),
         }
+    }
+
+    /// True if the operator or a topology file may remove the object.
+    pub(super) fn follows_resource(&self) -> bool {
+        self.origin != Origin::Client && self.state != PlacedState::Waiting
     }
 
     /// All logs of the object. That of a queue comes before that of its dead-letter queue.
@@ -262,6 +269,7 @@ impl Placed {
             uid: &self.uid,
             generation: self.generation,
             orphaned: self.state != PlacedState::Active,
+            is_waiting: self.state == PlacedState::Waiting,
             expires_at: self.expires_at(),
             wire: &self.wire,
             message_bytes_max: self.spec.message_bytes_max(),
@@ -316,6 +324,8 @@ pub struct Object<'a> {
     pub generation: i64,
     /// True if the resource was removed and the messages are kept, frozen.
     pub orphaned: bool,
+    /// True for an orphan that comes from a backup and waits for its resource.
+    pub is_waiting: bool,
     /// When an orphan and its messages are deleted; `None` if they stay.
     pub expires_at: Option<Wall>,
     /// Encoded `millrace.v1.TopologyObject`; empty for an implicit dead-letter queue.
@@ -380,6 +390,7 @@ impl<'a> Object<'a> {
             uid: "",
             generation: 0,
             orphaned: false,
+            is_waiting: false,
             expires_at: None,
             wire: &NOT_DECLARED,
             kind: ObjectKind::Topic { partitions: &[] },

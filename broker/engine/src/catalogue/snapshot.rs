@@ -97,6 +97,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Catalogue, DecodeError> {
     }
     roster.check().map_err(DecodeError::Inconsistent)?;
     topology.index_exchanges();
+    topology.index_waiting();
     let index = TopologyIndex::of(&topology);
     Ok(Catalogue {
         applied,

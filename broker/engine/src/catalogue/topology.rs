@@ -8,7 +8,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, CLIENT_OBJECTS_LEVEL, EXCHANGES_LEVEL, LIVE_LEVEL, LogId, RULES_LEVEL, ShardId,
+    Address, BACKUP_LEVEL, CLIENT_OBJECTS_LEVEL, EXCHANGES_LEVEL, LIVE_LEVEL, LogId, RULES_LEVEL,
+    ShardId,
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -20,8 +21,10 @@ use super::objects::Objects;
 use super::placed::{Object, Part, Placed, PlacedState};
 use super::problem::{self, Problem};
 use super::references::Reference;
+use super::restored::WaitingBinding;
 use crate::codec::fields::numbered;
 use crate::exchange::{BindingIndex, ExchangeBinding, SharedSet};
+use crate::restored::Restored;
 
 /// SHA-256 of the text of a topology file.
 pub type FileDigest = [u8; 32];
@@ -53,6 +56,14 @@ pub struct Topology {
     /// The nodes and shards that get all messages of an exchange.
     #[serde(skip)]
     pub(super) listeners: SharedSet<ListenerEntry>,
+    #[serde(skip)]
+    pub(super) restored: Option<Arc<Restored>>,
+    /// A data shard below this revision has to be told whether the cluster is held.
+    #[serde(skip)]
+    pub(super) hold_revision: u64,
+    /// Computed, not stored.
+    #[serde(skip)]
+    pub(super) waiting_bindings: SharedSet<WaitingBinding>,
 }
 
 numbered! { struct Topology {
@@ -61,6 +72,8 @@ numbered! { struct Topology {
     40: files since RULES_LEVEL,
     110: client_routes since EXCHANGES_LEVEL,
     230: listeners since LIVE_LEVEL,
+    270: restored since BACKUP_LEVEL,
+    271: hold_revision since BACKUP_LEVEL,
 } }
 
 impl Topology {

@@ -9,6 +9,7 @@ use super::Catalogue;
 use super::compile;
 use super::topology::Scene;
 use crate::command::Command;
+use crate::restored::HoldStage;
 
 /// A log with a change that its shard has not applied yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,6 +101,9 @@ impl Catalogue {
         }
         let untold = self.untold(shard, applied, None, usize::MAX);
         let commands = untold.iter().filter_map(|log| self.command_for(shard, log));
-        commands.chain([Command::Configured { revision }]).collect()
+        let first = self.hold_command(applied, HoldStage::Held).into_iter();
+        let last = self.hold_command(applied, HoldStage::Ended);
+        let all = first.chain(commands).chain(last);
+        all.chain([Command::Configured { revision }]).collect()
     }
 }

@@ -110,7 +110,7 @@ impl ClientTable {
         let is_kept = self.get(number).is_some_and(|it| it.expiry_ms > 0);
         let is_kept = is_kept && start == SessionStart::Resume;
         let is_in_grace = |session: &StoredSession| session.is_in_grace(work.stamp.elapsed);
-        if is_kept || self.get(number).is_some_and(is_in_grace) {
+        if is_kept || work.is_on_hold || self.get(number).is_some_and(is_in_grace) {
             self.edit(number, |session| session.cancel_will(work));
         }
         if !is_kept {

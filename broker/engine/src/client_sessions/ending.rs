@@ -19,6 +19,7 @@ impl ClientTable {
     pub(crate) fn expire(&mut self, mut work: Work<'_>) {
         self.end_doomed(&mut work);
         while !work.is_spent()
+            && !work.is_on_hold
             && let Some(&(deadline, number)) = self.index.deadlines.first()
             && deadline <= work.stamp.elapsed
         {
@@ -159,6 +160,9 @@ impl ClientTable {
         let Some(session) = self.get(number) else {
             return;
         };
+        if work.is_on_hold && !session.is_blank() {
+            return;
+        }
         let now = work.stamp.elapsed;
         let is_due = |at: Option<Elapsed>| at.is_some_and(|at| at <= now);
         if is_due(session.ends()) {

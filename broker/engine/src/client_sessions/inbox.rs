@@ -251,6 +251,11 @@ impl Inbox {
         self.waiting.shrink_to_fit();
     }
 
+    /// Moves a planned sweep forward, because time has passed that its plan does not know of.
+    pub(super) fn sweep_soon(&mut self, now: Elapsed) {
+        self.sweep_at = self.sweep_at.map(|_| now);
+    }
+
     /// Drops the waiting messages that have expired.
     pub(super) fn sweep(&mut self, work: &mut Work<'_>) {
         self.sweep_at = None;

@@ -225,7 +225,7 @@ impl StoredSession {
 
     /// Fills the window if the client is connected, and notes the news.
     pub(super) fn fill_window(&mut self, work: &mut Work<'_>) {
-        let Some(link) = self.link() else {
+        let Some(link) = self.link().filter(|_| !work.is_on_hold) else {
             return;
         };
         let wanted = WINDOW_FACTOR * usize::from(link.receive_max);

@@ -12,6 +12,7 @@ use crate::codec::DecodeError;
 use crate::held::HeldBodies;
 use crate::limits::APPOINTMENT_LOOK_MS;
 use crate::outcome::Outcome;
+use crate::restored::HoldStage;
 
 /// The client sessions of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,6 +22,8 @@ pub struct ClientTable {
     pub(super) index: Index,
     /// When `expire` has something to do. Computed, not stored: every entry of the shard reads it.
     due: Option<Elapsed>,
+    /// Stored with the shard.
+    is_on_hold: bool,
 }
 
 impl ClientTable {
@@ -72,6 +75,12 @@ impl ClientTable {
         Some(self.due?.min(now.plus_millis(APPOINTMENT_LOOK_MS)))
     }
 
+    /// While the shard is on hold, no session is due.
+    pub(crate) fn set_hold(&mut self, stage: HoldStage) {
+        self.is_on_hold = stage == HoldStage::Held;
+        self.due = self.next_due();
+    }
+
     pub(crate) fn freeze(&self) -> StoredClients {
         self.stored.clone()
     }
@@ -102,6 +111,7 @@ impl ClientTable {
             stored,
             index,
             due: None,
+            is_on_hold: false,
         };
         if !is_sound {
             return Err(DecodeError::Inconsistent(
@@ -149,6 +159,7 @@ impl ClientTable {
             || self.stored.hosts.values().any(|host| host.gone.is_some());
         match is_behind {
             true => Some(Elapsed::default()),
+            false if self.is_on_hold => None,
             false => self.index.deadlines.first().map(|(at, _)| *at),
         }
     }

@@ -9,6 +9,7 @@ use crate::guard::{Skip, proven};
 use crate::held::HeldBodies;
 use crate::outbox::Outbox;
 use crate::outcome::Effect;
+use crate::restored::HoldStage;
 use crate::shard::Changes;
 
 /// The time of an entry, what it may change, and what it has done so far.
@@ -19,6 +20,7 @@ pub(crate) struct Work<'a> {
     pub(super) stamp: Stamp,
     /// The time of day that has come for certain, by which messages expire.
     pub(super) proven: Wall,
+    pub(super) is_on_hold: bool,
     pub(super) news: ClientNews,
     pub(super) counts: ClientCounts,
     /// What is left of `CLIENT_WORK_MAX`.
@@ -39,10 +41,19 @@ impl<'a> Work<'a> {
             changes,
             stamp,
             proven: proven(stamp.wall, skip),
+            is_on_hold: false,
             news: ClientNews::default(),
             counts: ClientCounts::default(),
             budget: CLIENT_WORK_MAX,
         }
+    }
+
+    /// No message expires while the shard is on hold.
+    pub(crate) fn with_hold(mut self, stage: HoldStage) -> Self {
+        if stage == HoldStage::Held {
+            (self.is_on_hold, self.proven) = (true, Wall::default());
+        }
+        self
     }
 
     pub(super) fn release(&mut self, body: Offset) {

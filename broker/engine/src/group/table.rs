@@ -125,6 +125,13 @@ impl GroupTable {
         }
     }
 
+    /// Lets the time without use of all groups begin anew, since none could be used on hold.
+    pub(crate) fn end_hold(&mut self, now: Elapsed) {
+        for group in self.groups.values_mut() {
+            Arc::make_mut(group).used = now;
+        }
+    }
+
     fn change(&mut self, name: &GroupName, change: &GroupChange, at: Stamp) -> Result<(), Refusal> {
         let (group, none) = (self.groups.get(name), Membership::default());
         let present = group.map_or(&none, |group| &group.membership);

@@ -63,6 +63,6 @@ impl Queue {
 
     /// The first and the last expiry of the overdue messages; `None` if there are none.
     pub(crate) fn overdue_times(&self) -> Option<RangeInclusive<Wall>> {
-        self.ledger.overdue_times().filter(|_| !self.frozen)
+        self.ledger.overdue_times().filter(|_| !self.is_stopped)
     }
 }

@@ -176,14 +176,14 @@ impl Queue {
             self.end_session(session, stamp);
         }
         self.expire_unused(stamp.elapsed);
-        while *budget > 0 && !self.frozen {
+        while *budget > 0 && !self.is_stopped {
             let Some(offset) = self.ledger.due(stamp.elapsed) else {
                 break;
             };
             *budget -= 1;
             self.expire_one(offset, stamp);
         }
-        if !self.frozen && !self.ledger.is_simple() {
+        if !self.is_stopped && !self.ledger.is_simple() {
             // Expired messages end first, so that none of them becomes ready when its delay ends.
             self.expire_messages(stamp, budget);
             let delay_ms = self.spec.rules.delay_ms;

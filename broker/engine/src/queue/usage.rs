@@ -15,6 +15,10 @@ use crate::outcome::Outcome;
 use crate::refusal;
 use crate::shared_subscription::GROUP_UNUSED_MS;
 
+/// How long an auto-delete queue waits for a consumer after a restore or its hold. Clients that
+/// have failed to connect for a long time try again only every few minutes.
+const CONSUMER_RETURN_MS: u64 = 10 * 60_000;
+
 impl Queue {
     /// True if the queue waits for the catalogue to remove it.
     #[must_use]
@@ -70,7 +74,7 @@ impl Queue {
             _ if self.sessions.has_exclusive() => "an exclusive consumer",
             true if self.sessions.has_consumers() => "consumers, so none can be exclusive",
             true | false => {
-                self.unused_until = None;
+                (self.unused_until, self.awaits_consumer) = (None, false);
                 return Ok(());
             }
         };
@@ -84,8 +88,11 @@ impl Queue {
     pub(super) fn consumer_gone(&mut self, now: Elapsed) {
         match self.sessions.has_consumers() {
             true => {}
-            false if self.spec.rules.auto_delete => self.abandon(),
-            false => self.begin_unused(now),
+            false if self.spec.rules.auto_delete && !self.is_on_hold => self.abandon(),
+            false => {
+                self.awaits_consumer = self.spec.rules.auto_delete;
+                self.begin_unused(now);
+            }
         }
     }
 
@@ -116,7 +123,10 @@ impl Queue {
     }
 
     fn begin_unused(&mut self, now: Elapsed) {
-        let ttl_ms = self.spec.rules.unused_ttl_ms;
+        let rules = &self.spec.rules;
+        let return_ms = (self.awaits_consumer && rules.auto_delete).then_some(CONSUMER_RETURN_MS);
+        let ttl_ms = rules.unused_ttl_ms.into_iter().chain(return_ms).min();
+        let ttl_ms = ttl_ms.filter(|_| !self.is_on_hold);
         self.unused_until = ttl_ms.map(|ttl_ms| now.plus_millis(ttl_ms));
     }
 

@@ -27,7 +27,7 @@ pub struct QueueWork {
 
 impl Queue {
     pub(crate) fn work(&self, now: Stamp) -> QueueWork {
-        if self.frozen || self.paused().stops_delivery() {
+        if self.is_stopped || self.paused().stops_delivery() {
             return QueueWork::default();
         }
         let soon = Stamp {

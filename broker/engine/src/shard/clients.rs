@@ -31,6 +31,6 @@ impl Shard {
     ) -> T {
         let (held, outbox) = (&mut self.held, &mut self.outbox);
         let work = Work::new(held, outbox, changes, self.stamp, self.guard.skip);
-        operation(&mut self.clients, work)
+        operation(&mut self.clients, work.with_hold(self.hold))
     }
 }

@@ -79,6 +79,7 @@ impl Shard {
             }
             let mut queue = Queue::new(log, &configuration);
             queue.set_semantics(self.semantics);
+            queue.set_hold(self.hold);
             self.queues.insert(log, Arc::new(queue));
         }
         self.on_queue(log, changes, |queue, _| {
@@ -133,6 +134,7 @@ impl Shard {
         } else if self.queues.contains_key(&log) {
             self.on_queue(log, changes, |queue, _| {
                 queue.freeze(revision);
+                queue.update_stopped();
                 Outcome::Done
             });
         } else {

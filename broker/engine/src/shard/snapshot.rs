@@ -25,6 +25,7 @@ use crate::outbox::Outbox;
 use crate::partition::Partition;
 use crate::producers::OrderedProducers;
 use crate::queue::{Arrivals, Queue};
+use crate::restored::HoldStage;
 use crate::semantics::Semantics;
 
 /// Format version of a shard's snapshot.
@@ -61,6 +62,8 @@ pub struct FrozenShard {
     pub(super) clients: StoredClients,
     #[serde(skip)]
     pub(super) cuts: Vec<u64>,
+    #[serde(skip)]
+    pub(super) hold: HoldStage,
 }
 
 numbered! { struct FrozenShard {
@@ -75,6 +78,7 @@ numbered! { struct FrozenShard {
     235: clients since LIVE_LEVEL,
     240: outbox since LIVE_LEVEL,
     260: cuts since BACKUP_LEVEL,
+    270: hold since BACKUP_LEVEL,
 } }
 
 impl FrozenShard {
@@ -118,6 +122,8 @@ impl FrozenShard {
         shard.held = self.held.thaw()?;
         shard.last_values = self.last_values.thaw(&shard.held)?;
         shard.clients = ClientTable::thaw(self.clients, &shard.held)?;
+        shard.hold = self.hold;
+        shard.clients.set_hold(self.hold);
         let mut partitions = self.partitions;
         for (log, partition) in partitions.iter_mut() {
             let partition = Arc::make_mut(partition);
@@ -139,6 +145,7 @@ impl FrozenShard {
             }
             let queue = Arc::make_mut(queue);
             queue.set_semantics(shard.semantics);
+            queue.set_hold(shard.hold);
             queue.restore(&mut shard.specs)?;
             shard.topic_index.add(*log, queue.spec());
             for view in queue.sessions() {

@@ -186,6 +186,7 @@ impl Shard {
             clients: self.clients.freeze(),
             outbox: self.outbox.clone(),
             semantics: self.semantics,
+            hold: self.hold,
             held: self.held.clone(),
             last_values: self.last_values.clone(),
             cuts: self.cuts.clone(),

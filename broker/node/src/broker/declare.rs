@@ -181,7 +181,8 @@ impl Broker {
         self.known_everywhere(revision, vec![address]).await
     }
 
-    /// Deletes queues and topics that clients have declared. Returns those that existed.
+    /// Deletes queues and topics that clients have declared, or that wait for their resources since
+    /// a restore. Returns those that existed.
     ///
     /// # Errors
     /// `NOT_ALLOWED` if one of them belongs to a resource, `NOT_EMPTY`; otherwise as `declare`.
@@ -193,8 +194,10 @@ impl Broker {
         let view = Attempts::begin(&self.node)?.current_view().await?;
         let mut existing = Vec::new();
         for address in addresses {
-            match view.lookup(address).map(|object| object.origin) {
-                Some(Origin::Client) => existing.push(address.clone()),
+            match view.lookup(address) {
+                Some(it) if *it.origin == Origin::Client || it.is_waiting => {
+                    existing.push(address.clone());
+                }
                 Some(_) => return Err(of_resource(address)),
                 None => {}
             }
@@ -374,8 +377,9 @@ fn missing(view: &CatalogueView, wanted: &[Wanted]) -> Result<Vec<Declared>, Ref
             Origin::Client if existing.orphaned => missing.push(one.object.clone()),
             _ if existing.orphaned => {
                 let text = format!(
-                    "{address} is frozen with its messages: its resource was removed, and only a \
-                     resource or topology file can declare it again"
+                    "{address} is frozen with its messages: its resource was removed or has not \
+                     been applied since a restore, and only a resource or topology file can \
+                     declare it again"
                 );
                 let refusal = Refusal::new(ErrorCode::Orphaned, text);
                 return Err(refusal.with("address", address.to_string()));

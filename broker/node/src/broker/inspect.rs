@@ -238,6 +238,7 @@ impl Broker {
             declared_bindings: view.topology()?.declared_bindings(address),
             warnings: view.warnings([address]),
         };
+        description.warnings.extend(view.restore_warnings(address));
         match object.kind {
             ObjectKind::Topic { partitions } => {
                 description.partitions = partitions

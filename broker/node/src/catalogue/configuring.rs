@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use millrace_engine::catalogue::Untold;
 use millrace_engine::command::Command;
-use millrace_engine::{CONFIGURE_BYTES_MAX, Catalogue};
+use millrace_engine::{CONFIGURE_BYTES_MAX, Catalogue, HoldStage};
 use millrace_storage::JOURNAL_RECORD_BYTES_MAX;
 use millrace_types::{LogId, Refusal, ShardId};
 
@@ -40,12 +40,16 @@ pub(crate) struct Round {
 /// What a round sends next.
 #[derive(Clone, Copy, Debug)]
 enum NextPortion {
+    /// The hold of a restored cluster, which has to cover every queue from its creation on.
+    Hold,
     /// The changes of the logs after this one. The configuration of a log is read from the
     /// catalogue only when it is sent: a log that changes during the round may be sent twice, but
     /// is never missed.
     Changes {
         after: Option<LogId>,
     },
+    /// The end of that hold. Objects that wait for their resources are frozen by now.
+    Resume,
     /// The revision that the shard has reached.
     Revision,
     Nothing,
@@ -59,7 +63,7 @@ impl Round {
             shard,
             number,
             revisions: done..catalogue.revision(),
-            next: NextPortion::Changes { after: None },
+            next: NextPortion::Hold,
         }
     }
 
@@ -93,18 +97,31 @@ impl Round {
 
     /// The next portion; never empty.
     fn portion(&mut self, catalogue: &Catalogue) -> Vec<Command> {
+        let hold = |stage| catalogue.hold_command(self.revisions.start, stage);
+        if matches!(self.next, NextPortion::Hold) {
+            self.next = NextPortion::Changes { after: None };
+            if let Some(command) = hold(HoldStage::Held) {
+                return vec![command];
+            }
+        }
         while let NextPortion::Changes { after } = self.next {
             let untold = catalogue.untold(self.shard, self.revisions.start, after, PORTION_MAX);
             let after = untold.last().map(Untold::log);
             self.next = match untold.len() {
                 PORTION_MAX => NextPortion::Changes { after },
-                _ => NextPortion::Revision,
+                _ => NextPortion::Resume,
             };
             let commands = untold.iter();
             let commands = commands.filter_map(|log| catalogue.command_for(self.shard, log));
             let portion: Vec<Command> = commands.collect();
             if !portion.is_empty() {
                 return portion;
+            }
+        }
+        if matches!(self.next, NextPortion::Resume) {
+            self.next = NextPortion::Revision;
+            if let Some(command) = hold(HoldStage::Ended) {
+                return vec![command];
             }
         }
         self.next = NextPortion::Nothing;

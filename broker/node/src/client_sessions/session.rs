@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use millrace_engine::client_sessions::{ClientChange, Farewell, packet_id};
@@ -39,6 +40,8 @@ pub struct ClientSession {
     receive_max: u16,
     /// The source that is asked first. They take turns, so that neither starves.
     turn: Path,
+    /// Resolves when the hold of a restored cluster ends; messages wait until then.
+    hold: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
 }
 
 /// What the home shard has answered to a connect.
@@ -63,7 +66,9 @@ impl ClientSession {
                 false => Takes::All,
             },
         };
+        let is_held = attachment.node.catalogue.view.borrow().is_held();
         Self {
+            hold: is_held.then(|| Box::pin(attachment.node.hold_ended()) as _),
             watcher: Watcher::new(&attachment.node, &connect.exchange, options),
             attachment,
             exchange: connect.exchange,
@@ -216,7 +221,7 @@ impl ClientSession {
         if let Some(end) = self.attachment.mailbox.ended() {
             return Poll::Ready(ClientEvent::Ended(end));
         }
-        if want == Want::Messages {
+        if want == Want::Messages && (self.hold.is_none() || self.poll_hold(context).is_ready()) {
             for _ in 0..2 {
                 let event = match self.turn {
                     Path::Inbox => self.next_stored(context),
@@ -232,6 +237,15 @@ impl ClientSession {
         }
         let end = self.attachment.mailbox.poll_end(context);
         end.map(ClientEvent::Ended)
+    }
+
+    #[cold]
+    fn poll_hold(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if let Some(hold) = &mut self.hold {
+            ready!(hold.as_mut().poll(context));
+        }
+        self.hold = None;
+        Poll::Ready(())
     }
 
     fn next_live(&mut self, context: &mut Context<'_>) -> Option<ClientEvent> {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use millrace_engine::last_values::{FoundValues, ValueSearch};
 use millrace_engine::{HELD_LOG, Shard};
 use millrace_storage::Store;
-use millrace_types::{LogIndex, Offset, Refusal, ShardId};
+use millrace_types::{LogIndex, Offset, Refusal, ShardId, Wall};
 use serde::{Deserialize, Serialize};
 
 use super::unavailable;
@@ -89,7 +89,15 @@ impl Node {
 /// Runs on the shard's worker, and takes the bodies that are in memory at once. A value that
 /// changes all the time is among them, and could be gone again before any later read.
 fn find(state: &Shard, store: &Store, search: &ValueSearch) -> (FoundValues, Vec<Option<Bytes>>) {
-    let found = state.last_values().find(search, state.held());
+    let found = match state.is_on_hold() {
+        // A person may look at the values that will expire when the hold ends.
+        true => {
+            let mut search = search.clone();
+            search.now = Wall::default();
+            state.last_values().find(&search, state.held())
+        }
+        false => state.last_values().find(search, state.held()),
+    };
     let bodies = found.values.iter();
     let records = bodies.map(|(_, body)| store.read_resident(HELD_LOG, *body));
     let records = records.collect();

@@ -10,6 +10,7 @@ mod coordinating;
 mod counting;
 mod dedup_ids;
 mod guarding;
+mod holding;
 mod leading;
 mod losses;
 mod marking;

@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 
 use millrace_types::Address;
 
-use super::super::clients::Origin;
 use super::super::declared::{DeadRoute, DeclaredSpec};
 use super::super::placed::PlacedState;
 use super::super::topology::Topology;
@@ -76,10 +75,10 @@ impl Topology {
     }
 
     /// Whether an object is an orphan of a resource. The frozen object of a client stays a target,
-    /// because it is used again if its deletion fails.
+    /// because it is used again if its deletion fails. So does one that waits since a restore.
     #[must_use]
     pub fn has_lost_resource(&self, address: &Address) -> bool {
         let placed = self.objects.get(address);
-        placed.is_some_and(|it| it.state != PlacedState::Active && it.origin != Origin::Client)
+        placed.is_some_and(|it| it.state != PlacedState::Active && it.follows_resource())
     }
 }

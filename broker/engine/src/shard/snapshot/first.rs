@@ -41,6 +41,7 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
         departed: old.departed,
         groups: BTreeMap::new(),
         semantics: crate::Semantics::Legacy,
+        hold: crate::HoldStage::Never,
         guard: Default::default(),
         held: Default::default(),
         last_values: Default::default(),

@@ -58,5 +58,8 @@ pub(super) fn commands() -> Vec<Command> {
         },
         Command::LastValues { values: None },
         Command::Cut { cut: None },
+        Command::Hold {
+            stage: Default::default(),
+        },
     ]
 }

@@ -30,7 +30,7 @@ impl Retained {
         let opening = async move {
             let (cluster, exchange) = (&client.cluster, &client.exchange);
             let values = cluster
-                .last_values(&client.caller, exchange, filter)
+                .last_values_to_deliver(&client.caller, exchange, filter)
                 .await?;
             Ok::<_, Refusal>(stream::try_unfold(values, |mut values| async move {
                 let page = values.next_page().await?;

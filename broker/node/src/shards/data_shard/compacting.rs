@@ -48,7 +48,7 @@ impl DataShard {
         for partition in self.shard().partitions_after(self.work.compacting.checked) {
             let log = partition.log();
             left -= 1;
-            if partition.may_need_compaction() {
+            if partition.may_need_compaction() && !self.keeps_all(partition) {
                 left = left.saturating_sub(self.node.catalogue.logs.bound_len(log));
                 let wall = |since| self.clock.time_for(since, now, time);
                 due.extend(partition.compaction_work(self.lowest_cursor(log), wall));

@@ -6,11 +6,14 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use millrace_engine::command::Command;
-use millrace_engine::group::{COMMIT_CURSORS_MAX, CursorKey, Group, GroupChange, GroupName};
+use millrace_engine::group::{
+    COMMIT_CURSORS_MAX, CursorKey, Group, GroupChange, GroupCursors, GroupName,
+};
 use millrace_engine::outcome::Outcome;
 use millrace_types::{Elapsed, Refusal};
 
-use super::DataShard;
+use super::{DataShard, holding};
+use crate::catalogue::restored::cluster_held;
 use crate::catalogue::view::CatalogueView;
 use crate::groups::calls::MemberReply;
 use crate::groups::coordinator::{CallTicket, Coordinator, GroupAction, GroupsNow};
@@ -21,6 +24,9 @@ use crate::worker::reply::Reply;
 const CHECKED_MAX: usize = 5_000;
 /// Number of cursors that a group itself counts as in that check.
 const GROUP_COST: usize = 50;
+/// A group whose topic waits for its resource counts as used this long before it would expire, so
+/// that its members have at least this time to return.
+const RETURN_MS: u64 = 24 * 3_600_000;
 
 /// The coordinator with its callers.
 #[derive(Default)]
@@ -40,6 +46,8 @@ impl DataShard {
             return input.refuse(self.log.not_leader());
         }
         match input {
+            // A member would read on from the group's cursors, and move them.
+            GroupInput::Call(..) if self.shard().is_on_hold() => input.refuse(cluster_held()),
             GroupInput::Call(name, call, reply) => {
                 let groups = &mut self.work.groups;
                 groups.tickets += 1;
@@ -77,7 +85,7 @@ impl DataShard {
 
     /// Checks some groups for expiry and for cursors in removed topics.
     pub(super) fn check_groups(&mut self, now: Instant) {
-        if self.shard().groups().is_empty() {
+        if self.shard().groups().is_empty() || self.shard().is_on_hold() {
             return;
         }
         let view = self.node.catalogue.view.borrow().clone();
@@ -85,7 +93,11 @@ impl DataShard {
         let (mut left, mut changes) = (CHECKED_MAX, Vec::new());
         for (name, group) in self.state.shard.groups().after(None, after.as_ref()) {
             let stale = stale_cursors(group, &view);
-            if group.is_expired(elapsed) {
+            let is_ending = group.is_expired(elapsed.plus_millis(RETURN_MS));
+            if is_ending && holding::awaits_topic(group, &view) {
+                let touch = GroupChange::Start(GroupCursors::new());
+                changes.push(Command::group(name.clone(), touch));
+            } else if group.is_expired(elapsed) {
                 changes.push(Command::group(name.clone(), GroupChange::Expire));
             } else if !stale.is_empty() {
                 changes.push(Command::group(name.clone(), GroupChange::Forget(stale)));

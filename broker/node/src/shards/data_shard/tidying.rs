@@ -70,7 +70,8 @@ impl DataShard {
             return;
         }
         let mut changes = Vec::new();
-        if table.has_expired(self.node.time_of_day().wall(), self.state.shard.skip()) {
+        let (now, skip) = (self.node.time_of_day().wall(), self.state.shard.skip());
+        if table.has_expired(now, skip) && !self.state.shard.is_on_hold() {
             changes.push(LastValueChange::Expire);
         }
         let view = self.node.catalogue.view.borrow().clone();

@@ -126,7 +126,9 @@ impl DataShard {
             let lowest = self.lowest_cursor(log);
             let oldest = partition.oldest().unwrap_or_default();
             let wall = self.clock.time_for(oldest, now, time);
-            if let Some(first) = retention::trim_to(partition, lowest, wall) {
+            if let Some(first) = retention::trim_to(partition, lowest, wall)
+                && !self.keeps_all(partition)
+            {
                 trims.push((log, first));
             }
             if left == 0 {

@@ -182,6 +182,7 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::Compact { .. },
             Command::Cut { .. },
             Command::Outbox { .. },
+            Command::Hold { .. },
             Command::OpenSession { sharing: Sharing { is_exclusive: true, .. }, .. },
             Command::OpenSession { sharing: Sharing { priority: ..=-1 | 1.., .. }, .. },
             Command::NoteUse { usage: Some(Usage::Cancelled(_)), .. }, Command::NoteUse { .. },
@@ -321,6 +322,7 @@ fn catalogue_command(kinds: &mut Kinds, command: &CatalogueCommand) {
         4: [
             CatalogueCommand::FileApplied { .. }, CatalogueCommand::Exchange { .. },
             CatalogueCommand::Cut { .. }, CatalogueCommand::Backup { .. },
+            CatalogueCommand::Resume,
         ],
         3: [
             CatalogueCommand::BeginAnew { .. }, CatalogueCommand::Declare { .. },
