@@ -99,6 +99,7 @@ fn present(store: &Store, log: LogId) -> Vec<u64> {
     records.iter().map(|record| record.offset.get()).collect()
 }
 
+mod backup;
 mod crashes;
 mod index;
 mod memory;

@@ -123,7 +123,7 @@ impl CutExport {
             let frame = frame.ok_or_else(malformed)?;
             let wanted = start..frame.header.range().end.min(range.end);
             let live: Vec<Range<u64>> = log.live.parts(wanted).collect();
-            if frame.offsets.within(&live) != live {
+            if count(&frame.offsets.within(&live)) != count(&live) {
                 return Err(malformed());
             }
             end = live.last().ok_or_else(malformed)?.end;
