@@ -1,5 +1,46 @@
 //! Backups: their format, increments, pruning, verification and restore.
+//!
+//! A backup that is listed is whole: its manifest is written last and deleted first. Nothing that
+//! is read from a bucket is trusted. The crate has no runtime, clock or chance of its own, but gets
+//! them from a [`Host`]. `docs/backup-format.md` describes the format and its reasons.
 
+mod backup;
 mod bucket;
+mod download;
+mod error;
+mod hosted;
+mod layout;
+mod listing;
+mod manifest;
+mod marker;
+#[cfg(any(test, feature = "test-util"))]
+mod memory_bucket;
+mod name;
+mod object;
+mod pack;
+mod pack_list;
+mod plan;
+mod probe;
+mod progress;
+mod prune;
+mod shard_index;
+mod source;
+mod take;
+mod upload;
+mod verify;
 
+pub use backup::Backup;
 pub use bucket::{Bucket, BucketCall, BucketError, ListedObject};
+pub use error::BackupError;
+pub use listing::{Listed, choose, clusters, list};
+pub use manifest::{BACKUP_FORMAT, BackupManifest, ShardManifest};
+#[cfg(any(test, feature = "test-util"))]
+pub use memory_bucket::{BucketFate, BucketOperation, BucketTraffic, MemoryBucket};
+pub use millrace_node::{Host, SystemHost};
+pub use name::BackupName;
+pub use object::ObjectFacts;
+pub use probe::probe;
+pub use progress::{Progress, ProgressSnapshot, Stage};
+pub use prune::{PruneMode, PruneOptions, Pruned, prune};
+pub use take::{BACKUP_TIMEOUT_MAX, TakeOptions, Taken, take};
+pub use verify::{Verified, Verifier, verify};
