@@ -2,15 +2,25 @@
 //! that moment, and the catalogue's records. `docs/replication.md` says why the moment is sound.
 //! This module knows no bucket.
 
+mod attempt;
+mod claim;
+pub(crate) mod cut;
+pub(crate) mod cut_shard;
+mod keeper;
+pub(crate) mod keeping;
+mod leading;
+pub(crate) mod pooled;
 pub(crate) mod records;
 
+use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use millrace_engine::Needs;
-use millrace_types::{BACKUP_LEVEL, ErrorCode, Refusal};
+use millrace_types::{BACKUP_LEVEL, ErrorCode, NodeId, Refusal};
 
 use crate::node::Node;
+use keeper::Keeper;
 
 pub(crate) const NEEDS: Needs = Needs {
     level: BACKUP_LEVEL,
@@ -22,6 +32,7 @@ pub(crate) const NEEDS: Needs = Needs {
 pub(crate) struct Backups {
     /// Tells this process from the node's earlier ones. It is chosen when it first begins a backup.
     pub(crate) process: OnceLock<u64>,
+    pub(crate) keeper: Keeper,
 }
 
 impl Node {
@@ -43,4 +54,13 @@ impl Node {
             () = late => None,
         }
     }
+}
+
+/// Sorts items by the node that they go to, so that each node gets one call.
+fn by_node<T>(items: impl Iterator<Item = (NodeId, T)>) -> BTreeMap<NodeId, Vec<T>> {
+    let mut sorted: BTreeMap<NodeId, Vec<T>> = BTreeMap::new();
+    for (node, item) in items {
+        sorted.entry(node).or_default().push(item);
+    }
+    sorted
 }

@@ -6,6 +6,7 @@
 //! ones. A turn is bounded; the rest of the work waits for the next turn.
 
 pub(crate) mod bereft;
+mod cutting;
 mod draining;
 mod hosting;
 pub(crate) mod inbox;
@@ -64,6 +65,8 @@ pub(super) struct Worker {
     ticks: u64,
     /// When the other nodes are next told that this node's disk is short of room.
     short_at: Option<Instant>,
+    /// When the first pause for a cut ends by itself.
+    resume_at: Option<Instant>,
     leaving: Option<Leaving>,
     draining: Option<Draining>,
     /// Shards that this worker has dropped while one of their checkpoints was running.
@@ -120,6 +123,7 @@ impl Worker {
             tick_at: None,
             ticks: 0,
             short_at: None,
+            resume_at: None,
             leaving: None,
             draining: None,
             ghosts: BTreeSet::new(),
@@ -208,6 +212,8 @@ impl Worker {
                     Some(shard) => shard.on_group(*input, now),
                     None => input.refuse(not_here(id)),
                 },
+                // Other shards are paused meanwhile, so this must not wait either.
+                Input::Cut(id, cut, step) => self.take_cut_step(id, cut, step, now),
                 Input::Tallies(id, to) => {
                     if let Some(shard) = self.shards.data.get_mut(&id) {
                         shard.send_tallies(to);
@@ -328,6 +334,7 @@ impl Worker {
             | Input::Checkpointed(..)
             | Input::Checkpoint
             | Input::Group(..)
+            | Input::Cut(..)
             | Input::Tallies(..)
             | Input::Room
             | Input::Leave(_)
@@ -428,10 +435,14 @@ impl Worker {
         let draining = self.draining.as_ref().map(|draining| draining.look_at);
         let looks = self.housekeeping_at.into_iter().chain(self.tick_at);
         let leaving = self.leaving.as_ref().map(|leaving| leaving.look_at);
-        shards.chain(looks).chain(leaving).chain(draining).min()
+        let first = shards.chain(looks).chain(leaving).chain(draining).min();
+        first.into_iter().chain(self.resume_at).min()
     }
 
     fn on_time(&mut self, now: Instant) {
+        if self.resume_at.is_some_and(|at| at <= now) {
+            self.resume_overdue(now);
+        }
         for shard in self.shards.data.values_mut() {
             shard.on_time(now);
         }

@@ -8,6 +8,7 @@
 mod answering;
 mod asking;
 mod current;
+pub(crate) mod cutting;
 #[cfg(test)]
 mod golden;
 mod informing;
@@ -189,6 +190,13 @@ pub(crate) enum Question {
         shard: ShardId,
         queue: LogId,
     },
+    /// A call about a cut; each names its answer. Nodes below the feature level `BACKUP_LEVEL` do
+    /// not know this question.
+    Cut {
+        /// Id of the cut.
+        cut: u64,
+        call: cutting::CutCall,
+    },
 }
 
 impl Question {
@@ -200,6 +208,7 @@ impl Question {
             Self::Catalogue(command) => command.needs(),
             Self::Offer { .. } => Some(crate::inboxes::NEEDS),
             Self::Sessions { .. } => Some(crate::client_sessions::NEEDS),
+            Self::Cut { .. } => Some(crate::backups::NEEDS),
             Self::Room { .. }
             | Self::RoomForRedrive { .. }
             | Self::Sends { .. }

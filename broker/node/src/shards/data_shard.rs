@@ -30,7 +30,7 @@ use bytes::Bytes;
 use millrace_engine::command::{Command, Entry, LeaseId, Settle, Settlement};
 use millrace_engine::outcome::{Delivery, Effect, Outcome};
 use millrace_engine::{Ahead, DecodeError, Shard};
-use millrace_types::{Elapsed, ErrorCode, LogId, Refusal, SessionId};
+use millrace_types::{Elapsed, ErrorCode, LogId, Refusal, SessionId, ShardId};
 use tokio::sync::watch;
 
 use super::data_state::DataState;
@@ -114,6 +114,25 @@ impl ShardWork for DataWork {
 
     fn caller(proposal: Proposal) -> Caller {
         proposal.caller
+    }
+
+    fn body_bytes(proposal: &Proposal) -> usize {
+        proposal.body.len()
+    }
+
+    fn cut(shard: ShardId, cut: u64, committed: Reply<()>) -> Proposal {
+        let reply = Reply::to(|outcome: Result<Outcome, _>| committed.answer(outcome.map(drop)));
+        Proposal {
+            caller: Caller::Reply(reply),
+            ..Proposal::silent(shard, Command::Cut { cut: Some(cut) })
+        }
+    }
+
+    fn cut_of(entry: &Entry) -> Option<u64> {
+        match entry.command {
+            Command::Cut { cut } => cut,
+            _ => None,
+        }
     }
 
     fn answer(question: Question, state: Result<&DataState, Refusal>) {

@@ -11,6 +11,7 @@ use millrace_storage::{EncodeSnapshot, Store};
 use millrace_types::{Count, Elapsed, LogIndex, Wall};
 
 use super::shard_work::ShardState;
+use crate::peers::calls::cutting::StateFacts;
 use crate::peers::snapshots::SnapshotState;
 
 /// Engine state and message bodies of one data shard.
@@ -98,6 +99,11 @@ impl ShardState for DataState {
     fn freeze(&self) -> EncodeSnapshot {
         let frozen = self.shard.freeze();
         Box::new(move || frozen.encode().into())
+    }
+
+    fn facts(&self) -> StateFacts {
+        let cuts = self.shard.cuts().to_vec();
+        StateFacts::Data { cuts }
     }
 
     fn successor(&self, snapshot: SnapshotState, store: Arc<Store>) -> Option<Self> {

@@ -71,6 +71,18 @@ impl ShardWork for MetadataWork {
         caller
     }
 
+    fn cut(_: ShardId, cut: u64, committed: Reply<()>) -> Self::Proposal {
+        let reply = Reply::to(|revision: Result<u64, _>| committed.answer(revision.map(drop)));
+        (CatalogueCommand::Cut { cut: Some(cut) }, reply)
+    }
+
+    fn cut_of(entry: &CatalogueEntry) -> Option<u64> {
+        match entry.command {
+            CatalogueCommand::Cut { cut } => cut,
+            _ => None,
+        }
+    }
+
     fn answer(question: Reply<u64>, state: Result<&MetadataState, Refusal>) {
         question.answer(state.map(|state| state.catalogue.topology().revision()));
     }

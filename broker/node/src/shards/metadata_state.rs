@@ -7,6 +7,7 @@ use millrace_storage::{EncodeSnapshot, Store};
 use millrace_types::{Elapsed, LogIndex, Wall};
 
 use super::shard_work::ShardState;
+use crate::peers::calls::cutting::StateFacts;
 use crate::peers::snapshots::SnapshotState;
 
 pub(crate) struct MetadataState {
@@ -43,6 +44,13 @@ impl ShardState for MetadataState {
     fn freeze(&self) -> EncodeSnapshot {
         let frozen = self.catalogue.freeze();
         Box::new(move || frozen.encode().into())
+    }
+
+    fn facts(&self) -> StateFacts {
+        StateFacts::Catalogue {
+            data_shards: self.catalogue.topology().data_shards(),
+            feature_level: self.catalogue.roster().feature_level(),
+        }
     }
 
     fn successor(&self, snapshot: SnapshotState, store: Arc<Store>) -> Option<Self> {

@@ -7,6 +7,7 @@ use millrace_storage::CheckpointError;
 use millrace_types::{LogIndex, Refusal};
 
 use super::shard_log::ShardLog;
+use super::shard_replica::cutting::CutStep;
 use crate::broker::facts::ShardFacts;
 use crate::peers::snapshots::Prepared;
 use crate::worker::outbound::Outbound;
@@ -70,6 +71,12 @@ pub(crate) trait OwnedShard {
 
     /// Does periodic work. Called about once a second.
     fn housekeeping(&mut self, now: Instant);
+
+    /// Takes a step of the cut with this id.
+    fn on_cut(&mut self, cut: u64, step: CutStep, now: Instant);
+
+    /// When the pause for a cut ends by itself. Ends it if that time has come.
+    fn resume_at(&mut self, now: Instant) -> Option<Instant>;
 
     fn facts(&self) -> ShardFacts;
 }

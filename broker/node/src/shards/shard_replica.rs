@@ -4,11 +4,12 @@
 //!
 //! [`ShardWork`] interprets the commands.
 
+pub(crate) mod cutting;
 mod installing;
 mod reading;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use millrace_replica::ReadyNumber;
 use millrace_storage::{CheckpointError, Reached};
@@ -25,9 +26,11 @@ use crate::disk::checkpoint_plan::{self, CheckpointPlan};
 use crate::disk::recovery::{Apply, Opened};
 use crate::host::clock::Clock;
 use crate::node::Node;
+use crate::peers::leaders::Led;
 use crate::peers::snapshots::{self, Prepared};
 use crate::worker::outbound::Outbound;
 use crate::worker::turn::Turn;
+use cutting::{CutStep, ExpectedCut, OTHER_LEADER, Pause};
 
 /// A replica with its state and its waiting callers.
 pub(crate) struct ShardReplica<W: ShardWork> {
@@ -37,9 +40,13 @@ pub(crate) struct ShardReplica<W: ShardWork> {
     pub(super) log: ShardLog,
     /// Commands that this replica has proposed and not applied yet.
     pub(super) proposed: Proposed<(W::Entry, W::Caller)>,
-    /// Proposals that arrived after the election, before this replica accepts commands. They are
-    /// proposed when it does.
+    /// Proposals that arrived after the election, before this replica accepts commands, or during
+    /// a pause. They are proposed when it accepts commands.
     held: Vec<W::Proposal>,
+    pause: Option<Pause>,
+    /// The last cut for which this replica is not to pause any more, and how long it did.
+    resumed: Option<(u64, Duration)>,
+    expected: Option<ExpectedCut>,
     pub(super) clock: Clock,
     pub(super) plan: CheckpointPlan,
     pub(super) steering: Steering,
@@ -65,6 +72,9 @@ impl<W: ShardWork> ShardReplica<W> {
             log: ShardLog::new(found.log),
             proposed: Proposed::default(),
             held: Vec::new(),
+            pause: None,
+            resumed: None,
+            expected: None,
             clock: Clock::new(wall, elapsed, now),
             plan: found.plan,
             steering: Steering::default(),
@@ -79,10 +89,16 @@ impl<W: ShardWork> ShardReplica<W> {
     /// Proposes a command, or refuses it if this replica does not lead.
     pub(crate) fn propose(&mut self, proposal: W::Proposal, now: Instant) {
         match self.log.standing() {
+            Standing::Leads(_) if self.pause.is_some() => self.propose_later(proposal, now),
             Standing::Leads(_) => W::order(self, proposal, now),
             Standing::Elected(_) => self.held.push(proposal),
             Standing::Follows => W::refuse(W::caller(proposal), self.log.not_leader()),
         }
+    }
+
+    /// Whether commands are on their way into the log, or in it and not applied yet.
+    pub(super) fn has_commands(&self) -> bool {
+        !self.proposed.is_empty() || self.pause.is_some()
     }
 
     /// Applies the next committed entry. Returns whether there was one.
@@ -144,7 +160,12 @@ impl<W: ShardWork> ShardReplica<W> {
             }
         };
         self.plan.applied(bytes);
+        let expected = self.expected.as_ref();
+        let is_cut = expected.is_some_and(|it| W::cut_of(&next.entry) == Some(it.cut));
         W::apply(self, next, now);
+        if is_cut {
+            self.freeze_for_cut();
+        }
         Ok(true)
     }
 
@@ -183,7 +204,8 @@ impl<W: ShardWork> ShardReplica<W> {
         if self.log.regrouped() {
             self.steering.mark_dirty();
         }
-        if self.steering.is_dirty() {
+        // A change of members is an entry, and would make the cut void.
+        if self.steering.is_dirty() && self.pause.is_none() {
             self.steering.steer(&self.node, &mut self.log, now);
         }
     }
@@ -210,6 +232,9 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
         self.answer_reads();
         if let Some(led) = self.log.moved() {
             let term = self.log.term();
+            if led == Led::Nobody || self.expected.as_ref().is_some_and(|it| it.term != term) {
+                self.expect_nothing(OTHER_LEADER);
+            }
             self.node.peers.leaders.elected(self.id, led, term);
             let voters = self.log.other_voters();
             self.node.peers.shortages.set_voters(self.id, voters);
@@ -240,6 +265,7 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
 
     fn close(&mut self, refusal: &Refusal) {
         self.end_reads(refusal);
+        self.pause = None;
         for proposal in std::mem::take(&mut self.held) {
             W::refuse(W::caller(proposal), refusal.clone());
         }
@@ -292,6 +318,8 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
             return;
         };
         let old = std::mem::replace(&mut self.state, new);
+        // A snapshot lacks bodies that were discarded behind its own index.
+        self.expect_nothing("its replica here has got a snapshot");
         let slot = self.node.slots.owned(self.id);
         slot.replace(Content::replica(Arc::clone(store)));
         self.plan.restarted(index);
@@ -309,7 +337,7 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
     }
 
     fn is_writing(&self) -> bool {
-        !(self.log.is_idle() && self.proposed.is_empty())
+        !self.log.is_idle() || self.has_commands()
     }
 
     fn mark_dirty(&mut self) {
@@ -322,6 +350,14 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
 
     fn housekeeping(&mut self, now: Instant) {
         W::housekeeping(self, now);
+    }
+
+    fn on_cut(&mut self, cut: u64, step: CutStep, now: Instant) {
+        self.take_cut_step(cut, step, now);
+    }
+
+    fn resume_at(&mut self, now: Instant) -> Option<Instant> {
+        self.resume_if_due(now)
     }
 
     fn facts(&self) -> ShardFacts {

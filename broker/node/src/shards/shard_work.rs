@@ -6,12 +6,14 @@ use std::time::Instant;
 use bytes::Bytes;
 use millrace_engine::DecodeError;
 use millrace_storage::{EncodeSnapshot, Store};
-use millrace_types::{Elapsed, LogIndex, Refusal, Wall};
+use millrace_types::{Elapsed, LogIndex, Refusal, ShardId, Wall};
 
 use super::shard_replica::ShardReplica;
 use crate::disk::recovery::Apply;
 use crate::host::Host;
+use crate::peers::calls::cutting::StateFacts;
 use crate::peers::snapshots::SnapshotState;
+use crate::worker::reply::Reply;
 use crate::worker::turn::Turn;
 
 /// The state that results from a shard's log.
@@ -26,6 +28,9 @@ pub(crate) trait ShardState: Apply + Sized {
 
     /// Freezes the current state, so that another thread can encode it.
     fn freeze(&self) -> EncodeSnapshot;
+
+    /// What the coordinator of a cut has to know of the state.
+    fn facts(&self) -> StateFacts;
 
     /// The state of a snapshot, which replaces this one; `None` if the snapshot is of the other
     /// kind of shard.
@@ -58,6 +63,17 @@ pub(crate) trait ShardWork: Default + Sized {
 
     /// Takes the caller from a proposal that will not be ordered.
     fn caller(proposal: Self::Proposal) -> Self::Caller;
+
+    /// Size of the records of a proposal.
+    fn body_bytes(_proposal: &Self::Proposal) -> usize {
+        0
+    }
+
+    /// The command that marks a cut. `committed` is answered when it is applied or refused.
+    fn cut(shard: ShardId, cut: u64, committed: Reply<()>) -> Self::Proposal;
+
+    /// The id of the cut that an entry marks.
+    fn cut_of(entry: &Self::Entry) -> Option<u64>;
 
     fn answer(question: Self::Question, state: Result<&Self::State, Refusal>);
 

@@ -28,6 +28,7 @@ use crate::consumer::connection::Connection;
 use crate::consumer::waiters::Waiter;
 use crate::groups::calls::{MemberCall, MemberReply};
 use crate::peers::snapshots::{Prepared, SendOutcome};
+use crate::shards::shard_replica::cutting::CutStep;
 
 /// A question about a data shard. It runs on the worker's thread and must be short.
 pub(crate) type Question = Box<dyn FnOnce(Result<&Shard, Refusal>) + Send>;
@@ -56,6 +57,8 @@ pub(crate) enum Input {
     Group(ShardId, Box<GroupInput>),
     /// Returns what has happened in a shard since the last such input, if this node leads it.
     Tallies(ShardId, oneshot::Sender<ShardTallies>),
+    /// A step of the cut with this id.
+    Cut(ShardId, u64, CutStep),
     /// A consumer's connection has ended.
     Detach(Arc<Connection>),
     /// The answer of a `Receive` call may not have reached its caller.

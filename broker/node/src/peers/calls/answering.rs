@@ -97,6 +97,7 @@ impl Node {
             Question::AbandonGroup { shard, queue } => {
                 encoded(self.abandon_group(shard, queue).await)
             }
+            Question::Cut { cut, call } => self.answer_for_cut(cut, call).await,
             Question::Live(frame) => encoded(frames::answer(self, frame, &body).await),
             Question::Revision => encoded(self.revision_here().await),
             Question::Lease => encoded(self.grant_lease(from).await),

@@ -17,7 +17,7 @@ impl MetadataShard {
     /// the rest.
     pub(super) fn expire(&mut self, now: Instant) {
         let due = self.state.catalogue.next_expiry();
-        let Some(due) = due.filter(|_| self.log.leads() && self.proposed.is_empty()) else {
+        let Some(due) = due.filter(|_| self.log.leads() && !self.has_commands()) else {
             return;
         };
         let time = self.node.time_of_day();

@@ -29,7 +29,7 @@ impl MetadataShard {
     /// Plans the placement of replicas if anything has changed. Waits while other changes are in
     /// flight.
     pub(super) fn place(&mut self, now: Instant) {
-        if !self.work.replan || !self.log.leads() || !self.proposed.is_empty() {
+        if !self.work.replan || !self.log.leads() || self.has_commands() {
             return;
         }
         self.work.replan = false;

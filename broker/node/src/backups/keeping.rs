@@ -1,0 +1,208 @@
+//! The task that keeps one shard as it was at a cut. It waits for the replica to freeze, makes that
+//! readable, and lets go: when the coordinator says so or is silent, when the node stops, and
+//! before the disk reaches its reserve.
+
+use std::error::Error as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use millrace_storage::{FrozenCut, ReadError};
+use millrace_types::{ErrorCode, Refusal, ShardId, Term};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::keeper::{Exported, Exporting, gone};
+use super::pooled::Pooled;
+use crate::host::{self, Host};
+use crate::node::Node;
+use crate::peers::calls::cutting::{KeptFacts, StateFacts};
+use crate::pumps::Pumps;
+use crate::shards::shard_replica::cutting::CutStep;
+use crate::worker::reply::{Pending, Reply};
+
+/// A keeper lets go when the coordinator has been silent for this long.
+pub(super) const UNASKED_MAX: Duration = Duration::from_secs(60);
+/// How long a keeper waits for the cut's entry. One that is further behind is a bad choice.
+const ENTRY_WITHIN: Duration = Duration::from_secs(20);
+/// How often a keeper looks at the disk.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// A replica right after the cut's entry.
+pub(crate) struct FrozenReplica {
+    pub(crate) cut: Pooled<FrozenCut>,
+    pub(crate) facts: StateFacts,
+}
+
+/// Owns an entry of the node's `Keeper`.
+struct Keeping {
+    node: Arc<Node>,
+    shard: ShardId,
+    cut: u64,
+    export: watch::Sender<Exporting>,
+}
+
+impl Node {
+    /// Answers `CutCall::Keep`.
+    pub(crate) async fn keep(
+        self: &Arc<Self>,
+        cut: u64,
+        shards: Vec<(ShardId, Term)>,
+    ) -> Result<(), Refusal> {
+        self.check_serving()?;
+        self.check_room_to_keep()?;
+        let mut pending = Vec::new();
+        for (shard, term) in shards {
+            let (export, seen) = watch::channel(None);
+            let keeper = &self.backups.keeper;
+            let Some(unwanted) = keeper.enter((shard, cut), seen, self.host.now())? else {
+                continue;
+            };
+            let (frozen, awaited) = Reply::channel();
+            pending.push(self.step_of_cut(shard, cut, |ready| CutStep::Expect {
+                term,
+                ready,
+                frozen,
+            }));
+            let keeping = Keeping {
+                node: Arc::clone(self),
+                shard,
+                cut,
+                export,
+            };
+            Pumps::errand(self, keeping.run(awaited, unwanted));
+        }
+        self.answers_of_cut(pending, "answered").await.map(drop)
+    }
+
+    /// Refuses while the disk is near its reserve. A kept shard frees no room, and publishers must
+    /// not be refused for a backup.
+    fn check_room_to_keep(&self) -> Result<(), Refusal> {
+        let (free, reserve) = (self.disk_free_bytes(), self.disk_reserve_bytes());
+        let needed = reserve.saturating_add(reserve / 2);
+        if free >= needed {
+            return Ok(());
+        }
+        let text = format!(
+            "the disk has {free} bytes free, and keeps messages for a backup only above {needed}"
+        );
+        Err(Refusal::new(ErrorCode::DiskFull, text))
+    }
+}
+
+impl Keeping {
+    async fn run(self, frozen: Pending<FrozenReplica>, unwanted: CancellationToken) {
+        let keep = async {
+            let refusal = tokio::select! {
+                biased;
+                refusal = self.until_short() => refusal,
+                refusal = self.serve(frozen) => refusal,
+            };
+            // This frees the export. The entry stays, so that the coordinator learns the cause.
+            self.export.send_replace(Some(Err(refusal)));
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            biased;
+            () = unwanted.cancelled() => {}
+            () = self.until_unasked() => {
+                tracing::warn!(shard = %self.shard, "nobody asks for a shard kept for a backup");
+            }
+            () = keep => {}
+        }
+    }
+
+    /// Makes the shard readable. Returns only if that fails.
+    async fn serve(&self, frozen: Pending<FrozenReplica>) -> Refusal {
+        let (node, shard) = (&self.node, self.shard);
+        let exported = async {
+            let frozen = node.within(ENTRY_WITHIN, frozen.answer()).await;
+            let frozen = frozen.ok_or_else(|| {
+                let text = format!("shard {shard} has not reached the cut within {ENTRY_WITHIN:?}");
+                Refusal::new(ErrorCode::ShardUnavailable, text)
+            })??;
+            export(&node.host, shard, frozen).await
+        };
+        match exported.await {
+            Ok(exported) => drop(self.export.send_replace(Some(Ok(Arc::new(exported))))),
+            Err(refusal) => return refusal,
+        }
+        std::future::pending().await
+    }
+
+    async fn until_short(&self) -> Refusal {
+        loop {
+            self.node.host.sleep(LOOK_EVERY).await;
+            if let Err(refusal) = self.node.check_room_to_keep() {
+                return refusal;
+            }
+        }
+    }
+
+    async fn until_unasked(&self) {
+        let (host, keeper) = (&self.node.host, &self.node.backups.keeper);
+        while let Some(asked) = keeper.asked((self.shard, self.cut)) {
+            let left = (asked + UNASKED_MAX).saturating_duration_since(host.now());
+            if left.is_zero() {
+                return;
+            }
+            host.sleep(left).await;
+        }
+    }
+}
+
+impl Drop for Keeping {
+    fn drop(&mut self) {
+        self.node.backups.keeper.remove((self.shard, self.cut));
+    }
+}
+
+/// Exports in steps, so that it can be given up between two of them.
+async fn export(
+    host: &Arc<dyn Host>,
+    shard: ShardId,
+    frozen: FrozenReplica,
+) -> Result<Exported, Refusal> {
+    let FrozenReplica { mut cut, facts } = frozen;
+    let mut is_complete = false;
+    while !is_complete {
+        let pool = Arc::clone(host);
+        let step = move || {
+            let mut cut = cut.into_inner();
+            cut.step().map(|is_last| (Pooled::new(&pool, cut), is_last))
+        };
+        (cut, is_complete) = on_disk(host, shard, step).await?;
+    }
+    let pool = Arc::clone(host);
+    let finish = move || {
+        let export = cut.into_inner().export()?;
+        let outline = postcard::to_allocvec(export.outline())
+            .expect("a vector grows and every collection knows its length");
+        let facts = KeptFacts {
+            state: facts,
+            state_bytes: export.state().len() as u64,
+            outline_bytes: outline.len() as u64,
+        };
+        Ok(Exported {
+            export: Pooled::new(&pool, export),
+            outline: outline.into(),
+            facts,
+        })
+    };
+    on_disk(host, shard, finish).await
+}
+
+async fn on_disk<T: Send + 'static>(
+    host: &Arc<dyn Host>,
+    shard: ShardId,
+    job: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
+) -> Result<T, Refusal> {
+    let result = host::blocking(host, job).await.ok_or_else(|| gone(shard))?;
+    result.map_err(|error| unreadable(shard, &error))
+}
+
+pub(super) fn unreadable(shard: ShardId, error: &ReadError) -> Refusal {
+    let source = error.source().map(|it| format!(": {it}"));
+    let source = source.unwrap_or_default();
+    let text = format!("shard {shard} cannot be read for a backup: {error}{source}");
+    Refusal::new(ErrorCode::ShardUnavailable, text)
+}

@@ -1,0 +1,208 @@
+//! The calls from the coordinator of a cut to leaders and keepers, and their encoding. A call to
+//! this node itself takes the same way, without the network.
+//!
+//! Promises: no call that is repeated, delayed or overtaken can make a cut wrong. At worst it makes
+//! it void.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use millrace_storage::{CutRead, FrameChunk, LogRange};
+use millrace_types::{ErrorCode, LogId, LogIndex, NodeId, Offset, Refusal, ShardId, Term};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::asking::not_understood;
+use super::{Question, decode_answer, encode, encode_answer};
+use crate::node::Node;
+use crate::node::options::RETRY_AFTER_MS;
+
+/// A call about one cut. Variants keep their positions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum CutCall {
+    /// Freeze these shards when the cut's entry is applied, unless these terms end before. Answer:
+    /// `()`.
+    Keep(Vec<(ShardId, Term)>),
+    /// Take no commands for these shards, which the node leads in these terms. Answer: a `LogEnd`
+    /// for each.
+    Pause(Vec<(ShardId, Term)>),
+    /// Append the cut to each log that still ends there, and take commands again. Answer: the
+    /// longest pause as a `Duration`, when all entries are committed.
+    Append(Vec<LogEnd>),
+    /// Take commands again, because the cut is void. Answer: `()`.
+    Resume(Vec<ShardId>),
+    /// Wait until a shard can be read, but not for long. Answer: `Option<KeptFacts>`.
+    Await(ShardId),
+    /// A piece of a shard's state or outline. Answer: `Bytes`.
+    Fetch {
+        shard: ShardId,
+        part: KeptPart,
+        /// Offset of the piece in bytes.
+        from: u64,
+    },
+    /// Frames of a shard's messages. Answer: `SentRead`.
+    Read {
+        shard: ShardId,
+        ranges: Vec<LogRange>,
+        bytes_max: u64,
+    },
+    /// These shards are still needed. Answer: `()`.
+    Renew(Vec<ShardId>),
+    /// These shards are not needed any more. Answer: `()`.
+    LetGo(Vec<ShardId>),
+}
+
+/// The last entry of a leader's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LogEnd {
+    pub(crate) shard: ShardId,
+    pub(crate) term: Term,
+    pub(crate) index: LogIndex,
+}
+
+/// What a keeper sends in pieces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum KeptPart {
+    /// The engine's snapshot.
+    State,
+    /// The `ShardOutline` in postcard.
+    Outline,
+}
+
+/// What the coordinator has to know of a frozen state without decoding it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum StateFacts {
+    Catalogue {
+        data_shards: u32,
+        feature_level: u32,
+    },
+    Data {
+        /// The ids of the latest cuts in the shard's log.
+        cuts: Vec<u64>,
+    },
+}
+
+/// Answer to `Await`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeptFacts {
+    pub(crate) state: StateFacts,
+    pub(crate) state_bytes: u64,
+    pub(crate) outline_bytes: u64,
+}
+
+/// Answer to `Read`: a `CutRead`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SentRead {
+    chunks: Vec<SentChunk>,
+    finished: usize,
+    resume: Option<Offset>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct SentChunk {
+    log: LogId,
+    first: Offset,
+    end: Offset,
+    messages: u64,
+    bytes: Bytes,
+}
+
+impl From<CutRead> for SentRead {
+    fn from(read: CutRead) -> Self {
+        let chunks = read.chunks.into_iter().map(|chunk| SentChunk {
+            log: chunk.log,
+            first: chunk.first,
+            end: chunk.end,
+            messages: chunk.messages,
+            bytes: chunk.bytes,
+        });
+        Self {
+            chunks: chunks.collect(),
+            finished: read.finished,
+            resume: read.resume,
+        }
+    }
+}
+
+impl From<SentRead> for CutRead {
+    fn from(read: SentRead) -> Self {
+        let chunks = read.chunks.into_iter().map(|chunk| FrameChunk {
+            log: chunk.log,
+            first: chunk.first,
+            end: chunk.end,
+            messages: chunk.messages,
+            bytes: chunk.bytes,
+        });
+        Self {
+            chunks: chunks.collect(),
+            finished: read.finished,
+            resume: read.resume,
+        }
+    }
+}
+
+impl Node {
+    /// Makes a call about a cut, of another node or of this one.
+    ///
+    /// # Errors
+    /// The refusal of that node, with its id in front. It has a time for a retry if the node could
+    /// not be reached.
+    pub(crate) async fn call_for_cut<T: DeserializeOwned>(
+        self: &Arc<Self>,
+        node: NodeId,
+        cut: u64,
+        call: CutCall,
+    ) -> Result<T, Refusal> {
+        let answer = if node == self.disk.data_dir.node() {
+            self.answer_for_cut(cut, call).await
+        } else {
+            let request = encode(&Question::Cut { cut, call }, &[]);
+            let answer = self.peers.network.call(node, request).await;
+            answer.map_err(|error| {
+                let refusal = Refusal::new(ErrorCode::ShardUnavailable, error.to_string());
+                refusal.retry_after_millis(RETRY_AFTER_MS)
+            })?
+        };
+        let (answer, _) = decode_answer(&answer).ok_or_else(|| not_understood(node))?;
+        answer.map_err(|refusal| of_node(node, &refusal))
+    }
+
+    pub(super) async fn answer_for_cut(self: &Arc<Self>, cut: u64, call: CutCall) -> Bytes {
+        let keeper = &self.backups.keeper;
+        let done = || encode_answer(&Ok(()));
+        match call {
+            CutCall::Keep(shards) => encode_answer(&self.keep(cut, shards).await),
+            CutCall::Pause(shards) => encode_answer(&self.pause(cut, shards).await),
+            CutCall::Append(ends) => encode_answer(&self.append_cut(cut, ends).await),
+            CutCall::Resume(shards) => {
+                self.resume(cut, shards);
+                done()
+            }
+            CutCall::Await(shard) => encode_answer(&self.await_kept(cut, shard).await),
+            CutCall::Fetch { shard, part, from } => {
+                encode_answer(&self.piece_of_kept(cut, shard, part, from))
+            }
+            CutCall::Read {
+                shard,
+                ranges,
+                bytes_max,
+            } => {
+                let read = self.read_kept(cut, shard, ranges, bytes_max).await;
+                encode_answer(&read.map(SentRead::from))
+            }
+            CutCall::Renew(shards) => {
+                keeper.renew(cut, &shards, self.host.now());
+                done()
+            }
+            CutCall::LetGo(shards) => {
+                keeper.let_go(cut, &shards);
+                done()
+            }
+        }
+    }
+}
+
+/// A node's refusal as the coordinator reports it.
+pub(crate) fn of_node(node: NodeId, refusal: &Refusal) -> Refusal {
+    Refusal::new(refusal.code, format!("node {node}: {}", refusal.message))
+}
