@@ -11,6 +11,7 @@ cluster: {}
   # auth: {mode: Audit}
   # listeners: {kafka: {port: 9092}, amqp: {port: 5672, tlsPort: 5671}, ui: {port: 7074}}
   # replicas: 3
+  # restore: {from: {url: "s3://backups/main", secretName: s3}, backup: latest}
   # storage: {size: 20Gi}
 
 # Topics and queues: name, then spec, as `kubectl explain topic.spec` and `queue.spec` have them.
@@ -18,6 +19,10 @@ topics: {}
   # orders: {partitions: 4, retention: {age: 168h}}
 queues: {}
   # billing: {bindings: [{topic: {name: orders}, subject: "orders.*.created"}]}
+
+# Backups of the cluster: name, then spec, as `kubectl explain brokerbackup.spec` has it.
+backups: {}
+  # hourly: {schedule: "0 * * * *", keep: {last: 24}, to: {url: "s3://backups/main", secretName: s3}}
 
 # On everything this chart makes.
 commonLabels: {}

@@ -29,6 +29,11 @@ annotations:
       name: brokerclusters.millrace.dev
       displayName: Broker cluster
       description: Brokers with their disks
+    - kind: BrokerBackup
+      version: v1alpha1
+      name: brokerbackups.millrace.dev
+      displayName: Broker backup
+      description: Backups of a cluster to a bucket, once or on a schedule
     - kind: Queue
       version: v1alpha1
       name: queues.millrace.dev

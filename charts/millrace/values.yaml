@@ -25,11 +25,13 @@ crds:
   enabled: true
   # A ValidatingAdmissionPolicy refuses definitions of an older version, which `helm rollback` would apply.
   refuseOlder: true
+  # Another one refuses a BrokerBackup whose author may not read the Secrets of its bucket and its cluster.
+  checkBackupAuthors: true
 
 rbac:
   # Set to false to bind the operator's ServiceAccount to rights of your own. `helm test` brings its own.
   create: true
-  # Adds clusters, queues and topics to Kubernetes' own roles: `view` reads them, `edit` and `admin` also
+  # Adds clusters, backups, queues and topics to Kubernetes' own roles: `view` reads them, `edit` and `admin` also
   # write them, and `admin` has all rights to messages, so that it can grant them. Only with scope `cluster`.
   aggregate: true
 serviceAccount:

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use kube::Resource;
 use kube::runtime::reflector::{Lookup, ObjectRef, Store};
-use millrace_crds::{AllowedFrom, BrokerCluster, Queue, Topic};
+use millrace_crds::{AllowedFrom, BrokerBackup, BrokerCluster, Queue, Topic};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -34,6 +34,8 @@ pub(crate) struct Bells {
     ca_copies: Ring<BrokerCluster>,
     queues: Ring<Queue>,
     topics: Ring<Topic>,
+    backups: Ring<BrokerBackup>,
+    backup_series: Ring<BrokerCluster>,
     /// Notified when a BrokerCluster was deleted.
     pub(crate) cluster_gone: Arc<Notify>,
 }
@@ -47,6 +49,8 @@ pub(crate) struct Listeners {
     pub(crate) ca_copies: Rung<BrokerCluster>,
     pub(crate) queues: Rung<Queue>,
     pub(crate) topics: Rung<Topic>,
+    pub(crate) backups: Rung<BrokerBackup>,
+    pub(crate) backup_series: Rung<BrokerCluster>,
 }
 
 /// Creates the channels between [`Bells`] and [`Listeners`].
@@ -58,6 +62,8 @@ pub(crate) fn bells() -> (Bells, Listeners) {
     let (ca_copies, ca_copies_rung) = unbounded_channel();
     let (queues, queues_rung) = unbounded_channel();
     let (topics, topics_rung) = unbounded_channel();
+    let (backups, backups_rung) = unbounded_channel();
+    let (backup_series, backup_series_rung) = unbounded_channel();
     let bells = Bells {
         clusters,
         topologies,
@@ -66,6 +72,8 @@ pub(crate) fn bells() -> (Bells, Listeners) {
         ca_copies,
         queues,
         topics,
+        backups,
+        backup_series,
         cluster_gone: Arc::default(),
     };
     let listeners = Listeners {
@@ -76,6 +84,8 @@ pub(crate) fn bells() -> (Bells, Listeners) {
         ca_copies: ca_copies_rung,
         queues: queues_rung,
         topics: topics_rung,
+        backups: backups_rung,
+        backup_series: backup_series_rung,
     };
     (bells, listeners)
 }
@@ -90,6 +100,24 @@ impl Bells {
         ring(&self.ca_copies, key.object_ref());
         self.topologies_of(&key.namespace, stores);
         self.resources_of(&key.namespace, stores);
+        ring(&self.backup_series, key.object_ref());
+        ring_all(&self.backups, &stores.backups, |it| {
+            it.meta().namespace.as_ref() == Some(&key.namespace)
+        });
+    }
+
+    /// Wakes the controllers for a BrokerBackup that was created, changed or deleted. Any cluster
+    /// of the namespace may have had its series.
+    pub(crate) fn backup_changed(&self, namespace: &str, name: &str, stores: &Stores) {
+        ring(&self.backups, ObjectRef::new(name).within(namespace));
+        ring_all(&self.backup_series, &stores.clusters, |it| {
+            it.meta().namespace.as_deref() == Some(namespace)
+        });
+    }
+
+    /// Wakes the controller for a cluster's series of backups, which may have a new one.
+    pub(crate) fn backup_ordered(&self, key: &ClusterKey) {
+        ring(&self.backup_series, key.object_ref());
     }
 
     /// Wakes the controllers for a Queue that was created, changed or deleted.

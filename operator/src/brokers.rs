@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+mod backups;
 mod encryption;
 mod wire;
 
@@ -21,6 +22,7 @@ use crate::cluster::certificates::{BrokerCertificate, Certificate};
 use crate::cluster::desired::ClusterId;
 use crate::cluster::facts::{Act, Answer, Pod, Question, Reply, Said, View};
 
+pub(crate) use backups::{BackupCalls, BackupRefusal, first_reply};
 pub(crate) use wire::Wire;
 
 /// Time limit for a connection. A broker that does not accept within it counts as unreachable.

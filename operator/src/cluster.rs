@@ -26,6 +26,7 @@ mod pod_events;
 mod pod_facts;
 mod reconcile;
 mod refusals;
+pub mod restore;
 pub mod size;
 pub mod status;
 pub mod validate;

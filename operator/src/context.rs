@@ -7,13 +7,13 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::core::DeserializeGuard;
 use kube::runtime::reflector::Store;
 use kube::{Client, Resource as _};
-use millrace_crds::{BrokerCluster, Queue, Topic};
+use millrace_crds::{BrokerBackup, BrokerCluster, Queue, Topic};
 
 use crate::access::Access;
 use crate::access_keys::{Notices, Verifiers};
 use crate::backoff::Backoffs;
 use crate::bells::Bells;
-use crate::brokers::Brokers;
+use crate::brokers::{BackupCalls, Brokers};
 use crate::cluster::Refusals;
 use crate::events::EventPublisher;
 use crate::figures::{Allowance, Samples};
@@ -37,6 +37,8 @@ pub(crate) struct Stores {
     pub(crate) clusters: Store<Guarded<BrokerCluster>>,
     pub(crate) queues: Store<Guarded<Queue>>,
     pub(crate) topics: Store<Guarded<Topic>>,
+    /// Never complete while the definition is missing, so nothing else waits for it.
+    pub(crate) backups: Store<Guarded<BrokerBackup>>,
     /// The Secrets that are labelled as access keys.
     pub(crate) access_keys: Store<Secret>,
     pub(crate) namespaces: Arc<Namespaces>,
@@ -148,6 +150,8 @@ pub(crate) struct Context {
     pub(crate) cluster_domain: Option<String>,
     /// Client for calls to single brokers.
     pub(crate) brokers: Arc<dyn Brokers>,
+    /// Client for their calls about backups.
+    pub(crate) backups: Arc<dyn BackupCalls>,
     /// Control port of the brokers; tests use another one.
     pub(crate) control_port: u16,
     pub(crate) stores: Stores,

@@ -13,7 +13,7 @@ use kube::runtime::controller::{self, Action};
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::runtime::{Config, applier};
 use kube::{Client, Resource, ResourceExt};
-use millrace_crds::{Queue, Topic};
+use millrace_crds::{BrokerBackup, BrokerCluster, Queue, Topic};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_util::sync::CancellationToken;
 
@@ -28,7 +28,7 @@ use crate::metrics::Metrics;
 use crate::names::ClusterKey;
 use crate::scope::Scope;
 use crate::watches::{Watches, stores};
-use crate::{access_keys, ca_copies, cluster, figures, resource, topology};
+use crate::{access_keys, backup, ca_copies, cluster, figures, resource, topology};
 
 /// Upper bound of parallel reconciliations in one controller, because other clients share the API
 /// server.
@@ -72,7 +72,8 @@ pub(crate) async fn run(
         samples: Arc::clone(&samples),
         metrics: Arc::clone(&shared.metrics),
     };
-    let brokers: Arc<dyn Brokers> = Arc::new(Wire::new(crate::names::CONTROL_PORT));
+    let backups = Arc::new(Wire::new(crate::names::CONTROL_PORT));
+    let brokers: Arc<dyn Brokers> = backups.clone();
     let access = Access::new(shared.client.clone(), Arc::clone(&brokers), scope);
     let ctx = Arc::new(Context {
         client: shared.client,
@@ -82,6 +83,7 @@ pub(crate) async fn run(
         default_image: shared.default_image,
         cluster_domain: shared.cluster_domain,
         brokers,
+        backups,
         access,
         control_port: crate::names::CONTROL_PORT,
         stores,
@@ -123,6 +125,7 @@ fn start(
 ) -> Vec<BoxFuture<'static, ()>> {
     let stores = &ctx.stores;
     vec![
+        backups(ctx, listeners.backups, listeners.backup_series, stop),
         Controller {
             name: CLUSTER,
             store: stores.clusters.clone(),
@@ -166,6 +169,35 @@ fn start(
         }
         .run(ctx, stop, resource::reconcile::<Topic>),
     ]
+}
+
+/// Runs the controllers for backups once their cache is complete. A controller that waits for its
+/// cache would not stop.
+fn backups(
+    ctx: &Arc<Context>,
+    backups: Rung<BrokerBackup>,
+    series: Rung<BrokerCluster>,
+    stop: &CancellationToken,
+) -> BoxFuture<'static, ()> {
+    let backups = Controller {
+        name: "backup",
+        store: ctx.stores.backups.clone(),
+        rung: backups,
+    };
+    let series = Controller {
+        name: "backup_series",
+        store: ctx.stores.clusters.clone(),
+        rung: series,
+    };
+    let (ctx, stop) = (Arc::clone(ctx), stop.clone());
+    async move {
+        let cached = ctx.stores.backups.wait_until_ready();
+        if stop.run_until_cancelled(cached).await.is_some() {
+            let backups = backups.run(&ctx, &stop, backup::reconcile);
+            futures::future::join(backups, series.run(&ctx, &stop, backup::sweep)).await;
+        }
+    }
+    .boxed()
 }
 
 /// A controller: its name in metrics and logs, its objects, and its requests to reconcile them.
@@ -261,7 +293,6 @@ fn full_name<K: Resource>(object: &K) -> String {
 #[cfg(test)]
 mod tests {
     use kube::api::DynamicObject;
-    use millrace_crds::BrokerCluster;
 
     use super::*;
     use crate::fakes::{Api, context};

@@ -3,16 +3,19 @@
 
 use std::time::Duration;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResource;
 use kube::{Client, CustomResourceExt, Resource};
-use millrace_crds::{BrokerCluster, GROUP, Queue, Topic, VERSION};
+use millrace_crds::{BrokerBackup, BrokerCluster, GROUP, Queue, Topic, VERSION};
 
 use crate::metrics::Metrics;
 
 /// Interval between checks: short, because users wait for the operator after `helm install`. A
 /// check is one request.
 const PERIOD: Duration = Duration::from_secs(2);
+/// Interval between checks for the definition of BrokerBackup, which may stay missing for good.
+const BACKUPS_PERIOD: Duration = Duration::from_secs(15);
 
-/// Returns when the API server serves all custom resources. Needs no RBAC rule, because every
+/// Returns when the API server serves clusters, queues and topics. Needs no RBAC rule, because every
 /// authenticated client may use discovery.
 pub(crate) async fn wait(client: &Client, metrics: &Metrics) {
     let mut logged = None;
@@ -32,17 +35,43 @@ pub(crate) async fn wait(client: &Client, metrics: &Metrics) {
     }
 }
 
-async fn missing(client: &Client) -> kube::Result<Vec<String>> {
-    let served = match client
+/// Returns when the API server serves BrokerBackups. All else works without them, because an
+/// upgrade of the operator need not include the definitions.
+pub(crate) async fn wait_for_backups(client: &Client) {
+    let mut is_logged = false;
+    loop {
+        let plural = BrokerBackup::plural(&());
+        match served(client).await {
+            Ok(served) if served.iter().any(|resource| resource.name == plural) => return,
+            Ok(_) if !is_logged => {
+                let missing = BrokerBackup::crd_name();
+                tracing::warn!(
+                    missing,
+                    "no backups are taken until the definition is installed"
+                );
+                is_logged = true;
+            }
+            Ok(_) | Err(_) => {}
+        }
+        tokio::time::sleep(BACKUPS_PERIOD).await;
+    }
+}
+
+async fn served(client: &Client) -> kube::Result<Vec<APIResource>> {
+    match client
         .list_api_group_resources(&format!("{GROUP}/{VERSION}"))
         .await
     {
-        Ok(list) => list.resources,
+        Ok(list) => Ok(list.resources),
         // For an unknown group, the API server answers without a `Status`, so only the HTTP code
         // shows the reason.
-        Err(kube::Error::Api(status)) if status.code == 404 => Vec::new(),
-        Err(error) => return Err(error),
-    };
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
+
+async fn missing(client: &Client) -> kube::Result<Vec<String>> {
+    let served = served(client).await?;
     let ours = [
         (BrokerCluster::plural(&()), BrokerCluster::crd_name()),
         (Queue::plural(&()), Queue::crd_name()),

@@ -29,8 +29,10 @@ use crate::scope::Scope;
 use crate::topology::Departures;
 use crate::watches::stores;
 
+mod backups;
 mod broker;
 
+pub(crate) use backups::FakeBackups;
 pub(crate) use broker::FakeBroker;
 
 pub(crate) const CLUSTER_ID: &str = "id0";
@@ -177,6 +179,7 @@ pub(crate) fn context(api: &Api, control_port: u16, queues: &[Value]) -> (Contex
     let client = api.client();
     let context = Context {
         brokers: Arc::new(Nobody),
+        backups: Arc::new(FakeBackups::default()),
         access: Access::new(client.clone(), Arc::new(Nobody), Scope::All),
         events: EventPublisher::new(client.clone(), "test"),
         client,

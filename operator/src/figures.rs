@@ -31,6 +31,7 @@ pub(crate) use door::Door;
 pub(crate) use findings::named;
 pub(crate) use findings::{Findings, kind_of};
 pub(crate) use rounded::Figures;
+pub(crate) use rounded::bytes as rounded_bytes;
 pub(crate) use samples::Samples;
 
 use crate::context::{Context, Guarded};

@@ -14,6 +14,9 @@ pub const APPLIED_HASH: &str = "millrace.dev/applied-hash";
 /// Annotation of broker pods: a hash of the pod template and of the settings that the broker
 /// started with.
 pub const TEMPLATE_HASH: &str = "millrace.dev/template-hash";
+/// Annotation of broker pods that were created to restore a backup: a hash of `spec.restore` and of
+/// the version of its Secret.
+pub const RESTORE_HASH: &str = "millrace.dev/restore-hash";
 
 /// Annotation of claims: the id of the node whose disk it is. Set once that node belongs to the
 /// cluster.

@@ -38,7 +38,7 @@ pub mod condition {
             "The operator is changing the cluster.";
         STORAGE_OK = "StorageOK", "BrokerCluster",
             "Every disk has the size that it should, and free space.";
-        SYNCED = "Synced", "all",
+        SYNCED = "Synced", "BrokerCluster, Queue, Topic",
             "The brokers have applied the newest generation; on a BrokerCluster, that of all its \
              queues and topics.";
         DRAINED = "Drained", "Queue",
@@ -280,9 +280,8 @@ reasons! {
         "";
 
     CLUSTER_NOT_FOUND = "ClusterNotFound", [READY, SYNCED, DRAINED],
-        "The BrokerCluster that a Queue or Topic belongs to does not exist, or the namespace has \
-         none.",
-        "Create it, or correct `spec.clusterRef`.";
+        "The BrokerCluster that a resource belongs to does not exist, or the namespace has none.",
+        "Create it, or correct `spec.clusterRef`, or `spec.cluster` of a BrokerBackup.";
     CLUSTER_AMBIGUOUS = "ClusterAmbiguous", [READY, SYNCED, DRAINED],
         "The namespace has several BrokerClusters, and `spec.clusterRef` names none of them.",
         "Set `spec.clusterRef`. One that has messages returns to its cluster when that is the only \
@@ -328,6 +327,46 @@ reasons! {
         "So many resources were deleted at once that their queues and topics are kept until you \
          confirm it.",
         "Run the command in the message, or create the resources again.";
+
+    BACKED_UP = "BackedUp", [READY],
+        "A BrokerBackup has a backup, and nothing is in the way of the next one. Also the event of \
+         each backup.",
+        "";
+    BACKING_UP = "BackingUp", [READY],
+        "A backup is being taken. `Ready` is false until the first one is complete.",
+        "";
+    BACKUP_WAITING = "BackupWaiting", [READY],
+        "A backup is due, and waits for another one of the same cluster.",
+        "";
+    BACKUP_FAILED = "BackupFailed", [READY],
+        "The last attempt to take a backup failed. Also the event of each such attempt.",
+        "The message has the cause, and `status.nextAt` the time of the next attempt.";
+    PRUNE_FAILED = "PruneFailed", [READY],
+        "The backup is complete, but older ones could not be deleted.",
+        "The message has the cause. The brokers try again after the next backup.";
+    SUSPENDED = "Suspended", [READY],
+        "A BrokerBackup has `spec.suspend`, so no backups are taken.",
+        "";
+    SECRET_UNUSABLE = "SecretUnusable", [READY, PROGRESSING, STABLE],
+        "The Secret with the credentials of a bucket is missing, or lacks a key.",
+        "Correct what the message names. The operator notices it within seconds.";
+    BUCKET_UNUSABLE = "BucketUnusable", [READY],
+        "The brokers cannot write, read and delete an object in the bucket.",
+        "The message has the cause. Check the URL, the endpoint and the Secret, and that no \
+         NetworkPolicy stops connections from the brokers to the bucket.";
+    RESTORING = "Restoring", [READY, PROGRESSING, STABLE],
+        "The cluster is being founded from the backup in `spec.restore`.",
+        "";
+    RESTORE_FAILED = "RestoreFailed", [READY, PROGRESSING, STABLE],
+        "The backup in `spec.restore` cannot be restored. No empty cluster is founded in its place.",
+        "Correct what the message names; the brokers try again by themselves.";
+    RESTORE_IGNORED = "RestoreIgnored", [WARNING],
+        "`spec.restore` has no effect, because the cluster was founded before.",
+        "Remove it, or restore to a new BrokerCluster with new claims.";
+    HELD = "Held", [READY],
+        "The cluster was restored with `hold`: deliveries, expiry, retention and backups are \
+         stopped.",
+        "Set `spec.restore.hold` to `false`, or run `kubectl millrace resume --all`.";
 
     RESTARTING_POD = "RestartingPod", [],
         "The operator deletes a broker pod so that it starts with new settings.",

@@ -22,7 +22,7 @@ const NONE: &[&str] = &[];
 pub const OPERATOR: &[Rule] = &[
     Rule {
         group: "millrace.dev",
-        resources: &["brokerclusters"],
+        resources: &["brokerclusters", "brokerbackups"],
         names: NONE,
         verbs: &["get", "list", "watch"],
         reason: "reads what is declared; never writes a spec",
@@ -36,7 +36,12 @@ pub const OPERATOR: &[Rule] = &[
     },
     Rule {
         group: "millrace.dev",
-        resources: &["brokerclusters/status", "queues/status", "topics/status"],
+        resources: &[
+            "brokerclusters/status",
+            "brokerbackups/status",
+            "queues/status",
+            "topics/status",
+        ],
         names: NONE,
         verbs: &["patch"],
         reason: "reports",
@@ -82,7 +87,8 @@ pub const OPERATOR: &[Rule] = &[
         names: NONE,
         verbs: &["get", "list", "watch", "create", "delete"],
         reason: "control token and authority of a cluster: made once, never changed; deletes an \
-                 authority that is replaced, or whose disks go; watches labelled access keys",
+                 authority that is replaced, or whose disks go; watches labelled access keys; \
+                 reads the credentials of a bucket",
     },
     Rule {
         group: "networking.k8s.io",

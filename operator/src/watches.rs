@@ -22,16 +22,16 @@ use kube::api::PartialObjectMeta;
 use kube::runtime::reflector::store::Writer;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
-use millrace_crds::{BrokerCluster, Queue, Topic};
+use millrace_crds::{BACKUP_REQUEST, BrokerBackup, BrokerCluster, Queue, Topic};
 use serde::de::DeserializeOwned;
 
 use crate::bells::Bells;
 use crate::context::{Guarded, Reports, Stores};
 use crate::figures::Samples;
-use crate::labels;
 use crate::metrics::Metrics;
 use crate::names::ClusterKey;
 use crate::scope::Scope;
+use crate::{definitions, labels};
 
 mod access_keys;
 mod funnel;
@@ -44,25 +44,28 @@ pub(crate) struct Writers {
     pub(crate) clusters: Writer<Guarded<BrokerCluster>>,
     pub(crate) queues: Writer<Guarded<Queue>>,
     pub(crate) topics: Writer<Guarded<Topic>>,
+    pub(crate) backups: Writer<Guarded<BrokerBackup>>,
     pub(crate) access_keys: Writer<Secret>,
 }
 
 /// Creates empty watch caches with their writing ends.
 pub(crate) fn stores(scope: Scope) -> (Stores, Writers) {
     let (clusters, queues, topics) = (Writer::default(), Writer::default(), Writer::default());
-    let access_keys = Writer::default();
+    let (backups, access_keys) = (Writer::default(), Writer::default());
     let stores = Stores {
         scope,
         namespaces: Arc::default(),
         clusters: clusters.as_reader(),
         queues: queues.as_reader(),
         topics: topics.as_reader(),
+        backups: backups.as_reader(),
         access_keys: access_keys.as_reader(),
     };
     let writers = Writers {
         clusters,
         queues,
         topics,
+        backups,
         access_keys,
     };
     (stores, writers)
@@ -85,6 +88,7 @@ impl Watches {
         let mut all: Vec<BoxFuture<'_, ()>> = vec![
             namespaces::labels(Arc::clone(&watches)).boxed(),
             access_keys::secrets(&watches, writers.access_keys).boxed(),
+            watches.backups(writers.backups).boxed(),
             watches.resources(writers.clusters, |w, namespace, name, news| {
                 let key = ClusterKey::new(namespace, name);
                 if news == What::Status {
@@ -120,6 +124,18 @@ impl Watches {
             ]);
         }
         futures::future::join_all(all).await;
+    }
+
+    /// Watches the BrokerBackups once they are defined, which may be after an upgrade of the
+    /// operator.
+    async fn backups(self: &Arc<Self>, writer: Writer<Guarded<BrokerBackup>>) {
+        definitions::wait_for_backups(&self.client).await;
+        let watch = self.resources(writer, |w, namespace, name, news| {
+            if news == What::Object {
+                w.bells.backup_changed(namespace, name, &w.stores);
+            }
+        });
+        watch.await;
     }
 
     fn api<K>(&self, part: Option<&str>) -> Api<K>
@@ -304,6 +320,7 @@ struct Version {
     /// Value of [`labels::OPERATOR`], by which a cluster is handed over.
     operator: Option<String>,
     word: Option<String>,
+    backup_request: Option<String>,
 }
 
 impl News {
@@ -345,6 +362,7 @@ impl News {
             generation: meta.generation,
             operator: object.annotations().get(labels::OPERATOR).cloned(),
             word: object.annotations().get(labels::CONFIRM_REMOVAL).cloned(),
+            backup_request: object.annotations().get(BACKUP_REQUEST).cloned(),
         };
         let before = self.seen.insert(place, version.clone());
         if before == Some(version) {

@@ -39,6 +39,8 @@ use crate::cluster::facts::{
 };
 use crate::names;
 
+mod backups;
+
 /// Upper bound of an answer. 256 shards on nine nodes take a few tens of kilobytes.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 

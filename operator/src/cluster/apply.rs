@@ -19,7 +19,7 @@ use super::observe::token;
 use super::plan::{Plan, Record, Source, Step, replied};
 use super::status::recorded;
 use super::write_status;
-use crate::brokers::{Unanswered, addresses, first};
+use crate::brokers::{Unanswered, addresses, first, first_reply};
 use crate::context::Context;
 use crate::events::Note;
 use crate::names::FIELD_MANAGER;
@@ -109,7 +109,7 @@ pub(crate) async fn apply(
             | Step::DeleteClaim { .. } => {
                 on_claim(ctx, cluster, desired, &step).await.map_err(api)?;
             }
-            Step::Bootstrap { .. } | Step::Steer { .. } | Step::Recover(_) => {
+            Step::Bootstrap { .. } | Step::Steer { .. } | Step::Recover(_) | Step::Resume => {
                 let done = on_brokers(ctx, desired, observed, &step).await;
                 let record = done.map_err(|source| ApplyError::Broker {
                     what: what.clone(),
@@ -266,6 +266,15 @@ async fn on_brokers(
             bootstrap(ctx, desired, observed, pod, founding).await?;
         }
         Step::Steer { act, node_id } => steer(ctx, desired, observed, *act, node_id).await?,
+        Step::Resume => {
+            let (token, all) = (
+                control_token(ctx, desired).await?,
+                addresses(&observed.pods),
+            );
+            let resumed = first_reply(&all, |at| ctx.backups.resume(at, &token)).await;
+            resumed.map_err(|refusal| Unanswered(refusal.to_string()))?;
+            tracing::info!(cluster = %desired.key, "hold has ended");
+        }
         Step::Recover(source) => {
             let record = recover(ctx, desired, observed, source.as_ref()).await?;
             return Ok(Some(record));

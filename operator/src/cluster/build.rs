@@ -8,6 +8,7 @@ mod config;
 mod listeners;
 mod network;
 mod pod;
+mod restore;
 mod services;
 mod spread;
 mod stateful_set;

@@ -11,7 +11,7 @@ use millrace_crds::BrokerCluster;
 
 use super::desired::{ClusterId, NODES_MAX};
 use super::facts::{Claim, Platform, References, Running, TokenKeys};
-use super::{build, client_authorities, platform};
+use super::{build, client_authorities, platform, restore};
 use crate::names::ClusterKey;
 use crate::{hash, labels, names};
 
@@ -53,12 +53,14 @@ pub(super) async fn dereference(
         None => running_pod(client, &key).await?,
     };
     let chosen = cluster.spec.pod.security_context.as_ref();
+    let claims = claims(client, &key, asked).await?;
     Ok(References {
+        restore_secret: restore::secret(client, cluster, &claims).await?,
         platform: Platform {
             domain: None,
             assigns_ids: platform::assigns_ids(client, chosen, pod.as_ref()).await?,
         },
-        claims: claims(client, &key, asked).await?,
+        claims,
         stateful_set_id: set.as_ref().and_then(template_id),
         running: pod.as_ref().and_then(running),
         fresh_id: fresh_id.expect("hexadecimal digits make an id"),

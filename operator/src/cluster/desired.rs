@@ -11,12 +11,13 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use millrace_crds::{
-    ClientService, Keeping, Listeners, NetworkRules, NodeCertificates, Reconcile, Recover, Size,
-    Spread, UpdateStrategy,
+    ClientService, Keeping, Listeners, NetworkRules, NodeCertificates, Reconcile, Recover, Restore,
+    Size, Spread, UpdateStrategy,
 };
 
 use super::admission::Admission;
 use super::facts::Platform;
+use super::restore::Beginning;
 use super::windows::Windows;
 use crate::names::ClusterKey;
 
@@ -165,6 +166,10 @@ pub struct Desired {
     pub replace_nodes: Vec<String>,
     /// The order to continue from one broker after the loss of a majority.
     pub recover: Option<Recover>,
+    /// The backup that the spec names, whether or not it has an effect.
+    pub restore: Option<Restore>,
+    /// Whether the cluster is to be founded from that backup.
+    pub beginning: Beginning,
     /// Whether the pods tell the brokers the ids of their volumes.
     pub tells_volume: bool,
     /// Whether the pods tell the brokers their zones before Kubernetes 1.35, too.

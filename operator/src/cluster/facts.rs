@@ -13,6 +13,7 @@ use serde_json::Value;
 use super::certificates::{Certificate, Certificates};
 use super::desired::{ClusterId, Desired};
 use super::object::Kind;
+use super::restore::{RestoreFacts, RestoreSecret};
 
 pub use super::claim::{Claim, Volume};
 pub use super::refusals::Refusal;
@@ -40,6 +41,8 @@ pub struct References {
     pub undecided: Option<std::collections::BTreeSet<String>>,
     /// Habits of the Kubernetes cluster.
     pub platform: Platform,
+    /// The Secret of `spec.restore`, while the cluster is not founded.
+    pub restore_secret: RestoreSecret,
 }
 
 /// What differs between Kubernetes clusters.
@@ -117,6 +120,8 @@ pub struct Observed {
     pub asked: Option<ReplicationWish>,
     /// Certificates of the brokers and their authority. Empty if no broker can have one.
     pub certificates: Certificates,
+    /// What the brokers report of a restore. Empty for a cluster without one.
+    pub restore: RestoreFacts,
     /// Status as last written; `None` for a new cluster.
     pub status: Option<BrokerClusterStatus>,
 }
@@ -398,6 +403,8 @@ pub struct Pod {
     pub created_at: Option<Timestamp>,
     /// Hash of the template and settings that the pod was created with.
     pub template_hash: Option<String>,
+    /// Value of [`crate::labels::RESTORE_HASH`].
+    pub restore_hash: Option<String>,
     /// Time of the last `kubectl rollout restart` before the pod was created.
     pub restarted_at: Option<String>,
     /// Image that the pod was created with.

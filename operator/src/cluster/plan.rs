@@ -29,6 +29,7 @@ mod pending;
 mod recover;
 mod refresh;
 mod replace;
+mod restore;
 mod roll;
 mod shrink;
 mod volumes;
@@ -162,6 +163,8 @@ pub enum Step {
     /// Orders shards to continue without a majority: from this broker alone or, with `None`, each
     /// from its latest copy.
     Recover(Option<Source>),
+    /// Ends the hold of a restored cluster.
+    Resume,
     /// Deletes an object that the cluster should not have any more.
     Delete {
         /// Kind of the object.
@@ -347,6 +350,7 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     }
     plan.steps
         .extend(certificates::certificates(desired, observed));
+    plan.steps.extend(restore::resume(desired, observed));
     let mut plan = hold::consent(desired, observed, plan);
     // These steps change nothing of the cluster, so they are also done while the cluster is paused.
     // A starting broker waits for the id of its volume.
@@ -366,7 +370,8 @@ fn is_budget(step: &Step) -> bool {
 fn sized(desired: &Desired, observed: &Observed) -> Plan {
     let disks = desired.with_disks(first(desired, observed));
     let objects = build::objects_while(&disks, evictions::evictions(desired, observed));
-    if let Some(waiting) = obstacle(desired, observed, &objects) {
+    let obstacle = obstacle(desired, observed, &objects);
+    if let Some(waiting) = obstacle.or_else(|| restore::obstacle(desired, observed)) {
         return Plan::waiting(waiting);
     }
     let mut steps: Vec<Step> = pin(desired, observed.status.as_ref()).into_iter().collect();
@@ -398,6 +403,7 @@ fn sized(desired: &Desired, observed: &Observed) -> Plan {
     let next = match founding::stage(desired, observed) {
         founding::FoundingStage::Founded => founded(desired, observed),
         founding::FoundingStage::Due(steps) => Plan::of(steps),
+        founding::FoundingStage::Restoring(plan) => plan,
         // The brokers may be waiting for a change of the pod template.
         founding::FoundingStage::Waiting(waiting) => {
             let mut plan = roll::roll(desired, observed);

@@ -20,6 +20,7 @@ use super::facts::Observed;
 use super::machines;
 use super::observe::observe;
 use super::plan::{HELD, Waiting, plan};
+use super::restore;
 use super::size::size;
 use super::status::{Inputs, Outcome, expiring, status};
 use super::validate::{Invalid, validate};
@@ -246,6 +247,8 @@ async fn steps(
         let machines = machines::read(&ctx.client, desired, &observed.pods).await;
         observed.machines = machines.map_err(ReconcileError::Observe)?;
     }
+    let restore = restore::observe(&ctx.client, &*ctx.backups, desired, observed).await;
+    observed.restore = restore.map_err(ReconcileError::Observe)?;
     ctx.access.attend(desired, &observed.pods);
     if size(desired, observed) > desired.replicas {
         observed.asked = declared(ctx, &desired.key).most_copies();
@@ -302,8 +305,13 @@ fn next(outcome: &Outcome, after: &BrokerClusterStatus, opening: Option<Duration
     // No event reports that the brokers have taken over a new authority.
     let authority = after.authority.as_ref();
     let changes_authority = authority.is_some_and(|authority| authority.step.is_some());
+    // Nor that a command has ended the hold.
+    let is_held = after
+        .restore
+        .as_ref()
+        .is_some_and(|it| it.held == Some(true));
     match (*changed, is_waiting) {
-        (false, false) if stable && !changes_authority => RESYNC,
+        (false, false) if stable && !changes_authority && !is_held => RESYNC,
         (false, false) => UNSTABLE,
         _ => SOON,
     }
@@ -355,6 +363,7 @@ fn previous(live: &DynamicObject) -> BrokerClusterStatus {
         image: pinned("image"),
         auth_mode: serde_json::from_value(status["authMode"].clone()).ok(),
         operator: pinned("operator"),
+        restore: serde_json::from_value(status["restore"].clone()).ok(),
         ..BrokerClusterStatus::default()
     })
 }
@@ -457,6 +466,8 @@ async fn announce(
     let expected = [
         reasons::STARTING,
         reasons::FOUNDING,
+        reasons::RESTORING,
+        reasons::HELD,
         reasons::RESTARTING,
         reasons::POD_STOPPING,
     ];

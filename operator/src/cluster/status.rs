@@ -21,6 +21,7 @@ mod certificates;
 mod crew;
 mod nodes;
 mod orphans;
+mod restore;
 mod storage;
 mod verdicts;
 
@@ -113,6 +114,10 @@ pub fn status(inputs: Inputs<'_>, now: Timestamp) -> BrokerClusterStatus {
             .filter(|level| *level > 0)
             .and_then(|level| i32::try_from(level).ok());
         status.feature_level = level.or(status.feature_level);
+    }
+    status.restore = restore::restore(inputs);
+    if let (Some(founding), Some(shards)) = (&mut status.founding, restore::shards(inputs)) {
+        founding.shards = shards;
     }
     if let Outcome::Done { pending, .. } = inputs.outcome {
         status.pending.clone_from(pending);

@@ -17,6 +17,7 @@ use super::admission::{access_file, admission};
 use super::client_objects;
 use super::desired::{ClusterId, Desired, Disk, Expansion, Image, NODES_MAX};
 use super::facts::{References, Running};
+use super::restore::{Beginning, is_restored};
 use super::windows::Windows;
 use crate::names::{CLUSTER_NAME_BYTES_MAX, ClusterKey};
 use crate::{names, reasons};
@@ -96,7 +97,7 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
         image,
         replicas: replicas(spec)?,
         replication: spec.config.replication,
-        shards: spec.config.shards,
+        shards: shards(cluster),
         disk: disk(&spec.storage)?,
         resources: resources(&with_defaults(&spec.resources, running)?)?,
         settings: settings(spec)?,
@@ -133,12 +134,21 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
             .map_err(|problem| field("spec.update.windows", problem))?,
         replace_nodes: spec.replace_nodes.clone(),
         recover: spec.recover.clone(),
+        restore: spec.restore.clone(),
+        beginning: Beginning::of(cluster, &references.claims, &references.restore_secret),
         tells_volume: tells_volume(spec, running),
         tells_zone: running.is_none_or(|running| running.tells_zone),
         platform: references.platform.clone(),
         reconcile: spec.reconcile,
         key,
     })
+}
+
+/// A restored cluster has the shards of its backup, whatever the spec says.
+fn shards(cluster: &BrokerCluster) -> u32 {
+    let status = cluster.status.as_ref().filter(|it| is_restored(Some(it)));
+    let founded = status.and_then(|it| u32::try_from(it.founding.as_ref()?.shards).ok());
+    founded.unwrap_or(cluster.spec.config.shards)
 }
 
 /// Files from annotations change the pod template, so running brokers get them together with

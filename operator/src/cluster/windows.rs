@@ -1,12 +1,10 @@
 //! The maintenance windows of a cluster: when the operator may disrupt brokers that serve. Pure;
 //! the caller passes the time.
 
-use chrono::DateTime;
-use chrono_tz::Tz;
-use croner::Cron;
-use croner::parser::{CronParser, Seconds, Year};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use millrace_crds::Window;
+
+use crate::schedule::Schedule;
 
 /// The maintenance windows of a cluster. Without any, disruptions are always allowed.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -15,18 +13,14 @@ pub struct Windows(Vec<Recurring>);
 /// A window that opens by a cron schedule and stays open for `duration`.
 #[derive(Clone, Debug, PartialEq)]
 struct Recurring {
-    schedule: Cron,
-    time_zone: Tz,
+    schedule: Schedule,
     duration: SignedDuration,
 }
 
 impl Recurring {
     /// When the window first opens after a given time; `None` if it never does.
     fn begins(&self, after: Timestamp) -> Option<Timestamp> {
-        let after = DateTime::from_timestamp(after.as_second(), 0)?;
-        let after = after.with_timezone(&self.time_zone);
-        let next = self.schedule.find_next_occurrence(&after, false).ok()?;
-        Timestamp::from_second(next.timestamp()).ok()
+        self.schedule.next_after(after)
     }
 
     fn is_open(&self, now: Timestamp) -> bool {
@@ -67,22 +61,10 @@ fn parse(written: &Window) -> Result<Recurring, String> {
     } = written;
     let wrong = |why: &dyn std::fmt::Display| format!("{schedule:?} in {time_zone}: {why}");
     let duration = duration.duration().map_err(|error| wrong(&error))?;
-    let parser = CronParser::builder();
-    let parser = parser.seconds(Seconds::Disallowed).year(Year::Disallowed);
-    let window = Recurring {
-        schedule: parser
-            .build()
-            .parse(schedule)
-            .map_err(|error| wrong(&error))?,
-        time_zone: time_zone
-            .parse()
-            .map_err(|error: chrono_tz::ParseError| wrong(&error))?,
+    Ok(Recurring {
+        schedule: Schedule::parse(schedule, time_zone)?,
         duration: SignedDuration::try_from(duration).map_err(|error| wrong(&error))?,
-    };
-    match window.begins(Timestamp::UNIX_EPOCH) {
-        Some(_) => Ok(window),
-        None => Err(wrong(&"never comes")),
-    }
+    })
 }
 
 #[cfg(test)]

@@ -130,7 +130,8 @@ pub(super) fn count(number: u64) -> String {
     quantity(number, 1000, &["", "k", "M", "G", "T", "P", "E"])
 }
 
-fn bytes(number: u64) -> String {
+/// A number of bytes as a quantity with two digits.
+pub(crate) fn bytes(number: u64) -> String {
     quantity(number, 1024, &["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"])
 }
 

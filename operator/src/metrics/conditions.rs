@@ -86,6 +86,12 @@ impl ConditionGauges {
                 found,
             );
         }
+        for it in stores.backups.state() {
+            let status = it.0.as_ref().ok().map(|it| it.status.as_ref());
+            let found = status.map(|it| it.map_or(&[][..], |it| &it.conditions[..]));
+            let tenant = it.meta().namespace.as_deref();
+            count(&mut resources, tenant, "BrokerBackup", found);
+        }
         set(&self.resources, "kind", resources);
         set(&self.clusters, "broker_cluster", clusters);
     }

@@ -22,6 +22,7 @@ mod plans;
 mod reason_list;
 mod recoveries;
 mod replacements;
+mod restores;
 mod rolls;
 mod shrinks;
 mod sizes;

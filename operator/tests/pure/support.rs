@@ -48,6 +48,7 @@ pub(crate) fn claimless() -> References {
         tenants: [].into(),
         undecided: None,
         platform: Default::default(),
+        restore_secret: Default::default(),
     }
 }
 
@@ -269,6 +270,7 @@ pub(crate) fn words(plan: &Plan) -> Vec<String> {
         Step::Refresh { pod, .. } => format!("refresh {pod}"),
         Step::Recover(Some(source)) => format!("recover {} {}", source.pod, source.node_id),
         Step::Recover(None) => "restore".to_owned(),
+        Step::Resume => "resume".to_owned(),
         Step::Steer { act, node_id } => format!("{} {node_id}", act.verb()),
         Step::Record(Record::Authority(authority)) => {
             let step = authority.step.as_deref().unwrap_or("authority");

@@ -4,11 +4,13 @@
 
 use k8s_openapi::api::core::v1::ConfigMap;
 
-use super::meta;
+use super::{meta, restore};
 use crate::cluster::desired::Desired;
 
 pub(super) fn config_map(desired: &Desired) -> ConfigMap {
+    let restore = restore::settings(desired);
     let all = desired.settings.iter().chain(&desired.live_settings);
+    let all = all.chain(&restore);
     ConfigMap {
         metadata: meta(desired, desired.key.config_map()),
         data: Some(

@@ -17,7 +17,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::{listeners, spread};
+use super::{listeners, restore, spread};
 use crate::cluster::desired::Desired;
 use crate::{hash, labels, names};
 
@@ -74,6 +74,7 @@ pub(super) fn template(desired: &Desired) -> PodTemplateSpec {
         .annotations
         .get_or_insert_default()
         .insert(labels::TEMPLATE_HASH.to_owned(), hash);
+    restore::add_to(&mut template, desired);
     template
 }
 
@@ -361,7 +362,7 @@ fn unless_false(read_only: Option<bool>) -> Option<bool> {
 }
 
 /// A volume with these keys of a Secret as files, readable by the broker's group.
-fn secret(volume: &str, name: String, keys: &[&str]) -> Volume {
+pub(super) fn secret(volume: &str, name: String, keys: &[&str]) -> Volume {
     Volume {
         name: volume.to_owned(),
         secret: Some(SecretVolumeSource {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use millrace_crds::{FounderStatus, FoundingStatus};
 
-use super::{Record, Step, Waiting};
+use super::{Plan, Record, Step, Waiting, restore};
 use crate::cluster::desired::Desired;
 use crate::cluster::facts::{Observed, Pod, Said};
 use crate::reasons;
@@ -20,6 +20,8 @@ pub(super) enum FoundingStage {
     Founded,
     /// These steps come next.
     Due(Vec<Step>),
+    /// A broker restores the backup that the cluster is founded from.
+    Restoring(Plan),
     /// The founding waits for brokers that do not answer or belong to another cluster.
     Waiting(Waiting),
 }
@@ -28,6 +30,9 @@ pub(super) enum FoundingStage {
 pub(super) fn stage(desired: &Desired, observed: &Observed) -> FoundingStage {
     if let Some(waiting) = strangers(desired, observed) {
         return FoundingStage::Waiting(waiting);
+    }
+    if let Some(stage) = restore::stage(desired, observed) {
+        return stage;
     }
     let recorded = observed.status.as_ref().and_then(|s| s.founding.as_ref());
     match recorded {
@@ -81,6 +86,17 @@ fn strangers(desired: &Desired, observed: &Observed) -> Option<Waiting> {
 
 /// Begins the founding if every wanted broker answers and has an empty disk.
 fn begin(desired: &Desired, observed: &Observed) -> FoundingStage {
+    let founding = match record(desired, observed) {
+        Ok(founding) => founding,
+        Err(waiting) => return FoundingStage::Waiting(waiting),
+    };
+    let mut steps = vec![Step::Record(Record::Founding(founding.clone()))];
+    steps.extend(tell(observed, &founding));
+    FoundingStage::Due(steps)
+}
+
+/// The founding record for the wanted brokers, or why there can be none yet.
+pub(super) fn record(desired: &Desired, observed: &Observed) -> Result<FoundingStatus, Waiting> {
     let mut founders = Vec::new();
     let mut missing = Vec::new();
     for ordinal in 0..desired.replicas {
@@ -94,7 +110,7 @@ fn begin(desired: &Desired, observed: &Observed) -> FoundingStage {
         }
     }
     if !missing.is_empty() {
-        return FoundingStage::Waiting(Waiting {
+        return Err(Waiting {
             reason: reasons::FOUNDING,
             message: format!(
                 "{} brokers are to found the cluster; waiting until these answer: {}",
@@ -103,15 +119,12 @@ fn begin(desired: &Desired, observed: &Observed) -> FoundingStage {
             ),
         });
     }
-    let founding = FoundingStatus {
+    Ok(FoundingStatus {
         shards: i32::try_from(desired.shards).unwrap_or(i32::MAX),
         replication: i32::try_from(desired.replication).unwrap_or(i32::MAX),
         founders,
         done: false,
-    };
-    let mut steps = vec![Step::Record(Record::Founding(founding.clone()))];
-    steps.extend(tell(observed, &founding));
-    FoundingStage::Due(steps)
+    })
 }
 
 /// Sends the recorded founding to founders that do not have it, and completes it when all do.

@@ -288,6 +288,8 @@ fn why(desired: &Desired, observed: &Observed, pod: &Pod) -> String {
         format!("its image changes from {} to {image}", pod.image)
     } else if Wanted::of(desired, observed).is_restarted(pod) {
         "kubectl rollout restart was called".to_owned()
+    } else if pod.template_hash == Some(crate::cluster::build::template_hash(desired)) {
+        "spec.restore or its Secret changed".to_owned()
     } else {
         "its settings or its pod template changed".to_owned()
     }

@@ -253,6 +253,7 @@ fn three_pods(status: &serde_json::Value) -> FakeApi {
         tenants: [].into(),
         undecided: None,
         platform: Default::default(),
+        restore_secret: Default::default(),
     };
     let desired = validate(&parsed, references).unwrap();
     for object in build::objects(&desired) {

@@ -4,7 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use millrace_crds::OperationStatus;
 
 use super::crew::{Crew, crew};
-use super::{Inputs, Outcome, certificates, storage};
+use super::{Inputs, Outcome, certificates, restore, storage};
 use crate::cluster::facts::PodTrouble;
 use crate::cluster::listeners;
 use crate::cluster::plan::{
@@ -102,6 +102,10 @@ fn ready(inputs: Inputs<'_>, operation: Option<&OperationStatus>) -> Verdict {
             &format!("pod {pod} restarts: {message}"),
         );
     }
+    if restore::is_under_way(inputs) {
+        let message = "the brokers start, and serve when every shard has its replicas";
+        return refuse(reasons::RESTORING, message);
+    }
     if crew.voters > 1 {
         let message = format!("too few for a majority: {}", crew.shortage());
         return refuse(reasons::NO_QUORUM, &message);
@@ -163,6 +167,9 @@ fn needs_a_person(inputs: Inputs<'_>) -> Option<(&'static str, String)> {
     let disks = storage::verdict(inputs);
     if disks.reason == reasons::DISK_FULL {
         return Some((reasons::DISK_FULL, disks.message));
+    }
+    if let Some(hold) = restore::hold(inputs) {
+        return Some(hold);
     }
     let held_back = inputs.report?.frozen.as_ref()?;
     (held_back.reason == reasons::REMOVAL_UNCONFIRMED)
@@ -283,6 +290,7 @@ fn warnings(inputs: Inputs<'_>) -> Vec<(&'static str, String)> {
             warnings.push((reasons::RECOVERY_REFUSED, objection));
         }
     }
+    warnings.extend(restore::warning(inputs));
     warnings.extend(certificates::warnings(inputs, desired));
     warnings.extend(desired.admission.warnings());
     let observed = inputs.observed;

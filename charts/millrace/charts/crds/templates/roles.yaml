@@ -43,3 +43,56 @@ rules:
 - apiGroups: [""]
   resources: [pods/portforward]
   verbs: [get, create]
+{{- /*
+A BrokerBackup makes the operator use a Secret, and sends all messages of a cluster to a place that its author
+chooses. The control token allows the same, so the author has to be able to read both Secrets.
+*/}}
+{{- if ne (toString .Values.checkBackupAuthors) "false" }}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: backup-authors.millrace.dev
+  annotations:
+    helm.sh/resource-policy: keep
+  labels:
+    {{- include "crds.labels" $ | nindent 4 }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiGroups: [millrace.dev]
+      apiVersions: ["*"]
+      operations: [CREATE, UPDATE]
+      resources: [brokerbackups]
+  matchConditions:
+  - name: source-target-or-retention-changes
+    expression: >-
+      oldObject == null || object.spec.cluster != oldObject.spec.cluster || object.spec.to != oldObject.spec.to ||
+      (has(object.spec.keep) && (!has(oldObject.spec.keep) || object.spec.keep != oldObject.spec.keep))
+  validations:
+  - expression: >-
+      authorizer.group('').resource('secrets').namespace(request.namespace)
+      .name(object.spec.cluster.name + '-control').check('get').allowed()
+    reason: Forbidden
+    messageExpression: >-
+      'a backup has all messages of the cluster, so its author needs the right to get the Secret ' +
+      object.spec.cluster.name + '-control'
+  - expression: >-
+      !has(object.spec.to.secretName) || authorizer.group('').resource('secrets').namespace(request.namespace)
+      .name(object.spec.to.secretName).check('get').allowed()
+    reason: Forbidden
+    message: the author of a BrokerBackup needs the right to get the Secret in spec.to.secretName
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: backup-authors.millrace.dev
+  annotations:
+    helm.sh/resource-policy: keep
+  labels:
+    {{- include "crds.labels" $ | nindent 4 }}
+spec:
+  policyName: backup-authors.millrace.dev
+  validationActions: [Deny]
+{{- end }}
