@@ -21,6 +21,7 @@ mod placed;
 mod problem;
 mod references;
 mod restored;
+mod refound;
 mod room;
 mod roster;
 mod snapshot;
@@ -71,6 +72,7 @@ pub use history::REMOVED_BINDINGS_MAX;
 pub use placed::{Capacity, Object, ObjectKind};
 pub use problem::{DEAD_LETTER_HOPS_MAX, Problem, ProblemKind};
 pub use references::Reference;
+pub use refound::Refounding;
 pub use roster::{
     Assigned, Founded, Hosting, KnownNode, Leading, NODE_ADDRESSES_MAX, NODES_MAX, NodeAddress,
     NodeFacts, REPLICAS_MAX, REPLICATION_MAX, Registration, Replicas, Report, Role, Roster,

@@ -100,6 +100,7 @@ pub use client_sessions::managing::{
 pub use client_sessions::session::ClientSession;
 pub use consumer::handover::Handover;
 pub use consumer::{Consumer, ConsumerEvent, ConsumerEvents, SettleResults};
+pub use disk::recovery::sole_member;
 pub use groups::beats::{
     BeatReply, FoundTopic, FoundTopics, MemberBeat, OwnedPartition, OwnedPartitions, Presence,
     TopicNames,

@@ -111,13 +111,14 @@ const fn open(error: &OpenError) -> u8 {
 const fn belong(error: &BelongError) -> u8 {
     match error {
         BelongError::Disk(_) => exit::DATA_DIR,
-        BelongError::NoCluster { .. } => exit::USAGE,
+        BelongError::NoCluster { .. } | BelongError::LongSource { .. } => exit::USAGE,
         BelongError::Already { .. }
         | BelongError::NotFounder { .. }
         | BelongError::Founder { .. }
         | BelongError::NoShard { .. }
         | BelongError::NotMember { .. }
         | BelongError::Held { .. }
+        | BelongError::Restoring { .. }
         | BelongError::Retired { .. } => exit::DATA_DIR_FOREIGN,
     }
 }

@@ -7,13 +7,14 @@
 //!
 //! ```text
 //! DIR/lock      DIR/identity  DIR/contents  DIR/incarnation  DIR/peers  DIR/outdated
-//! DIR/reserve
+//! DIR/reserve   DIR/restore
 //! DIR/journal/  DIR/shards/ID/checkpoint-INDEX  DIR/shards/ID/segments/NUMBER.seg  DIR/aside/
 //! ```
 
 mod belonging;
 mod identity;
 mod outdated;
+mod restoring;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,6 +24,7 @@ use millrace_types::{NodeId, ReplicaId, SHARDS_MAX, ShardId};
 
 use self::identity::{HeldReplica, HeldState, Identity};
 use self::outdated::Outdated;
+use self::restoring::RestoreFile;
 use crate::disk::{Disk, Lock};
 use crate::error::{Action, DiskFailure, OpenError, failed};
 
@@ -31,6 +33,7 @@ pub use self::identity::Cluster;
 #[cfg(test)]
 pub(crate) use self::identity::file_of;
 pub use self::outdated::{Reached, RecoveryOrder};
+pub use self::restoring::{RESTORE_TEXT_BYTES_MAX, RestoreRecord};
 
 /// What the caller expects of a directory whose node founds its cluster alone.
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +60,8 @@ struct Inner {
     identity: Mutex<Identity>,
     /// Replicas that must not vote. Locked while the file is replaced, before `identity`.
     outdated: Mutex<Outdated>,
+    /// The content of the file `restore`. Locked while the file is replaced, and alone.
+    restore: Mutex<Option<RestoreFile>>,
     random: Random,
     _lock: Lock,
 }
@@ -75,9 +80,10 @@ impl DataDir {
             io::ErrorKind::WouldBlock => OpenError::Locked { path: path.into() },
             _ => failed(Action::Lock, &lock_path)(error).into(),
         })?;
+        let restore = RestoreFile::read(&*disk, path)?;
         let identity = match identity::read(&*disk, &path.join("identity"))? {
             Some(identity) => {
-                if identity.belongs.is_none() {
+                if identity.belongs.is_none() && !restore.as_ref().is_some_and(RestoreFile::has_shards) {
                     check_empty(&*disk, path)?;
                 }
                 // The process that wrote the file may have been killed before its name was durable.
@@ -89,6 +95,7 @@ impl DataDir {
         let outdated = outdated::read(&*disk, path)?;
         Ok(Self(Arc::new(Inner {
             outdated: Mutex::new(outdated),
+            restore: Mutex::new(restore),
             disk,
             path: path.into(),
             node: identity.node,

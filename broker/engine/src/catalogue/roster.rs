@@ -9,12 +9,13 @@
 mod change;
 mod command;
 mod directory;
+mod refound;
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use millrace_types::{DIRECTORY_LEVEL, LogIndex, NodeId, ReplicaId, SHARDS_MAX, ShardId};
+use millrace_types::{BACKUP_LEVEL, DIRECTORY_LEVEL, LogIndex, NodeId, ReplicaId, SHARDS_MAX, ShardId};
 use serde::{Deserialize, Serialize};
 
 pub use command::{Founded, Registration, RosterCommand, WantedReplica};
@@ -163,9 +164,15 @@ pub struct Roster {
     /// Empty below feature level 3.
     #[serde(skip)]
     directory: Directory,
+    /// After a restore, upper bound of the voters that a shard waits for; 0 once all have theirs.
+    #[serde(skip)]
+    awaited_voters: u32,
 }
 
-numbered! { struct Roster { 1: directory since DIRECTORY_LEVEL } }
+numbered! { struct Roster {
+    1: directory since DIRECTORY_LEVEL,
+    280: awaited_voters since BACKUP_LEVEL,
+} }
 
 impl Target {
     /// Revision of the target; it grows by one with each new target of the shard.

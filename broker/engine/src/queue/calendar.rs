@@ -80,6 +80,12 @@ impl Calendar {
         self.len
     }
 
+    /// Number of messages whose time has come. Looks at all entries.
+    pub(crate) fn count_due(&self, now: Wall) -> u64 {
+        let runs = self.by_first.iter().map(|(_, run)| Appointment::from(*run));
+        runs.filter(|run| run.at <= now).map(|run| run.count).sum()
+    }
+
     /// Adds a message that has no appointment yet.
     pub(crate) fn add(&mut self, offset: Offset, at: Wall, priority: u8) {
         self.len = self.len.saturating_add(1);

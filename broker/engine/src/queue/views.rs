@@ -116,6 +116,12 @@ impl Queue {
         }
     }
 
+    /// Number of messages whose time to live ends by `wall`. Looks at all times of expiry.
+    #[must_use]
+    pub fn expiring_by(&self, wall: Wall) -> u64 {
+        self.ledger.count_expired(wall)
+    }
+
     /// Offset of the first unsettled message; the end of the queue if there is none.
     #[must_use]
     pub fn head(&self) -> Offset {

@@ -201,7 +201,8 @@ impl NodeOptions {
 
     /// Free disk space that the first start needs: the reserves, and a journal with files of the
     /// size that `fit` chooses for such a disk.
-    pub(crate) fn free_bytes_min(&self) -> u64 {
+    #[must_use]
+    pub fn free_bytes_min(&self) -> u64 {
         let checkpoints = self.checkpoint_reserve_bytes();
         let reserves = self.disk_reserve_bytes.saturating_add(checkpoints);
         let file_bytes_min = self.journal.file_bytes.min(JOURNAL_FILE_BYTES_MIN);

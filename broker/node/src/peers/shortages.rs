@@ -5,12 +5,15 @@
 //! A node that is short of disk space reports that again and again to the nodes that lead shards.
 //! If its reports stop, it has room again or cannot be reached; in both cases, its disk is no
 //! reason to refuse publishes. So there is no cost as long as all nodes have room.
+//!
+//! Publishes are also refused while a restored cluster lacks its voters altogether.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use millrace_engine::catalogue::Roster;
 use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
 
 /// Interval at which a node repeats its report that it is short of disk space.
@@ -33,6 +36,7 @@ struct ShortageState {
     short: BTreeMap<NodeId, Short>,
     /// By shard that this node leads: the other nodes that vote.
     voters: BTreeMap<ShardId, Vec<NodeId>>,
+    awaits_replicas: bool,
 }
 
 /// The last report of one node.
@@ -57,6 +61,18 @@ impl Shortages {
         self.any.store(true, Ordering::Release);
     }
 
+    /// Notes whether the roster still waits for the replicas of a restored cluster.
+    pub(crate) fn follow(&self, roster: &Roster) {
+        let mut state = self.state();
+        state.awaits_replicas = roster.awaits_replicas();
+        self.any.fetch_or(state.awaits_replicas, Ordering::Release);
+    }
+
+    /// True while publishes are refused because a restored cluster lacks replicas.
+    pub(crate) fn awaits_replicas(&self) -> bool {
+        self.state().awaits_replicas
+    }
+
     /// Sets the other nodes that vote in a shard that this node leads.
     pub(crate) fn set_voters(&self, shard: ShardId, voters: Vec<NodeId>) {
         self.state().voters.insert(shard, voters);
@@ -65,12 +81,15 @@ impl Shortages {
     /// Checks that all voters of a shard have room for another publish.
     ///
     /// # Errors
-    /// `DISK_FULL`, with the first voter that has no room.
+    /// `DISK_FULL`, with the first voter that has no room; `SHARD_UNAVAILABLE` after a restore.
     pub(crate) fn check(&self, shard: ShardId, now: Instant) -> Result<(), Refusal> {
         if !self.any.load(Ordering::Acquire) {
             return Ok(());
         }
         let mut state = self.state();
+        if state.awaits_replicas {
+            return Err(too_few_replicas());
+        }
         state.short.retain(|_, short| short.until > now);
         if state.short.is_empty() {
             self.any.store(false, Ordering::Release);
@@ -96,6 +115,13 @@ impl Shortages {
         // The state is valid after each statement, so a poisoned lock does no harm.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+#[cold]
+fn too_few_replicas() -> Refusal {
+    let message = "the cluster was restored from a backup, and takes messages once all shards have \
+                   their replicas";
+    Refusal::new(ErrorCode::ShardUnavailable, message).retry_after_millis(RETRY_AFTER_MS)
 }
 
 #[cfg(test)]

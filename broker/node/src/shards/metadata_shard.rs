@@ -278,6 +278,12 @@ impl MetadataShard {
             let next = view.next(topology, roster);
             *view = Arc::new(next.with_backups(catalogue.backups()));
         });
+        // Before the view, by which a publish finds its queue.
+        self.node.peers.shortages.follow(roster);
+        self.node
+            .catalogue
+            .view
+            .send_modify(|view| *view = Arc::new(view.next(topology, roster)));
         if is_other {
             self.work.replan = true;
             let inboxes = self.node.workers.inboxes.iter();

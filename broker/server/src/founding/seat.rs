@@ -266,6 +266,8 @@ fn refusal(error: &BelongError) -> Refusal {
         | BelongError::NoShard { .. }
         | BelongError::NotMember { .. }
         | BelongError::Held { .. }
+        | BelongError::Restoring { .. }
+        | BelongError::LongSource { .. }
         | BelongError::Retired { .. } => Refusal::new(ErrorCode::InvalidArgument, text),
     }
 }

@@ -11,7 +11,7 @@ use millrace_types::{Founding, NodeId, ReplicaId, SHARDS_MAX, ShardId};
 use thiserror::Error;
 
 use super::identity::{self, Belongs, Cluster, HeldReplica, HeldState, Identity};
-use super::{DataDir, Expect};
+use super::{DataDir, Expect, RESTORE_TEXT_BYTES_MAX};
 use crate::error::{Action, DiskFailure, OpenError, failed};
 
 /// Why a directory or a replica cannot be assigned. Nothing has changed, unless the disk failed.
@@ -75,6 +75,21 @@ pub enum BelongError {
         /// The replica that was asked for.
         replica: ReplicaId,
     },
+    /// The directory has a part of a backup.
+    #[error(
+        "the data directory has an unfinished restore from {from}: start with --restore-from to \
+         finish it, or empty the directory"
+    )]
+    Restoring {
+        /// The bucket and the choice of backup.
+        from: String,
+    },
+    /// A text about a restore is too long to be recorded.
+    #[error("the source of a restore has {bytes} bytes, more than {RESTORE_TEXT_BYTES_MAX}")]
+    LongSource {
+        /// Length of the text.
+        bytes: usize,
+    },
     /// The disk failed. It is unknown what is on it now.
     #[error(transparent)]
     Disk(#[from] DiskFailure),
@@ -88,6 +103,16 @@ impl DataDir {
     /// If the node is not in the founding record, belongs to a cluster by another record, or the
     /// disk fails.
     pub fn found(&self, founding: &Founding) -> Result<(), BelongError> {
+        self.check_not_restoring()?;
+        self.found_with(founding, &[])
+    }
+
+    /// Founds a cluster, with replicas of further shards.
+    pub(super) fn found_with(
+        &self,
+        founding: &Founding,
+        added: &[(ShardId, ReplicaId)],
+    ) -> Result<(), BelongError> {
         let node = self.node();
         if !founding.is_founder(node) {
             return Err(BelongError::NotFounder { node });
@@ -98,13 +123,17 @@ impl DataDir {
             Some((shard, HeldReplica { replica, state }))
         };
         let shards = (0..=founding.shards()).map(ShardId::new);
+        let added = added.iter().map(|&(shard, replica)| {
+            let state = HeldState::Added;
+            (shard, HeldReplica { replica, state })
+        });
         self.belong(
             Cluster {
                 id: founding.cluster_id().into(),
                 shards: founding.shards(),
                 founding: Some(founding.clone()),
             },
-            shards.filter_map(held).collect(),
+            shards.filter_map(held).chain(added).collect(),
         )
     }
 
@@ -114,6 +143,7 @@ impl DataDir {
     /// # Errors
     /// If the node is one of the founders, belongs to a cluster in another way, or the disk fails.
     pub fn join(&self, cluster: Cluster, metadata: ReplicaId) -> Result<(), BelongError> {
+        self.check_not_restoring()?;
         let node = self.node();
         if is_founder(&cluster, node) {
             return Err(BelongError::Founder { node });
@@ -244,6 +274,11 @@ impl DataDir {
         })
     }
 
+    fn check_not_restoring(&self) -> Result<(), BelongError> {
+        let unfinished = self.unfinished_restore();
+        unfinished.map_or(Ok(()), |from| Err(BelongError::Restoring { from }))
+    }
+
     fn belong(
         &self,
         cluster: Cluster,
@@ -275,7 +310,7 @@ impl DataDir {
     }
 
     /// Removes the files of a shard.
-    fn clear(&self, shard: ShardId) -> Result<(), DiskFailure> {
+    pub(super) fn clear(&self, shard: ShardId) -> Result<(), DiskFailure> {
         let directory = self.shard_path(shard);
         for directory in [directory.join("segments"), directory] {
             let names = match self.disk().list(&directory) {

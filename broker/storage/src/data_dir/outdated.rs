@@ -73,7 +73,7 @@ pub(super) fn read(disk: &dyn Disk, directory: &Path) -> Result<Outdated, OpenEr
     Ok(Outdated { replicas, order })
 }
 
-fn read_one<T: DeserializeOwned>(
+pub(super) fn read_one<T: DeserializeOwned>(
     disk: &dyn Disk,
     path: &Path,
     kind: Kind,
@@ -89,7 +89,7 @@ fn read_one<T: DeserializeOwned>(
     })
 }
 
-fn encode(content: &impl Serialize) -> Vec<Bytes> {
+pub(super) fn encode(content: &impl Serialize) -> Vec<Bytes> {
     let payload = postcard::to_allocvec(content).expect("plain data of bounded size encodes");
     vec![Bytes::from(payload)]
 }

@@ -52,6 +52,7 @@ impl Roster {
             if self.feature_level >= DIRECTORY_LEVEL {
                 self.directory.follow(&self.nodes);
             }
+            self.end_waiting();
             self.revision = self.revision.saturating_add(1);
         }
         Ok(changed)
@@ -260,6 +261,10 @@ impl Roster {
 
     fn set_replication(&mut self, replication: u32) -> Result<bool, Refusal> {
         check_replication(replication)?;
+        if replication < self.replication {
+            // Shards with a replication of their own must not keep a restored cluster waiting.
+            self.awaited_voters = self.awaited_voters.min(replication);
+        }
         Ok(core::mem::replace(&mut self.replication, replication) != replication)
     }
 

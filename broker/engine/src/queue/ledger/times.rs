@@ -125,6 +125,12 @@ impl Ledger {
         Some(first..first.plus(run.count))
     }
 
+    /// Number of messages that have expired by this time.
+    pub(crate) fn count_expired(&self, now: Wall) -> u64 {
+        let aside = self.aside.as_ref();
+        aside.map_or(0, |it| it.expiries.count_due(now) + it.overdue.count_due(now))
+    }
+
     /// Whether a message has expired.
     pub(crate) fn is_expired(&self, offset: Offset, now: Wall) -> bool {
         self.expiry(offset).is_some_and(|expiry| expiry <= now)

@@ -248,7 +248,10 @@ impl Sender {
     ) -> Result<(), Failed> {
         let node = &self.node;
         let bytes = stretch.end - stretch.start;
-        let wait = {
+        let wait = if node.peers.shortages.awaits_replicas() {
+            // No publisher is slowed down, and all of them wait for these replicas.
+            Duration::ZERO
+        } else {
             let pace = node.peers.snapshots.pace.lock();
             let mut pace = pace.unwrap_or_else(PoisonError::into_inner);
             pace.take(bytes, node.host.now())
