@@ -6,6 +6,7 @@ mod listeners;
 mod log;
 mod memory;
 mod peering;
+mod restoring;
 mod settings;
 mod whereabouts;
 
@@ -40,10 +41,11 @@ Exit codes:
   10   cannot listen on an address: it is in use, or not an address of this machine
   11   the data directory cannot be read or written
   12   another process holds the data directory
-  13   the data directory belongs to another cluster or node
+  13   the data directory belongs to another cluster or node, or has an unfinished restore
   14   a newer version wrote the data directory
   15   the data directory is damaged
   16   the topology file is wrong or cannot be applied
+  17   the backup cannot be restored: its bucket, one of its objects, its version or its size
   70   the disk failed while the node was running
   75   the node has to be started again, to carry out `restore` or `recover`
   130  stopped by a second SIGINT, without waiting for the drain
@@ -202,6 +204,8 @@ pub(crate) struct Args {
     // These options come last, because clap puts all options after them under the same heading.
     #[command(flatten)]
     peering: peering::Options,
+    #[command(flatten)]
+    restoring: restoring::RestoreFlags,
 }
 
 /// Runs a node until it is stopped, and returns the exit code.
@@ -214,6 +218,7 @@ pub(crate) fn run(args: Args) -> ExitCode {
         }
     };
     descriptors::raise();
+    let is_dry_run = args.restoring.dry_run;
     let settings = Settings::open(args.settings_dir.clone(), log);
     let mut config = Config {
         feature_level_max: settings.feature_level_max(),
@@ -234,7 +239,10 @@ pub(crate) fn run(args: Args) -> ExitCode {
             return ExitCode::from(exit::FAILURE);
         }
     };
-    let code = runtime.block_on(serve(config, settings));
+    let code = match is_dry_run {
+        true => runtime.block_on(restoring::dry_run(config)),
+        false => runtime.block_on(serve(config, settings)),
+    };
     // Do not wait for clients that still keep their connections open.
     runtime.shutdown_background();
     ExitCode::from(code)
@@ -399,6 +407,7 @@ fn config(args: Args) -> Config {
             .unwrap_or_else(deregistration_delay),
         feature_level_max: u32::MAX,
         ready_file: args.ready_file,
+        restore: args.restoring.config(),
     }
 }
 

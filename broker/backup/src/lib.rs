@@ -23,6 +23,7 @@ mod plan;
 mod probe;
 mod progress;
 mod prune;
+mod restore;
 mod shard_index;
 mod source;
 mod take;
@@ -42,5 +43,9 @@ pub use object::ObjectFacts;
 pub use probe::probe;
 pub use progress::{Progress, ProgressSnapshot, Stage};
 pub use prune::{PruneMode, PruneOptions, Pruned, prune};
+pub use restore::{
+    Expiring, RestoreError, RestoreForecast, RestoreOptions, RestoreProgress, catalogue_of,
+    forecast, restore_into,
+};
 pub use take::{BACKUP_TIMEOUT_MAX, TakeOptions, Taken, take};
 pub use verify::{Verified, Verifier, verify};

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use millrace_bucket::BucketSettings;
 pub use millrace_cluster::{ClientQuotas, QuotasError};
 use millrace_crds::listeners::{GRPC, ListenerKind};
 use millrace_front::Mount;
@@ -93,6 +94,22 @@ pub struct Config {
     pub feature_level_max: u32,
     /// File that is written when the node is ready, with its addresses as JSON.
     pub ready_file: Option<PathBuf>,
+    /// The backup with which a new cluster begins.
+    pub restore: Option<RestoreConfig>,
+}
+
+/// A backup in a bucket. Nothing of this is used or checked if the data directory was restored from
+/// it before.
+#[derive(Clone, Debug)]
+pub struct RestoreConfig {
+    /// The bucket, without the authorities for its endpoint.
+    pub bucket: BucketSettings,
+    /// File with these authorities, in PEM.
+    pub ca_file: Option<PathBuf>,
+    /// `latest`, `CLUSTER-ID/latest`, `TIME` or `CLUSTER-ID/TIME`.
+    pub backup: String,
+    /// The cluster delivers nothing and lets nothing expire until it is resumed.
+    pub is_held: bool,
 }
 
 /// A certificate and its private key, in PEM. The files are read again when they change.
@@ -230,6 +247,7 @@ impl Config {
             deregistration_delay: Duration::ZERO,
             feature_level_max: u32::MAX,
             ready_file: None,
+            restore: None,
         }
     }
 }

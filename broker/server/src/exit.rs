@@ -21,6 +21,8 @@ pub const DATA_DIR_NEWER: u8 = 14;
 pub const DATA_DIR_DAMAGED: u8 = 15;
 /// The topology file is wrong, or the topology cannot be applied.
 pub const TOPOLOGY: u8 = 16;
+/// The backup cannot be restored: because of its bucket, an object, its version or its size.
+pub const RESTORE: u8 = 17;
 /// The disk failed while the node was serving. All acknowledged messages are on disk. The same as
 /// `EX_SOFTWARE` of sysexits.
 pub const FAILED: u8 = 70;

@@ -6,6 +6,7 @@
 pub(crate) mod alone;
 pub(crate) mod asking;
 pub(crate) mod plan;
+pub(crate) mod restoring;
 pub(crate) mod seat;
 pub(crate) mod service;
 pub(crate) mod settings;
@@ -21,6 +22,8 @@ use tracing::{info, warn};
 
 use self::asking::Asking;
 use self::plan::{Answer, Next, Own, PeerState, Way};
+use self::restoring::RestoreFailure;
+use self::restoring::plan::FoundingStep;
 use self::seat::Seat;
 use crate::mesh::Mesh;
 use crate::state::{State, StateCell};
@@ -106,8 +109,15 @@ fn places(seat: &Seat, broker: &Broker) -> Way {
     Way::Join(listed.iter().cloned().chain(known).collect())
 }
 
-/// Works until the node belongs to a cluster. Cancel-safe.
-pub(crate) async fn settle(seat: &Seat, asking: &Asking, state: &StateCell) {
+/// Works until the node belongs to a cluster.
+///
+/// # Errors
+/// If this node restores a backup, and that has failed for good.
+pub(crate) async fn settle(
+    seat: &Seat,
+    asking: &Asking,
+    state: &StateCell,
+) -> Result<(), RestoreFailure> {
     let own = Own {
         node: seat.node(),
         way: seat.settings().way.clone(),
@@ -120,14 +130,25 @@ pub(crate) async fn settle(seat: &Seat, asking: &Asking, state: &StateCell) {
             // Another node has sent a founding record in the meantime.
             break;
         }
-        let done = match plan::next(&own, &answers) {
-            Next::Wait(reason) => Err(reason.to_string()),
-            Next::Take(record) => take(seat, record).await,
-            Next::Bootstrap(record) => bootstrap(seat, asking, record).await,
-            Next::Join {
-                addresses,
-                founding,
-            } => join(seat, asking, addresses, &founding).await,
+        let step = restoring::plan::next(&own, seat.own_restore().as_ref(), &answers);
+        if let Some(restorer) = seat.restorer() {
+            restorer.hinder(match &step {
+                FoundingStep::Disagree(why) => why.clone(),
+                _ => String::new(),
+            });
+        }
+        let done = match step {
+            FoundingStep::Restore(terms) => return seat.restore(&terms, state).await,
+            FoundingStep::Wait(why) | FoundingStep::Disagree(why) => Err(why),
+            FoundingStep::Usual(next, source) => match next {
+                Next::Wait(reason) => Err(reason.to_string()),
+                Next::Take(record) => take(seat, record).await,
+                Next::Bootstrap(record) => bootstrap(seat, asking, record).await,
+                Next::Join {
+                    addresses,
+                    founding,
+                } => join(seat, asking, addresses, (&founding, source)).await,
+            },
         };
         let Err(why) = done else {
             break;
@@ -143,10 +164,17 @@ pub(crate) async fn settle(seat: &Seat, asking: &Asking, state: &StateCell) {
             () = sleep(LOOK_EVERY) => {}
         }
     }
+    Ok(())
 }
 
 async fn take(seat: &Seat, record: Founding) -> Result<(), String> {
     let cluster = record.cluster_id().to_owned();
+    if seat.restorer().is_some() {
+        // Only an old copy of the disk that restored the backup is in such a record.
+        return Err(format!(
+            "this disk has founded cluster {cluster} and lost its data: empty the data directory"
+        ));
+    }
     let taken = seat.found(record).await;
     taken.map_err(|refusal| format!("waits to be founded: {}", refusal.message))?;
     info!(%cluster, "is one of the founders");
@@ -174,7 +202,7 @@ async fn join(
     seat: &Seat,
     asking: &Asking,
     addresses: Vec<String>,
-    founding: &Founding,
+    (founding, source): (&Founding, Option<String>),
 ) -> Result<(), String> {
     let registration = Registration {
         node: seat.node(),
@@ -188,7 +216,7 @@ async fn join(
         match registered {
             Ok((mut cluster, metadata)) => {
                 cluster.founding.get_or_insert_with(|| founding.clone());
-                let joined = seat.join(cluster, metadata).await;
+                let joined = seat.join(cluster, metadata, source).await;
                 joined.map_err(|refusal| format!("waits to join: {}", refusal.message))?;
                 info!(cluster = id, "has joined");
                 return Ok(());

@@ -429,6 +429,8 @@ async fn open(
     } else {
         let bound = &outside.addresses.listeners;
         options.advertised.addresses = listener_addresses(config, bound, None)?;
+        let restored = enter::restore_alone(config, outside.state).await?;
+        options.shards = restored.unwrap_or(options.shards);
     }
     outside.state.set(State::Starting);
     let broker = start(options, outside.mesh).await?;
@@ -478,7 +480,7 @@ fn memory_limit(config: &Config) -> u64 {
     limit.unwrap_or_else(crate::memory::limit_default)
 }
 
-fn node_options(config: &Config) -> NodeOptions {
+pub(crate) fn node_options(config: &Config) -> NodeOptions {
     let mut options = NodeOptions::new(&config.data_dir);
     options.cluster_id.clone_from(&config.cluster_id);
     options.shards = config.shards;

@@ -8,6 +8,7 @@ use millrace_storage::{BelongError, OpenError};
 
 use crate::access_file::AccessFileError;
 use crate::exit;
+use crate::founding::restoring::RestoreFailure;
 use crate::founding::settings::PeeringError;
 use crate::tls::TlsError;
 use crate::token::TokenError;
@@ -54,6 +55,9 @@ pub enum StartError {
     /// The broker cannot start on its data directory.
     #[error(transparent)]
     Broker(#[from] millrace_node::StartError),
+    /// The backup cannot be restored.
+    #[error(transparent)]
+    Restore(#[from] RestoreFailure),
     /// The ready file cannot be written.
     #[error("cannot write ready file {path}")]
     ReadyFile {
@@ -78,6 +82,7 @@ impl StartError {
             | Self::Token(_)
             | Self::Access(_)
             | Self::Tls(_) => exit::USAGE,
+            Self::Restore(failure) => failure.exit_code(),
             Self::Listen { .. } => exit::LISTEN,
             Self::Topology(_) => exit::TOPOLOGY,
             Self::Broker(millrace_node::StartError::Shards { .. }) => exit::USAGE,

@@ -83,7 +83,9 @@ impl DataDir {
         let restore = RestoreFile::read(&*disk, path)?;
         let identity = match identity::read(&*disk, &path.join("identity"))? {
             Some(identity) => {
-                if identity.belongs.is_none() && !restore.as_ref().is_some_and(RestoreFile::has_shards) {
+                if identity.belongs.is_none()
+                    && !restore.as_ref().is_some_and(RestoreFile::has_shards)
+                {
                     check_empty(&*disk, path)?;
                 }
                 // The process that wrote the file may have been killed before its name was durable.
@@ -124,7 +126,10 @@ impl DataDir {
         if dir.cluster().is_none() {
             dir.found_alone(expect)?;
         }
-        dir.check(expect)?;
+        // A restored cluster has the shards of its backup, whatever its node is configured with.
+        let restored = dir.restored_from().map(|_| dir.data_shards());
+        let shards = restored.unwrap_or(expect.shards);
+        dir.check(Expect { shards, ..expect })?;
         Ok(dir)
     }
 

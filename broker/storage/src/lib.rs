@@ -41,7 +41,10 @@ pub use checkpoint::{Checkpoint, Covered, Manifest};
 pub use checkpointer::{
     CheckpointDone, Checkpointer, CheckpointerHandle, EncodeSnapshot, ReserveOptions,
 };
-pub use data_dir::{RESTORE_TEXT_BYTES_MAX, RestoreRecord, BelongError, Cluster, DataDir, Expect, Random, Reached, RecoveryOrder};
+pub use data_dir::{
+    BelongError, Cluster, DataDir, Expect, RESTORE_TEXT_BYTES_MAX, Random, Reached, RecoveryOrder,
+    RestoreRecord,
+};
 pub use disk::{Area, CountedDisk, Disk, DiskFile, Lock, OpenMode, RealDisk, Traffic};
 #[cfg(any(test, feature = "test-util"))]
 pub use disk::{Crash, Fault, FaultyDisk, MemoryDisk, Operation};

@@ -15,7 +15,9 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use millrace_types::{BACKUP_LEVEL, DIRECTORY_LEVEL, LogIndex, NodeId, ReplicaId, SHARDS_MAX, ShardId};
+use millrace_types::{
+    BACKUP_LEVEL, DIRECTORY_LEVEL, LogIndex, NodeId, ReplicaId, SHARDS_MAX, ShardId,
+};
 use serde::{Deserialize, Serialize};
 
 pub use command::{Founded, Registration, RosterCommand, WantedReplica};

@@ -274,16 +274,12 @@ impl MetadataShard {
         let (topology, roster) = (catalogue.topology(), catalogue.roster());
         let revision = self.node.catalogue.view.borrow().roster().revision();
         let is_other = revision != roster.revision();
+        // Before the view, by which a publish finds its queue.
+        self.node.peers.shortages.follow(roster);
         self.node.catalogue.view.send_modify(|view| {
             let next = view.next(topology, roster);
             *view = Arc::new(next.with_backups(catalogue.backups()));
         });
-        // Before the view, by which a publish finds its queue.
-        self.node.peers.shortages.follow(roster);
-        self.node
-            .catalogue
-            .view
-            .send_modify(|view| *view = Arc::new(view.next(topology, roster)));
         if is_other {
             self.work.replan = true;
             let inboxes = self.node.workers.inboxes.iter();

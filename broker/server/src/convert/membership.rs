@@ -12,6 +12,7 @@ use millrace_types::{
 };
 
 use crate::founding::plan::{Peer, PeerState, Terms, Way};
+use crate::founding::restoring::plan::RestoreReport;
 use crate::founding::settings::Settings;
 use crate::vouching::verdict::Verdict;
 use millrace_cluster::argument::invalid;
@@ -89,7 +90,25 @@ pub(crate) fn peer(answer: wire::IdentifyResponse) -> Result<Peer, Refusal> {
         node: node(answer.node_id)?,
         address: answer.peer_address,
         state,
+        restore: answer.restoring.map(|it| RestoreReport {
+            source: it.source,
+            backup: it.backup,
+            bytes_done: it.bytes_done,
+            bytes: it.bytes,
+            failure: Some(it.failure).filter(|failure| !failure.is_empty()),
+        }),
     })
+}
+
+/// Encodes what a node reports about a restore.
+pub(crate) fn restoring(report: RestoreReport) -> wire::Restoring {
+    wire::Restoring {
+        source: report.source,
+        backup: report.backup,
+        bytes_done: report.bytes_done,
+        bytes: report.bytes,
+        failure: report.failure.unwrap_or_default(),
+    }
 }
 
 fn terms(terms: &Terms) -> wire::Terms {

@@ -11,6 +11,8 @@ use std::fmt;
 
 use millrace_types::{Founder, Founding, FoundingDraft, FoundingError, NodeId};
 
+use super::restoring::plan::RestoreReport;
+
 /// How the node was configured to enter a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
@@ -53,6 +55,8 @@ pub(crate) struct Peer {
     /// Peer address that the node advertises.
     pub(crate) address: String,
     pub(crate) state: PeerState,
+    /// The backup that the node was started with, or that its cluster began with.
+    pub(crate) restore: Option<RestoreReport>,
 }
 
 /// The cluster that a node belongs to, or how it was configured to enter one.
@@ -152,7 +156,8 @@ pub(crate) fn next(own: &Own, answers: &BTreeMap<String, Answer>) -> Next {
     }
 }
 
-fn peers(answers: &BTreeMap<String, Answer>) -> impl Iterator<Item = (&String, &Peer)> {
+/// The nodes that have answered, in order of their addresses.
+pub(super) fn peers(answers: &BTreeMap<String, Answer>) -> impl Iterator<Item = (&String, &Peer)> {
     answers.iter().filter_map(|(address, answer)| match answer {
         Answer::Peer(peer) => Some((address, peer)),
         Answer::Silence(_) => None,

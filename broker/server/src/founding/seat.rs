@@ -8,12 +8,16 @@ use std::fmt;
 use std::sync::Arc;
 
 use millrace_node::{Broker, Cluster, DiskFacts, Registered, Registration};
-use millrace_storage::{BelongError, Claim, DataDir};
+use millrace_storage::{BelongError, Claim, DataDir, RestoreRecord};
 use millrace_types::{ErrorCode, Founding, NodeId, Refusal, ReplicaId, ShardId};
 use tokio::sync::{Mutex, watch};
 
+use super::plan::Way;
+use super::restoring::plan::{OwnRestore, RestoreReport, RestoreTerms};
+use super::restoring::{RestoreFailure, Restorer};
 use super::settings::Settings;
 use crate::mesh::Mesh;
+use crate::state::StateCell;
 use crate::vouching::Memory;
 use crate::vouching::verdict::Verdict;
 
@@ -31,6 +35,13 @@ struct SeatState {
     stage: Arc<Mutex<DirectoryOwner>>,
     memory: Memory,
     mesh: Mesh,
+    /// The backup that the node was started with.
+    restorer: Option<Restorer>,
+    /// The last founding record that a node with a backup was sent. It is not stored: the operator
+    /// repeats it until the node has a cluster.
+    order: watch::Sender<Option<Founding>>,
+    /// The source from which the cluster was restored. Set before `cluster`.
+    restored_from: watch::Sender<Option<String>>,
 }
 
 /// The current owner of the data directory.
@@ -54,11 +65,19 @@ impl fmt::Debug for Seat {
 
 impl Seat {
     /// Creates the membership of a node whose broker does not run yet.
-    pub(crate) fn new(dir: DataDir, settings: Settings, memory: Memory, mesh: &Mesh) -> Self {
+    pub(crate) fn new(
+        dir: DataDir,
+        (settings, restorer): (Settings, Option<Restorer>),
+        memory: Memory,
+        mesh: &Mesh,
+    ) -> Self {
         Self(Arc::new(SeatState {
             node: dir.node(),
             settings,
             cluster: watch::Sender::new(dir.cluster()),
+            restorer,
+            order: watch::Sender::default(),
+            restored_from: watch::Sender::new(dir.restored_from()),
             stage: Arc::new(Mutex::new(DirectoryOwner::Waits(dir))),
             memory,
             mesh: mesh.clone(),
@@ -111,6 +130,53 @@ impl Seat {
         self.0.cluster.borrow().clone()
     }
 
+    /// The restore that this node was started with.
+    pub(crate) fn restorer(&self) -> Option<&Restorer> {
+        self.0.restorer.as_ref()
+    }
+
+    /// What the next step of a node without a cluster depends on, if it was started with a backup.
+    pub(crate) fn own_restore(&self) -> Option<OwnRestore> {
+        self.restorer().map(|restorer| OwnRestore {
+            source: restorer.source(),
+            founders_source: restorer.report().source,
+            order: self.0.order.borrow().clone(),
+        })
+    }
+
+    /// What this node reports about a restore, together with this answer of `cluster`.
+    pub(crate) fn restore_report(&self, cluster: Option<&Cluster>) -> Option<RestoreReport> {
+        if cluster.is_none() {
+            return self.restorer().map(Restorer::report);
+        }
+        Some(RestoreReport {
+            source: self.0.restored_from.borrow().clone()?,
+            ..RestoreReport::default()
+        })
+    }
+
+    /// Restores the backup, and so founds a cluster. Must not be cancelled while the process goes
+    /// on.
+    ///
+    /// # Errors
+    /// If the restore has failed for good.
+    pub(crate) async fn restore(
+        &self,
+        terms: &RestoreTerms,
+        state: &StateCell,
+    ) -> Result<(), RestoreFailure> {
+        let dir = match &*self.0.stage.lock().await {
+            DirectoryOwner::Waits(dir) => Some(dir.clone()),
+            DirectoryOwner::Starts | DirectoryOwner::Runs(_) => None,
+        };
+        // The lock is free meanwhile. No other call changes the directory of a node with a backup.
+        if let Some((restorer, dir)) = self.restorer().zip(dir) {
+            restorer.run(&dir, terms, state).await?;
+            self.announce(&dir);
+        }
+        Ok(())
+    }
+
     /// Free space of the disk; `None` unless the broker is running. Does not wait for the lock.
     pub(crate) fn disk(&self) -> Option<DiskFacts> {
         match &*self.0.stage.try_lock().ok()? {
@@ -146,12 +212,15 @@ impl Seat {
     }
 
     /// Accepts a founding record and returns the stored one. Accepting the same record again is not
-    /// an error.
+    /// an error. A node with a backup stores nothing, and takes the record as an order to restore.
     ///
     /// # Errors
     /// `WRONG_CLUSTER` if the node belongs to a cluster with another record, `INVALID_ARGUMENT` if
     /// the record does not list this node, `SHARD_UNAVAILABLE` if the disk fails.
     pub(crate) async fn found(&self, founding: Founding) -> Result<Founding, Refusal> {
+        if self.restorer().is_some() || self.0.restored_from.borrow().is_some() {
+            return self.take_order(founding);
+        }
         let asked = founding.clone();
         let found = move |dir: &DataDir| dir.found(&asked);
         match self.write(found).await {
@@ -163,12 +232,42 @@ impl Seat {
         Ok(recorded.unwrap_or(founding))
     }
 
-    /// Joins an existing cluster.
+    fn take_order(&self, order: Founding) -> Result<Founding, Refusal> {
+        let (node, settings) = (self.node(), self.settings());
+        let cluster = self.cluster();
+        let ours = cluster.as_ref().map(|cluster| &cluster.id);
+        let ours = ours.or(settings.terms.cluster_id.as_ref());
+        if let Some(found) = ours.filter(|id| *id != order.cluster_id()).cloned() {
+            return Err(refusal(&BelongError::Already { node, found }));
+        }
+        if !order.is_founder(node) {
+            return Err(refusal(&BelongError::NotFounder { node }));
+        }
+        if matches!(settings.way, Way::Found(_)) {
+            let message = format!("node {node} restores a backup with its --peers");
+            return Err(Refusal::new(ErrorCode::InvalidArgument, message));
+        }
+        self.0.order.send_replace(Some(order.clone()));
+        Ok(cluster.and_then(|it| it.founding).unwrap_or(order))
+    }
+
+    /// Joins an existing cluster, which may have been restored from a source.
     ///
     /// # Errors
     /// `WRONG_CLUSTER` and `SHARD_UNAVAILABLE`, as for `found`.
-    pub(crate) async fn join(&self, cluster: Cluster, metadata: ReplicaId) -> Result<(), Refusal> {
-        let join = move |dir: &DataDir| dir.join(cluster, metadata);
+    pub(crate) async fn join(
+        &self,
+        cluster: Cluster,
+        metadata: ReplicaId,
+        source: Option<String>,
+    ) -> Result<(), Refusal> {
+        let join = move |dir: &DataDir| {
+            if let Some(source) = source {
+                let cluster_id = cluster.id.clone();
+                dir.adopt_restore(RestoreRecord { source, cluster_id })?;
+            }
+            dir.join(cluster, metadata)
+        };
         let joined = self.write(join).await;
         joined.map_or(Ok(()), |result| result.map_err(|error| refusal(&error)))
     }
@@ -186,16 +285,22 @@ impl Seat {
                 return None;
             };
             let result = change(dir);
-            let cluster = dir.cluster();
-            this.0.cluster.send_if_modified(|known| {
-                let is_new = *known != cluster;
-                *known = cluster;
-                is_new
-            });
+            this.announce(dir);
             Some(result)
         });
         // The blocking task neither panics nor is cancelled.
         work.await.ok().flatten()
+    }
+
+    /// Reports the cluster that the directory belongs to now.
+    fn announce(&self, dir: &DataDir) {
+        self.0.restored_from.send_replace(dir.restored_from());
+        let cluster = dir.cluster();
+        self.0.cluster.send_if_modified(|known| {
+            let is_new = *known != cluster;
+            *known = cluster;
+            is_new
+        });
     }
 
     /// Checks whether a running node was founded by this record.

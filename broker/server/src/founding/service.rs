@@ -24,13 +24,16 @@ impl Membership for MembershipService {
         _request: Request<wire::IdentifyRequest>,
     ) -> Result<Response<wire::IdentifyResponse>, Status> {
         let Self(seat, _) = self;
-        let answer = convert::identity(seat.node(), seat.settings(), seat.cluster());
+        let cluster = seat.cluster();
+        let restoring = seat.restore_report(cluster.as_ref());
+        let answer = convert::identity(seat.node(), seat.settings(), cluster);
         let disk = seat.disk().map(convert::disk);
         let outdated = seat.outdated().into_iter();
         Ok(Response::new(wire::IdentifyResponse {
             disk,
             outdated_shards: outdated.map(ShardId::get).collect(),
             awaits_restore: seat.awaits_restore(),
+            restoring: restoring.map(convert::restoring),
             ..answer
         }))
     }

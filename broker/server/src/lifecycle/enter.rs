@@ -5,14 +5,17 @@
 //! accepted later.
 
 use std::os::fd::AsFd as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::StreamExt as _;
 use millrace_front::Acceptor;
 use millrace_grpc::Http2Connection;
 use millrace_node::Broker;
-use millrace_storage::{DataDir, Disk, Expect, OwnIncarnation, PeerIncarnations, Random, RealDisk};
+use millrace_storage::{
+    BelongError, DataDir, Disk, Expect, OpenError, OwnIncarnation, PeerIncarnations, Random,
+    RealDisk,
+};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tonic_health::ServingStatus;
@@ -20,16 +23,19 @@ use tonic_health::server::health_reporter;
 use tracing::info;
 
 use super::{END_WITHIN, Outside, Sockets, serve, set_health};
-use crate::config::{Config, Peering};
+use crate::config::{Config, Peering, REPLICATION_DEFAULT};
 use crate::connections;
 use crate::founding;
 use crate::founding::asking::Asking;
+use crate::founding::restoring::plan::RestoreTerms;
+use crate::founding::restoring::{Persistence, Restorer};
 use crate::founding::seat::Seat;
 use crate::founding::settings::{Listening, Settings};
 use crate::listeners;
 use crate::mesh::{self, Mesh};
 use crate::restore;
 use crate::start_error::StartError;
+use crate::state::StateCell;
 use crate::tls::Tls;
 use crate::vouching::{self, Memory, VouchError};
 use millrace_cluster::{Kind, Stop, Tasks};
@@ -51,8 +57,37 @@ pub(super) async fn seat(
         others: &outside.addresses.listeners,
     };
     let settings = Settings::new(config, peering, listening)?;
-    let (dir, memory) = open(config).await?;
-    Ok(Seat::new(dir, settings, memory, outside.mesh))
+    let restorer = restorer(config);
+    let (dir, memory) = open(config, restorer.clone()).await?;
+    Ok(Seat::new(dir, (settings, restorer), memory, outside.mesh))
+}
+
+/// Restores the backup of a node without peers, unless that was done before. Returns the number of
+/// its shards; `None` if the node has no backup to restore.
+pub(super) async fn restore_alone(
+    config: &Config,
+    state: &StateCell,
+) -> Result<Option<u32>, StartError> {
+    let Some(restorer) = restorer(config) else {
+        return Ok(None);
+    };
+    let (path, own) = (config.data_dir.clone(), restorer.clone());
+    let dir = blocking(move || open_dir(&path, Some(&own))).await?;
+    if dir.cluster().is_none() {
+        let terms = RestoreTerms {
+            cluster_id: config.cluster_id.clone(),
+            peer_address: String::new(),
+            replication: REPLICATION_DEFAULT,
+            nodes: 1,
+            persistence: Persistence::WhileHopeful,
+        };
+        restorer.run(&dir, &terms, state).await?;
+    }
+    Ok(Some(dir.data_shards()))
+}
+
+fn restorer(config: &Config) -> Option<Restorer> {
+    Restorer::of(config, super::node_options(config).free_bytes_min())
 }
 
 /// Returns when the node belongs to a cluster. The data directory is then free for the broker.
@@ -79,11 +114,12 @@ pub(super) async fn enter(
 
         let (node, peers) = (seat.node(), &seat.settings().facts.peer_address);
         info!(%node, peers, "belongs to no cluster yet");
-        founding::settle(seat, &Asking::new(Arc::clone(guard)), outside.state).await;
+        let settled = founding::settle(seat, &Asking::new(Arc::clone(guard)), outside.state).await;
         tasks.stop().drain();
         // Connections that clients keep open are not served any more, so the node does not wait for
         // them.
         let _left = timeout(END_WITHIN, tasks.join()).await;
+        settled?;
     }
     seat.leave().await;
     Ok(())
@@ -148,27 +184,56 @@ async fn connect(
     Ok(())
 }
 
-async fn open(config: &Config) -> Result<(DataDir, Memory), StartError> {
+async fn open(
+    config: &Config,
+    restorer: Option<Restorer>,
+) -> Result<(DataDir, Memory), StartError> {
     let (path, cluster_id) = (config.data_dir.clone(), config.cluster_id.clone());
     let volume = config.volume_id.clone().unwrap_or_default();
-    let open = move || {
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-        let random: Random = Arc::new(|| getrandom::u64().map_err(std::io::Error::from));
-        let dir = DataDir::open(Arc::clone(&disk), &path, Arc::clone(&random))?;
-        dir.check(Expect {
+    blocking(move || {
+        let dir = open_dir(&path, restorer.as_ref())?;
+        let expect = Expect {
             cluster_id: cluster_id.as_deref(),
             shards: dir.data_shards(),
-        })?;
-        let own = OwnIncarnation::open(Arc::clone(&disk), &path, &volume, random)?;
-        let peers = PeerIncarnations::open(disk, &path)?;
+        };
+        dir.check(expect).map_err(unopened)?;
+        let disk = dir.disk();
+        let own = OwnIncarnation::open(Arc::clone(disk), &path, &volume, random());
+        let own = own.map_err(unopened)?;
+        let peers = PeerIncarnations::open(Arc::clone(disk), &path).map_err(unopened)?;
         let memory = Memory::new(dir.node(), own, peers);
-        Ok::<_, millrace_storage::OpenError>((dir, memory))
-    };
-    let opened = tokio::task::spawn_blocking(open).await;
-    let opened = opened.map_err(|error| {
+        Ok((dir, memory))
+    })
+    .await
+}
+
+/// Opens the data directory, and checks that it fits the node's backup, or its lack of one.
+fn open_dir(path: &Path, restorer: Option<&Restorer>) -> Result<DataDir, StartError> {
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    let dir = DataDir::open(disk, path, random()).map_err(unopened)?;
+    if let Some(restorer) = restorer {
+        restorer.check(&dir)?;
+    } else if let Some(from) = dir.unfinished_restore() {
+        let source = BelongError::Restoring { from };
+        return Err(unopened(OpenError::Belong { source }));
+    }
+    Ok(dir)
+}
+
+fn random() -> Random {
+    Arc::new(|| getrandom::u64().map_err(std::io::Error::from))
+}
+
+fn unopened(error: OpenError) -> StartError {
+    millrace_node::StartError::from(error).into()
+}
+
+async fn blocking<T: Send + 'static>(
+    open: impl FnOnce() -> Result<T, StartError> + Send + 'static,
+) -> Result<T, StartError> {
+    tokio::task::spawn_blocking(open).await.map_err(|error| {
         StartError::Internal(format!("the data directory was not opened: {error}"))
-    })?;
-    Ok(opened.map_err(millrace_node::StartError::from)?)
+    })?
 }
 
 /// Returns another handle to the same socket.

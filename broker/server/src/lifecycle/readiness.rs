@@ -173,6 +173,31 @@ impl Readiness {
             }
         }
         self.wait_for_new_replicas(broker).await;
+        self.wait_for_restored_replicas(broker).await;
+    }
+
+    /// Waits until the shards of a restored cluster have their replicas. Until then, it refuses
+    /// publishes.
+    async fn wait_for_restored_replicas(&self, broker: &Broker) {
+        let (mut views, mut told) = (broker.catalogue(), String::new());
+        loop {
+            let roster = Arc::clone(views.borrow_and_update().roster());
+            if !roster.awaits_replicas() {
+                return;
+            }
+            let shards = roster.awaited_shards().map(|shard| shard.to_string());
+            let shards = shards.collect::<Vec<_>>().join(", ");
+            if shards != told {
+                self.wait(&format!(
+                    "the backup is restored; waits until shards {shards} have their replicas on \
+                     the other nodes"
+                ))
+                .await;
+                told = shards;
+            }
+            // The broker owns the sender, so the channel is open.
+            views.changed().await.ok();
+        }
     }
 
     /// Waits until the shards have replaced the outdated replicas of this node. Until then, another

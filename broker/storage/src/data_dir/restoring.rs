@@ -260,7 +260,10 @@ mod tests {
         let Some(OpenError::Belong { source }) = alone.err() else {
             panic!("a cluster was founded");
         };
-        assert!(source.to_string().contains("restore from s3://b"), "{source}");
+        assert!(
+            source.to_string().contains("restore from s3://b"),
+            "{source}"
+        );
         let dir = open(&disk);
         let cluster = Cluster {
             id: "other".into(),
@@ -285,7 +288,10 @@ mod tests {
         let dir = open(&disk);
         assert_eq!(dir.restored_from().as_deref(), Some("s3://b"));
         assert_eq!(dir.unfinished_restore(), None);
-        assert_eq!((dir.data_shards(), dir.replica(ADDED.0)), (2, Some(ADDED.1)));
+        assert_eq!(
+            (dir.data_shards(), dir.replica(ADDED.0)),
+            (2, Some(ADDED.1))
+        );
         let again = dir.resume_restore("other");
         assert!(matches!(again, Err(BelongError::Already { .. })));
         assert_eq!(dir.begun_shards().unwrap(), [ShardId::new(1)]);

@@ -128,7 +128,9 @@ impl Ledger {
     /// Number of messages that have expired by this time.
     pub(crate) fn count_expired(&self, now: Wall) -> u64 {
         let aside = self.aside.as_ref();
-        aside.map_or(0, |it| it.expiries.count_due(now) + it.overdue.count_due(now))
+        aside.map_or(0, |it| {
+            it.expiries.count_due(now) + it.overdue.count_due(now)
+        })
     }
 
     /// Whether a message has expired.

@@ -36,6 +36,7 @@ fn peer(node: u64, state: PeerState) -> Answer {
         node: NodeId::new(node),
         address: String::new(),
         state,
+        restore: None,
     })
 }
 

@@ -139,6 +139,7 @@ impl World {
             node: *node,
             address: address(place),
             state,
+            restore: None,
         })
     }
 
