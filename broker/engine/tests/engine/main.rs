@@ -5,6 +5,7 @@
 
 mod ahead;
 mod assignments;
+mod backups;
 mod bindings;
 mod browsing;
 mod catalogue;

@@ -8,6 +8,7 @@ mod clocks;
 mod compaction;
 pub(crate) mod configuring;
 mod current;
+mod cuts;
 mod elsewhere;
 mod exchanges;
 mod failover;
@@ -323,6 +324,10 @@ struct NetState {
     brokers: BTreeMap<NodeId, Broker>,
     /// Nodes that are cut off from all others.
     cut: BTreeSet<NodeId>,
+    /// How much longer than `HOP` calls to a node travel.
+    call_delays: BTreeMap<NodeId, Duration>,
+    /// How much longer than `HOP` entries travel.
+    append_delay: Duration,
     links: BTreeMap<(NodeId, NodeId, Lane), mpsc::UnboundedSender<Vec<ShardMessage>>>,
     /// Number of delivered messages.
     delivered: u64,
@@ -361,7 +366,8 @@ impl Net {
         let net = self.clone();
         self.0.spawn(Box::pin(async move {
             while let Some(bundle) = bundles.recv().await {
-                net.0.sleep(HOP).await;
+                let delay = (lane == Lane::Appends).then(|| net.state().append_delay);
+                net.0.sleep(HOP + delay.unwrap_or_default()).await;
                 let count = bundle.len() as u64;
                 match net.reach(from, to) {
                     Some(broker) => {
@@ -398,7 +404,8 @@ impl Network for Wires {
     fn call(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, Unreachable>> {
         let (from, net) = (self.0, self.1.clone());
         async move {
-            net.0.sleep(HOP).await;
+            let delay = net.state().call_delays.get(&to).copied();
+            net.0.sleep(HOP + delay.unwrap_or_default()).await;
             let Some(broker) = net.reach(from, to) else {
                 let why = "there is no way".into();
                 return Err(Unreachable::NotSent { node: to, why });

@@ -238,3 +238,69 @@ fn what_is_not_understood_is_no_question_and_no_answer() {
         assert_eq!(decode_answer::<Outcome>(bytes), None);
     }
 }
+
+#[test]
+fn the_calls_of_a_cut_stay_what_they_are() {
+    use millrace_storage::{CutRead, FrameChunk, LogRange};
+
+    use super::cutting::{CutCall, KeptFacts, KeptPart, LogEnd, SentRead, StateFacts};
+    let (shard, log, term, index) = (SHARD, LOG, Term::new(2), LogIndex::new(30));
+    let (first, end, last) = (
+        Offset::new(4),
+        Offset::new(6),
+        LogEnd { shard, term, index },
+    );
+    let fetch = |part| CutCall::Fetch {
+        shard,
+        part,
+        from: 9,
+    };
+    let offsets = first..end;
+    let calls = [
+        CutCall::Keep(vec![(shard, term)]),
+        CutCall::Pause(vec![(shard, term)]),
+        CutCall::Append(vec![last]),
+        CutCall::Resume(vec![shard]),
+        CutCall::Await(shard),
+        fetch(KeptPart::State),
+        fetch(KeptPart::Outline),
+        CutCall::Read {
+            shard,
+            ranges: vec![LogRange { log, offsets }],
+            bytes_max: 300,
+        },
+        CutCall::Renew(vec![shard]),
+        CutCall::LetGo(vec![shard]),
+    ];
+    let facts = |state| {
+        encode_answer(&Ok(Some(KeptFacts {
+            state,
+            state_bytes: 1,
+            outline_bytes: 2,
+        })))
+    };
+    let chunks = vec![FrameChunk {
+        log,
+        first,
+        end,
+        messages: 2,
+        bytes: Bytes::from("frames"),
+    }];
+    let read = CutRead {
+        chunks,
+        finished: 1,
+        resume: Some(end),
+    };
+    let answers = vec![
+        encode_answer(&Ok(vec![last])),
+        encode_answer(&Ok(std::time::Duration::from_millis(1_003))),
+        facts(StateFacts::Data { cuts: vec![8, 9] }),
+        facts(StateFacts::Catalogue {
+            data_shards: 5,
+            feature_level: 4,
+        }),
+        encode_answer(&Ok(SentRead::from(read))),
+    ];
+    let questions = calls.map(|call| Question::Cut { cut: 77, call });
+    compare("golden.cuts", &questions, answers);
+}

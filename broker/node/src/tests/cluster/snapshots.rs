@@ -364,3 +364,29 @@ async fn change(cluster: &Cluster, (leader, shard): (usize, ShardId), change: Ch
     slot.inbox.send(Input::Drive(shard, drive));
     answer.await.unwrap().unwrap();
 }
+
+#[test]
+fn a_replica_that_gets_a_snapshot_keeps_no_cut() {
+    use crate::peers::calls::cutting::{CutCall, KeptFacts};
+    live(711, SLOW, |cluster| async move {
+        let (shard, _, away) = behind(&cluster).await;
+        cluster.start(away);
+        state_total(&cluster, away, shard).await;
+        cluster.has_backups().await;
+        let cut = cluster.cut(away, SOON).await.unwrap();
+        assert_ne!(cut.shards[shard.get() as usize].keeper(), cluster.id(away));
+
+        let (broker, id) = (cluster.broker(away), cluster.id(away));
+        let keep = CutCall::Keep(vec![(shard, cluster.status(away, shard).await.term)]);
+        broker.node.call_for_cut::<()>(id, 7, keep).await.unwrap();
+        let refusal = loop {
+            let awaited = broker.node.call_for_cut(id, 7, CutCall::Await(shard));
+            match awaited.await {
+                Ok(facts) => assert_eq!(None::<KeptFacts>, facts),
+                Err(refusal) => break refusal,
+            }
+        };
+
+        assert!(refusal.message.ends_with("has got a snapshot"), "{refusal}");
+    });
+}
