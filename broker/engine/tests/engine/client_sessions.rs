@@ -4,6 +4,7 @@
 mod bounds;
 mod connections;
 mod format;
+mod hold;
 mod inboxes;
 mod model;
 
