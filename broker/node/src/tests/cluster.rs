@@ -14,6 +14,7 @@ mod exchanges;
 mod failover;
 mod full_disk;
 mod handover;
+mod hold;
 mod inboxes;
 mod joining;
 mod last_values;

@@ -341,3 +341,22 @@ fn a_new_leader_judges_an_untouched_backlog_and_spares_dead_letters() {
         assert!(script.object(3).is_none());
     }
 }
+
+#[test]
+fn the_hold_of_a_restored_cluster_is_a_pause_that_says_how_to_end_it() {
+    let held = |seen: &mut Observation, second| {
+        halt(seen, second);
+        (seen.is_on_hold, seen.paused) = (true, Paused::Publishing);
+    };
+    let found = verdicts(held, 600);
+    assert!(
+        found
+            .iter()
+            .all(|it| (it.1 == Kind::Paused) == (it.0 < 600))
+    );
+    assert_eq!(
+        found[12].2,
+        "The cluster is held since its restore, until `millrace resume --all`. Publishing is \
+         paused by a command. 650 messages wait, the oldest for 65 s."
+    );
+}

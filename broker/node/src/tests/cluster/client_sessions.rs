@@ -3,6 +3,7 @@
 mod connecting;
 mod delivering;
 mod failures;
+mod hold;
 mod managing;
 
 use millrace_types::{ErrorCode, LIVE_LEVEL, Qos, SubjectFilter, SubjectSubscription};

@@ -184,3 +184,18 @@ fn a_new_leader_goes_on_and_a_replica_that_was_away_gets_the_same() {
         assert!(cluster.broker(away).node.figures.snapshots_received.get() > 0);
     });
 }
+
+#[test]
+fn a_held_cluster_compacts_nothing() {
+    alone(306, |cluster| async move {
+        cluster.declare(vec![compacted(Some(2_000))]).await;
+        cluster.put(["a=1", "a=2", "b=1"]).await;
+        cluster.restore_held().await;
+        cluster.declare_again(vec![compacted(Some(2_000))]).await;
+        cluster.host.sleep(hold::LONG).await;
+        assert_eq!(cluster.offsets(0).await, [0, 1, 2]);
+
+        cluster.broker(0).resume_all().await.unwrap();
+        cluster.counts(2).await;
+    });
+}

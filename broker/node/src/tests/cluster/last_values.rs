@@ -316,3 +316,21 @@ fn large_values_free_their_space_while_many_small_ones_stay_between_them() {
         }
     });
 }
+
+#[test]
+fn a_held_cluster_keeps_and_shows_values_that_have_expired() {
+    with_plant(307, |cluster| async move {
+        let mut value = Arc::into_inner(cluster.value(0, &message("old", "a"))).unwrap();
+        value.ttl_ms = Some(2_000);
+        let (broker, plant) = (cluster.broker(0), address(EXCHANGE));
+        let kept = broker.keep_last_value(&plant, Arc::new(value)).await;
+        kept.await.unwrap();
+        drop(broker);
+        cluster.restore_held().await;
+        cluster.host.sleep(hold::LONG).await;
+        assert_eq!(cluster.values(0, "#").await, ["a=old"]);
+
+        cluster.broker(0).resume_all().await.unwrap();
+        cluster.holds_bodies(0, 0).await;
+    });
+}
