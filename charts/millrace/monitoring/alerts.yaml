@@ -86,6 +86,31 @@ groups:
       ) / 86400 < $limit
     summary: >-
       A certificate of {{ $labels.broker_cluster }} for {{ $labels.certificate }} has {{ $value | printf "%.0f" }} days left.
+  # Every broker reports the backups of the whole cluster.
+  - name: BackupFailing
+    severity: warning
+    for: 15m
+    limit: 0
+    expr: |-
+      max by (namespace, broker_cluster, series) (millrace_backup_failures) > $limit
+      or max by (namespace, broker_cluster, series) (millrace_backup_prune_failed) > 0
+    summary: The backups {{ $labels.series }} of {{ $labels.broker_cluster }} fail, or old ones cannot be deleted.
+  # A backup that takes longer than its interval delays the next one, but has a deadline of its own.
+  - name: BackupOverdue
+    severity: warning
+    for: 5m
+    limit: 900
+    expr: |-
+      time() - max by (namespace, broker_cluster, series) (millrace_backup_next_due_timestamp_seconds) > $limit
+      unless max by (namespace, broker_cluster, series) (millrace_backup_running) == 1
+    summary: >-
+      The backup {{ $labels.series }} of {{ $labels.broker_cluster }} was due {{ $value | humanizeDuration }} ago.
+  - name: ClusterHeld
+    severity: warning
+    for: 1h
+    expr: |-
+      max by (namespace, broker_cluster) (millrace_cluster_held) == 1
+    summary: "{{ $labels.broker_cluster }} is still held after its restore, and delivers no messages."
 # `namespace` is that of the queue or group here, so that a route of Alertmanager finds its team. The series of a
 # queue move to another broker with its leader, so no alert has the label `instance`.
 - name: millrace-queues

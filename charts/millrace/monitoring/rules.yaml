@@ -97,6 +97,35 @@ groups:
     annotations:
       summary: "A certificate of {{ $labels.broker_cluster }} for {{ $labels.certificate }} has {{ $value | printf \"%.0f\" }} days left."
       runbook_url: "docs/runbooks.md#certificateexpires"
+  - alert: MillraceBackupFailing
+    expr: |-
+      max by (namespace, broker_cluster, series) (millrace_backup_failures) > 0
+      or max by (namespace, broker_cluster, series) (millrace_backup_prune_failed) > 0
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: "The backups {{ $labels.series }} of {{ $labels.broker_cluster }} fail, or old ones cannot be deleted."
+      runbook_url: "docs/runbooks.md#backupfailing"
+  - alert: MillraceBackupOverdue
+    expr: |-
+      time() - max by (namespace, broker_cluster, series) (millrace_backup_next_due_timestamp_seconds) > 900
+      unless max by (namespace, broker_cluster, series) (millrace_backup_running) == 1
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: "The backup {{ $labels.series }} of {{ $labels.broker_cluster }} was due {{ $value | humanizeDuration }} ago."
+      runbook_url: "docs/runbooks.md#backupoverdue"
+  - alert: MillraceClusterHeld
+    expr: |-
+      max by (namespace, broker_cluster) (millrace_cluster_held) == 1
+    for: 1h
+    labels:
+      severity: warning
+    annotations:
+      summary: "{{ $labels.broker_cluster }} is still held after its restore, and delivers no messages."
+      runbook_url: "docs/runbooks.md#clusterheld"
 - name: millrace-queues
   rules:
   - alert: MillraceMessagesMissed

@@ -230,6 +230,76 @@ tests:
         summary: A certificate of main for clients has 3 days left.
         runbook_url: docs/runbooks.md#certificateexpires
 
+- name: backups fail, cannot prune, or succeed at the second attempt
+  interval: 1m
+  input_series:
+  - series: millrace_backup_failures{namespace="infra", broker_cluster="main", instance="main-0", series="hourly"}
+    values: 1x9 2x9 0x5
+  - series: millrace_backup_failures{namespace="infra", broker_cluster="main", instance="main-1", series="hourly"}
+    values: 1x9 2x9 0x5
+  - series: millrace_backup_failures{namespace="infra", broker_cluster="main", instance="main-0", series="retried"}
+    values: 1x5 0x19
+  - series: millrace_backup_failures{namespace="infra", broker_cluster="main", instance="main-0", series="locked"}
+    values: 0x25
+  - series: millrace_backup_prune_failed{namespace="infra", broker_cluster="main", instance="main-0", series="locked"}
+    values: 1x19 0x5
+  alert_rule_test:
+  - {eval_time: 14m, alertname: MillraceBackupFailing, exp_alerts: []}
+  - eval_time: 15m
+    alertname: MillraceBackupFailing
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: infra, broker_cluster: main, series: hourly}
+      exp_annotations:
+        summary: The backups hourly of main fail, or old ones cannot be deleted.
+        runbook_url: docs/runbooks.md#backupfailing
+    - exp_labels: {severity: warning, namespace: infra, broker_cluster: main, series: locked}
+      exp_annotations:
+        summary: The backups locked of main fail, or old ones cannot be deleted.
+        runbook_url: docs/runbooks.md#backupfailing
+  - {eval_time: 20m, alertname: MillraceBackupFailing, exp_alerts: []}
+
+- name: a backup is not ordered, is ordered in time, or still runs
+  interval: 1m
+  input_series:
+  - series: millrace_backup_next_due_timestamp_seconds{namespace="infra", broker_cluster="main", instance="main-0", series="missed"}
+    values: 60x30
+  - series: millrace_backup_running{namespace="infra", broker_cluster="main", instance="main-0", series="missed"}
+    values: 0x30
+  - series: millrace_backup_next_due_timestamp_seconds{namespace="infra", broker_cluster="main", instance="main-0", series="timely"}
+    values: 60 60 3660x28
+  - series: millrace_backup_next_due_timestamp_seconds{namespace="infra", broker_cluster="main", instance="main-1", series="timely"}
+    values: 60x30
+  - series: millrace_backup_next_due_timestamp_seconds{namespace="infra", broker_cluster="main", instance="main-0", series="slow"}
+    values: 60x30
+  - series: millrace_backup_running{namespace="infra", broker_cluster="main", instance="main-0", series="slow"}
+    values: 1x30
+  alert_rule_test:
+  - {eval_time: 21m, alertname: MillraceBackupOverdue, exp_alerts: []}
+  - eval_time: 22m
+    alertname: MillraceBackupOverdue
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: infra, broker_cluster: main, series: missed}
+      exp_annotations:
+        summary: The backup missed of main was due 21m 0s ago.
+        runbook_url: docs/runbooks.md#backupoverdue
+
+- name: one hold is forgotten, and another one is ended
+  interval: 1m
+  input_series:
+  - series: millrace_cluster_held{namespace="infra", broker_cluster="main", instance="main-0"}
+    values: 1x65
+  - series: millrace_cluster_held{namespace="infra", broker_cluster="other", instance="other-0"}
+    values: 1x40 0x24
+  alert_rule_test:
+  - {eval_time: 59m, alertname: MillraceClusterHeld, exp_alerts: []}
+  - eval_time: 60m
+    alertname: MillraceClusterHeld
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: infra, broker_cluster: main}
+      exp_annotations:
+        summary: main is still held after its restore, and delivers no messages.
+        runbook_url: docs/runbooks.md#clusterheld
+
 - name: a counter grows, appears above 0, or is old when scrapes begin
   interval: 1m
   input_series:

@@ -26,6 +26,8 @@ const OPERATOR_SCRAPE: &str = "tests/cluster/monitoring/operator.txt";
 const RUNBOOKS: &str = "docs/runbooks.md";
 /// Commands that only `kubectl millrace` has.
 const PLUGIN_VERBS: [&str; 2] = ["status", "report"];
+/// Commands that have commands of their own.
+const NESTED_VERBS: [&str; 2] = ["backup", "groups"];
 
 fn text(file: &str) -> Result<String> {
     fs::read_to_string(cache::source(file)).with_context(|| format!("cannot read {file}"))
@@ -139,7 +141,7 @@ async fn the_commands_of_the_runbooks_exist_with_their_options() -> Result<()> {
         let is_verb = |word: &&str| word.starts_with(|c: char| c.is_ascii_lowercase());
         let verbs = command.split(' ').take_while(is_verb);
         let verbs: Vec<_> = verbs
-            .take(1 + usize::from(command.starts_with("groups")))
+            .take(1 + usize::from(NESTED_VERBS.iter().any(|it| command.starts_with(it))))
             .collect();
         let options: Vec<_> = command
             .split(' ')

@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const SCHEMA: &str = "tests/cluster/monitoring";
 /// These alerts fire after ten seconds, which is longer than a change of leader.
 const SHORTENED: &str = "ClusterDown ShardWithoutLeader BrokerMissing PublishesRefused \
-                         QueueNeedsALook GroupFallsBehind";
+                         QueueNeedsALook GroupFallsBehind BackupFailing";
 const ACCESS: &str = "{mode: Open, quotas: {default: {bytes: 1Gi}}}";
 /// The name of the last queue needs escapes in a scrape.
 const TOPOLOGY: &str = r#"
@@ -93,6 +93,9 @@ async fn alerts_fire_from_real_faults_and_every_panel_has_data() -> Result<()> {
     client(&url, "publish topic/orders --message first").await?;
     client(&url, "read topic/orders --group search --count 1").await?;
     until_data(&prometheus, OF_CLIENTS.map(fires).into(), Some(&url)).await?;
+    back_up(&nodes, &place.path().join("backups")).await?;
+    let failing = fires(r#"BackupFailing",series="default""#);
+    until_data(&prometheus, vec![failing], None).await?;
     until_data(&prometheus, queries(&document(DASHBOARD)?)?, Some(&url)).await?;
 
     let expect = async |query: String| until_data(&prometheus, vec![query], None).await;
@@ -166,6 +169,18 @@ async fn brokers(place: &Path) -> Result<(Nodes, Vec<SocketAddr>)> {
     nodes.start_all().await?;
     nodes.whole().await?;
     Ok((nodes, targets))
+}
+
+/// Takes a backup, and orders one into a directory that cannot be made.
+async fn back_up(nodes: &Nodes, directory: &Path) -> Result<()> {
+    for (to, code) in [(directory.to_owned(), 0), (directory.join("no/parent"), 1)] {
+        let line = format!("backup create --to {}", to.display());
+        let mut command = program::command(&line)?;
+        command.args(["--control", &format!("http://{}", nodes.broker(0)?.addresses().control)]);
+        let said = program::run(command, "").await?;
+        ensure!(said.code == Some(code), "{line}: {}", said.stderr);
+    }
+    Ok(())
 }
 
 /// Serves the operator's recorded scrape until the test ends.
