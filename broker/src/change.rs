@@ -61,7 +61,8 @@ struct TopicChanges {
     remove_label: Vec<String>,
 }
 
-fn size(text: &str) -> Result<u64, String> {
+/// Parses a number of bytes such as `512Mi`.
+pub(crate) fn size(text: &str) -> Result<u64, String> {
     Size::new(text).bytes().map_err(|error| error.to_string())
 }
 

@@ -8,9 +8,9 @@ use clap::{ArgMatches, Command, FromArgMatches, Subcommand};
 use crate::connection::{Connection, ControlPort};
 use crate::exit::{EXIT_CODES, Failure};
 use crate::{
-    bind, change, connections, consume, dead_letters, declare, delete, describe, export, groups,
-    last_values, list, manage, nodes, overview, peek, publish, quotas, read, redrive, request,
-    restore, route, search, sessions, trim, ui, watch,
+    backup, bind, change, connections, consume, dead_letters, declare, delete, describe, export,
+    groups, last_values, list, manage, nodes, overview, peek, publish, quotas, read, redrive,
+    request, restore, resume, route, search, sessions, trim, ui, watch,
 };
 
 /// One of these commands, with its options.
@@ -55,9 +55,9 @@ enum ClusterVerb {
     /// Stop a queue: its consumers get nothing, or its publishers are refused
     #[command(after_help = EXIT_CODES)]
     Pause(manage::PauseArgs),
-    /// Undo `pause`
+    /// Undo `pause`; with --all, end the hold of a restored cluster
     #[command(after_help = EXIT_CODES)]
-    Resume(manage::QueueArgs),
+    Resume(resume::Args),
     /// Deliver parked messages again: failed messages that block later ones with the same key
     #[command(after_help = EXIT_CODES)]
     Retry(manage::RetryArgs),
@@ -142,6 +142,9 @@ enum ClusterVerb {
     /// Move a replica of a shard to another node
     #[command(after_help = EXIT_CODES)]
     Move(nodes::MoveArgs),
+    /// Back up the cluster to S3 or a directory; list, verify and prune backups
+    #[command(after_help = backup::HELP)]
+    Backup(backup::Args),
     /// After the loss of a majority for good: go on from what one node has
     #[command(after_help = EXIT_CODES)]
     Recover(nodes::RecoverArgs),
@@ -210,7 +213,14 @@ impl ClusterCommand {
         match self.endpoint_options() {
             (PortOptions::Clients(_), _) => Port::Clients,
             (PortOptions::Control(_), _) => Port::Control,
+            (PortOptions::None, _) => Port::Named,
         }
+    }
+
+    /// False for the commands that only read a bucket, and work when the cluster is gone.
+    #[must_use]
+    pub fn needs_cluster(&mut self) -> bool {
+        !matches!(self.endpoint_options(), (PortOptions::None, _))
     }
 
     /// Whether the options name a token for the port for clients.
@@ -218,7 +228,7 @@ impl ClusterCommand {
     pub fn has_token(&mut self) -> bool {
         match self.endpoint_options() {
             (PortOptions::Clients(connection), _) => connection.has_token_file(),
-            (PortOptions::Control(_), _) => false,
+            (PortOptions::Control(_) | PortOptions::None, _) => false,
         }
     }
 
@@ -249,6 +259,7 @@ impl ClusterCommand {
                 connection.use_token_file(endpoint.token_file);
             }
             PortOptions::Control(port) => port.use_url(endpoint.url, endpoint.token),
+            PortOptions::None => {}
         }
     }
 
@@ -270,7 +281,7 @@ impl ClusterCommand {
             ClusterVerb::Redrive(args) => redrive::run(args).await,
             ClusterVerb::Purge(args) => manage::purge(args).await,
             ClusterVerb::Pause(args) => manage::pause(args).await,
-            ClusterVerb::Resume(args) => manage::resume(args).await,
+            ClusterVerb::Resume(args) => resume::run(args).await,
             ClusterVerb::Retry(args) => manage::retry(args).await,
             ClusterVerb::Cancel(args) => manage::cancel(args).await,
             ClusterVerb::Describe(args) => describe::run(args).await,
@@ -299,6 +310,7 @@ impl ClusterCommand {
             ClusterVerb::Forget(args) => nodes::forget(args).await,
             ClusterVerb::Transfer(args) => nodes::transfer(args).await,
             ClusterVerb::Move(args) => nodes::move_replica(args).await,
+            ClusterVerb::Backup(args) => Box::pin(backup::run(args)).await,
             ClusterVerb::Recover(args) => nodes::recover(args).await,
             ClusterVerb::Restore(args) => restore::restore(args).await,
         }
@@ -323,7 +335,7 @@ impl ClusterCommand {
             ClusterVerb::Purge(args) => {
                 clients(&mut args.queue.connection, &mut args.queue.target.namespace)
             }
-            ClusterVerb::Resume(args) => clients(&mut args.connection, &mut args.target.namespace),
+            ClusterVerb::Resume(args) => args.endpoint_options(),
             ClusterVerb::Pause(args) => {
                 clients(&mut args.queue.connection, &mut args.queue.target.namespace)
             }
@@ -365,6 +377,7 @@ impl ClusterCommand {
             | ClusterVerb::Forget(args) => control(&mut args.port),
             ClusterVerb::Transfer(args) => control(&mut args.port),
             ClusterVerb::Move(args) => control(&mut args.port),
+            ClusterVerb::Backup(args) => args.port().map_or((PortOptions::None, None), control),
             ClusterVerb::Recover(args) => control(&mut args.port),
             ClusterVerb::Restore(args) => control(&mut args.port),
         }
@@ -374,6 +387,19 @@ impl ClusterCommand {
 enum PortOptions<'a> {
     Clients(&'a mut Connection),
     Control(&'a mut ControlPort),
+    None,
+}
+
+impl resume::Args {
+    fn endpoint_options(&mut self) -> (PortOptions<'_>, Option<&mut Option<String>>) {
+        match self.all {
+            true => (PortOptions::Control(self.port()), None),
+            false => (
+                PortOptions::Clients(&mut self.connection),
+                Some(&mut self.namespace),
+            ),
+        }
+    }
 }
 
 impl FromArgMatches for ClusterCommand {

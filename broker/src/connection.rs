@@ -9,6 +9,9 @@ use millrace_proto::v1::Node;
 
 use crate::exit::Failure;
 
+const SERVER_VARIABLE: &str = "MILLRACE_SERVER";
+const SERVER_DEFAULT: &str = "http://127.0.0.1:7070";
+
 /// Options for the port for clients, shared by all commands that need it.
 #[derive(Debug, Default, Args)]
 pub(crate) struct Connection {
@@ -17,8 +20,8 @@ pub(crate) struct Connection {
     #[arg(
         long,
         value_name = "URL",
-        env = "MILLRACE_SERVER",
-        default_value = "http://127.0.0.1:7070"
+        env = SERVER_VARIABLE,
+        default_value = SERVER_DEFAULT
     )]
     pub(crate) server: String,
     /// Connect to --server only, not to the other nodes of the cluster: needed when those cannot be
@@ -67,6 +70,24 @@ impl Connection {
         self.token_file = self.token_file.take().or(file);
     }
 
+    /// True if the command line names another server than the environment or the default does.
+    pub(crate) fn has_server_option(&self) -> bool {
+        self.server
+            != std::env::var(SERVER_VARIABLE)
+                .as_deref()
+                .unwrap_or(SERVER_DEFAULT)
+    }
+
+    /// A control port that is verified with the same authorities.
+    pub(crate) fn control_port(&self, url: &str, token_file: Option<PathBuf>) -> ControlPort {
+        ControlPort {
+            control: url.to_owned(),
+            control_token_file: token_file,
+            tls_authorities: self.tls_authorities.clone(),
+            token: None,
+        }
+    }
+
     /// Whether the options name a token.
     pub(crate) const fn has_token_file(&self) -> bool {
         self.token_file.is_some()
@@ -92,7 +113,7 @@ impl Connection {
     /// Environment variables with these options, for a `millrace` that this process starts. The
     /// options of that command take precedence.
     pub(crate) fn environment(&self) -> Vec<(&'static str, OsString)> {
-        let mut variables = vec![("MILLRACE_SERVER", self.server.clone().into())];
+        let mut variables = vec![(SERVER_VARIABLE, self.server.clone().into())];
         if self.no_direct {
             variables.push(("MILLRACE_NO_DIRECT", "true".into()));
         }

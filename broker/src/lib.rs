@@ -2,6 +2,7 @@
 //! `kubectl millrace` can offer the same commands for a cluster that it finds in Kubernetes.
 
 mod activity;
+mod backup;
 mod bind;
 mod call;
 mod change;
@@ -34,6 +35,7 @@ mod read;
 mod redrive;
 mod request;
 mod restore;
+mod resume;
 mod route;
 mod search;
 mod serve;

@@ -21,6 +21,10 @@ pub(crate) struct Target {
 }
 
 impl Target {
+    pub(crate) const fn new(address: String, namespace: Option<String>) -> Self {
+        Self { address, namespace }
+    }
+
     /// The full address, validated.
     pub(crate) fn address(&self) -> Result<Address, Failure> {
         address(&self.address, self.namespace.as_deref())

@@ -7,6 +7,7 @@
 
 mod answers;
 pub mod argument;
+mod backups;
 mod browser;
 mod caller;
 mod client_sessions;
@@ -61,6 +62,7 @@ mod watch;
 mod wire;
 
 pub use answers::{AnswerAddress, AnswerEvent, AnswerStream, ReplySubject};
+pub use backups::encoded_backup_run;
 pub use browser::{BrowserLogin, LoginCode};
 pub use caller::{Caller, Recipient, Trace, headers, time_left};
 pub use client_sessions::ClientSession;

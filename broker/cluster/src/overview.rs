@@ -117,8 +117,12 @@ impl Cluster {
         let assembled = Box::pin(self.assemble(&request, &vitals));
         let replies = &self.overviews().replies;
         let overview = replies.share(request.encode_to_vec(), assembled).await?;
+        // Backups have all namespaces. The hold explains to everybody why nothing is delivered.
+        let sees_backups = Box::pin(self.admit_to_brokers(caller)).await.is_ok();
         Ok(v1::OverviewResponse {
             filtered,
+            backups: sees_backups.then(|| self.backup_status().ok()).flatten(),
+            held: self.broker().is_held(),
             ..overview
         })
     }

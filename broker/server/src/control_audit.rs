@@ -30,6 +30,14 @@ const CHANGES: [&str; 14] = [
     "Restore",
 ];
 
+/// The calls of `Backups` that act, and their names in the log.
+const BACKUP_CHANGES: [(&str, &str); 4] = [
+    ("/millrace.v1.Backups/Start", "StartBackup"),
+    ("/millrace.v1.Backups/CheckBucket", "CheckBucket"),
+    ("/millrace.v1.Backups/Cancel", "CancelBackup"),
+    ("/millrace.v1.Backups/Resume", "ResumeCluster"),
+];
+
 /// What the layer needs.
 #[derive(Clone)]
 pub(crate) struct ControlAudit {
@@ -54,8 +62,7 @@ pub(crate) async fn record(
     let now = Instant::now();
     match (guard.check(authorization), authorization) {
         (Ok(()), _) => {
-            let method = request.uri().path().rsplit('/').next();
-            let change = method.filter(|method| CHANGES.contains(method));
+            let change = change(request.uri().path());
             let call = change.map_or(ControlCall::Routine, ControlCall::Change);
             // Without a token, routine calls prove nothing about anybody.
             if guard.has_token() || change.is_some() {
@@ -69,4 +76,23 @@ pub(crate) async fn record(
         }
     }
     next.run(request).await
+}
+
+/// The name of a call in the log; `None` for a routine call.
+fn change(path: &str) -> Option<&str> {
+    let of_backups = BACKUP_CHANGES.iter().find(|(known, _)| *known == path);
+    let method = path.rsplit('/').next().filter(|it| CHANGES.contains(it));
+    of_backups.map(|(_, name)| *name).or(method)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn orders_are_changes_and_a_status_is_not() {
+        assert_eq!(change("/millrace.v1.Backups/Start"), Some("StartBackup"));
+        assert_eq!(change("/millrace.v1.Cluster/DrainNode"), Some("DrainNode"));
+        assert_eq!(change("/millrace.v1.Backups/Status"), None);
+    }
 }

@@ -5,6 +5,7 @@ pub mod exit;
 
 mod access_file;
 mod access_keys;
+mod backups;
 mod certificates;
 mod connections;
 mod control;

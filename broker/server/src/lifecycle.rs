@@ -355,6 +355,7 @@ fn credentials(
     cluster: &Cluster,
 ) -> listeners::Credentials {
     listeners::Credentials {
+        backups: crate::backups::BackupsService::new(cluster, broker, &config.data_dir),
         certificates: CertificatesService::new(certificate, broker, mesh),
         keys: AccessKeyStore::open(&config.data_dir, cluster.access()),
     }

@@ -12,6 +12,7 @@ use millrace_grpc::{
 use millrace_node::Broker;
 use millrace_proto::membership::v1::membership_server::MembershipServer;
 use millrace_proto::v1::access_server::AccessServer;
+use millrace_proto::v1::backups_server::BackupsServer;
 use millrace_proto::v1::certificates_server::CertificatesServer;
 use millrace_proto::v1::cluster_server::ClusterServer;
 use millrace_types::{ErrorCode, Refusal};
@@ -24,6 +25,7 @@ use tower::ServiceExt as _;
 use tower::util::MapRequestLayer;
 
 use crate::access_keys::AccessKeyStore;
+use crate::backups::BackupsService;
 use crate::certificates::CertificatesService;
 use crate::connections::TokenOrigin;
 use crate::control;
@@ -110,18 +112,19 @@ fn control_server(mut routes: Routes, guard: &Arc<Guard>) -> Router {
     server().add_routes(routes)
 }
 
-/// What the operator brings a node over the control port, and the node keeps on its disk.
+/// The parts of the control port that are given credentials, and know the node's data directory.
 pub(crate) struct Credentials {
+    pub(crate) backups: BackupsService,
     pub(crate) certificates: CertificatesService,
     pub(crate) keys: AccessKeyStore,
 }
 
 /// The control port: the topology of the cluster, decisions about rights, the node's certificate,
-/// and the `Membership` service. Callers need the token.
+/// backups, and the `Membership` service. Callers need the token.
 pub(crate) fn control(
     front: &Front,
     (broker, guard): (&Broker, &Arc<Guard>),
-    (seat, Credentials { certificates, keys }): (Option<&Seat>, Credentials),
+    (seat, credentials): (Option<&Seat>, Credentials),
     ports: Ports,
 ) -> Router {
     let service = control::ClusterService {
@@ -131,12 +134,13 @@ pub(crate) fn control(
     let service = ClusterServer::new(service).max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX);
     let deciding = AccessServer::new(DecidingService {
         access: front.cluster.access().clone(),
-        keys: Arc::new(keys),
+        keys: Arc::new(credentials.keys),
         stop: front.cluster.tasks().stop().clone(),
     });
-    let certificates = CertificatesServer::new(certificates);
+    let certificates = CertificatesServer::new(credentials.certificates);
     let mut routes = Routes::new(guarded(service, guard))
         .add_service(guarded(deciding, guard))
+        .add_service(guarded(BackupsServer::new(credentials.backups), guard))
         .add_service(guarded(certificates, guard));
     routes = match seat {
         Some(seat) => routes.add_service(membership(seat, guard)),

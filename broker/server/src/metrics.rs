@@ -6,6 +6,7 @@
 //! and `millrace_omitted_objects` is the number of those left out. `details` has their counters.
 
 mod access;
+mod backups;
 mod details;
 mod fronts;
 mod groups;
@@ -25,6 +26,7 @@ use millrace_access::Access;
 use millrace_cluster::{Cluster, NamespaceUse};
 use millrace_front::Services;
 use millrace_peers::PeerStatus;
+use millrace_proto::v1::BackupStatus;
 use millrace_types::Address;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
@@ -125,6 +127,7 @@ impl Metrics {
             fronts: services.map(FrontCounts::of).unwrap_or_default(),
             access: access::Counts::of(&self.access),
             quotas: cluster.map(Cluster::quota_use).unwrap_or_default(),
+            backups: cluster.and_then(|it| it.backup_status().ok()),
             groups,
             live,
             stats: stats.clone(),
@@ -169,6 +172,8 @@ struct Scrape {
     access: access::Counts,
     /// What namespaces use of their quotas, the fullest first.
     quotas: Vec<NamespaceUse>,
+    /// `None` while the catalogue is not known.
+    backups: Option<BackupStatus>,
     groups: GroupFigures,
     live: LiveMetrics,
     /// `None` before the broker has started.
@@ -204,6 +209,7 @@ impl Collector for Scrape {
         }
         access::figures(&mut encoder, &self.access)?;
         quotas::figures(&mut encoder, &self.quotas)?;
+        backups::figures(&mut encoder, self.backups.as_ref())?;
         self.groups.encode(&mut encoder)?;
         self.live.encode(&mut encoder)?;
         match &self.stats {
@@ -402,6 +408,7 @@ mod tests {
             fronts: FrontCounts::default(),
             access: access::Counts::default(),
             quotas: Vec::new(),
+            backups: None,
             stats: Some(Arc::new(stats)),
         }));
         let mut text = String::new();

@@ -1,17 +1,18 @@
 //! Decides what in an overview needs a look, and the headline that follows from it. Pure.
 
 use millrace_proto::v1::verdict::Kind;
-use millrace_proto::v1::{Activity, OverviewResponse};
+use millrace_proto::v1::{Activity, BackupStatus, OverviewResponse};
 
 use crate::activity::{evidence, kind, needs_a_look, runbook};
+use crate::backup::shown;
 use crate::terminal;
 
 /// One thing that needs a look.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Finding {
-    /// The name of a verdict, `BrokerMissing` or `DeadLetters`.
+    /// The name of a verdict, or of an alert such as `DeadLetters`.
     pub(super) name: &'static str,
-    /// An address, `group/NAMESPACE/NAME`, or `cluster`.
+    /// An address, `group/NAMESPACE/NAME`, `series/NAME` of backups, or `cluster`.
     pub(super) about: String,
     pub(super) evidence: String,
     pub(super) runbook: String,
@@ -46,6 +47,7 @@ impl Diagnosis {
         let unlisted = counted.saturating_sub(objects.len() as u64);
         let mut listed = of_cluster(overview);
         listed.extend(objects.into_iter().map(|(about, it)| of_verdict(about, it)));
+        listed.extend(overview.backups.iter().flat_map(of_backups));
         listed.extend(of_dead_letters(overview));
         let has_unknown = (overview.verdicts.iter()).any(|it| it.kind() == Kind::Unspecified);
         Self {
@@ -115,7 +117,23 @@ fn of_cluster(overview: &OverviewResponse) -> Vec<Finding> {
             text,
         );
     }
+    if overview.held {
+        let runbook = "docs/runbooks.md#clusterheld".into();
+        add("ClusterHeld", runbook, shown::HELD.into());
+    }
     findings
+}
+
+fn of_backups(status: &BackupStatus) -> impl Iterator<Item = Finding> {
+    status.series.iter().filter_map(|series| {
+        let (name, evidence) = shown::trouble(status, series)?;
+        Some(Finding {
+            name,
+            about: format!("series/{}", series.name),
+            evidence,
+            runbook: format!("docs/runbooks.md#{}", name.to_lowercase()),
+        })
+    })
 }
 
 fn of_verdict(about: String, activity: Option<&Activity>) -> Finding {

@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use super::findings::{Diagnosis, Finding};
 use super::tables::state;
 use crate::activity::{moment, rates_json};
+use crate::backup::shown;
 use crate::{groups, list};
 
 pub(super) fn overview(
@@ -43,6 +44,8 @@ pub(super) fn overview(
         "groups": overview.groups.iter().map(groups::summary_json).collect::<Value>(),
         "topics": overview.topics.iter().map(list::summary).collect::<Value>(),
         "dead_letters": overview.dead_letters.iter().map(list::summary).collect::<Value>(),
+        "held": overview.held,
+        "backups": overview.backups.as_ref().map(shown::status_json),
         "brokers": brokers.map(|it| it.brokers.iter().map(broker).collect::<Value>()),
         "shards": brokers.map(|it| it.shards.iter().map(shard).collect::<Value>()),
     })

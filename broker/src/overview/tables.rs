@@ -8,6 +8,7 @@ use millrace_proto::v1::{BrokerState, BrokersResponse, GroupSummary, OverviewRes
 
 use super::findings::Diagnosis;
 use crate::activity::{self, UNKNOWN, cells};
+use crate::backup::shown;
 use crate::describe::FieldTable;
 use crate::groups::total_lag;
 use crate::table::{age, bytes, table};
@@ -70,6 +71,9 @@ fn sums(overview: &OverviewResponse) -> String {
     let connections: Vec<_> = connections.collect();
     if !connections.is_empty() {
         fields.add("Connections", connections.join(", "));
+    }
+    if let Some(backups) = &overview.backups {
+        fields.add("Last backup", shown::summary(backups));
     }
     fields.0
 }

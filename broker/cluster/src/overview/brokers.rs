@@ -143,7 +143,7 @@ impl Cluster {
 
     /// Kubernetes is asked about single namespaces only, so a right to each that has objects counts
     /// as a right to all.
-    async fn admit_to_brokers(&self, caller: &Caller) -> Result<(), Refusal> {
+    pub(super) async fn admit_to_brokers(&self, caller: &Caller) -> Result<(), Refusal> {
         if !self.filters_list(caller, &everything_in(None)).await {
             return Ok(());
         }

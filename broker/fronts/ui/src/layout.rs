@@ -3,7 +3,7 @@
 use maud::{DOCTYPE, Markup, html};
 use millrace_proto::v1;
 
-use crate::format::count;
+use crate::format::{count, moment};
 use crate::links::Href;
 use crate::reply::Reply;
 use crate::text::{Plain, Short};
@@ -60,11 +60,33 @@ impl Frame<'_> {
                     main {
                         (self.bar(visit))
                         p id="stale" class="why warn" role="status" hidden {}
-                        div id="content" { (content) }
+                        div id="content" { (self.hold()) (content) }
                     }
                 }
             }
         })
+    }
+
+    /// The banner of a restored cluster that is held.
+    fn hold(&self) -> Markup {
+        let Some(all) = self.overview.filter(|it| it.held) else {
+            return html! {};
+        };
+        let restored = all
+            .backups
+            .as_ref()
+            .and_then(|it| it.restored_from.as_ref());
+        html! {
+            section id="held" class="why warn" {
+                p {
+                    b { "This cluster was restored from a backup" }
+                    @if let Some(at) = restored.and_then(|it| it.moment) { b { " of " (moment(at)) } }
+                    b { ", and is held. " }
+                    "Nothing is delivered, expires or is removed by retention until an \
+                     administrator runs " code { "millrace resume --all" } "."
+                }
+            }
+        }
     }
 
     fn navigation(&self) -> Markup {

@@ -1,6 +1,7 @@
 //! All pages that read, and the files that they load. No call here leases or changes a message.
 
 mod advice;
+mod backups;
 mod brokers;
 mod chart;
 mod connections;

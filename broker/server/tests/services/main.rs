@@ -13,6 +13,7 @@ mod access_namespaces;
 mod admin;
 mod amqp;
 mod answers;
+mod backups;
 mod calls;
 mod client_certificates;
 mod connections;

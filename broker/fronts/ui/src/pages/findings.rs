@@ -7,6 +7,7 @@ use millrace_proto::v1;
 use millrace_proto::v1::verdict::Kind;
 use millrace_types::Address;
 
+use super::backups::Trouble;
 use super::brokers::broker_name;
 use super::parts::{Tone, kind, letters_tab};
 use crate::format::{bytes, count, counted};
@@ -60,6 +61,7 @@ impl Findings {
         let mut listed: Vec<Finding> = of_cluster(all).into_iter().collect();
         listed.extend(brokers.iter().filter_map(of_disk));
         listed.extend(objects);
+        listed.extend(all.backups.iter().flat_map(of_backups));
         for queue in &all.dead_letters {
             listed.extend(of_dead_letters(queue, cause.take()));
         }
@@ -78,6 +80,9 @@ impl Findings {
     pub(super) fn headline(&self, all: &v1::OverviewResponse) -> String {
         if lacks_majority(all) {
             return "The cluster has no majority".to_owned();
+        }
+        if all.held {
+            return "The cluster is held".to_owned();
         }
         let is_unknown = |it: &v1::VerdictCount| {
             matches!(it.kind(), Kind::Unspecified | Kind::NoLeader) && it.queues + it.groups > 0
@@ -209,6 +214,20 @@ fn of_cluster(all: &v1::OverviewResponse) -> Option<Finding> {
         text,
         href: Href::to("brokers"),
         link: "See the brokers",
+    })
+}
+
+fn of_backups(status: &v1::BackupStatus) -> impl Iterator<Item = Finding> {
+    let troubles = status
+        .series
+        .iter()
+        .filter_map(|it| Trouble::of(status, it));
+    troubles.map(|trouble| Finding {
+        tone: Tone::Warning,
+        title: trouble.title,
+        text: trouble.text,
+        href: Href::to("overview").at("backups"),
+        link: "See the backups",
     })
 }
 

@@ -16,7 +16,7 @@ use super::flow::{FLOW_ROWS_MAX, Flow, FlowRow, Tile};
 use super::parts::{
     Tone, aside, card, death_words, figure_above, keeps_letters, nothing, protocol_name, table,
 };
-use super::{Page, brokers, tables};
+use super::{Page, backups, brokers, tables};
 use crate::format::{count, counted, rate};
 use crate::links::Href;
 use crate::reply::Fault;
@@ -73,6 +73,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> (Page, Option<v1::OverviewRespons
         @if is_new { (first_steps(namespace, &all)) }
         @if !is_empty { (figures(&all)) (objects(&all, namespace)) }
         div id="machines" class="two" { (broker_card(&machines)) (connections(&all, namespace)) }
+        (backups::backup_card(all.backups.as_ref()))
     };
     (Page::live(headline, content), Some(all))
 }
@@ -97,6 +98,7 @@ fn summary(all: &v1::OverviewResponse) -> String {
             parts.push(format!("{} {words}", count(number)));
         }
     }
+    parts.extend(all.backups.as_ref().map(backups::summary));
     if all.filtered {
         parts.push("only what you may browse".to_owned());
     }

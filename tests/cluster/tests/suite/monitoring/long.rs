@@ -176,7 +176,10 @@ async fn back_up(nodes: &Nodes, directory: &Path) -> Result<()> {
     for (to, code) in [(directory.to_owned(), 0), (directory.join("no/parent"), 1)] {
         let line = format!("backup create --to {}", to.display());
         let mut command = program::command(&line)?;
-        command.args(["--control", &format!("http://{}", nodes.broker(0)?.addresses().control)]);
+        command.args([
+            "--control",
+            &format!("http://{}", nodes.broker(0)?.addresses().control),
+        ]);
         let said = program::run(command, "").await?;
         ensure!(said.code == Some(code), "{line}: {}", said.stderr);
     }
