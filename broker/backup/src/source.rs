@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use millrace_node::{Cut, CutShard};
 use millrace_storage::{CutRead, LogRange, ShardOutline};
 use millrace_types::{Refusal, Wall};
 
@@ -31,4 +32,39 @@ pub(crate) trait ShardSource: Send + Sync {
         ranges: &'a [LogRange],
         bytes_max: u64,
     ) -> BoxFuture<'a, Result<CutRead, Refusal>>;
+}
+
+impl Source {
+    pub(crate) fn new(cut: Cut) -> Self {
+        let shards = cut.shards.into_iter();
+        Self {
+            cut: cut.id,
+            moment: cut.moment,
+            pause: cut.pause,
+            feature_level: cut.feature_level,
+            shards: shards.map(|shard| Arc::new(shard) as _).collect(),
+        }
+    }
+}
+
+impl ShardSource for CutShard {
+    fn outline(&self) -> &ShardOutline {
+        Self::outline(self)
+    }
+
+    fn continues(&self, cut: u64) -> bool {
+        Self::continues(self, cut)
+    }
+
+    fn state(&self) -> BoxFuture<'_, Result<Bytes, Refusal>> {
+        Box::pin(Self::state(self))
+    }
+
+    fn read<'a>(
+        &'a self,
+        ranges: &'a [LogRange],
+        bytes_max: u64,
+    ) -> BoxFuture<'a, Result<CutRead, Refusal>> {
+        Box::pin(Self::read(self, ranges, bytes_max))
+    }
 }

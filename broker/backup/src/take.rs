@@ -89,10 +89,14 @@ pub async fn take(
     options: TakeOptions,
     progress: &Progress,
 ) -> Result<Taken, BackupError> {
-    let host: Arc<dyn Host> = Arc::new(millrace_node::SystemHost::current());
+    let host = broker.host();
     let cluster = broker.cluster().map_err(BackupError::Cluster)?;
-    let known = Vec::new();
-    let cut = async { Err(BackupError::Internal("the cut is not available".into())) };
+    let known = broker.known_backups();
+    let cut = async {
+        let deadline = host.now() + options.timeout.min(CUT_WAIT_MAX);
+        let cut = broker.cut(deadline).await.map_err(BackupError::Cluster)?;
+        Ok(Source::new(cut))
+    };
     let taking = Taking::new(&host, bucket, &cluster.id, options, progress)?;
     Box::pin(taking.run(&known, cut)).await
 }
