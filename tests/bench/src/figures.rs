@@ -5,6 +5,7 @@ mod access;
 mod acknowledgements;
 mod amplification;
 mod backlog;
+mod backup;
 mod catch_up;
 mod fsyncs;
 mod idle;
@@ -56,6 +57,9 @@ pub enum FigureScenario {
     /// Time and size of the web page and of a scrape with very many queues, memory for the last
     /// hour, and the message rate while pages are open
     Page(page::Args),
+    /// Speed of a backup and a restore beside a plain copy, size of an increment, and what clients
+    /// notice; needs MinIO and curl
+    Backup(backup::Args),
     /// All scenarios with their default sizes, one after the other
     All,
 }
@@ -76,7 +80,7 @@ pub async fn run(options: &Options, scenario: &FigureScenario) -> Result<()> {
 }
 
 /// All scenarios, the small ones first, so that problems of the machine show early.
-fn all() -> [FigureScenario; 13] {
+fn all() -> [FigureScenario; 14] {
     [
         FigureScenario::Fsyncs(fsyncs::Args::default()),
         FigureScenario::Amplification(amplification::Args::default()),
@@ -91,6 +95,7 @@ fn all() -> [FigureScenario; 13] {
         FigureScenario::CatchUp(catch_up::Args::default()),
         FigureScenario::Access(access::AccessArgs::default()),
         FigureScenario::Page(page::Args::default()),
+        FigureScenario::Backup(backup::Args::default()),
     ]
 }
 
@@ -111,6 +116,7 @@ async fn one(options: &Options, scenario: &FigureScenario) -> Result<()> {
         FigureScenario::CatchUp(_) => "catch_up",
         FigureScenario::Access(_) => "access",
         FigureScenario::Page(_) => "page",
+        FigureScenario::Backup(_) => "backup",
         FigureScenario::Fsyncs(_) | FigureScenario::All => "fsyncs",
     });
     let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
@@ -134,6 +140,7 @@ async fn one(options: &Options, scenario: &FigureScenario) -> Result<()> {
         FigureScenario::CatchUp(args) => catch_up::run(options, args, &mut report).await?,
         FigureScenario::Access(args) => access::run(options, args, &mut report).await?,
         FigureScenario::Page(args) => page::run(options, args, &mut report).await?,
+        FigureScenario::Backup(args) => backup::run(options, args, &mut report).await?,
         FigureScenario::All => {}
     }
     let after = baseline::measure(&options.dir, duration)?;
@@ -182,6 +189,6 @@ mod tests {
 
     #[test]
     fn every_scenario_has_defaults() {
-        assert_eq!(all().len(), 13);
+        assert_eq!(all().len(), 14);
     }
 }

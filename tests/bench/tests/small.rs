@@ -12,7 +12,7 @@ use serde_json::Value;
 const RUN_LIMIT: &str = "5m";
 
 /// Characteristic figures of each scenario.
-const FIGURES: [(&str, &str); 13] = [
+const FIGURES: [(&str, &str); 14] = [
     ("fsyncs", "publishers_16_fsyncs_per_thousand"),
     ("amplification", "topic_charged_bytes_per_byte"),
     ("queues", "rss_per_queue_bytes"),
@@ -29,6 +29,7 @@ const FIGURES: [(&str, &str); 13] = [
     ("catch_up", "caught_up_payload_bytes_per_second"),
     ("access", "all_back_seconds"),
     ("page", "rate_watched_over_unwatched"),
+    ("backup", "down_over_copy"),
 ];
 
 #[test]

@@ -7,11 +7,12 @@
 //! partition and offset identify it.
 //!
 //! Two other forms take records that have less in them: [`Lines`] for messages that are known only
-//! by their text, and [`Tally`] for benchmarks.
+//! by their text, and [`Tally`] for benchmarks. [`Timeline`] judges a restored backup.
 
 mod audit;
 mod lines;
 mod tally;
+mod timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,6 +24,7 @@ use serde::Deserialize;
 
 pub use self::lines::Lines;
 pub use self::tally::Tally;
+pub use self::timeline::{Census, Step, Timeline};
 
 /// Number of a message, which is also in its payload.
 pub type Id = u64;

@@ -9,6 +9,7 @@ pub mod chance;
 #[cfg(feature = "fronts")]
 pub mod fronts;
 pub mod ledger;
+pub mod minio;
 pub mod nodes;
 pub mod numbered;
 pub mod piped;

@@ -4,6 +4,8 @@
 use anyhow::Result;
 
 use crate::house::{House, succeed};
+use crate::machine::Machine;
+use crate::needs::Need;
 
 /// Options of `cargo xtask figures`, which are passed on to the measuring program.
 #[derive(clap::Args)]
@@ -23,6 +25,10 @@ pub(crate) struct Options {
 /// # Errors
 /// When something does not build, or a scenario fails.
 pub(crate) fn run(house: &House, options: &Options) -> Result<()> {
+    let needs_minio = |name: &String| name == "backup" || name == "all";
+    if options.arguments.iter().any(needs_minio) {
+        Machine::of(house).require(Need::Minio)?;
+    }
     house.build_release("millrace", &[])?;
     house.build_release("millrace-bench", &[])?;
     let mut command = house.command(house.release_binary("millrace-bench"));

@@ -54,6 +54,8 @@ pub(crate) enum Area {
     Page,
     /// Prometheus scrapes three brokers: alerts from real faults, and the dashboard's queries
     Monitoring,
+    /// Backups to MinIO under load and faults, restored to one broker and to three
+    Backup,
     /// The `console` blocks of the README and the guides, against real brokers
     Manual,
     /// The packages of a release, installed outside the clone, and the workflow that makes them
@@ -121,6 +123,7 @@ impl Area {
             Self::Monitoring => {
                 report.run("monitoring", &[], || nextest::run(house, Group::Monitoring));
             }
+            Self::Backup => _ = report.run("backup", &[], || nextest::run(house, Group::Backup)),
             Self::Packages => package::test(house, report),
             Self::Manual => {
                 let needs = [Need::Python, Need::Java, Need::Namespaces];
@@ -138,7 +141,8 @@ impl Area {
                 report.run("known bugs", &[], || sim::run(house, &bugs));
             }
             Self::Benchmarks => {
-                report.run("benchmarks", &[], || nextest::run(house, Group::Benchmarks));
+                let run = || nextest::run(house, Group::Benchmarks);
+                report.run("benchmarks", &[Need::Minio], run);
             }
             Self::Fuzz => _ = report.run("fuzz", &[Need::Cxx], || fuzz::check_all(house, 30)),
         }

@@ -16,6 +16,7 @@ pub(crate) enum Need {
     Java,
     LoopDevices,
     Micromamba,
+    Minio,
     Mounts,
     Namespaces,
     Nextest,
@@ -56,7 +57,7 @@ pub(crate) enum Source {
     GoInstall(&'static str),
 }
 
-static RECIPES: [Recipe; 20] = [
+static RECIPES: [Recipe; 21] = [
     Recipe::programs(Need::Actionlint, "actionlint", "command -v actionlint").from(&[
         Conda("actionlint=1.7.12"),
         GoInstall("github.com/rhysd/actionlint/cmd/actionlint@v1.7.12"),
@@ -94,6 +95,8 @@ static RECIPES: [Recipe; 20] = [
     .from(&[Debian("e2fsprogs mount")])
     .and_kernel("unshare --mount losetup --find"),
     Recipe::programs(Need::Micromamba, "micromamba", "command -v micromamba"),
+    Recipe::programs(Need::Minio, "MinIO", "command -v minio")
+        .from(&[Conda("minio-server=2025.01.20.14.49.07")]),
     Recipe::programs(Need::Mounts, "mounting", "command -v mount")
         .from(&[Debian("mount")])
         .and_kernel("unshare --mount true"),

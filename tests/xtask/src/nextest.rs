@@ -25,6 +25,8 @@ pub(crate) enum Group {
     Page,
     /// Alerts and the dashboard with a running Prometheus.
     Monitoring,
+    /// Backups and restores with MinIO, under load and faults.
+    Backup,
     /// The `console` blocks of the README and the guides.
     Manual,
     /// The benchmarks at a small size. They keep all cores busy.
@@ -61,6 +63,7 @@ const GROUPS: &[(Group, &str)] = &[
         Group::Benchmarks,
         "kind(test) & package(millrace-bench) | test(/::ten_thousand_bound_queues_/)",
     ),
+    (Group::Backup, "binary(suite) & test(/^backup::long::/)"),
     (Group::Manual, "binary(suite) & test(/^manual::/)"),
     (Group::Languages, "binary(suite) & test(/^prepare::/)"),
     (
@@ -83,7 +86,7 @@ const GROUPS: &[(Group, &str)] = &[
 ];
 
 /// What tests of the process suite need, as patterns of their names.
-const NEEDS: [(Need, &str); 12] = [
+const NEEDS: [(Need, &str); 13] = [
     (Need::Chromium, "^page::|in_chromium"),
     (
         Need::Go,
@@ -96,10 +99,11 @@ const NEEDS: [(Need, &str); 12] = [
     ),
     (
         Need::Python,
-        "python|^fronts::(kafka|mqtt)::|^page::long::|(^|:)sqs(_clients)?::",
+        "python|^fronts::(kafka|mqtt)::|^(page|backup)::long::|(^|:)sqs(_clients)?::",
     ),
     (Need::Helm, "^monitoring::(chart::|long::alerts)"),
     (Need::Prometheus, "^monitoring::(promtool|long::alerts)"),
+    (Need::Minio, "^backup::long::"),
     (Need::Postgresql, "postgresql"),
     (Need::Shellcheck, "shellcheck"),
     (Need::Mounts, "^full_disk::"),
@@ -125,7 +129,7 @@ impl Group {
         match self {
             // These install what they need, or start several unoptimised brokers under load.
             Self::Released | Self::SqsClients | Self::KafkaClients | Self::Benchmarks => "1",
-            Self::Page | Self::MqttClients => "1",
+            Self::Page | Self::MqttClients | Self::Backup => "1",
             _ => "num-cpus",
         }
     }

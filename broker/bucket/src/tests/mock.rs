@@ -156,7 +156,7 @@ async fn serve(
         Reply::Whole(bytes) => socket.write_all(&bytes).await?,
         Reply::Slow(pieces, pause) => {
             for piece in pieces {
-                tokio::time::sleep(pause).await; // is the slow link
+                tokio::time::sleep(pause).await; // polls: this is the slow link
                 socket.write_all(&piece).await?;
             }
         }

@@ -3,6 +3,7 @@
 
 mod access;
 mod amqp;
+mod backup;
 mod bad_input;
 mod bad_volume;
 mod command_line;

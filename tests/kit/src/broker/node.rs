@@ -1,5 +1,6 @@
 //! The files and options of a broker, and the only place where tests build `millrace serve`.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -32,6 +33,7 @@ pub struct Node {
     /// Binary to start; `None` for the binary under test.
     binary: Option<PathBuf>,
     options: Vec<(String, String)>,
+    variables: BTreeMap<String, String>,
     /// Address for clients. It is chosen at the first start and kept, so that clients find the
     /// broker again.
     listen: Option<SocketAddr>,
@@ -64,6 +66,7 @@ impl Node {
             name: "the broker".to_owned(),
             binary: None,
             options: Vec::new(),
+            variables: BTreeMap::new(),
             listen: None,
             time_limit: TIME_LIMIT,
             starts: 0,
@@ -79,8 +82,18 @@ impl Node {
 
     /// Changes an option for `serve`, from the next start on.
     pub fn set(&mut self, [name, value]: [&str; 2]) {
-        self.options.retain(|(option, _)| option != name);
+        self.unset(name);
         self.options.push((name.to_owned(), value.to_owned()));
+    }
+
+    /// Removes an option for `serve`, from the next start on.
+    pub fn unset(&mut self, name: &str) {
+        self.options.retain(|(option, _)| option != name);
+    }
+
+    /// Sets an environment variable of the broker, from the next start on.
+    pub fn set_variable(&mut self, [name, value]: [&str; 2]) {
+        self.variables.insert(name.to_owned(), value.to_owned());
     }
 
     /// Another disk, still empty, for a broker with the same options.
@@ -92,6 +105,7 @@ impl Node {
         let mut twin = Self::new(&topology)?;
         twin.binary.clone_from(&self.binary);
         twin.options.clone_from(&self.options);
+        twin.variables.clone_from(&self.variables);
         Ok(twin)
     }
 
@@ -182,6 +196,7 @@ impl Node {
         for (name, value) in &self.options {
             command.arg(name).arg(value);
         }
+        command.envs(&self.variables);
         Ok(command)
     }
 
