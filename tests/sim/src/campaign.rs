@@ -44,6 +44,8 @@ pub struct Totals {
     pub crashes: u64,
     /// Faults of disks.
     pub faults: u64,
+    /// Backups that were restored and checked.
+    pub restores: u64,
     /// Number of seeds with a violation.
     pub violations: u64,
 }
@@ -54,6 +56,7 @@ impl Totals {
         self.operations += report.operations;
         self.crashes += report.crashes;
         self.faults += report.faults;
+        self.restores += report.restores;
         self.violations += u64::from(report.violation.is_some());
     }
 
@@ -65,11 +68,12 @@ impl Totals {
             operations,
             crashes,
             faults,
+            restores,
             violations,
         } = self;
         format!(
             "sim: {seeds} seeds, {operations} operations, {crashes} crashes, {faults} faults, \
-             {violations} violations"
+             {restores} restores, {violations} violations"
         )
     }
 }

@@ -4,6 +4,7 @@
 //! at another node.
 
 mod again;
+mod backups;
 mod consumers;
 mod declaring;
 mod devices;
@@ -22,6 +23,7 @@ use std::time::Duration;
 use millrace_node::{Broker, Host as _, ObjectKind, Peek, Position, Read, ReadAnswer, Stats};
 use millrace_types::{Address, Applied, ErrorCode, LogId, Offset, Refusal, ShardId, Wall};
 
+use crate::backups::Archive;
 use crate::declared;
 use crate::event::{Answer, Body, Event, Read as ReadEvent, ShardFigures};
 use crate::facts::Log;
@@ -54,6 +56,8 @@ pub(crate) struct ClientState {
     pub message_bytes_max: u64,
     /// What some of the messages ask of their queues.
     pub asking: Asking,
+    /// The bucket, and what has happened to it.
+    pub archive: Archive,
     numbers: Mutex<Numbers>,
     calls: Mutex<Calls>,
     groups: Mutex<groups::GroupClients>,
@@ -90,6 +94,7 @@ impl ClientState {
             objects: plan.objects.clone(),
             message_bytes_max: plan.node.message_bytes_max,
             asking: plan.asking,
+            archive: Archive::default(),
             numbers: Mutex::default(),
             calls: Mutex::default(),
             groups: Mutex::new(groups::GroupClients::new(plan)),

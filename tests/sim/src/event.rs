@@ -173,6 +173,12 @@ pub(crate) enum Event {
         #[expect(dead_code, reason = "for the trace and for people")]
         what: String,
     },
+    /// A backup or a pruning begins or ends.
+    Backup {
+        /// The request or its result.
+        #[expect(dead_code, reason = "for the trace and for people")]
+        what: String,
+    },
     /// A client with a session asks or is told something.
     Device(DeviceEvent),
     /// A revision of the topology is on disk.

@@ -36,6 +36,10 @@ pub(crate) struct Batch {
     pub order: u64,
     /// Number of events before the batch was sent.
     pub asked: u64,
+    /// Number of events before the batch was sent for the first time.
+    pub first_asked: u64,
+    /// Number of events up to the one that told its outcome; 0 until then.
+    pub answered: u64,
     /// Whether the batch has an id, so that it can be sent again without being stored twice.
     pub has_id: bool,
     /// Number of attempts that were not refused.
@@ -262,6 +266,7 @@ impl Facts {
             | Event::Confirmed { .. }
             | Event::ByClient { .. }
             | Event::Routed { .. }
+            | Event::Backup { .. }
             | Event::Group { .. }
             | Event::SilentFault { .. }
             | Event::Unreadable { .. }
@@ -273,6 +278,7 @@ impl Facts {
         let now_ms = self.now_ms;
         let batch = &mut self.batches[batch];
         (batch.answer, batch.answered_ms) = (answer.clone(), now_ms);
+        batch.answered = self.events;
         if let Answer::Done(offsets) = answer {
             let stored = self.stored.entry(batch.log).or_default();
             for (offset, number) in offsets.clone().zip(batch.messages.clone()) {

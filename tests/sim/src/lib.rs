@@ -6,6 +6,7 @@
 //! `watch`, and `invariants` check these. After a violation, `shrink` removes unnecessary steps
 //! from the plan, and `campaign` prints it.
 
+mod backups;
 pub mod campaign;
 mod client;
 mod clock;

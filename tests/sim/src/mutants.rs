@@ -10,7 +10,7 @@ use millrace_types::mutant::{Mutant, switch_on};
 
 use crate::campaign;
 use crate::guard;
-use crate::plan::{FIRST_DEVICE_SEED, generate};
+use crate::plan::{FIRST_BACKUP_SEED, FIRST_DEVICE_SEED, generate};
 use crate::watch::Violation;
 
 /// Number of seeds within which a bug must be found.
@@ -61,9 +61,10 @@ const fn any_seed(_seed: u64) -> bool {
 
 /// The seeds among which those for a bug are chosen.
 fn candidates(mutant: Mutant) -> Range<u64> {
-    let first = match Mutant::CLIENTS.contains(&mutant) {
-        true => FIRST_DEVICE_SEED,
-        false => 0,
+    let first = match mutant {
+        _ if Mutant::CLIENTS.contains(&mutant) => FIRST_DEVICE_SEED,
+        _ if Mutant::BACKUPS.contains(&mutant) => FIRST_BACKUP_SEED,
+        _ => 0,
     };
     first..first + SEEDS_LOOKED_AT
 }
@@ -80,8 +81,8 @@ pub fn run(jobs: usize, only_several: bool, only: &[String]) -> bool {
     let alone = alone.chain(of_groups.filter(|_| !only_several));
     let several = Mutant::CLUSTER.iter();
     let several = several.map(|mutant| (*mutant, seeds(*mutant)));
-    let of_devices = Mutant::CLIENTS.iter();
-    let several = several.chain(of_devices.map(|mutant| (*mutant, any_seed as fn(u64) -> bool)));
+    let of_own_seeds = Mutant::CLIENTS.iter().chain(&Mutant::BACKUPS);
+    let several = several.chain(of_own_seeds.map(|mutant| (*mutant, any_seed as fn(u64) -> bool)));
     let (mut found, mut missed, mut skipped) = (0, 0, 0);
     let is_wanted = |mutant: Mutant| only.is_empty() || only.contains(&format!("{mutant:?}"));
     for (mutant, seeds) in alone
@@ -117,7 +118,8 @@ pub fn replay(seed: u64, only: &[String]) -> bool {
         .iter()
         .chain(&Mutant::CLUSTER)
         .chain(&Mutant::GROUPS)
-        .chain(&Mutant::CLIENTS);
+        .chain(&Mutant::CLIENTS)
+        .chain(&Mutant::BACKUPS);
     let wanted = all.filter(|mutant| only.contains(&format!("{mutant:?}")));
     wanted.fold(true, |ok, mutant| {
         switch_on(Some(*mutant));

@@ -1,6 +1,7 @@
 //! The plan of a run: options of the nodes, declared objects, and the steps of clients, time, disks
 //! and operator. It is a value, so that it can be printed, shrunk and repeated.
 
+mod backups;
 mod by_clients;
 mod cluster;
 mod compaction;
@@ -14,6 +15,7 @@ mod spice;
 
 use std::fmt;
 
+pub use backups::{BackupCall, BucketWeather, FIRST_SEED as FIRST_BACKUP_SEED, Upload};
 pub use by_clients::{Change, QUEUES as QUEUES_BY_CLIENTS};
 pub use cluster::{Between, Cluster, Cut, Direction, FounderStart, NodeChoice, Steer, Weather};
 pub use devices::{DeviceCall, DeviceShape, FIRST_SEED as FIRST_DEVICE_SEED, Fleet, SessionKind};
@@ -443,6 +445,14 @@ pub enum Step {
     Deceive(PlannedFault),
     /// Makes all shards write checkpoints.
     Checkpoint,
+    /// Starts a backup, or prunes the bucket.
+    Backup(BackupCall),
+    /// Publishes to one log after the other, each time as soon as the last message is
+    /// acknowledged, until the running backup has its moment.
+    Relay {
+        /// Time between an acknowledgement and the next message.
+        gap_ms: u64,
+    },
 }
 
 /// A silent fault of a disk.

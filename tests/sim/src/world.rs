@@ -2,6 +2,7 @@
 //! all faults stop, and every promise must be fulfilled within a limited time.
 
 mod ask;
+mod backups;
 mod cluster;
 mod damage;
 mod devices;
@@ -52,6 +53,8 @@ pub struct Report {
     pub crashes: u64,
     /// Number of disk faults: failed operations, flipped bits and full disks.
     pub faults: u64,
+    /// Number of times that a backup was restored and checked.
+    pub restores: u64,
     /// Hash of all events. Equal runs have the same one.
     pub trace: u64,
     /// The first violation.
@@ -133,8 +136,10 @@ impl World<'_> {
             }
             self.step(step)?;
             self.stop_at_violation()?;
+            self.check_bucket()?;
         }
-        self.drain()
+        self.drain()?;
+        self.finish_backups()
     }
 
     fn is_loud(&self) -> bool {
@@ -224,6 +229,7 @@ impl World<'_> {
                 self.steer(*steer);
                 Ok(())
             }
+            Step::Relay { gap_ms } => self.relay(*gap_ms),
             _ if self.is_alone() => self.step_on(0, step),
             _ => {
                 let node = self.choose(step);
@@ -359,9 +365,14 @@ impl World<'_> {
 
     /// Lets time pass, and runs everything that happens in between.
     fn wait(&mut self, millis: u64) -> Result<(), EndOfRun> {
+        self.wait_until(millis, |_| false)
+    }
+
+    /// As `wait`, but returns as soon as something is true.
+    fn wait_until(&mut self, millis: u64, is_over: impl Fn(&Self) -> bool) -> Result<(), EndOfRun> {
         let target = self.time.now() + Duration::from_millis(millis);
         let mut turns = 0;
-        loop {
+        while !is_over(self) {
             match self.turn()? {
                 Turn::Ran => turns += 1,
                 Turn::Idle(next) => {
@@ -384,6 +395,7 @@ impl World<'_> {
                 ));
             }
         }
+        Ok(())
     }
 }
 

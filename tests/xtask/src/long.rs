@@ -135,6 +135,8 @@ impl Area {
                 report.run("simulation", &[], || sim::run(house, &seeds));
                 let seeds = sim::Options::of_devices(20..400);
                 report.run("simulation of devices", &[], || sim::run(house, &seeds));
+                let seeds = sim::Options::of_backups(6..300);
+                report.run("simulation of backups", &[], || sim::run(house, &seeds));
             }
             Self::KnownBugs => {
                 let bugs = sim::Options::of_known_bugs();

@@ -158,6 +158,7 @@ impl Part {
                 let mut tally = nextest::run(house, Group::Simulator)?;
                 tally += sim::run(house, &sim::Options::of_seeds(0..200))?;
                 tally += sim::run(house, &sim::Options::of_devices(0..20))?;
+                tally += sim::run(house, &sim::Options::of_backups(0..6))?;
                 Ok(tally)
             }
             Self::Costs => sim::costs(house),

@@ -228,6 +228,8 @@ impl Client {
                 attempts: 0,
                 order: 0,
                 asked: facts.events,
+                first_asked: facts.events,
+                answered: 0,
                 sent_ms: facts.now_ms,
                 sent_wall: facts.wall_ms,
                 answered_ms: 0,

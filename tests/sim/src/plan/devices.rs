@@ -4,10 +4,10 @@
 use millrace_types::Qos;
 
 use super::cluster::{self, NodeChoice, Weather};
-use super::{Plan, Step, generate};
+use super::{Plan, Step, backups, generate};
 use crate::random::{Random, mix};
 
-/// The seeds from this one on have devices.
+/// The seeds from this one on have devices, up to those with backups.
 pub const FIRST_SEED: u64 = 1_000_000;
 /// Makes the choices here independent of the plan's other random numbers.
 const SALT: u64 = 18_830;
@@ -77,7 +77,10 @@ pub enum DeviceCall {
 }
 
 pub(super) const fn are_in(seed: u64) -> bool {
-    seed >= FIRST_SEED
+    match backups::are_in(seed) {
+        true => backups::has_devices(seed),
+        false => seed >= FIRST_SEED,
+    }
 }
 
 pub(super) const fn is_gentle(seed: u64) -> bool {

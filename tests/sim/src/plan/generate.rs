@@ -7,7 +7,8 @@ use millrace_storage::Operation;
 
 use super::features::Feature;
 use super::{
-    Asking, by_clients, cluster, compaction, devices, exchanges, features, groups, script, spice,
+    Asking, backups, by_clients, cluster, compaction, devices, exchanges, features, groups, script,
+    spice,
 };
 use super::{
     Bound, Cluster, End, Fleet, From, LEASE_MS_MIN, Loss, NodeShape, Plan, QueueShape, Shape, Step,
@@ -67,12 +68,14 @@ pub fn plan(seed: u64) -> Plan {
     };
     if devices::are_in(seed) {
         devices::take_over(&mut plan);
+        backups::add(&mut plan);
         return plan;
     }
     features::add(&mut plan);
     compaction::add(&mut plan);
     cluster::spread(&mut plan);
     exchanges::add(&mut plan);
+    backups::add(&mut plan);
     plan
 }
 
@@ -80,6 +83,12 @@ pub fn plan(seed: u64) -> Plan {
 #[must_use]
 pub fn has_several_nodes(seed: u64) -> bool {
     cluster::has_several_nodes(seed)
+}
+
+/// Whether backups are made in this plan.
+#[must_use]
+pub const fn has_backups(seed: u64) -> bool {
+    backups::are_in(seed)
 }
 
 /// Whether several nodes route by an exchange in this plan.

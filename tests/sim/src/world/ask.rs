@@ -124,6 +124,7 @@ impl World<'_> {
             Step::Route(call) => client.route(*call),
             Step::Group { member, call } => client.call_group(*member, *call),
             Step::Device { device, call } => client.call_device(*device, *call),
+            Step::Backup(call) => client.call_backup(*call),
             Step::Look => client.look(),
             _ => self.ask_consumer(client, step),
         }

@@ -106,6 +106,7 @@ impl World<'_> {
         if self.has_catalogue_said() {
             return Err(EndOfRun);
         }
+        self.back_up_without_faults()?;
         if self.has_devices() {
             self.stop_at_loss()?;
             return self.finish_devices();
