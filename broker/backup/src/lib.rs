@@ -8,6 +8,9 @@ mod backup;
 mod bucket;
 mod download;
 mod error;
+#[cfg(feature = "test-util")]
+#[doc(hidden)]
+pub mod fuzz;
 mod hosted;
 mod layout;
 mod listing;
@@ -27,6 +30,10 @@ mod restore;
 mod shard_index;
 mod source;
 mod take;
+#[cfg(any(test, feature = "test-util"))]
+mod testing;
+#[cfg(test)]
+mod tests;
 mod upload;
 mod verify;
 

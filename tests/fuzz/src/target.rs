@@ -2,8 +2,8 @@
 
 use crate::allocation;
 use crate::targets::{
-    amqp, catalogue, commands, directory, journal, kafka, mqtt, peers, records, routing, tag,
-    texts, wire, yaml,
+    amqp, backup, catalogue, commands, directory, journal, kafka, mqtt, peers, records, routing,
+    tag, texts, wire, yaml,
 };
 
 /// A function under test, and the promises that it checks.
@@ -29,7 +29,7 @@ const ALLOCATED_BASE: usize = 64 << 20;
 const ALLOCATED_PER_BYTE: usize = 4096;
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 20] = [
+pub const TARGETS: [Target; 21] = [
     Target {
         name: "journal_files",
         promises: "a journal with any content opens or returns an error, also the second time",
@@ -52,6 +52,14 @@ pub const TARGETS: [Target; 20] = [
                    read in order",
         check: directory::check,
         seeds: directory::seeds,
+        bytes_max: 4096,
+    },
+    Target {
+        name: "backup",
+        promises: "a backup with any manifest, list of packs, outline and pack is read or refused; \
+                   one that `verify` accepts has all its messages; a name stays in its prefix",
+        check: backup::check,
+        seeds: backup::seeds,
         bytes_max: 4096,
     },
     Target {

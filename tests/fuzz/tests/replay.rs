@@ -60,6 +60,7 @@ replay![
     journal_files,
     journal_damage,
     directory,
+    backup,
     records,
     commands,
     shard_snapshot,
