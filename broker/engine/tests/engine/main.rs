@@ -41,6 +41,7 @@ mod partitioners;
 mod policies;
 mod produced_times;
 mod reference;
+mod refounding;
 mod restored;
 mod roster;
 mod rules;

@@ -50,6 +50,7 @@ mod receive;
 mod redrive;
 mod repeating;
 mod requests;
+mod restoring;
 mod route_test;
 mod routed_dead_letters;
 mod scaler;
