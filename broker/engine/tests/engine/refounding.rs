@@ -79,7 +79,10 @@ fn one_new_node_has_all_shards_and_the_earlier_nodes_are_gone() {
 
     catalogue.refound(&refounding(3, 1)).unwrap();
 
-    assert_eq!(Catalogue::restore(&catalogue.snapshot()).unwrap(), catalogue);
+    assert_eq!(
+        Catalogue::restore(&catalogue.snapshot()).unwrap(),
+        catalogue
+    );
     let roster = catalogue.roster();
     let nodes: Vec<_> = roster.nodes().map(|(id, it)| (id, it.hosting)).collect();
     assert_eq!(nodes, [(NEW[0], Hosting::Open)]);
@@ -89,7 +92,10 @@ fn one_new_node_has_all_shards_and_the_earlier_nodes_are_gone() {
     }
     let class = roster.shard(ShardId::new(2)).unwrap().class();
     assert_eq!((roster.founding_shards(), class.replication), (1, Some(2)));
-    assert_eq!((roster.replication(), roster.feature_level()), (3, BACKUP_LEVEL));
+    assert_eq!(
+        (roster.replication(), roster.feature_level()),
+        (3, BACKUP_LEVEL)
+    );
     assert!(!roster.awaits_replicas() && catalogue.revision() >= 1_000_000);
 }
 

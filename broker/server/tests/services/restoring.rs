@@ -171,10 +171,15 @@ async fn a_restored_node_is_a_new_cluster_and_needs_the_bucket_only_once() {
     assert_ne!(cluster_id(&node).await, "old");
     assert_eq!(payloads(&node.receive(ORDERS, 1).await), ["event"]);
     let offsets = acknowledged(&publish_one(&node, EVENTS).await).offsets;
-    assert!(offsets.unwrap().first > 1_000_000_000_000_000, "{offsets:?}");
+    assert!(
+        offsets.unwrap().first > 1_000_000_000_000_000,
+        "{offsets:?}"
+    );
     assert_eq!(payloads(&node.receive(ORDERS, 1).await), ["new"]);
     let control = channel(node.running().addresses().control.to_string()).await;
-    let status = BackupsClient::new(control).status(v1::BackupStatusRequest {}).await;
+    let status = BackupsClient::new(control)
+        .status(v1::BackupStatusRequest {})
+        .await;
     assert_eq!(status.unwrap().into_inner(), v1::BackupStatus::default());
 
     fs::remove_dir_all(saved.bucket()).unwrap();

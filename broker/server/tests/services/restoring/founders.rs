@@ -23,7 +23,10 @@ async fn three_founders_are_ready_when_each_has_the_messages() {
     for node in &nodes {
         within(node.running().ready()).await;
     }
-    assert_eq!(acknowledged(&publish_one(&nodes[0], SAFE).await).replicas, 3);
+    assert_eq!(
+        acknowledged(&publish_one(&nodes[0], SAFE).await).replicas,
+        3
+    );
     let id = cluster_id(&nodes[0]).await;
 
     // The node that has restored loses its disk, and is started as before.
