@@ -1,10 +1,11 @@
 //! `kubectl millrace`: offers the commands of `millrace` for a cluster in Kubernetes, which it
-//! finds through the kubeconfig and reaches through a port-forward. In addition, it has `status`
-//! and `report`.
+//! finds through the kubeconfig and reaches through a port-forward. In addition, it has `status`,
+//! `report` and `backup now`.
 //!
 //! It is a plugin of kubectl: kubectl runs any program on the PATH whose name begins with
 //! `kubectl-`.
 
+mod backup;
 mod bundle;
 mod cluster;
 mod forward;
@@ -20,9 +21,10 @@ mod token;
 use std::process::ExitCode;
 
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{ArgMatches, Args as _, Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use millrace::{ClusterCommand, EXIT_CODES, Failure};
 
+use crate::backup::NowArgs;
 use crate::cluster::ClusterOptions;
 
 /// Use and inspect a Millrace cluster in Kubernetes; it is reached through a port-forward.
@@ -73,7 +75,20 @@ fn main() -> ExitCode {
 
 async fn run(matches: &ArgMatches) -> Result<(), Failure> {
     refuse_endpoint_options(matches)?;
-    let plugin = Plugin::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
+    let backup = matches.subcommand_matches("backup");
+    if let Some(now) = backup.and_then(|backup| backup.subcommand_matches("now")) {
+        let options = ClusterOptions::from_arg_matches(now).unwrap_or_else(|error| error.exit());
+        let args = NowArgs::from_arg_matches(now).unwrap_or_else(|error| error.exit());
+        return backup::now(args, &options.find().await?).await;
+    }
+    let mut plugin = Plugin::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
+    let needs_cluster = match &mut plugin.verb {
+        Verb::ClusterCommand(command) => command.needs_cluster(),
+        Verb::Status | Verb::Report(_) => true,
+    };
+    if !needs_cluster && let Verb::ClusterCommand(command) = plugin.verb {
+        return command.run().await;
+    }
     let cluster = plugin.cluster.find().await?;
     match plugin.verb {
         Verb::Status => status::run(&cluster).await,
@@ -84,23 +99,24 @@ async fn run(matches: &ArgMatches) -> Result<(), Failure> {
 
 /// The command line, without the options for the address of a broker.
 fn command() -> Command {
-    Plugin::command().mut_subcommands(|verb| {
-        let has = |verb: &Command, name| verb.get_arguments().any(|arg| arg.get_id() == name);
-        ClusterCommand::ENDPOINT_OPTIONS
-            .iter()
-            .fold(verb, |verb, &name| {
-                if has(&verb, name) {
-                    verb.mut_arg(name, |arg| arg.hide(true))
-                } else {
-                    verb
-                }
-            })
-    })
+    let now = NowArgs::augment_args(Command::new("now"));
+    let command = Plugin::command().mut_subcommand("backup", |backup| backup.subcommand(now));
+    hide_endpoint_options(command)
+}
+
+fn hide_endpoint_options(command: Command) -> Command {
+    let hidden = command.mut_args(|arg| {
+        match ClusterCommand::ENDPOINT_OPTIONS.contains(&arg.get_id().as_str()) {
+            true => arg.hide(true),
+            false => arg,
+        }
+    });
+    hidden.mut_subcommands(hide_endpoint_options)
 }
 
 /// Refuses options for the address of a broker, because they would have no effect.
 fn refuse_endpoint_options(matches: &ArgMatches) -> Result<(), Failure> {
-    let Some((verb, options)) = matches.subcommand() else {
+    let Some((_, options)) = matches.subcommand() else {
         return Ok(());
     };
     let given = |name: &&&str| {
@@ -110,10 +126,10 @@ fn refuse_endpoint_options(matches: &ArgMatches) -> Result<(), Failure> {
     match ClusterCommand::ENDPOINT_OPTIONS.iter().find(given) {
         Some(name) => Err(Failure::usage(format_args!(
             "--{} has no effect here: `kubectl millrace` finds the cluster through the \
-             kubeconfig; use `millrace {verb}`",
+             kubeconfig; use `millrace`",
             name.replace('_', "-")
         ))),
-        None => Ok(()),
+        None => refuse_endpoint_options(options),
     }
 }
 
@@ -154,6 +170,7 @@ mod tests {
         for arguments in [
             "peek queue/orders --server http://a:1",
             "drain main-0 --control http://a:1",
+            "backup status --control http://a:1",
         ] {
             assert!(
                 refuse_endpoint_options(&matches(arguments)).is_err(),

@@ -6,7 +6,7 @@ use millrace::{Failure, table, tell};
 use millrace_crds::{BrokerClusterStatus, NodeStatus};
 
 use crate::cluster::Cluster;
-use crate::operator;
+use crate::{backup, operator};
 
 /// Runs `kubectl millrace status`. If no broker can be reached, it prints the reason in place of
 /// the queues and topics.
@@ -18,6 +18,11 @@ pub(crate) async fn run(cluster: &Cluster) -> Result<(), Failure> {
     }
     print!("{}", text(&title, cluster.object.spec.replicas, &status));
     println!();
+    // Guests may not list them, and their definition may be missing.
+    let backups = backup::of(cluster).await.unwrap_or_default();
+    if !backups.is_empty() {
+        println!("{}", backup::text(&backups));
+    }
     if let Err(failure) = list(cluster).await {
         tell(format_args!("queues and topics are not shown: {failure}"));
     }

@@ -1,4 +1,24 @@
 ---
+# Source: millrace-cluster/templates/backups.yaml
+apiVersion: millrace.dev/v1alpha1
+kind: BrokerBackup
+metadata:
+  name: daily
+  namespace: system
+  labels:
+    app.kubernetes.io/instance: main
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: millrace-cluster
+    app.kubernetes.io/part-of: millrace
+    helm.sh/chart: millrace-cluster-0.3.0
+    team: shop
+spec:
+  cluster:
+    name: main
+  to:
+    secretName: s3
+    url: s3://backups/main
+---
 # Source: millrace-cluster/templates/cluster.yaml
 apiVersion: millrace.dev/v1alpha1
 kind: BrokerCluster

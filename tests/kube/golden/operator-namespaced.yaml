@@ -53,13 +53,13 @@ metadata:
     helm.sh/chart: millrace-0.3.0
 rules:
   - apiGroups: [millrace.dev]
-    resources: [brokerclusters]
+    resources: [brokerclusters, brokerbackups]
     verbs: [get, list, watch]
   - apiGroups: [millrace.dev]
     resources: [queues, topics]
     verbs: [list, watch]
   - apiGroups: [millrace.dev]
-    resources: [brokerclusters/status, queues/status, topics/status]
+    resources: [brokerclusters/status, brokerbackups/status, queues/status, topics/status]
     verbs: [patch]
   - apiGroups: [millrace.dev]
     resources: [brokerclusters/finalizers]

@@ -55,10 +55,10 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [millrace.dev]
-  resources: [brokerclusters, queues, topics]
+  resources: [brokerclusters, brokerbackups, queues, topics]
   verbs: [get, list, watch]
 - apiGroups: [millrace.dev]
-  resources: [brokerclusters/status, brokerclusters/scale, queues/status, topics/status]
+  resources: [brokerclusters/status, brokerclusters/scale, brokerbackups/status, queues/status, topics/status]
   verbs: [get]
 ---
 # Source: millrace/templates/aggregated.yaml
@@ -78,7 +78,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [millrace.dev]
-  resources: [brokerclusters, queues, topics]
+  resources: [brokerclusters, brokerbackups, queues, topics]
   verbs: [create, update, patch, delete, deletecollection]
 - apiGroups: [millrace.dev]
   resources: [brokerclusters/scale]
@@ -118,13 +118,13 @@ metadata:
     helm.sh/chart: millrace-0.3.0
 rules:
   - apiGroups: [millrace.dev]
-    resources: [brokerclusters]
+    resources: [brokerclusters, brokerbackups]
     verbs: [get, list, watch]
   - apiGroups: [millrace.dev]
     resources: [queues, topics]
     verbs: [list, watch]
   - apiGroups: [millrace.dev]
-    resources: [brokerclusters/status, queues/status, topics/status]
+    resources: [brokerclusters/status, brokerbackups/status, queues/status, topics/status]
     verbs: [patch]
   - apiGroups: [millrace.dev]
     resources: [brokerclusters/finalizers]

@@ -12,6 +12,7 @@ mod forward;
 mod lab;
 mod lines;
 mod load;
+mod minio;
 mod options;
 mod pods;
 mod shell;
@@ -47,6 +48,7 @@ fn run(options: Options) -> anyhow::Result<ExitCode> {
         Suite::Lifecycle => story::LIFECYCLE,
         Suite::Storage => story::STORAGE,
         Suite::Restore => story::RESTORE,
+        Suite::Backup => story::BACKUP,
         Suite::Helm => story::HELM,
         Suite::Deletion => story::DELETION,
         Suite::Crash => story::CRASH,

@@ -10,8 +10,9 @@ pub(crate) struct Options {
     /// `main` follows a user from the Helm installation to the deletion of the namespace;
     /// `replicas` disturbs one broker of three; `lifecycle` changes three brokers in use; `storage`
     /// tests disks; `restore` restores claims from copies; `helm` tests releases with Helm 3 and 4;
-    /// `keda` scales workers, and looks at verdicts and the page; `measure` measures waiting
-    /// times. `deletion`, `crash` and `scale` need no nodes
+    /// `backup` restores a deleted namespace from a bucket; `keda` scales workers, and looks at
+    /// verdicts and the page; `measure` measures waiting times. `deletion`, `crash` and `scale`
+    /// need no nodes
     #[arg(long, default_value = "short")]
     pub(crate) suite: Suite,
     /// Kind of the cluster, which determines how images are loaded and nodes are stopped
@@ -51,6 +52,9 @@ pub(crate) struct Options {
     /// `millrace topology check`
     #[arg(long)]
     pub(crate) verdict: Option<PathBuf>,
+    /// With `backup`: path of a static binary of MinIO
+    #[arg(long)]
+    pub(crate) minio: Option<PathBuf>,
     /// With `scale`: seconds for which the test checks that nothing is written
     #[arg(long, default_value_t = 600)]
     pub(crate) quiet_seconds: u64,
@@ -91,6 +95,8 @@ pub(crate) enum Suite {
     Storage,
     /// Claims that are restored from copies: one, two and all of three.
     Restore,
+    /// Backups to MinIO, and the restore of a namespace that was deleted.
+    Backup,
     /// Releases with data that are upgraded, scaled and uninstalled, with Helm 3 and 4.
     Helm,
     /// Objects that are deleted while the operator, the brokers or the Secret are missing.
@@ -119,7 +125,7 @@ impl Suite {
             // Enough to move a pod to another node, and few enough for two processors.
             Self::Main | Self::Storage | Self::Restore => 2,
             Self::Short | Self::Replicas | Self::Lifecycle | Self::Measure => 3,
-            Self::Helm | Self::Keda => 1,
+            Self::Backup | Self::Helm | Self::Keda => 1,
             Self::Deletion | Self::Crash | Self::Scale => 0,
         }
     }

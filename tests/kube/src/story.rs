@@ -1,6 +1,7 @@
 //! The cases of each suite, in their order.
 
 mod access;
+mod backup;
 mod certificates;
 mod change;
 mod chart;
@@ -97,3 +98,6 @@ pub(crate) const STORAGE: &[&[Case]] = &[storage::CASES];
 
 /// Claims restored from copies.
 pub(crate) const RESTORE: &[&[Case]] = &[restore::CASES];
+
+/// Backups to a bucket, and their restore.
+pub(crate) const BACKUP: &[&[Case]] = &[backup::CASES];

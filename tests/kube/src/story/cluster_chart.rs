@@ -41,12 +41,14 @@ const REFUSED: [(&str, &str); 7] = [
 ];
 
 /// Values that use every feature of the charts.
-const EVERYTHING: [&str; 6] = [
+const EVERYTHING: [&str; 8] = [
     "cluster.replicas=3",
     "cluster.storage.size=20Gi",
     "topics.orders.partitions=4",
     "queues.billing.bindings[0].topic.name=orders",
     "queues.billing.limits.maxMessages=5000000",
+    "backups.daily.to.url=s3://backups/main",
+    "backups.daily.to.secretName=s3",
     "commonLabels.team=shop",
 ];
 

@@ -63,6 +63,6 @@ fn uninstalled(world: &mut World) -> Result<Verdict> {
         Ok(true)
     })?;
     let kept = world.definitions()?.len();
-    ensure!(kept == 3, "{kept} definitions are left");
+    ensure!(kept == 4, "{kept} definitions are left");
     Ok(Verdict::Holds)
 }
