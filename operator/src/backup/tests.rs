@@ -260,7 +260,7 @@ async fn what_is_wrong_with_the_spec_is_named_and_nothing_is_ordered() {
     for (field, value, reason, told) in [
         ("schedule", json!("0 2 30 2 *"), "Invalid", "never comes"),
         ("timeZone", json!("Mars/Olympus"), "Invalid", "Mars/Olympus"),
-        ("timeout", json!(7), "Invalid", "invalid type"),
+        ("timeout", json!(7), "Invalid", "integer `7`"),
         ("to", directory, "Invalid", "spec.to.url"),
         ("to", lost, "SecretUnusable", "no Secret lost"),
         ("cluster", json!({ "name": "b" }), "ClusterNotFound", "r b"),

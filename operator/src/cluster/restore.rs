@@ -10,8 +10,8 @@ use k8s_openapi::jiff::Timestamp;
 use kube::{Client, ResourceExt as _};
 use millrace_crds::{BrokerCluster, BrokerClusterStatus, Restore};
 
-use super::desired::Desired;
-use super::facts::{Claim, Observed, Said};
+use super::desired::{ClusterId, Desired};
+use super::facts::{Claim, Observed, References, Said};
 use super::observe::token;
 use super::plan::Waiting;
 use crate::brokers::{BackupCalls, addresses, first_reply};
@@ -51,10 +51,13 @@ pub enum Beginning {
 }
 
 impl Beginning {
-    /// Decides by the spec, and by what status and claims say of the founding. Pure.
+    /// Decides by the spec, and by what status and the claims of the cluster with this id say of
+    /// the founding. Pure.
     #[must_use]
-    pub fn of(cluster: &BrokerCluster, claims: &[Claim], secret: &RestoreSecret) -> Self {
-        if has_begun(cluster, claims) {
+    pub fn of(cluster: &BrokerCluster, id: &ClusterId, references: &References) -> Self {
+        let (claims, secret) = (&references.claims, &references.restore_secret);
+        let is_ours = |claim: &&Claim| claim.cluster_id.as_deref() == Some(id.as_str());
+        if has_begun(cluster, claims.iter().filter(is_ours)) {
             return Self::Plain;
         }
         let blocked = |reason, message| Self::Blocked(Waiting { reason, message });
@@ -88,10 +91,10 @@ impl Beginning {
 }
 
 /// True if the cluster has a member, or its founders were told to found an empty one.
-fn has_begun(cluster: &BrokerCluster, claims: &[Claim]) -> bool {
+fn has_begun<'a>(cluster: &BrokerCluster, mut claims: impl Iterator<Item = &'a Claim>) -> bool {
     let status = cluster.status.as_ref();
     let founding = status.and_then(|status| status.founding.as_ref());
-    claims.iter().any(|claim| claim.node_id.is_some())
+    claims.any(|claim| claim.node_id.is_some())
         || founding.is_some_and(|founding| founding.done || !is_restoring(status))
 }
 
@@ -174,8 +177,11 @@ pub(super) async fn secret(
     cluster: &BrokerCluster,
     claims: &[Claim],
 ) -> kube::Result<RestoreSecret> {
-    let restore = cluster.spec.restore.as_ref();
-    let Some(restore) = restore.filter(|_| !has_begun(cluster, claims)) else {
+    // Further claims may be those of an earlier cluster of the same name.
+    let replicas = u32::try_from(cluster.spec.replicas).unwrap_or_default();
+    let is_used = |claim: &&Claim| claim.ordinal < replicas && claim.cluster_id.is_some();
+    let has_begun = has_begun(cluster, claims.iter().filter(is_used));
+    let Some(restore) = cluster.spec.restore.as_ref().filter(|_| !has_begun) else {
         return Ok(RestoreSecret::default());
     };
     let namespace = cluster.namespace().unwrap_or_default();

@@ -86,6 +86,7 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
     let admission = admission(cluster, (&key, &references), running);
     check_quotas(spec)?;
     let access = access_file(&key, spec, &admission, &references);
+    let cluster_id = identity(cluster, &references)?;
     Ok(Desired {
         generation: cluster.metadata.generation.unwrap_or_default(),
         owner: k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference {
@@ -93,7 +94,6 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
             block_owner_deletion: Some(true),
             ..owner
         },
-        cluster_id: identity(cluster, &references)?,
         image,
         replicas: replicas(spec)?,
         replication: spec.config.replication,
@@ -135,7 +135,8 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
         replace_nodes: spec.replace_nodes.clone(),
         recover: spec.recover.clone(),
         restore: spec.restore.clone(),
-        beginning: Beginning::of(cluster, &references.claims, &references.restore_secret),
+        beginning: Beginning::of(cluster, &cluster_id, &references),
+        cluster_id,
         tells_volume: tells_volume(spec, running),
         tells_zone: running.is_none_or(|running| running.tells_zone),
         platform: references.platform.clone(),

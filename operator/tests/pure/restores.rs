@@ -6,14 +6,14 @@ use millrace_crds::BrokerCluster;
 use millrace_operator::cluster::desired::Desired;
 use millrace_operator::cluster::facts::{Observed, References};
 use millrace_operator::cluster::plan::{Plan, Step};
-use millrace_operator::cluster::restore::{Origin, RestoreReport, RestoreSecret};
+use millrace_operator::cluster::restore::{Beginning, Origin, RestoreReport, RestoreSecret};
 use millrace_operator::cluster::status::{Inputs, Outcome, recorded, status};
 use millrace_operator::cluster::{build, object::Kind};
 use millrace_operator::{condition, reasons};
 use serde_json::{Value, json};
 
 use crate::support::{
-    FRESH_ID, claimless, converged, empty, member, plan, validated, with_spec, words,
+    FRESH_ID, claim_of, claimless, converged, empty, member, plan, validated, with_spec, words,
 };
 
 /// A cluster of three with what the operator has observed of it.
@@ -268,6 +268,18 @@ fn once_a_broker_is_restored_the_others_only_join_and_no_pod_restarts() {
     });
     assert_eq!(site.restore_status(), expected);
     assert_eq!(site.desired().shards, 2);
+}
+
+#[test]
+fn an_unused_claim_of_an_earlier_cluster_does_not_make_the_new_one_begin_empty() {
+    let references = References {
+        claims: vec![claim_of(3, "earlier")],
+        ..claimless()
+    };
+
+    let beginning = validated(&restoring(), references).beginning;
+
+    assert!(matches!(beginning, Beginning::Backup(..)), "{beginning:?}");
 }
 
 #[test]
