@@ -1,6 +1,6 @@
 //! Runs MinIO in a pod, with TLS and one bucket, and makes the Secrets that log in to it.
 
-use std::fs;
+use std::{env, fs};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -52,12 +52,15 @@ spec:
   - {name: tls, secret: {secretName: minio-tls}}
 ";
 
-/// Starts the server in the namespace for clients.
+/// Packs the static binary `minio` as an image, and starts it in the namespace for clients.
 ///
 /// # Errors
 /// When its image cannot be made, or it does not become ready.
 pub(crate) fn start(world: &World) -> Result<()> {
-    let binary = world.options.minio.as_ref().context("--minio is needed")?;
+    let path = env::var_os("PATH").unwrap_or_default();
+    let mut places = env::split_paths(&path).map(|folder| folder.join("minio"));
+    let binary = places.find(|it| it.is_file());
+    let binary = binary.context("minio is not on the PATH")?;
     let folder = tempfile::tempdir()?;
     let archive = folder.path().join("minio.tar");
     let mut pack = Command::new(world.options.testbed.join("mkimage"));

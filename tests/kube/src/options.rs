@@ -52,9 +52,6 @@ pub(crate) struct Options {
     /// `millrace topology check`
     #[arg(long)]
     pub(crate) verdict: Option<PathBuf>,
-    /// With `backup`: path of a static binary of MinIO
-    #[arg(long)]
-    pub(crate) minio: Option<PathBuf>,
     /// With `scale`: seconds for which the test checks that nothing is written
     #[arg(long, default_value_t = 600)]
     pub(crate) quiet_seconds: u64,
