@@ -55,9 +55,14 @@ pub(crate) async fn now(args: NowArgs, cluster: &Cluster) -> Result<(), Failure>
             return Ok(());
         }
         let (reason, message) = ready(&status);
-        let has_failed = status.last_failure.is_some() && status.last_failure != before.last_failure;
+        let has_failed =
+            status.last_failure.is_some() && status.last_failure != before.last_failure;
         let moves = status.running.is_some() || UNDER_WAY.contains(&reason);
-        stalled = if moves { Duration::ZERO } else { stalled + POLL };
+        stalled = if moves {
+            Duration::ZERO
+        } else {
+            stalled + POLL
+        };
         if has_failed || stalled > ANSWER_LIMIT {
             return Err(Failure::failed(format_args!(
                 "{what} has not taken the backup, and the request stays: {reason}: {message}"
@@ -134,7 +139,15 @@ mod tests {
 
         assert_eq!(chosen(&two[..1], None).unwrap(), "hourly");
         assert_eq!(chosen(&two[..], Some("daily")).unwrap(), "daily");
-        assert!(chosen(&two[..], None).unwrap_err().contains("hourly, daily"));
-        assert!(chosen(&two[..], Some("weekly")).unwrap_err().contains("weekly"));
+        assert!(
+            chosen(&two[..], None)
+                .unwrap_err()
+                .contains("hourly, daily")
+        );
+        assert!(
+            chosen(&two[..], Some("weekly"))
+                .unwrap_err()
+                .contains("weekly")
+        );
     }
 }

@@ -21,7 +21,9 @@ mod token;
 use std::process::ExitCode;
 
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args as _, Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{
+    ArgMatches, Args as _, Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
+};
 use millrace::{ClusterCommand, EXIT_CODES, Failure};
 
 use crate::backup::NowArgs;

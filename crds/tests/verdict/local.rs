@@ -52,7 +52,8 @@ fn every_valid_document_compiles() {
 
 #[test]
 fn every_example_is_accepted_without_a_warning_and_compiles() {
-    let expected: [(&str, &[&str]); 8] = [
+    let expected: [(&str, &[&str]); 10] = [
+        ("backup.yaml", &[]),
         (
             "dead-letters.yaml",
             &[
@@ -72,6 +73,7 @@ fn every_example_is_accepted_without_a_warning_and_compiles() {
         ),
         ("kafka-and-rabbitmq.yaml", &[]),
         ("queue.yaml", &["queue/default/invoices"]),
+        ("restore.yaml", &[]),
         ("shared-cluster.yaml", &["queue/default/orders"]),
         ("single-node.yaml", &[]),
         ("three-nodes.yaml", &[]),

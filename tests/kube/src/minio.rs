@@ -1,9 +1,9 @@
 //! Runs MinIO in a pod, with TLS and one bucket, and makes the Secrets that log in to it.
 
-use std::{env, fs};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
+use std::{env, fs};
 
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};

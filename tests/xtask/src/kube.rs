@@ -32,8 +32,8 @@ const NODELESS: [&str; 3] = ["deletion", "crash", "scale"];
 /// Options of `cargo xtask kube`.
 #[derive(Default, clap::Args)]
 pub(crate) struct Options {
-    /// Suite to run: short, main, replicas, lifecycle, storage, restore, helm, keda, measure,
-    /// deletion, crash or scale
+    /// Suite to run: short, main, replicas, lifecycle, storage, restore, backup, helm, keda,
+    /// measure, deletion, crash or scale
     #[arg(long, default_value = "short")]
     suite: String,
     /// Version of Kubernetes in the project's own test cluster
@@ -164,6 +164,9 @@ fn install(house: &House, options: &Options, testbed: &Path) -> Result<()> {
         };
         succeed(build().args(extra))?;
     }
+    if options.suite == "backup" {
+        Machine::of(house).require(Need::Minio)?;
+    }
     if options.suite == "helm" {
         // Only this suite also tests Helm 3.
         succeed(build().arg("helm3"))?;
@@ -214,7 +217,8 @@ fn suite_command(house: &House, options: &Options) -> Result<Command> {
     }
     // Only one case runs this test program, and it takes long to build.
     let only = options.only.as_deref();
-    if options.suite != "keda" && has_nodes && only.is_none_or(|only| only.contains("verdict")) {
+    let may_run_it = has_nodes && !["keda", "backup"].contains(&options.suite.as_str());
+    if may_run_it && only.is_none_or(|only| only.contains("verdict")) {
         suite.arg("--verdict").arg(test_program(house, "verdict")?);
     }
     match &options.image {

@@ -30,6 +30,8 @@ pub(crate) enum Area {
     KubeOperator,
     /// Kubernetes: volumes that are full, grow, or come back from a copy
     KubeStorage,
+    /// Kubernetes: backups to MinIO, and the restore of a deleted namespace
+    KubeBackup,
     /// Kubernetes: Helm 3 and 4, and the oldest version of Kubernetes that the charts accept
     KubeInstall,
     /// Kubernetes: workers that KEDA scales, verdicts in status, and the page
@@ -87,6 +89,7 @@ impl Area {
             Self::KubeFaults => kube_suites(house, report, &["replicas", "lifecycle"]),
             Self::KubeOperator => kube_suites(house, report, &["deletion", "crash", "scale"]),
             Self::KubeStorage => kube_suites(house, report, &["storage", "restore"]),
+            Self::KubeBackup => kube_backup(house, report),
             Self::KubeInstall => {
                 kube_suites(house, report, &["helm"]);
                 let oldest = kube::Options::of_suite("short").on_oldest_kubernetes();
@@ -157,6 +160,12 @@ fn kube_suites(house: &House, report: &mut Report, suites: &[&str]) {
         let name = format!("kubernetes {suite}");
         report.run(&name, &kube::NEEDS, || kube::run(house, &options));
     }
+}
+
+fn kube_backup(house: &House, report: &mut Report) {
+    let options = kube::Options::of_suite("backup");
+    let needs = [&kube::NEEDS[..], &[Need::Minio]].concat();
+    report.run("kubernetes backup", &needs, || kube::run(house, &options));
 }
 
 fn faults(house: &House, report: &mut Report) {

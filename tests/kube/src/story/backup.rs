@@ -134,7 +134,14 @@ fn authors(world: &mut World) -> Result<Verdict> {
     };
     let answer_has = |text: &str| {
         wait::until_true(text, STEP_LIMIT, || {
-            let create = ["create", "-n", SHOP, "--as=author", "--dry-run=server", "-f-"];
+            let create = [
+                "create",
+                "-n",
+                SHOP,
+                "--as=author",
+                "--dry-run=server",
+                "-f-",
+            ];
             let answer = world.shell.kubectl_with(&create, &backup("own"));
             let answer = answer.unwrap_or_else(|error| format!("{error:#}"));
             ensure!(answer.contains(text), "{answer}");
@@ -315,10 +322,17 @@ fn expect(world: &World, texts: &[&str]) -> Result<Verdict> {
     let broker = Broker::connect(&world.shell, SHOP)?;
     let mut found = BTreeSet::new();
     let queue = format!("queue/{SHOP}/kept");
-    broker.take(&queue, |_, _| Settle::Accept, |text, _| _ = found.insert(text))?;
+    broker.take(
+        &queue,
+        |_, _| Settle::Accept,
+        |text, _| _ = found.insert(text),
+    )?;
     let expected = texts.iter().flat_map(|text| numbered(text, MESSAGES));
     let expected: BTreeSet<String> = expected.collect();
     let differences: Vec<&String> = expected.symmetric_difference(&found).collect();
-    ensure!(differences.is_empty(), "missing or surplus: {differences:?}");
+    ensure!(
+        differences.is_empty(),
+        "missing or surplus: {differences:?}"
+    );
     Ok(Verdict::Holds)
 }
