@@ -68,11 +68,32 @@ fn run(verb: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Port;
     use clap::CommandFactory as _;
 
     #[test]
     fn the_command_tree_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn resume_and_backup_need_the_port_of_what_they_do() {
+        let port = |line: &str| match Cli::try_parse_from(line.split(' ')).ok()?.verb {
+            Verb::ClusterCommand(mut command) => Some((command.port(), command.needs_cluster())),
+            other => panic!("{other:?}"),
+        };
+        for (line, needed) in [
+            ("resume queue/q", Some((Port::Clients, true))),
+            ("resume --all", Some((Port::Control, true))),
+            ("resume --all queue/q", None),
+            ("resume", None),
+            ("backup create --to /b", Some((Port::Control, true))),
+            ("backup verify --from /b --all", Some((Port::Named, false))),
+            ("backup prune --from /b --keep-last 0", None),
+            ("backup cancel --forget", None),
+        ] {
+            assert_eq!(port(&format!("millrace {line}")), needed, "{line}");
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ from pathlib import Path
 from pages import Block, Command, ManualError, blocks, missing_line
 from terminal import HERE, LIMIT_SECONDS, Terminal, read
 
-SERVES = re.compile(r"\bmillrace serve (?!--help)")
+SERVES = re.compile(r"\bmillrace serve (?!--help|.*--dry-run)")
 DECLARES_USUAL_NAMES = re.compile(r"millrace declare [^#&\n]*(queue/billing|topic/orders)\b")
 
 

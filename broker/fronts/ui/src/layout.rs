@@ -79,9 +79,11 @@ impl Frame<'_> {
         html! {
             section id="held" class="why warn" {
                 p {
-                    b { "This cluster was restored from a backup" }
-                    @if let Some(at) = restored.and_then(|it| it.moment) { b { " of " (moment(at)) } }
-                    b { ", and is held. " }
+                    b {
+                        "This cluster was restored from a backup"
+                        @if let Some(at) = restored.and_then(|it| it.moment) { " of " (moment(at)) }
+                        ", and is held. "
+                    }
                     "Nothing is delivered, expires or is removed by retention until an \
                      administrator runs " code { "millrace resume --all" } "."
                 }

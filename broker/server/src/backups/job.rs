@@ -61,7 +61,9 @@ impl BackupJob {
         let (node, seconds) = (self.run.node, self.plan.timeout.as_secs());
         let failure = tokio::select! {
             biased;
-            () = stop.draining() => Some(format!("node {node} was stopped while it made the backup")),
+            () = stop.draining() => {
+                Some(format!("node {node} was stopped while it made the backup"))
+            }
             () = sleep(self.plan.timeout + CLEAN_UP_WITHIN) => {
                 Some(format!("the backup has not finished within its timeout of {seconds} s"))
             }

@@ -30,11 +30,11 @@ async fn filled() -> (Node, BackupsClient<Channel>) {
     (node, backups)
 }
 
-async fn control(node: &Node) -> BackupsClient<Channel> {
+pub(crate) async fn control(node: &Node) -> BackupsClient<Channel> {
     BackupsClient::new(channel(node.running().addresses().control.to_string()).await)
 }
 
-fn order(to: &Path) -> v1::StartBackupRequest {
+pub(crate) fn order(to: &Path) -> v1::StartBackupRequest {
     v1::StartBackupRequest {
         bucket: Some(v1::BackupBucket {
             url: to.display().to_string(),
@@ -60,7 +60,7 @@ async fn status(backups: &BackupsClient<Channel>) -> v1::BackupStatus {
 }
 
 /// The only series, as soon as no backup runs.
-async fn ended(backups: &BackupsClient<Channel>) -> v1::BackupSeries {
+pub(crate) async fn ended(backups: &BackupsClient<Channel>) -> v1::BackupSeries {
     let mut status = first(async || status(backups).await, |it| it.running.is_none()).await;
     assert_eq!(status.series.len(), 1, "{status:?}");
     status.series.remove(0)
@@ -130,7 +130,7 @@ async fn an_unusable_bucket_is_refused_with_its_cause_and_counts_as_a_failure() 
             home.join("new/../link/backups"),
             "inside the broker's data directory",
         ),
-        (home.join("no/parent"), "no/parent"),
+        (home.join("no/parent"), "/no does not exist"),
         (
             format!("s3://me:{SECRET}@backups").into(),
             "must not have a user",

@@ -2,6 +2,7 @@
 //! browser.
 
 mod actions;
+mod backups;
 mod guards;
 mod logins;
 mod sessions;

@@ -30,16 +30,16 @@ impl Trouble {
         let (label, title, text) = if let Some(failed) = &series.last_failure {
             let attempts = counted(series.failures.into(), "failed attempt");
             let text = format!("{at_risk} {attempts}; the last one: {}", failed.failure);
-            ("Fails", format!("The backup {name} fails"), text)
+            ("Fails", format!("The backup “{name}” fails"), text)
         } else if status.is_overdue(series, SystemTime::now()) {
             let text = format!("It was due {} ago. {at_risk}", age(series.next_due?));
-            ("Overdue", format!("The backup {name} is overdue"), text)
+            ("Overdue", format!("The backup “{name}” is overdue"), text)
         } else {
             let cause = success.map(|it| &it.failure).filter(|it| !it.is_empty())?;
             let text = format!("{at_risk} Pruning has failed: {cause}");
             (
                 "Not pruned",
-                format!("Old backups of {name} are not deleted"),
+                format!("Old backups of “{name}” are not deleted"),
                 text,
             )
         };
