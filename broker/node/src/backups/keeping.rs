@@ -1,6 +1,6 @@
 //! The task that keeps one shard as it was at a cut. It waits for the replica to freeze, makes that
-//! readable, and lets go: when the coordinator says so or is silent, when the node stops, and
-//! before the disk reaches its reserve.
+//! readable, and lets go: when the coordinator says so or is silent, when the node stops, when the
+//! replica is removed, and before the disk reaches its reserve.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -31,6 +31,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 pub(crate) struct FrozenReplica {
     pub(crate) cut: Pooled<FrozenCut>,
     pub(crate) facts: StateFacts,
+    /// Closed when the replica is removed. The node's next replica of the shard has files of the
+    /// same names, which a cut that outlived this one would delete.
+    pub(crate) replica: watch::Receiver<()>,
 }
 
 /// Owns an entry of the node's `Keeper`.
@@ -114,19 +117,29 @@ impl Keeping {
     /// Makes the shard readable. Returns only if that fails.
     async fn serve(&self, frozen: Pending<FrozenReplica>) -> Refusal {
         let (node, shard) = (&self.node, self.shard);
-        let exported = async {
-            let frozen = node.within(ENTRY_WITHIN, frozen.answer()).await;
-            let frozen = frozen.ok_or_else(|| {
+        let mut frozen = match node.within(ENTRY_WITHIN, frozen.answer()).await {
+            Some(Ok(frozen)) => frozen,
+            Some(Err(refusal)) => return refusal,
+            None => {
                 let text = format!("shard {shard} has not reached the cut within {ENTRY_WITHIN:?}");
-                Refusal::new(ErrorCode::ShardUnavailable, text)
-            })??;
-            export(&node.host, shard, frozen).await
+                return Refusal::new(ErrorCode::ShardUnavailable, text);
+            }
         };
-        match exported.await {
-            Ok(exported) => drop(self.export.send_replace(Some(Ok(Arc::new(exported))))),
-            Err(refusal) => return refusal,
+        let exported = async {
+            match export(&node.host, shard, frozen.cut, frozen.facts).await {
+                Ok(exported) => drop(self.export.send_replace(Some(Ok(Arc::new(exported))))),
+                Err(refusal) => return refusal,
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            _ = frozen.replica.changed() => {
+                let text = format!("its replica of shard {shard} was moved away, or is damaged");
+                Refusal::new(ErrorCode::ShardUnavailable, text)
+            }
+            refusal = exported => refusal,
         }
-        std::future::pending().await
     }
 
     async fn until_short(&self) -> Refusal {
@@ -160,9 +173,9 @@ impl Drop for Keeping {
 async fn export(
     host: &Arc<dyn Host>,
     shard: ShardId,
-    frozen: FrozenReplica,
+    mut cut: Pooled<FrozenCut>,
+    facts: StateFacts,
 ) -> Result<Exported, Refusal> {
-    let FrozenReplica { mut cut, facts } = frozen;
     let mut is_complete = false;
     while !is_complete {
         let pool = Arc::clone(host);

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use millrace_replica::ReadyNumber;
 use millrace_storage::{CheckpointError, Reached};
 use millrace_types::{LogIndex, Refusal, ShardId};
+use tokio::sync::watch;
 
 use super::owned_shard::OwnedShard;
 use super::reading::ReadIndexQueue;
@@ -47,6 +48,8 @@ pub(crate) struct ShardReplica<W: ShardWork> {
     /// The last cut for which this replica is not to pause any more, and how long it did.
     resumed: Option<(u64, Duration)>,
     expected: Option<ExpectedCut>,
+    /// Sends nothing. Keepers of cuts learn from its end that the replica is gone.
+    alive: watch::Sender<()>,
     pub(super) clock: Clock,
     pub(super) plan: CheckpointPlan,
     pub(super) steering: Steering,
@@ -75,6 +78,7 @@ impl<W: ShardWork> ShardReplica<W> {
             pause: None,
             resumed: None,
             expected: None,
+            alive: watch::Sender::new(()),
             clock: Clock::new(wall, elapsed, now),
             plan: found.plan,
             steering: Steering::default(),

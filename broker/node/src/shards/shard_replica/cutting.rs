@@ -119,6 +119,7 @@ impl<W: ShardWork> ShardReplica<W> {
         frozen.answer(Ok(FrozenReplica {
             cut: Pooled::new(&self.node.host, cut),
             facts: state.facts(),
+            replica: self.alive.subscribe(),
         }));
     }
 

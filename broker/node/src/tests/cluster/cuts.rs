@@ -72,7 +72,7 @@ impl Cluster {
         self.net.state().call_delays.insert(id, delay);
     }
 
-    fn relay(&self) -> Relay {
+    fn relay(&self, rest: Duration) -> Relay {
         let is_over = Arc::new(AtomicBool::new(false));
         let (sender, longest_wait) = oneshot::channel();
         let (cluster, over) = (self.clone(), Arc::clone(&is_over));
@@ -84,7 +84,7 @@ impl Cluster {
                     cluster.publish(node, to, "x").await.unwrap();
                     longest = longest.max(cluster.host.elapsed() - began);
                 }
-                cluster.host.sleep(5 * HOP).await;
+                cluster.host.sleep(rest).await;
             }
             sender.send(longest).ok();
         }));
@@ -178,7 +178,7 @@ fn a_cut_has_what_was_acknowledged_before_it_whatever_happens_later() {
 fn no_cut_has_an_effect_without_its_cause_although_calls_reach_one_leader_late() {
     live(702, STEADY, |cluster| async move {
         cluster.two_queues().await;
-        let relay = cluster.relay();
+        let relay = cluster.relay(5 * HOP);
         for late in [1, 2, 1, 2] {
             cluster.delay_calls(late, 30 * HOP);
             let cut = cluster.cut(0, SOON).await.unwrap();
@@ -214,7 +214,7 @@ fn clients_do_not_wait_for_slow_commits_of_a_cut() {
 fn a_leader_goes_on_by_itself_and_the_cut_is_void_until_all_pause_in_time() {
     live(704, STEADY, |cluster| async move {
         cluster.two_queues().await;
-        let relay = cluster.relay();
+        let relay = cluster.relay(100 * HOP);
         cluster.delay_calls(2, PAUSE_MAX + 20 * HOP);
 
         let refusal = cluster.cut(0, 7 * PAUSE_MAX).await.unwrap_err();

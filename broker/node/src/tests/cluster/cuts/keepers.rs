@@ -112,3 +112,21 @@ fn a_draining_node_coordinates_no_cut_and_ends_although_it_keeps_shards() {
         cluster.cut(0, SOON).await.unwrap();
     });
 }
+
+#[test]
+fn a_keeper_lets_go_of_a_replica_before_its_successor_gets_the_names_of_its_files() {
+    live(725, STEADY, |cluster| async move {
+        cluster.two_queues().await;
+        let cut = cluster.cut(2, SOON).await.unwrap();
+        let broker = cluster.broker(2);
+        let slot = broker.node.slots.owned(cluster.shard(FIRST));
+
+        slot.quarantine("damaged".into());
+        slot.inbox.send(Input::Roster);
+        cluster.host.sleep(HOP).await;
+
+        let refusal = cluster.shard_in(&cut, FIRST).state().await.unwrap_err();
+        assert!(refusal.message.ends_with("is damaged"), "{refusal}");
+        cluster.shard_in(&cut, SECOND).state().await.unwrap();
+    });
+}
