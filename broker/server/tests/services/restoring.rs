@@ -15,6 +15,7 @@ use millrace_proto::v1::backups_client::BackupsClient;
 use millrace_server::config::{BucketSettings, RestoreConfig};
 use millrace_server::{Config, Server, backup_topology, exit, preview_restore, report};
 use tempfile::TempDir;
+use tokio::sync::OnceCell;
 
 use crate::overview::first;
 use crate::support::*;
@@ -40,14 +41,29 @@ metadata: {name: events, namespace: test}
 spec: {partitions: 1, retention: {age: 48h}}
 ";
 
+type Change = fn(&mut Config);
+
 /// A directory with the backup of the cluster `old`, which had three shards, and its topology.
 struct Saved(TempDir);
 
 impl Saved {
     async fn new() -> Self {
+        static FILES: OnceCell<Vec<(PathBuf, Vec<u8>)>> = OnceCell::const_new();
+        let saved = Self(tempfile::tempdir().unwrap());
+        for (name, content) in FILES.get_or_init(Self::take).await {
+            let path = saved.0.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, content).unwrap();
+        }
+        saved
+    }
+
+    /// Makes the backup that all tests get a copy of.
+    async fn take() -> Vec<(PathBuf, Vec<u8>)> {
         let saved = Self(tempfile::tempdir().unwrap());
         fs::write(saved.topology(), TOPOLOGY).unwrap();
         let mut node = Node::with(|config| {
+            small(config);
             config.shards = 3;
             config.cluster_id = Some("old".into());
             config.topology = Some(saved.topology());
@@ -78,7 +94,11 @@ impl Saved {
         let status = first(status, |it| it.running.is_none()).await;
         assert!(status.latest_success().is_some(), "{status:?}");
         node.stop().await;
-        saved
+        let read = |path: PathBuf| {
+            let name = path.strip_prefix(saved.0.path()).unwrap();
+            (name.to_owned(), fs::read(&path).unwrap())
+        };
+        files(saved.0.path()).into_keys().map(read).collect()
     }
 
     fn bucket(&self) -> PathBuf {
@@ -103,6 +123,7 @@ impl Saved {
 
     /// Gives a node the flags that restore this backup.
     fn restore(&self, config: &mut Config) {
+        small(config);
         config.topology = Some(self.topology());
         config.restore = Some(RestoreConfig {
             bucket: self.settings(),
@@ -118,6 +139,19 @@ impl Saved {
         self.restore(&mut config);
         config
     }
+}
+
+/// Keeps a node from filling large files with zeros at its start.
+const fn small(config: &mut Config) {
+    config.journal_file_size = Some(1 << 20);
+    config.disk_reserve = Some(1 << 20);
+}
+
+/// The configuration of a node without a backup.
+fn plain(data: &Path) -> Config {
+    let mut config = Config::local(data);
+    small(&mut config);
+    config
 }
 
 fn host() -> Arc<dyn Host> {
@@ -180,7 +214,9 @@ async fn a_restored_node_is_a_new_cluster_and_needs_the_bucket_only_once() {
     let status = BackupsClient::new(control)
         .status(v1::BackupStatusRequest {})
         .await;
-    assert_eq!(status.unwrap().into_inner(), v1::BackupStatus::default());
+    let status = status.unwrap().into_inner();
+    assert_eq!((status.series, status.running), (Vec::new(), None));
+    assert!(status.restored_from.unwrap().backup.starts_with("old/"));
 
     fs::remove_dir_all(saved.bucket()).unwrap();
     node.restart().await;
@@ -189,8 +225,8 @@ async fn a_restored_node_is_a_new_cluster_and_needs_the_bucket_only_once() {
 
     // Without the flags, and with another number of shards than the backup's.
     let data = node.dir.path().join("data");
-    let plain = within(Server::start(Config::local(&data))).await.unwrap();
-    within(plain.stop()).await;
+    let running = within(Server::start(plain(&data))).await.unwrap();
+    within(running.stop()).await;
 
     let (before, mut other) = (files(&data), saved.config(&data));
     other.restore.as_mut().unwrap().backup = "old/latest".into();
@@ -202,7 +238,11 @@ async fn a_restored_node_is_a_new_cluster_and_needs_the_bucket_only_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_that_cannot_work_is_refused_before_it_writes() {
     let saved = Saved::new().await;
-    let mut node = Node::with(|config| config.cluster_id = Some("used".into())).await;
+    let mut node = Node::with(|config| {
+        small(config);
+        config.cluster_id = Some("used".into());
+    })
+    .await;
     node.stop().await;
     let used = node.dir.path().join("data");
     let before = files(&used);
@@ -210,7 +250,7 @@ async fn a_restore_that_cannot_work_is_refused_before_it_writes() {
     assert!(text.contains("has the data of cluster used"), "{text}");
     assert_eq!((code, files(&used)), (exit::DATA_DIR_FOREIGN, before));
 
-    let cases: [(fn(&mut Config), u8, &str); 4] = [
+    let cases: [(Change, u8, &str); 4] = [
         (
             |config| config.cluster_id = Some("old".into()),
             exit::USAGE,
@@ -263,7 +303,7 @@ async fn a_damaged_object_is_named_and_what_came_before_it_is_never_served() {
     assert!(text.contains("shard-4.state is damaged"), "{text}");
     assert_eq!(code, exit::RESTORE);
 
-    let (code, text) = refusal(Config::local(&data)).await;
+    let (code, text) = refusal(plain(&data)).await;
     assert!(text.contains("an unfinished restore from"), "{text}");
     assert_eq!(code, exit::DATA_DIR_FOREIGN);
 
