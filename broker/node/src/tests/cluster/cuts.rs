@@ -299,13 +299,20 @@ fn a_shard_without_a_leader_is_named_and_a_node_that_leads_nothing_is_not_missed
 fn a_cut_has_all_shards_of_its_catalogue_although_one_is_added_meanwhile() {
     live(708, STEADY, |cluster| async move {
         cluster.has_backups().await;
+        cluster.cut(0, SOON).await.unwrap();
         let leader = cluster.leader(ShardId::METADATA, &[0, 1, 2]).await;
+        let began = cluster.host.elapsed();
         // The coordinator has counted the shards when the catalogue adds one.
         let cut = cluster.cut((leader + 1) % 3, SOON);
 
         let (cut, ()) = futures::join!(cut, cluster.declare(vec![single()]));
 
         assert_eq!(cut.unwrap().shards.len(), SHARDS as usize + 2);
+        let took = cluster.host.elapsed() - began;
+        assert!(
+            took > 4 * PAUSE_MAX,
+            "the first attempt was void after its pause"
+        );
     });
 }
 
