@@ -91,7 +91,7 @@ enum ClusterVerb {
     /// Create queues and topics, unless they exist
     #[command(after_help = EXIT_CODES)]
     Declare(declare::Args),
-    /// Delete queues and topics that were created with `declare`
+    /// Delete queues and topics that were created with `declare`, or that a restore has left frozen
     #[command(after_help = EXIT_CODES)]
     Delete(delete::Args),
     /// Change the settings of a topic that was created with `declare`
