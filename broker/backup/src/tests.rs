@@ -1,6 +1,7 @@
 //! Tests of the format, with real stores, a bucket in memory and virtual time.
 
 mod damage;
+mod golden;
 mod increments;
 mod names;
 mod pruning;
