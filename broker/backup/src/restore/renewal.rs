@@ -8,12 +8,11 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use millrace_engine::catalogue::{REPLICATION_MAX, Refounding};
-use millrace_engine::command::{Command, Entry};
 use millrace_engine::outcome::BodyChange;
 use millrace_engine::{Catalogue, Restored, Shard};
 use millrace_storage::{LiveOffsets, ShardOutline};
 use millrace_types::{
-    Founder, Founding, FoundingDraft, LogId, NodeId, Offset, ReplicaId, ShardId, Stamp, Wall,
+    Founder, Founding, FoundingDraft, LogId, NodeId, Offset, ReplicaId, ShardId, Wall,
 };
 
 use super::{RestoreError, RestoreOptions};
@@ -116,10 +115,7 @@ impl Renewal {
             return Err(misfit());
         }
         shard.mark_restored(&self.restored);
-        // The stamp is 0, so the shard's time does not advance.
-        let at = self.refounding.at;
-        let entry = Entry::new(Stamp::default(), Command::BeginAnew { at });
-        discard(outline, shard.apply(outline.index, &entry).bodies)?;
+        discard(outline, shard.begin_from_backup(self.refounding.at))?;
         Ok(shard.snapshot().into())
     }
 }

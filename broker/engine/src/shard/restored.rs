@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use millrace_types::{LogId, Offset, Wall};
 
 use super::{Changes, Shard, own};
-use crate::outcome::Outcome;
+use crate::outcome::{BodyChange, Outcome};
 use crate::producers::OrderedProducers;
 
 /// After a restore, offsets and numbers of dead letters continue at the time of the restore in
@@ -14,9 +14,32 @@ use crate::producers::OrderedProducers;
 pub(crate) const NUMBERS_PER_MS: u64 = 1_000;
 
 impl Shard {
-    /// Skips all numbers that may have been given before the restore. Examines every queue and
-    /// partition, which is acceptable because restores are rare.
+    /// Does what `Command::BeginAnew` does, for a backup that has all shards at one moment. Dead
+    /// letters and moved messages keep their numbers, by which their targets recognise those that
+    /// have arrived. Returns the bodies that are not needed any more.
+    pub fn begin_from_backup(&mut self, at: Wall) -> Vec<BodyChange> {
+        let mut changes = Changes::default();
+        self.skip_known_numbers(at, &mut changes);
+        changes.bodies
+    }
+
+    /// Skips all numbers that may have been given before the restore, also to shards that are from
+    /// a later moment. Examines every queue and partition, which is acceptable because restores are
+    /// rare.
     pub(super) fn begin_anew(&mut self, at: Wall, changes: &mut Changes) {
+        self.skip_known_numbers(at, changes);
+        let next = at.as_millis().saturating_mul(NUMBERS_PER_MS);
+        let queues: Vec<LogId> = self.queues.keys().copied().collect();
+        for log in queues {
+            self.on_queue(log, changes, |queue, _| {
+                queue.begin_anew(next);
+                Outcome::Done
+            });
+        }
+    }
+
+    /// Skips the numbers that clients may know, and those of messages that are not in a lane yet.
+    fn skip_known_numbers(&mut self, at: Wall, changes: &mut Changes) {
         let next = at.as_millis().saturating_mul(NUMBERS_PER_MS);
         // Producers have counted the messages that are lost, and have to go on from there.
         self.producers = OrderedProducers::new();
@@ -29,13 +52,6 @@ impl Shard {
             if let Some(partition) = own(&mut self.partitions, log) {
                 partition.begin_anew(Offset::new(next));
             }
-        }
-        let queues: Vec<LogId> = self.queues.keys().copied().collect();
-        for log in queues {
-            self.on_queue(log, changes, |queue, _| {
-                queue.begin_anew(next);
-                Outcome::Done
-            });
         }
     }
 }

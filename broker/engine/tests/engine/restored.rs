@@ -97,6 +97,36 @@ fn dead_letters_get_numbers_that_their_queue_does_not_know() {
 }
 
 #[test]
+fn messages_on_their_way_keep_their_numbers_in_a_backup_of_one_moment() {
+    let mut bench = Bench::new(queue_spec());
+    append(&mut bench, 10);
+    bench.publish(2);
+    bench.kill_one();
+    let offsets = vec![at(1)];
+    let change = Some(Change::Send { to: DEAD, offsets });
+    bench.apply(Command::Manage {
+        queue: QUEUE,
+        change,
+    });
+
+    assert!(
+        bench
+            .shard
+            .begin_from_backup(Wall::from_millis(EPOCH))
+            .is_empty()
+    );
+
+    for on_the_way in [
+        bench.queue().dead_letters(0, 10),
+        bench.queue().sent_to(DEAD, 10),
+    ] {
+        let numbers: Vec<u64> = on_the_way.iter().map(|it| it.number).collect();
+        assert_eq!(numbers, [0]);
+    }
+    assert_eq!(partition(&bench.shard).next(), at(NEXT));
+}
+
+#[test]
 fn moved_messages_get_numbers_that_their_new_queue_does_not_know() {
     let send = |bench: &mut Bench, offset| {
         let offsets = vec![at(offset)];
