@@ -13,7 +13,7 @@ fn assert_only(rig: &Rig, names: &[BackupName]) {
 }
 
 /// Begins a backup that hangs at its list of packs, and kills it.
-fn kill_an_upload(rig: &mut Rig) {
+pub(super) fn kill_an_upload(rig: &mut Rig) {
     rig.replace();
     let hanging = rig.bucket.with_faults(|operation, key| {
         if operation == BucketOperation::Put && key.ends_with("/packs") {

@@ -137,6 +137,37 @@ fn a_prune_deletes_nothing_of_a_backup_that_finishes_before_any_of_its_requests(
     }
 }
 
+#[test]
+fn a_prune_looks_for_markers_again_when_a_new_backup_has_appeared() {
+    let (mut rig, _) = Rig::with_backups(1);
+    let before = rig.bucket.objects();
+    // An upload begins, a later backup overtakes it, and another prune removes its base.
+    pruning::kill_an_upload(&mut rig);
+    rig.options.full = true;
+    rig.take();
+    assert_eq!(rig.prune(1).removed.len(), 1);
+    let (bucket, after) = (rig.bucket.clone(), rig.bucket.objects());
+    let keys = rig.keys();
+
+    // All that happens between this prune's listings of markers and of manifests.
+    let replace_all = move |objects: &BTreeMap<String, Bytes>| {
+        bucket.objects().keys().for_each(|key| bucket.remove(key));
+        for (key, content) in objects {
+            bucket.insert(key, content.clone());
+        }
+    };
+    replace_all(&before);
+    let listings = AtomicUsize::new(0);
+    let racing = rig.numbered(move |_, _, key| {
+        if key == "main/backups" && listings.fetch_add(1, Ordering::Relaxed) == 1 {
+            replace_all(&after);
+        }
+        BucketFate::Served
+    });
+    rig.host.run(pruning(rig.host.shared(), racing, 1)).unwrap();
+    assert_eq!(rig.keys(), keys);
+}
+
 /// The bucket with delays of very different lengths. Checks all backups before each change.
 fn erratic(rig: &Rig) -> MemoryBucket {
     let (host, bucket) = (Arc::clone(&rig.host), rig.bucket.clone());
