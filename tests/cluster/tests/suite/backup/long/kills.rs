@@ -6,6 +6,7 @@ use millrace_test_kit::ledger::Timeline;
 use millrace_test_kit::minio::Minio;
 use millrace_test_kit::nodes::Nodes;
 use millrace_test_kit::program::{self, Said};
+use millrace_test_kit::wait::until;
 use tokio::task::JoinHandle;
 
 use super::gate::Gate;
@@ -90,9 +91,14 @@ async fn ended(create: JoinHandle<Result<Said>>) -> Result<Said> {
 }
 
 async fn last_failure(broker: &Broker) -> Result<String> {
-    let series = broker.control("")?.backup_status().await?.series;
-    let failed = series.into_iter().find_map(|series| series.last_failure);
-    Ok(failed.context("the status has no failure")?.failure)
+    let control = broker.control("")?;
+    until("a failure in the status", LIMIT, async || {
+        let series = control.backup_status().await?.series;
+        Ok(series
+            .into_iter()
+            .find_map(|series| Some(series.last_failure?.failure)))
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -105,7 +111,10 @@ async fn a_killed_uploader_leaves_no_backup_and_blocks_no_other() -> Result<()> 
     scene.nodes.start(1).await?;
     let said = ended(create).await?;
     ensure!(said.code != Some(0) && said.lines.is_empty(), "{said:?}");
-    ensure!(!last_failure(scene.nodes.broker(1)?).await?.is_empty());
+    assert_has(
+        &last_failure(scene.nodes.broker(1)?).await?,
+        "made the backup",
+    );
 
     scene.back_up(2, "").await?;
     scene.back_up(1, "").await?;
