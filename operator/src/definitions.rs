@@ -15,8 +15,8 @@ const PERIOD: Duration = Duration::from_secs(2);
 /// Interval between checks for the definition of BrokerBackup, which may stay missing for good.
 const BACKUPS_PERIOD: Duration = Duration::from_secs(15);
 
-/// Returns when the API server serves clusters, queues and topics. Needs no RBAC rule, because every
-/// authenticated client may use discovery.
+/// Returns when the API server serves clusters, queues and topics. Needs no RBAC rule, because
+/// every authenticated client may use discovery.
 pub(crate) async fn wait(client: &Client, metrics: &Metrics) {
     let mut logged = None;
     loop {

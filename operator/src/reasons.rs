@@ -358,7 +358,7 @@ reasons! {
         "The cluster is being founded from the backup in `spec.restore`.",
         "";
     RESTORE_FAILED = "RestoreFailed", [READY, PROGRESSING, STABLE],
-        "The backup in `spec.restore` cannot be restored. No empty cluster is founded in its place.",
+        "The backup in `spec.restore` cannot be restored. No empty cluster is founded instead.",
         "Correct what the message names; the brokers try again by themselves.";
     RESTORE_IGNORED = "RestoreIgnored", [WARNING],
         "`spec.restore` has no effect, because the cluster was founded before.",

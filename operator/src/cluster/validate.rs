@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements, Toleration};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt};
 use millrace_crds::{
     Amounts, AutoExpand, BrokerCluster, BrokerClusterSpec, BrokerClusterStatus, Cpu,
@@ -76,8 +77,7 @@ impl Invalid {
 pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desired, Invalid> {
     let key = key(cluster)?;
     let spec = &cluster.spec;
-    let owner = cluster.controller_owner_ref(&());
-    let owner = owner.ok_or_else(|| field("metadata.uid", "is missing"))?;
+    let owner = owner(cluster)?;
     let (status, tls) = (cluster.status.as_ref(), spec.tls.as_ref());
     let pinned = status.and_then(|status| status.image.clone());
     let image = image(spec, pinned, references.default_image.clone());
@@ -89,11 +89,7 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
     let cluster_id = identity(cluster, &references)?;
     Ok(Desired {
         generation: cluster.metadata.generation.unwrap_or_default(),
-        owner: k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference {
-            // With foreground deletion, the cluster's object stays until its pods are gone.
-            block_owner_deletion: Some(true),
-            ..owner
-        },
+        owner,
         image,
         replicas: replicas(spec)?,
         replication: spec.config.replication,
@@ -142,6 +138,16 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
         platform: references.platform.clone(),
         reconcile: spec.reconcile,
         key,
+    })
+}
+
+fn owner(cluster: &BrokerCluster) -> Result<OwnerReference, Invalid> {
+    let owner = cluster.controller_owner_ref(&());
+    let owner = owner.ok_or_else(|| field("metadata.uid", "is missing"))?;
+    Ok(OwnerReference {
+        // With foreground deletion, the cluster's object stays until its pods are gone.
+        block_owner_deletion: Some(true),
+        ..owner
     })
 }
 
