@@ -75,10 +75,10 @@ impl MemoryBucket {
     /// The same objects, behind a hook that gets the kind and key of each request. The request
     /// waits for the hook's future, which can delay it, hang, or do something else before it.
     #[must_use]
-    pub fn with_faults(
-        &self,
-        hook: impl Fn(BucketOperation, &str) -> BoxFuture<'static, BucketFate> + Send + Sync + 'static,
-    ) -> Self {
+    pub fn with_faults<F>(&self, hook: F) -> Self
+    where
+        F: Fn(BucketOperation, &str) -> BoxFuture<'static, BucketFate> + Send + Sync + 'static,
+    {
         Self {
             content: Arc::clone(&self.content),
             hook: Some(Arc::new(hook)),

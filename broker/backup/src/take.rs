@@ -27,7 +27,7 @@ use crate::{Progress, Stage};
 pub const BACKUP_TIMEOUT_MAX: Duration = Duration::from_hours(30 * 24);
 
 /// How long the shards may try to agree on a moment.
-const CUT_WAIT_MAX: Duration = Duration::from_mins(1);
+const CUT_WAIT_MAX: Duration = Duration::from_mins(5);
 /// How long a failed backup tries to delete what it has written. Pruning deletes the rest.
 const CLEANUP_WAIT_MAX: Duration = Duration::from_secs(5);
 const PACK_TARGET_MAX: u64 = 64 << 20;
