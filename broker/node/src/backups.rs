@@ -11,6 +11,7 @@ pub(crate) mod keeping;
 mod leading;
 pub(crate) mod pooled;
 pub(crate) mod records;
+mod vacant;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;

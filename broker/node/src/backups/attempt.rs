@@ -2,7 +2,8 @@
 //! append the cut's entry, and waits for the keepers.
 //!
 //! Guarantees: no leader is told to append before all have paused. No leader pauses before every
-//! shard has a leader and a keeper that answer, so a broken shard makes no client of another wait.
+//! shard that is not vacant has a leader and a keeper that answer, so a broken shard makes no
+//! client of another wait.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -82,7 +83,7 @@ impl<'a> Attempt<'a> {
     }
 
     pub(super) async fn run(&mut self) -> Result<Cut, Refusal> {
-        let survey = self.survey().await?;
+        let (survey, vacant) = self.survey().await?;
         let claims = self.find_keepers(&survey).await?;
         self.stage = AttemptStage::Pausing;
         let (moment, pause) = self.append_to_all(&survey).await?;
@@ -96,7 +97,17 @@ impl<'a> Attempt<'a> {
             .buffered(AWAITED_MAX)
             .try_collect()
             .await;
-        let shards: Vec<CutShard> = shards.map_err(|fault| self.blame(fault))?;
+        let mut shards: Vec<CutShard> = shards.map_err(|fault| self.blame(fault))?;
+        if let Some(catalogue) = shards.first().filter(|_| !vacant.is_empty()) {
+            self.node.check_vacant_at(catalogue, &vacant).await?;
+            tracing::warn!(
+                ?vacant,
+                "a backup has unused shards without a leader as empty"
+            );
+            let own = self.node.disk.data_dir.node();
+            shards.extend(vacant.into_iter().map(|it| CutShard::vacant(it, own)));
+            shards.sort_by_key(CutShard::shard);
+        }
         match shards.first().map(CutShard::facts) {
             Some(&StateFacts::Catalogue {
                 data_shards,
@@ -113,8 +124,8 @@ impl<'a> Attempt<'a> {
     }
 
     /// Asks all nodes what they lead, until each shard has a leader. A node that is down makes
-    /// nobody wait if it leads nothing.
-    async fn survey(&self) -> Result<Survey, Refusal> {
+    /// nobody wait if it leads nothing. Also returns the shards without a leader, all vacant.
+    async fn survey(&self) -> Result<(Survey, Vec<ShardId>), Refusal> {
         let (node, own) = (self.node, self.node.disk.data_dir.node());
         let last = ShardId::new(node.data_shards());
         let roster = Arc::clone(node.catalogue.view.borrow().roster());
@@ -127,12 +138,12 @@ impl<'a> Attempt<'a> {
         };
         let mut answers: FuturesUnordered<_> = nodes.into_iter().map(ask).collect();
         let mut survey = Survey::new();
-        let missing = |survey: &Survey| {
-            let mut all = (0..=last.get()).map(ShardId::new);
-            all.find(|shard| !survey.contains_key(shard))
+        let missing = |survey: &Survey| -> Vec<ShardId> {
+            let all = (0..=last.get()).map(ShardId::new);
+            all.filter(|shard| !survey.contains_key(shard)).collect()
         };
         let gather = async {
-            while missing(&survey).is_some()
+            while !missing(&survey).is_empty()
                 && let Some((leader, standings)) = answers.next().await
             {
                 for new in standings.into_iter().filter(|it| it.shard <= last) {
@@ -146,12 +157,9 @@ impl<'a> Attempt<'a> {
             }
         };
         node.within(ANSWER_WITHIN, gather).await;
-        match missing(&survey) {
-            Some(shard) => Err(unavailable(format!(
-                "shard {shard} has no leader that answers"
-            ))),
-            None => Ok(survey),
-        }
+        let leaderless = missing(&survey);
+        node.check_vacant(&leaderless)?;
+        Ok((survey, leaderless))
     }
 
     /// Chooses a keeper for each shard, and has it expect the cut's entry.

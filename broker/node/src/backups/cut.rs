@@ -31,7 +31,8 @@ pub struct Cut {
     pub pause: Duration,
     /// The cluster's feature level at the moment.
     pub feature_level: u32,
-    /// Shard 0 and all data shards, in order of their ids.
+    /// Shard 0 and all data shards, in order of their ids. An added shard that has no leader and
+    /// hosts nothing is here as an empty one.
     pub shards: Vec<CutShard>,
 }
 

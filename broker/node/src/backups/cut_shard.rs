@@ -4,8 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_engine::Shard;
 use millrace_storage::{CutRead, LogRange, ShardOutline};
-use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
+use millrace_types::{ErrorCode, LogIndex, NodeId, Refusal, ShardId, Term};
 
 use super::claim::Claim;
 use super::keeper::PIECE_BYTES_MAX;
@@ -20,9 +21,18 @@ const RANGES_MAX: usize = 8_192;
 pub struct CutShard(Arc<ClaimedShard>);
 
 struct ClaimedShard {
-    claim: Claim,
+    content: CutContent,
     facts: KeptFacts,
     outline: ShardOutline,
+}
+
+enum CutContent {
+    Kept(Claim),
+    /// The shard took no part in the cut. The coordinator has made the state of an empty one.
+    Vacant {
+        coordinator: NodeId,
+        state: Bytes,
+    },
 }
 
 impl CutShard {
@@ -42,22 +52,48 @@ impl CutShard {
         let outline = host::blocking(&claim.node.host, decode).await.flatten();
         let outline = outline.ok_or_else(|| unsound(&claim))?;
         Ok(Self(Arc::new(ClaimedShard {
-            claim,
+            content: CutContent::Kept(claim),
             facts,
             outline,
         })))
     }
 
+    /// An empty shard, as it is after its first leader's first entry.
+    pub(super) fn vacant(shard: ShardId, coordinator: NodeId) -> Self {
+        let outline = ShardOutline {
+            shard,
+            index: LogIndex::new(1),
+            term: Term::new(1),
+            logs: Vec::new(),
+        };
+        let mut empty = Shard::new(shard);
+        empty.pass(outline.index);
+        let state = Bytes::from(empty.snapshot());
+        let facts = KeptFacts {
+            state: StateFacts::Data { cuts: Vec::new() },
+            state_bytes: state.len() as u64,
+            outline_bytes: 0,
+        };
+        Self(Arc::new(ClaimedShard {
+            content: CutContent::Vacant { coordinator, state },
+            facts,
+            outline,
+        }))
+    }
+
     /// Id of the shard.
     #[must_use]
     pub fn shard(&self) -> ShardId {
-        self.0.claim.shard
+        self.0.outline.shard
     }
 
-    /// The node whose replica is read.
+    /// The node whose replica is read; the coordinator for a shard that took no part in the cut.
     #[must_use]
     pub fn keeper(&self) -> NodeId {
-        self.0.claim.keeper
+        match &self.0.content {
+            CutContent::Kept(claim) => claim.keeper,
+            CutContent::Vacant { coordinator, .. } => *coordinator,
+        }
     }
 
     /// The messages that were alive at the cut.
@@ -89,7 +125,10 @@ impl CutShard {
     /// `SHARD_UNAVAILABLE` if the keeper has stopped or stays unreachable; `DISK_FULL` if it had to
     /// let go. The backup then needs a new cut.
     pub async fn state(&self) -> Result<Bytes, Refusal> {
-        fetch(&self.0.claim, KeptPart::State, self.state_bytes()).await
+        match &self.0.content {
+            CutContent::Kept(claim) => fetch(claim, KeptPart::State, self.state_bytes()).await,
+            CutContent::Vacant { state, .. } => Ok(state.clone()),
+        }
     }
 
     /// Reads the live messages of these ranges, as `CutExport::read` does. From another node it
@@ -98,7 +137,12 @@ impl CutShard {
     /// # Errors
     /// As `state`; also if the keeper's disk is damaged, or its replica was removed.
     pub async fn read(&self, ranges: &[LogRange], bytes_max: u64) -> Result<CutRead, Refusal> {
-        let claim = &self.0.claim;
+        let CutContent::Kept(claim) = &self.0.content else {
+            return Ok(CutRead {
+                finished: ranges.len(),
+                ..CutRead::default()
+            });
+        };
         let (node, shard) = (&claim.node, claim.shard);
         let ranges = ranges[..ranges.len().min(RANGES_MAX)].to_vec();
         if claim.keeper == node.disk.data_dir.node() {

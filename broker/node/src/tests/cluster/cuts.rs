@@ -3,6 +3,7 @@
 
 mod keepers;
 mod records;
+mod vacant;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -286,7 +287,7 @@ fn a_shard_without_a_leader_is_named_and_a_node_that_leads_nothing_is_not_missed
 
         let refusal = cluster.cut(other, 4 * PAUSE_MAX).await.unwrap_err();
         let cause = format!("shard {shard} has no leader that answers");
-        assert!(refusal.message.ends_with(&cause), "{refusal}");
+        assert!(refusal.message.contains(&cause), "{refusal}");
 
         cluster.start(owner);
         cluster.kill(third);

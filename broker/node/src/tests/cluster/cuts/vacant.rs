@@ -1,0 +1,98 @@
+//! Tests of cuts while an added shard has lost its only replica.
+
+use millrace_engine::catalogue::{DeletionPolicy, Removed};
+
+use super::*;
+
+/// A queue with a single replica that is deleted together with its resource.
+fn scratch() -> Declared {
+    queue_with(SINGLE, |queue| {
+        queue.class.replication = Some(1);
+        queue.deletion = DeletionPolicy::Delete;
+    })
+}
+
+impl Cluster {
+    /// Kills the node of `SINGLE`. Returns the shard, and the node that then leads the catalogue.
+    async fn lose_single(&self) -> (ShardId, usize) {
+        self.declare(vec![queue(FIRST), scratch()]).await;
+        self.has_backups().await;
+        let shard = self.shard(SINGLE);
+        self.kill(self.leader(shard, &[0, 1, 2]).await);
+        self.host.sleep(2 * ELECTION).await;
+        (shard, self.leader(ShardId::METADATA, &self.alive()).await)
+    }
+
+    /// Changes the catalogue, and does not wait for the data shards.
+    async fn change_catalogue(&self, node: usize, upserts: Vec<Declared>, removals: Vec<Removed>) {
+        let broker = self.broker(node);
+        let base_revision = broker.catalogue().borrow().resources_revision();
+        let delta = TopologyDelta {
+            cluster_id: None,
+            base_revision,
+            upserts,
+            removals,
+        };
+        broker.apply_topology(delta).await.unwrap();
+    }
+
+    async fn delete_single(&self, node: usize) {
+        let Declared { address, uid, .. } = scratch();
+        let removals = vec![Removed { address, uid }];
+        self.change_catalogue(node, Vec::new(), removals).await;
+        self.host.sleep(20 * HOP).await;
+    }
+}
+
+#[test]
+fn a_lost_shard_fails_cuts_until_its_queue_is_deleted_and_is_empty_then() {
+    live(731, STEADY, |cluster| async move {
+        let (shard, node) = cluster.lose_single().await;
+        let leader = cluster.leader(cluster.shard(FIRST), &cluster.alive()).await;
+        cluster.publish(leader, FIRST, "kept").await.unwrap();
+
+        let refusal = cluster.cut(node, 4 * PAUSE_MAX).await.unwrap_err();
+        let cause = format!(
+            "shard {shard} has no leader that answers; it hosts 1 queue or topic: \"{SINGLE}\". \
+             If the shard is lost for good, delete what it hosts, and backups go on"
+        );
+        assert!(refusal.message.ends_with(&cause), "{refusal}");
+
+        cluster.delete_single(node).await;
+        let cut = cluster.cut(node, SOON).await.unwrap();
+
+        let ids = cut.shards.iter().map(|it| it.shard().get());
+        assert!(ids.eq(0..=shard.get()), "{cut:?}");
+        let kept = frames(cluster.shard_in(&cut, FIRST)).await.unwrap();
+        assert!(has(&kept, "kept"));
+        let part = &cut.shards[shard.get() as usize];
+        let state = Shard::restore(&part.state().await.unwrap()).unwrap();
+        assert_eq!((state.id(), state.applied()), (shard, part.outline().index));
+        assert!(part.outline().logs.is_empty() && !part.continues(cut.id));
+    });
+}
+
+#[test]
+fn a_lost_shard_is_not_left_out_if_it_gets_a_queue_during_the_cut() {
+    live(732, STEADY, |cluster| async move {
+        let (shard, node) = cluster.lose_single().await;
+        cluster.delete_single(node).await;
+        let other = cluster.alive().into_iter().find(|it| *it != node).unwrap();
+        // The coordinator has looked at its view when the queue is declared, and shard 0 has not
+        // paused yet.
+        cluster.delay_calls(node, 50 * HOP);
+        let declared = async {
+            while cluster.kept_shards(other) == 0 {
+                cluster.host.sleep(HOP).await;
+            }
+            let upserts = vec![scratch()];
+            cluster.change_catalogue(node, upserts, Vec::new()).await;
+        };
+
+        let (cut, ()) = futures::join!(cluster.cut(other, 4 * PAUSE_MAX), declared);
+
+        assert_eq!(cluster.shard(SINGLE), shard);
+        let refusal = cut.unwrap_err();
+        assert!(refusal.message.contains(SINGLE), "{refusal}");
+    });
+}
