@@ -40,7 +40,7 @@ enum BackupVerb {
     Create(create::CreateArgs),
     /// List the backups in a bucket, the oldest first. Needs no broker
     #[command(after_help = HELP)]
-    List(stored::ListArgs),
+    List(stored::ListBackupsArgs),
     /// Show what a backup has. Needs no broker
     #[command(after_help = HELP)]
     Show(stored::ShowArgs),
@@ -55,7 +55,7 @@ enum BackupVerb {
     Status(status::StatusArgs),
     /// End a running backup. Deletes no finished one
     #[command(after_help = HELP)]
-    Cancel(status::CancelArgs),
+    Cancel(status::CancelBackupArgs),
 }
 
 impl Args {

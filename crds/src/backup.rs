@@ -3,6 +3,10 @@
     unreachable_pub,
     reason = "the derive repeats the types inside functions"
 )]
+#![expect(
+    clippy::duplicated_attributes,
+    reason = "several printer columns have the same type"
+)]
 
 use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};

@@ -172,7 +172,7 @@ fn usable<'a>(
 
 /// The brokers of a cluster that serve.
 struct ReadyBrokers {
-    /// Those that lead few shards come first, because an upload delays their clients least.
+    /// Brokers that lead few shards come first, since an upload delays their clients least.
     addresses: Vec<IpAddr>,
     token: Token,
 }

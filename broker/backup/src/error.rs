@@ -24,7 +24,7 @@ pub enum BackupError {
     Damaged {
         /// The object.
         key: String,
-        /// What is wrong with it.
+        /// Description of the damage.
         cause: String,
     },
     /// A later version has written the backup.

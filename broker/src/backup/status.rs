@@ -19,7 +19,7 @@ pub(super) struct StatusArgs {
 
 /// Options of `millrace backup cancel`.
 #[derive(Debug, clap::Args)]
-pub(super) struct CancelArgs {
+pub(super) struct CancelBackupArgs {
     /// The series, as `backup status` shows it [default: that of the running backup]
     #[arg(long, value_name = "NAME")]
     series: Option<String>,
@@ -43,7 +43,7 @@ pub(super) async fn status(args: StatusArgs) -> Result<(), Failure> {
 }
 
 /// Runs `millrace backup cancel`. It is no error if no backup runs.
-pub(super) async fn cancel(args: CancelArgs) -> Result<(), Failure> {
+pub(super) async fn cancel(args: CancelBackupArgs) -> Result<(), Failure> {
     let control = args.port.open()?;
     let failed = |error| args.port.failed("cannot cancel the backup", &error);
     let status = control.backup_status().await.map_err(failed)?;

@@ -15,7 +15,7 @@ use crate::{json, tell};
 
 /// Options of `millrace backup list`.
 #[derive(Debug, clap::Args)]
-pub(super) struct ListArgs {
+pub(super) struct ListBackupsArgs {
     #[command(flatten)]
     source: Source,
     #[command(flatten)]
@@ -39,7 +39,7 @@ pub(super) struct ShowArgs {
 
 /// Runs `millrace backup list`. A backup whose manifest cannot be read is named on stderr only, so
 /// that no script takes it for a backup.
-pub(super) async fn list(args: ListArgs) -> Result<(), Failure> {
+pub(super) async fn list(args: ListBackupsArgs) -> Result<(), Failure> {
     let bucket = args.source.open()?;
     let listed = millrace_backup::list(&bucket).await.map_err(failure)?;
     let mut manifests = Vec::new();

@@ -117,7 +117,7 @@ pub enum Mutant {
     RoutedBeforeRetained,
     /// The wills of a node's connections are dropped when the node is gone.
     WillLostWithNode,
-    /// A leader takes commands again before all shards have committed the cut of a backup.
+    /// A leader takes commands again before all shards have paused for the cut of a backup.
     ShardReleasedEarly,
     /// Pruning deletes a pack that a remaining backup needs.
     NeededPackPruned,

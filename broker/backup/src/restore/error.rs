@@ -33,9 +33,9 @@ pub enum RestoreError {
     /// The objects of a shard have the right checksums, and do not make up a shard.
     #[error("shard {shard} of the backup is not valid: {cause}")]
     Invalid {
-        /// The shard.
+        /// Id of the shard in the backup.
         shard: ShardId,
-        /// What is wrong with it.
+        /// Description of the fault.
         cause: String,
     },
     /// The data directory refuses a step.

@@ -88,7 +88,10 @@ async fn check(bucket: &dyn Bucket) {
     }
     assert_eq!(listed("a").await, ["a/x/2 7", "a/z 7"]);
     assert_eq!(bucket.directories("a").await.unwrap(), ["x"]);
+    check_invalid_keys(bucket).await;
+}
 
+async fn check_invalid_keys(bucket: &dyn Bucket) {
     for key in [
         "",
         "../out",

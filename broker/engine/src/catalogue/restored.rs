@@ -91,7 +91,7 @@ impl Topology {
 
     /// Computes `waiting_bindings` from the stored state.
     pub(super) fn index_waiting(&mut self) {
-        for binding in self.objects.iter().flat_map(|it| waiting_bindings(it)) {
+        for binding in self.objects.iter().flat_map(waiting_bindings) {
             self.waiting_bindings.insert(binding);
         }
     }

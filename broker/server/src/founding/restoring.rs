@@ -50,7 +50,7 @@ pub enum RestoreFailure {
         wanted: String,
         /// The data directory.
         path: PathBuf,
-        /// What it has.
+        /// Description of its content.
         found: String,
     },
     /// The file with the authorities of the bucket's endpoint cannot be read.

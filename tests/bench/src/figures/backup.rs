@@ -108,19 +108,23 @@ pub(super) async fn run(options: &Options, args: &Args, report: &mut Report) -> 
     let Scene { minio, cluster } = scene;
     drop(cluster);
     let mut node = broker::new_node(options, &topology)?;
-    node.set(["--restore-from", &format!("s3://{BUCKET}/main")]);
-    node.set(["--restore-endpoint", &format!("http://{}", minio.address())]);
-    node.set(["--restore-backup", &first.backup]);
-    for variable in CREDENTIALS {
-        node.set_variable(variable);
-    }
-    node.set_time_limit(LIMIT);
+    restore_from(&mut node, &minio, &first.backup);
     let (_broker, started) = broker::start_until_received(&mut node, &full[0]).await?;
     let down = per_second(payload, started.received);
     report.push(Figure::time("restored_until_received", started.received));
     report.push(Figure::byte_rate("down", down));
     report.push(Figure::ratio("down_over_copy", down / copy_down));
     Ok(())
+}
+
+fn restore_from(node: &mut millrace_test_kit::Node, minio: &Minio, backup: &str) {
+    node.set(["--restore-from", &format!("s3://{BUCKET}/main")]);
+    node.set(["--restore-endpoint", &format!("http://{}", minio.address())]);
+    node.set(["--restore-backup", backup]);
+    for variable in CREDENTIALS {
+        node.set_variable(variable);
+    }
+    node.set_time_limit(LIMIT);
 }
 
 struct Scene {

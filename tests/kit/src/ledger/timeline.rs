@@ -2,9 +2,9 @@
 //! cluster is the original at one single moment.
 //!
 //! A publish or an accept takes effect between its begin and its confirmation. So a message that
-//! was restored puts the moment between the begin of its publish and the confirmation of its accept.
-//! One that was not puts it before the confirmation of its publish, or after the begin of its
-//! accept. If no time fits all messages, something is lost, or shards are from different moments.
+//! was restored puts the moment between the begin of its publish and the confirmation of its
+//! accept. One that was not puts it before the confirmation of its publish, or after the begin of
+//! its accept. If no time fits all messages, something is lost, or the shards' moments differ.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;

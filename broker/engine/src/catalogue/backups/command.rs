@@ -24,14 +24,14 @@ pub enum BackupCommand {
     Note {
         /// Id of the run.
         run: u64,
-        /// What it has done so far.
+        /// The work that is done so far.
         progress: BackupProgress,
     },
     /// Ends a run. It has succeeded if its backup is complete, even if it was given up before.
     End {
         /// Id of the run.
         run: u64,
-        /// What it has done; `None` if another than its runner ends it.
+        /// The work that was done; `None` if another node than its runner ends it.
         progress: Option<BackupProgress>,
         /// What has failed; empty if nothing has.
         cause: String,

@@ -67,8 +67,7 @@ impl Node {
                 encoded(room(shard, queue, Way::Redrive).await)
             }
             Question::Sends { shard, queue } => {
-                let sends = self.ask(shard, move |shard| asking::sends(shard, queue));
-                encoded(sends.await)
+                encoded(self.ask(shard, move |it| asking::sends(it, queue)).await)
             }
             Question::Read {
                 shard,

@@ -29,7 +29,7 @@ const CLIENTS_HEADING: &str = "\
 pub struct RestorePreview {
     /// The backup that would be restored.
     pub backup: Backup,
-    /// What it would bring.
+    /// Its content, and the part that would expire.
     pub forecast: RestoreForecast,
     /// Free space of the disk that the data directory is or would be on, if the system tells it.
     pub free_bytes: Option<u64>,

@@ -32,13 +32,13 @@ pub enum BuildError {
         log: LogId,
         /// First offset of the chunk.
         first: Offset,
-        /// What is wrong with it.
+        /// Kind of the damage.
         kind: Corruption,
     },
     /// No chunk had a message that is alive.
     #[error("the message at offset {offset} of log {log} is missing")]
     Missing {
-        /// The log.
+        /// The log that lacks a message.
         log: LogId,
         /// Its first offset that is missing.
         offset: Offset,

@@ -14,7 +14,7 @@ use crate::store::segment_writer::{BatchPart, Framing};
 /// frame may reach beyond the range. Neighbouring chunks of a log may be concatenated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FrameChunk {
-    /// The log.
+    /// The log that the frames belong to.
     pub log: LogId,
     /// Offset of the first message.
     pub first: Offset,

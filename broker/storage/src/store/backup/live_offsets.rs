@@ -19,14 +19,14 @@ const RANGE_BYTES_MAX: usize = 20;
 pub struct LiveOffsets {
     encoded: Vec<u8>,
     /// Places in `encoded` at which a search can begin.
-    marks: Vec<Mark>,
+    marks: Vec<Waypoint>,
     /// The place behind the last range.
-    last: Mark,
+    last: Waypoint,
 }
 
 /// A place between two ranges.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Mark {
+struct Waypoint {
     at: usize,
     /// End of the range before.
     end: u64,
@@ -65,7 +65,7 @@ impl LiveOffsets {
 
     /// The offsets as ascending ranges that do not touch.
     pub fn ranges(&self) -> impl Iterator<Item = Range<Offset>> {
-        self.decode_from(Mark::default()).map(typed)
+        self.decode_from(Waypoint::default()).map(typed)
     }
 
     /// As `ranges`, for the offsets that lie in `range`.
@@ -92,12 +92,12 @@ impl LiveOffsets {
         mark.messages + behind.map(|part| part.end - part.start).sum::<u64>()
     }
 
-    fn mark_before(&self, offset: u64) -> Mark {
+    fn mark_before(&self, offset: u64) -> Waypoint {
         let behind = self.marks.partition_point(|mark| mark.end <= offset);
         self.marks[..behind].last().copied().unwrap_or_default()
     }
 
-    fn decode_from(&self, mark: Mark) -> impl Iterator<Item = Range<u64>> {
+    fn decode_from(&self, mark: Waypoint) -> impl Iterator<Item = Range<u64>> {
         let (mut rest, mut end) = (&self.encoded[mark.at..], mark.end);
         std::iter::from_fn(move || {
             let range = take_range(&mut rest, end)?;
@@ -145,7 +145,7 @@ impl OffsetsCollector {
         let mut buffer = [0; RANGE_BYTES_MAX];
         let bytes = postcard::to_slice(&(start - done.last.end, end - start), &mut buffer);
         done.encoded.extend(&*bytes.expect("two numbers fit"));
-        done.last = Mark {
+        done.last = Waypoint {
             at: done.encoded.len(),
             end,
             messages: done.last.messages + (end - start),

@@ -39,9 +39,9 @@ pub struct LogOutline {
 /// Offsets of a log, which need not all be alive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogRange {
-    /// The log.
+    /// The log to read.
     pub log: LogId,
-    /// The offsets.
+    /// The part to read. It may have offsets without messages.
     pub offsets: Range<Offset>,
 }
 

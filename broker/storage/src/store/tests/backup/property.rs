@@ -38,7 +38,7 @@ enum Step {
     BeginCheckpoint {
         replica: usize,
     },
-    StepCheckpoint {
+    AdvanceCheckpoint {
         replica: usize,
         steps: usize,
     },
@@ -48,7 +48,7 @@ enum Step {
     Freeze {
         replica: usize,
     },
-    StepCut,
+    AdvanceCut,
     FinishCut {
         bytes_max: u64,
         chance: u64,
@@ -64,7 +64,8 @@ fn step() -> impl Strategy<Value = Step> {
     let (log, replica) = (|| 0..LOGS, || 0..2_usize);
     let bytes = prop_oneof![8 => 0..40_usize, 1 => 2000..9000_usize];
     prop_oneof![
-        10 => (log(), 1..24_u64, bytes).prop_map(|(log, count, bytes)| Step::Append { log, count, bytes }),
+        10 => (log(), 1..24_u64, bytes)
+            .prop_map(|(log, count, bytes)| Step::Append { log, count, bytes }),
         3 => (log(), 1..24_u64).prop_map(|(log, count)| Step::AppendPacked { log, count }),
         1 => log().prop_map(|log| Step::Jump { log }),
         8 => (log(), 0..100_usize, 1..4_usize, 1..20_usize)
@@ -72,12 +73,15 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (log(), 0..=100_usize).prop_map(|(log, percent)| Step::Trim { log, percent }),
         1 => log().prop_map(|log| Step::Delete { log }),
         4 => replica().prop_map(|replica| Step::BeginCheckpoint { replica }),
-        6 => (replica(), 1..20_usize).prop_map(|(replica, steps)| Step::StepCheckpoint { replica, steps }),
+        6 => (replica(), 1..20_usize)
+            .prop_map(|(replica, steps)| Step::AdvanceCheckpoint { replica, steps }),
         1 => replica().prop_map(|replica| Step::Restart { replica }),
         3 => replica().prop_map(|replica| Step::Freeze { replica }),
-        1 => Just(Step::StepCut),
-        2 => (0..200_000_u64, any::<u64>()).prop_map(|(bytes_max, chance)| Step::FinishCut { bytes_max, chance }),
-        1 => (replica(), any::<u64>()).prop_map(|(replica, chance)| Step::Restore { replica, chance }),
+        1 => Just(Step::AdvanceCut),
+        2 => (0..200_000_u64, any::<u64>())
+            .prop_map(|(bytes_max, chance)| Step::FinishCut { bytes_max, chance }),
+        1 => (replica(), any::<u64>())
+            .prop_map(|(replica, chance)| Step::Restore { replica, chance }),
     ]
 }
 
@@ -215,7 +219,7 @@ impl World {
                     .1
                     .checkpoint(&replica.store, covered, state, done);
             }
-            Step::StepCheckpoint { replica, steps } => {
+            Step::AdvanceCheckpoint { replica, steps } => {
                 let mut routine = self.replicas[replica].steps.0.borrow_mut();
                 (0..steps).for_each(|_| _ = routine.step(Instant::now()));
             }
@@ -225,7 +229,7 @@ impl World {
                 self.replace(replica, Replica::on(disk));
             }
             Step::Freeze { replica } => self.freeze(replica),
-            Step::StepCut => self.cuts.iter_mut().for_each(|it| _ = it.1.step().unwrap()),
+            Step::AdvanceCut => self.cuts.iter_mut().for_each(|it| _ = it.1.step().unwrap()),
             Step::FinishCut { bytes_max, chance } => drop(self.finish_cut(bytes_max, chance)),
             Step::Restore { replica, chance } => {
                 self.cuts.clear();
