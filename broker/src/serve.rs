@@ -35,7 +35,7 @@ const REPLY_TIME: Duration = Duration::from_secs(1);
 /// Text at the end of `millrace serve --help`, because supervisors depend on the exit codes.
 const EXIT_CODES: &str = "\
 Exit codes:
-  0    stopped by a signal, after draining or before it served
+  0    stopped by a signal, after draining
   1    any other failure
   2    the command line, the control token file, the access file or the TLS certificate is wrong
   10   cannot listen on an address: it is in use, or not an address of this machine
@@ -260,7 +260,7 @@ async fn serve(config: Config, mut settings: Settings) -> u8 {
     let started = tokio::select! {
         biased;
         // The node has not accepted any message yet, so the start can be interrupted at any point.
-        _ = signals.next() => return exit::OK,
+        code = signals.next() => return code,
         started = Server::start(config) => started,
         never = settings.follow(|_| {}) => match never {},
     };

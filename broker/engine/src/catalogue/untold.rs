@@ -59,7 +59,7 @@ impl Catalogue {
                 owner: Some(Arc::clone(&change.owner)),
             }));
         } else {
-            // The shard has applied less than it reported before. This only happens in tests.
+            // The shard has applied less than it reported before: a backup had it as an empty one.
             for placed in self.topology.objects.iter() {
                 let lanes = placed.lanes();
                 let of_shard = lanes.filter(|lane| lane.shard == shard && lane.log.get() >= first);

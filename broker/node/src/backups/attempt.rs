@@ -29,7 +29,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 const AWAITED_MAX: usize = 8;
 
 /// The shards with their leaders.
-type Survey = BTreeMap<ShardId, (NodeId, ShardStanding)>;
+type LeaderSurvey = BTreeMap<ShardId, (NodeId, ShardStanding)>;
 
 pub(super) struct Attempt<'a> {
     node: &'a Arc<Node>,
@@ -125,7 +125,7 @@ impl<'a> Attempt<'a> {
 
     /// Asks all nodes what they lead, until each shard has a leader. A node that is down makes
     /// nobody wait if it leads nothing. Also returns the shards without a leader, all vacant.
-    async fn survey(&self) -> Result<(Survey, Vec<ShardId>), Refusal> {
+    async fn survey(&self) -> Result<(LeaderSurvey, Vec<ShardId>), Refusal> {
         let (node, own) = (self.node, self.node.disk.data_dir.node());
         let last = ShardId::new(node.data_shards());
         let roster = Arc::clone(node.catalogue.view.borrow().roster());
@@ -137,8 +137,8 @@ impl<'a> Attempt<'a> {
             }
         };
         let mut answers: FuturesUnordered<_> = nodes.into_iter().map(ask).collect();
-        let mut survey = Survey::new();
-        let missing = |survey: &Survey| -> Vec<ShardId> {
+        let mut survey = LeaderSurvey::new();
+        let missing = |survey: &LeaderSurvey| -> Vec<ShardId> {
             let all = (0..=last.get()).map(ShardId::new);
             all.filter(|shard| !survey.contains_key(shard)).collect()
         };
@@ -163,7 +163,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Chooses a keeper for each shard, and has it expect the cut's entry.
-    async fn find_keepers(&mut self, survey: &Survey) -> Result<Vec<Claim>, Refusal> {
+    async fn find_keepers(&mut self, survey: &LeaderSurvey) -> Result<Vec<Claim>, Refusal> {
         let keepers = survey.iter().map(|(shard, (leader, standing))| {
             (*shard, self.keeper_of(standing).unwrap_or(*leader))
         });
@@ -195,7 +195,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Pauses all leaders, then has each append the cut. Returns the moment and the longest pause.
-    async fn append_to_all(&self, survey: &Survey) -> Result<(Wall, Duration), Refusal> {
+    async fn append_to_all(&self, survey: &LeaderSurvey) -> Result<(Wall, Duration), Refusal> {
         let (node, cut) = (self.node, self.id);
         let mut paused = PausedLeaders {
             node,

@@ -37,7 +37,7 @@ pub(crate) struct FrozenReplica {
 }
 
 /// Owns an entry of the node's `Keeper`.
-struct Keeping {
+struct KeptShardTask {
     node: Arc<Node>,
     shard: ShardId,
     cut: u64,
@@ -66,7 +66,7 @@ impl Node {
                 ready,
                 frozen,
             }));
-            let keeping = Keeping {
+            let keeping = KeptShardTask {
                 node: Arc::clone(self),
                 shard,
                 cut,
@@ -92,7 +92,7 @@ impl Node {
     }
 }
 
-impl Keeping {
+impl KeptShardTask {
     async fn run(self, frozen: Pending<FrozenReplica>, unwanted: CancellationToken) {
         let keep = async {
             let refusal = tokio::select! {
@@ -163,7 +163,7 @@ impl Keeping {
     }
 }
 
-impl Drop for Keeping {
+impl Drop for KeptShardTask {
     fn drop(&mut self) {
         self.node.backups.keeper.remove((self.shard, self.cut));
     }

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use millrace_proto::v1::{
     BackupBucket, BackupPhase, BackupRun, CancelBackupRequest, StartBackupRequest,
 };
+use millrace_test_kit::broker::Node;
 use millrace_test_kit::minio::{BUCKET, CREDENTIALS, KEY_ID, Minio, REGION, SECRET};
 use millrace_test_kit::program;
 use millrace_test_kit::wait::until;
@@ -117,7 +118,7 @@ pub(super) async fn run(options: &Options, args: &Args, report: &mut Report) -> 
     Ok(())
 }
 
-fn restore_from(node: &mut millrace_test_kit::Node, minio: &Minio, backup: &str) {
+fn restore_from(node: &mut Node, minio: &Minio, backup: &str) {
     node.set(["--restore-from", &format!("s3://{BUCKET}/main")]);
     node.set(["--restore-endpoint", &format!("http://{}", minio.address())]);
     node.set(["--restore-backup", backup]);
