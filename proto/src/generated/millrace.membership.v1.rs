@@ -41,7 +41,8 @@ pub struct IdentifyResponse {
     /// Shards of the node cannot elect leaders, and wait for a call of `Restore`.
     #[prost(bool, tag = "13")]
     pub awaits_restore: bool,
-    /// Set while a node that was started with a backup to restore has no cluster.
+    /// Set if the node was started with a backup to restore. Members of a restored cluster set only
+    /// `source`.
     #[prost(message, optional, tag = "14")]
     pub restoring: ::core::option::Option<Restoring>,
 }
