@@ -1,7 +1,7 @@
 //! Runs a few seeds as part of the normal tests. Longer runs use `cargo xtask sim`.
 
 use millrace_sim::campaign;
-use millrace_sim::plan::generate;
+use millrace_sim::plan::{FIRST_BACKUP_SEED, generate};
 
 /// Seeds that have failed before.
 const FAILED: &str = include_str!("../seeds.txt");
@@ -34,4 +34,16 @@ fn seeds_with_compacted_topics_keep_every_invariant() {
         let report = campaign::one(seed, false);
         assert_eq!(report.violation, None, "cargo xtask sim --seed {seed}");
     }
+}
+
+#[test]
+fn seeds_with_backups_restore_some_and_repeat_the_same_run() {
+    let alone = (FIRST_BACKUP_SEED..).filter(|seed| !generate::has_several_nodes(*seed));
+    let mut restores = 0;
+    for seed in alone.take(3) {
+        let report = campaign::one(seed, true);
+        assert_eq!(report.violation, None, "cargo xtask sim --seed {seed}");
+        restores += report.restores;
+    }
+    assert!(restores >= 6, "only {restores} backups were restored");
 }
