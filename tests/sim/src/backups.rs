@@ -3,6 +3,7 @@
 //! - Whenever the bucket lists a backup, all its objects are there.
 //! - Each backup restores, also if the restoring node crashes, and a broker runs on the result.
 //! - What it restores is one moment of the whole cluster, not earlier than its order.
+//! - A dead letter that was on its way at that moment does not arrive twice.
 //! - Pruning never leaves the bucket without a backup.
 
 mod aside;
@@ -14,7 +15,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use millrace_backup::{BucketOperation, MemoryBucket, Progress, choose, list};
+use millrace_engine::catalogue::Declared;
 
+use crate::declared;
+use crate::facts::{Era, Facts};
+use crate::plan::Shape;
 use crate::random::Random;
 use crate::watch::Watch;
 use aside::Aside;
@@ -123,9 +128,14 @@ impl ArchiveState {
             let backup = backup.map_err(named)?;
             aside.run(backup.check_objects()).map_err(named)?;
             if self.restored.insert(name.clone()) || which == Restores::All {
-                let logs = restored::restore(&bucket, &name, now_ms, random).map_err(named)?;
+                let objects = watch.with(|state| declarations(&state.facts));
+                let restored = restored::restore(&bucket, &name, objects, now_ms, random);
+                let restored = restored.map_err(named)?;
                 let ordered = self.ordered(&name).map_err(named)?;
-                let judged = watch.with(|state| moment::check(&state.facts, &logs, ordered));
+                let judged = watch.with(|state| {
+                    moment::check(&state.facts, &restored.at_first, ordered)?;
+                    moment::check_letters(&state.facts, &restored.later)
+                });
                 judged.map_err(named)?;
                 restores += 1;
             }
@@ -139,4 +149,12 @@ impl ArchiveState {
         let ordered = found.map(|(_, ordered)| *ordered);
         ordered.ok_or_else(|| "nobody has written its manifest".into())
     }
+}
+
+/// The last declaration of each object.
+fn declarations(facts: &Facts) -> Vec<Declared> {
+    let last = |eras: &Vec<Era>| eras.iter().rev().find_map(|era| era.shape.clone());
+    let shapes: Vec<Shape> = facts.eras.iter().filter_map(last).collect();
+    let declare = |(place, shape)| declared::declared(place, shape, &shapes, i64::MAX);
+    shapes.iter().enumerate().map(declare).collect()
 }

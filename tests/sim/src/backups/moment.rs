@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::restored::{RestoredLog, RestoredLogs};
 use crate::event::Answer;
-use crate::facts::{Batch, Facts, Lease};
+use crate::facts::{Batch, Facts, Lease, last_death};
 use crate::message;
 use crate::plan::End;
 
@@ -70,6 +70,31 @@ pub(super) fn check(facts: &Facts, logs: &RestoredLogs, ordered: u64) -> Result<
         )),
         false => Ok(()),
     }
+}
+
+/// Checks that no death of a message has left two letters, once the restored queues have gone on.
+///
+/// # Errors
+/// The text describes the violation.
+pub(super) fn check_letters(facts: &Facts, logs: &RestoredLogs) -> Result<(), String> {
+    // In a queue that was deleted and declared again, a message can die again at the same offset.
+    if facts.damage.may_lose() || facts.logs.values().any(|log| log.condemned) {
+        return Ok(());
+    }
+    for (id, log) in logs {
+        let mut deaths = BTreeSet::new();
+        for found in log.bodies.values().filter_map(|it| message::read(it).ok()) {
+            let (number, is_sent_back) = (found.number, found.death.is_none());
+            if let Some(death) = last_death(&found)
+                && !deaths.insert((number, is_sent_back, death))
+            {
+                return Err(format!(
+                    "message {number} died once, and came to log {id} twice"
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Checks that each message was published, and that a copy has its original. Returns the numbers of

@@ -10,8 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use millrace_backup::{Bucket, RestoreOptions, RestoreProgress, choose, restore_into};
+use millrace_engine::catalogue::Declared;
 use millrace_engine::{HELD_LOG, Shard};
-use millrace_node::{Alone, Broker, NodeOptions};
+use millrace_node::{Alone, Broker, NodeOptions, TopologyDelta};
 use millrace_storage::{Checkpoint, Crash, DataDir, JournalOptions, Limits, MemoryDisk, Store};
 use millrace_types::{LogId, Offset, ShardId};
 
@@ -23,7 +24,7 @@ const DATA_DIR: &str = "/restored";
 const CRASH_PERCENT: u64 = 30;
 /// Upper bound for the disk operations before that crash: about those of a whole restore.
 const CRASH_OPERATIONS_MAX: u64 = 70;
-/// How long the restored broker runs: its shards get leaders, and their first timers fire.
+/// How long the restored broker runs: its first timers fire, and transfers go on.
 const RUNS_FOR: Duration = Duration::from_millis(1_200);
 const EVERYTHING: Limits = Limits {
     messages_max: usize::MAX,
@@ -40,6 +41,13 @@ pub(super) struct RestoredLog {
 
 pub(super) type RestoredLogs = BTreeMap<LogId, RestoredLog>;
 
+/// The logs of a restored cluster.
+pub(super) struct RestoredCluster {
+    pub(super) at_first: RestoredLogs,
+    /// After its objects were declared again, and the transfers between them have gone on.
+    pub(super) later: RestoredLogs,
+}
+
 /// Restores the backup with this name.
 ///
 /// # Errors
@@ -47,9 +55,10 @@ pub(super) type RestoredLogs = BTreeMap<LogId, RestoredLog>;
 pub(super) fn restore(
     bucket: &Arc<dyn Bucket>,
     name: &str,
+    objects: Vec<Declared>,
     now_ms: u64,
     random: &mut Random,
-) -> Result<RestoredLogs, String> {
+) -> Result<RestoredCluster, String> {
     let disk = MemoryDisk::new();
     if random.percent(CRASH_PERCENT) {
         let crash = Crash::Random(random.bits());
@@ -63,11 +72,18 @@ pub(super) fn restore(
     disk.crash(Crash::DropAll);
     let aside = Aside::new(now_ms, random);
     let dir = open(&disk.duplicate(), &aside)?;
+    let at_first = read_all(&dir)?;
+    serve(disk.clone(), dir.data_shards(), objects, &aside)?;
+    let later = read_all(&open(&disk.duplicate(), &aside)?);
+    let later = later.map_err(|what| format!("after the broker has run: {what}"))?;
+    Ok(RestoredCluster { at_first, later })
+}
+
+fn read_all(dir: &DataDir) -> Result<RestoredLogs, String> {
     let mut logs = RestoredLogs::new();
     for shard in (1..=dir.data_shards()).map(ShardId::new) {
-        read(&dir, shard, &mut logs).map_err(|what| format!("shard {shard}: {what}"))?;
+        read(dir, shard, &mut logs).map_err(|what| format!("shard {shard}: {what}"))?;
     }
-    serve(disk, dir.data_shards(), &aside)?;
     Ok(logs)
 }
 
@@ -168,8 +184,13 @@ fn exactly(
     }
 }
 
-/// Runs a broker on the restored disk, and stops it gracefully.
-fn serve(disk: MemoryDisk, shards: u32, aside: &Aside) -> Result<(), String> {
+/// Runs a broker on the restored disk, declares its objects again, and stops it gracefully.
+fn serve(
+    disk: MemoryDisk,
+    shards: u32,
+    upserts: Vec<Declared>,
+    aside: &Aside,
+) -> Result<(), String> {
     let options = NodeOptions {
         shards,
         workers: 1,
@@ -183,6 +204,15 @@ fn serve(disk: MemoryDisk, shards: u32, aside: &Aside) -> Result<(), String> {
     let broker = Broker::start_on(Arc::new(disk), aside.host(), Arc::new(Alone), options);
     let broker = broker.map_err(|error| format!("the restored broker does not start: {error}"))?;
     aside.run(async {
+        let metadata = broker.metadata().await.map_err(|it| it.to_string())?;
+        let delta = TopologyDelta {
+            cluster_id: None,
+            base_revision: metadata.revision,
+            upserts,
+            removals: Vec::new(),
+        };
+        let declared = broker.apply_topology(delta).await;
+        declared.map_err(|refusal| format!("its objects cannot be declared: {refusal}"))?;
         aside.host().sleep(RUNS_FOR).await;
         let stats = broker.stats(0).await;
         if let Some(why) = stats.shards.values().find_map(|it| it.unavailable.as_ref()) {
