@@ -30,7 +30,7 @@ def produce(values: list[bytes]) -> None:
 
 
 def take(consumer: Consumer, wanted: list[bytes]) -> list[Message]:
-    records = consumer.consume(len(wanted), LIMIT_SECONDS)
+    records: list[Message] = consumer.consume(len(wanted), LIMIT_SECONDS)
     found = [record.value() for record in records]
     assert found == wanted, found
     return records
