@@ -115,6 +115,9 @@ async fn accept(port: &Port, socket: &mut Socket, connect: Connect) -> Result<We
     check(&connect)?;
     let (asked, is_unnamed) = (expiry(&connect), connect.client_id.is_empty());
     socket.keep_alive(connect.keep_alive_s);
+    // A new socket is read before the runtime has asked for its events, so an end that has arrived
+    // with the CONNECT may not be known yet. A yield lets the runtime ask.
+    tokio::task::yield_now().await;
     let joined = tokio::select! {
         biased;
         // A client that has given up on a stalled broker may be connected elsewhere by now. Its
