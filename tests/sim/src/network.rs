@@ -333,10 +333,14 @@ impl NetworkState {
             return Vec::new();
         }
         let copies = 1 + u32::from(self.random.percent(weather.twice_percent));
+        let late_percent = match lane {
+            Some(_) => weather.late_percent,
+            None => weather.late_percent.max(weather.late_call_percent),
+        };
         let mut times = Vec::new();
         for _ in 0..copies {
             let mut at = now + Duration::from_micros(self.random.within(50, weather.micros_max));
-            if self.random.percent(weather.late_percent) {
+            if self.random.percent(late_percent) {
                 at += Duration::from_millis(self.random.within(1, weather.late_ms_max));
             }
             if weather.in_order {

@@ -83,9 +83,9 @@ pub(super) fn add(plan: &mut Plan) {
     let mut random = Random::new(mix(plan.seed ^ SALT));
     let has_clients = !devices::are_in(plan.seed);
     if has_clients && plan.cluster.drifts.len() > 1 && random.percent(50) {
-        // Clients are fast, and now and then one shard hears of the cut much later than the others.
+        // Clients are fast, and one shard often hears of the cut much later than the others.
         plan.cluster.weather = Weather {
-            late_percent: 5,
+            late_call_percent: 30,
             late_ms_max: *random.pick(&[20, 100, 400]),
             in_order: false,
             ..Weather::CALM

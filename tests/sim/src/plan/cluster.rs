@@ -62,6 +62,8 @@ pub struct Weather {
     pub micros_max: u64,
     /// Percentage of messages with a longer delay.
     pub late_percent: u64,
+    /// The same for calls and their answers, if it is higher.
+    pub late_call_percent: u64,
     /// Upper bound for that delay.
     pub late_ms_max: u64,
     /// Percentage of messages that are lost.
@@ -79,6 +81,7 @@ impl Weather {
     pub const CALM: Self = Self {
         micros_max: 500,
         late_percent: 0,
+        late_call_percent: 0,
         late_ms_max: 1,
         lost_percent: 0,
         twice_percent: 0,
@@ -306,6 +309,7 @@ fn weather(random: &mut Random) -> Weather {
     Weather {
         micros_max: *random.pick(&[200, 1_000, 20_000]),
         late_percent: *random.pick(&[0, 1, 5]),
+        late_call_percent: 0,
         late_ms_max: *random.pick(&[20, 400, 3_000]),
         lost_percent: *random.pick(&[0, 0, 1, 5, 20]),
         twice_percent: *random.pick(&[0, 0, 1, 10]),
