@@ -9,6 +9,9 @@
 - {name: queue-2000, kind: Queue, nodes: [1, 3], rate: 2000}
 - {name: stream-2000, kind: Stream, nodes: [1, 3], places: 4, rate: 2000}
 
+# The next message is sent when the last one is confirmed.
+- {name: one-at-a-time, kind: Queue, nodes: [1, 3], producers: 1, consumers: 1, window: 1}
+
 # As the users of the others run them: nothing is synced before it is confirmed.
 - {name: stream-unsynced, kind: Stream, nodes: [1, 3], places: 4, durability: Unsynced}
 
@@ -23,6 +26,21 @@
 - {name: queue-64-producers, kind: Queue, nodes: [1], producers: 64, window: 16}
 - {name: queues-100, kind: Queue, nodes: [1], places: 100}
 - {name: queues-1000, kind: Queue, nodes: [1], places: 1000, only: [Millrace, Rabbitmq]}
+- {name: queues-10k, kind: Queue, places: 10000, only: [Millrace], ownCluster: true}
+
+# A topic with bound queues, of which one matches: at full speed, and for messages that come alone.
+- {name: bound-10, boundQueues: 10, only: [Millrace]}
+- {name: bound-10k, boundQueues: 10000, only: [Millrace], ownCluster: true}
+- {name: bound-10-lone, boundQueues: 10, rate: 100, only: [Millrace]}
+- {name: bound-10k-lone, boundQueues: 10000, rate: 100, only: [Millrace], ownCluster: true}
+# None matches. Processor time includes what the broker uses when it is idle.
+- {name: bound-10-unmatched, boundQueues: 10, rate: 100, course: Unmatched, only: [Millrace]}
+- name: bound-10k-unmatched
+  boundQueues: 10000
+  rate: 100
+  course: Unmatched
+  only: [Millrace]
+  ownCluster: true
 
 # Everybody reads everything.
 - {name: fan-out-10, kind: Stream, nodes: [1], producers: 1, consumers: 10, fanOut: true}

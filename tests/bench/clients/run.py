@@ -20,6 +20,8 @@ from pathlib import Path
 from statistics import median
 from threading import Timer
 
+# Brokers get the environment of the image.
+AS_IN_IMAGE = ["env", "MALLOC_MMAP_THRESHOLD_=131072"]
 HERE = Path(__file__).resolve().parent
 ROUND = 1000
 # Rounds that the publisher may be ahead of the consumer.
@@ -127,7 +129,7 @@ def start_brokers(stack: ExitStack, home: Path, broker: str) -> None:
     data = stack.enter_context(tempfile.TemporaryDirectory(dir=home))
     serve = [broker, "serve", f"--data-dir={data}", f"--listen={ADDRESSES['millrace']}"]
     serve += ["--control-listen=127.0.0.1:0", "--metrics-listen=127.0.0.1:0"]
-    stack.enter_context(running(serve, home / "log"))
+    stack.enter_context(running([*AS_IN_IMAGE, *serve], home / "log"))
     for system in ("rabbitmq", "kafka"):
         stack.callback(subprocess.run, [HERE / "../peers/down", system], check=False)
         subprocess.run([HERE / "../peers/up", system, "1", "synced"], check=True)

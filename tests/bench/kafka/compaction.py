@@ -18,6 +18,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
+# Brokers get the environment of the image.
+AS_IN_IMAGE = ["env", "MALLOC_MMAP_THRESHOLD_=131072"]
 PARTITIONS = 4
 MESSAGE_BYTES = 1024
 RATES_AT_REST = 4
@@ -80,7 +82,7 @@ def started(options: argparse.Namespace, folder: Path) -> Iterator[Broker]:
     command += [f"--metrics-listen={metrics}", "--control-listen=127.0.0.1:0"]
     command += ["--client-objects=10", f"--memory-limit={options.memory_limit}"]
     log = options.directory / "compaction.log"
-    with log.open("w") as file, subprocess.Popen(command, stderr=file) as process:
+    with log.open("w") as file, subprocess.Popen(AS_IN_IMAGE + command, stderr=file) as process:
         try:
             while '"ready"' not in log.read_text():
                 if process.poll() is not None:

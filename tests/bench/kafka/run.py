@@ -25,6 +25,8 @@ from datetime import datetime
 from pathlib import Path
 from statistics import median
 
+# Brokers get the environment of the image.
+AS_IN_IMAGE = ["env", "MALLOC_MMAP_THRESHOLD_=131072"]
 HERE = Path(__file__).resolve().parent
 MILLRACE, KAFKA, UNSYNCED = "Millrace", "Kafka", "Kafka without sync"
 RECORD_BYTES = 1024
@@ -122,7 +124,7 @@ def millrace(setup: Setup, data: Path, clients: str, peers: list[str], node: int
     if len(peers) > 1:
         command += [f"--peer-listen={peers[node]}", f"--peer-advertise={peers[node]}"]
         command += [f"--peers={','.join(peers)}"]
-    return [*command, "--client-objects=100"]
+    return [*AS_IN_IMAGE, *command, "--client-objects=100"]
 
 
 def kafka(setup: Setup, data: Path, settings: dict[str, object]) -> list[str]:

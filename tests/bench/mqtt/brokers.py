@@ -16,6 +16,8 @@ from dataclasses import dataclass, field
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
+# Brokers get the environment of the image.
+AS_IN_IMAGE = ["env", "MALLOC_MMAP_THRESHOLD_=131072"]
 MILLRACE, MOSQUITTO, RABBITMQ = "Millrace", "Mosquitto", "RabbitMQ"
 START_SECONDS_MAX = STOP_SECONDS_MAX = 600
 # No broker may limit the messages in flight below the generator's window.
@@ -109,7 +111,7 @@ class Brokers:
 
     def millrace(self, host: str, data: Path) -> list[str]:
         ports = {"": 7070, "control-": 7071, "metrics-": 7072, "mqtt-": 1883}
-        command = [str(self.programs.millrace), "serve", f"--data-dir={data}"]
+        command = [*AS_IN_IMAGE, str(self.programs.millrace), "serve", f"--data-dir={data}"]
         if self.setup.nodes > 1:
             ports["peer-"] = 7073
             command.append("--peers=" + ",".join(f"{peer}:7073" for peer in self.hosts()))

@@ -16,6 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
+# Brokers get the environment of the image.
+AS_IN_IMAGE = ["env", "MALLOC_MMAP_THRESHOLD_=131072"]
 HERE = Path(__file__).resolve().parent
 # Connections, and messages in a call.
 LOADS = [(1, 1), (32, 1), (32, 10)]
@@ -58,7 +60,8 @@ def started(name: str, port: int, command: list[str], log: Path) -> Iterator[Ser
 
 def millrace(broker: str, data: Path, port: int) -> list[str]:
     """Returns the command for a broker with its defaults."""
-    command = [broker, "serve", f"--data-dir={data}", f"--sqs-listen=127.0.0.1:{port}"]
+    command = [*AS_IN_IMAGE, broker, "serve", f"--data-dir={data}"]
+    command.append(f"--sqs-listen=127.0.0.1:{port}")
     return command + [f"--{kind}listen=127.0.0.1:0" for kind in ("", "control-", "metrics-")]
 
 

@@ -17,6 +17,9 @@ use crate::scrape::Scrape;
 
 /// Time limit for a start or a stop. Reaching it is a result, too.
 const START_LIMIT: Duration = Duration::from_secs(900);
+/// The environment variable that the image sets. It makes large messages dearer, so a broker
+/// without it would look better than the one that users run.
+const IMAGE_VARIABLE: [&str; 2] = ["MALLOC_MMAP_THRESHOLD_", "131072"];
 
 /// A broker or cluster that can be published to and consumed from.
 pub trait Served {
@@ -50,6 +53,7 @@ pub fn new_node(options: &Options, topology: &str) -> Result<Node> {
     let mut node = Node::new_in(&options.dir, topology)?;
     node.set_binary(Some(options.binary.clone()));
     node.set_time_limit(START_LIMIT);
+    node.set_variable(IMAGE_VARIABLE);
     Ok(node.with(["--memory-limit", &options.memory_limit]))
 }
 
@@ -156,4 +160,33 @@ fn each_file(dir: &Path, look: &mut impl FnMut(&Path)) -> Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_benchmark_gives_brokers_the_environment_of_the_image() {
+        let bench = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let setting = IMAGE_VARIABLE.join("=");
+        let image = fs::read_to_string(bench.join("../../Dockerfile")).unwrap();
+        let (_, last_stage) = image.rsplit_once("\nFROM ").unwrap();
+        let variables = last_stage.lines().filter_map(|it| it.strip_prefix("ENV "));
+        assert_eq!(variables.collect::<Vec<_>>(), [&setting]);
+
+        let mut scripts = vec![bench.join("../cluster/rabbitmq/start")];
+        let mut note = |path: &Path| {
+            let is_python = path.extension().is_some_and(|it| it == "py");
+            if is_python && fs::read_to_string(path).unwrap().contains("\"serve\"") {
+                scripts.push(path.to_owned());
+            }
+        };
+        each_file(bench, &mut note).unwrap();
+        assert!(scripts.len() > 1);
+        for script in scripts {
+            let text = fs::read_to_string(&script).unwrap();
+            assert!(text.contains(&setting), "{}", script.display());
+        }
+    }
 }

@@ -75,15 +75,15 @@ impl Served for Cluster {
 }
 
 impl Cluster {
-    /// Starts a number of brokers with a number of data shards. Waits until every shard has all its
-    /// replicas, and its leader is on the preferred node.
+    /// Starts a number of brokers with a number of data shards, or with their default. Waits until
+    /// every shard has all its replicas, and its leader is on the preferred node.
     ///
     /// # Errors
     /// When a broker ends instead, or this takes too long.
     pub async fn start(
         options: &Options,
         count: usize,
-        shards: u32,
+        shards: impl Into<Option<u32>>,
         topology: &str,
     ) -> Result<Self> {
         Self::start_with(options, count, shards, topology, |_, _| {}).await
@@ -96,16 +96,19 @@ impl Cluster {
     pub async fn start_with(
         options: &Options,
         count: usize,
-        shards: u32,
+        shards: impl Into<Option<u32>>,
         topology: &str,
         adjust: impl Fn(usize, &mut Node),
     ) -> Result<Self> {
+        let shards = shards.into();
         let peers = (0..count).map(|_| Ok(ports::free()?.to_string()));
         let peers: Vec<String> = peers.collect::<Result<_>>()?;
         let mut nodes = Vec::new();
         for peer in &peers {
             let mut node = broker::new_node(options, topology)?;
-            node.set(["--shards", &shards.to_string()]);
+            if let Some(shards) = shards {
+                node.set(["--shards", &shards.to_string()]);
+            }
             if count > 1 {
                 node.set(["--peer-listen", peer]);
                 node.set(["--peers", &peers.join(",")]);

@@ -11,6 +11,7 @@ pub mod meter;
 pub mod outcome;
 pub mod plot;
 pub mod scenario;
+pub mod slower;
 pub mod table;
 pub mod targets;
 
@@ -19,7 +20,7 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
 use self::brokers::{Brokers, Peers};
@@ -51,6 +52,9 @@ const BASELINE: Duration = Duration::from_millis(300);
 pub enum System {
     /// The release build of this project.
     Millrace,
+    /// Another binary of Millrace, which `--baseline` names.
+    #[value(skip)]
+    Baseline,
     /// NATS with `JetStream`.
     Nats,
     /// Apache Kafka.
@@ -65,10 +69,17 @@ impl System {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Millrace => "millrace",
+            Self::Baseline => "baseline",
             Self::Nats => "nats",
             Self::Kafka => "kafka",
             Self::Rabbitmq => "rabbitmq",
         }
+    }
+
+    /// True for both binaries of Millrace.
+    #[must_use]
+    pub const fn is_millrace(self) -> bool {
+        matches!(self, Self::Millrace | Self::Baseline)
     }
 
     /// What a confirmation of this system guarantees, whatever the scenario asks for: `RabbitMQ`
@@ -102,6 +113,12 @@ pub struct Args {
         default_value = "millrace,nats,kafka,rabbitmq"
     )]
     systems: Vec<System>,
+    /// Build this released version, and take it as the baseline
+    #[arg(long, value_name = "VERSION", requires = "baseline")]
+    against: Option<String>,
+    /// Also measure this binary of Millrace in each pass, and list what has become slower
+    #[arg(long, value_name = "BINARY")]
+    baseline: Option<PathBuf>,
     /// Number of runs, of which the median counts; 1 with --quick
     #[arg(long, value_name = "N", default_value_t = 3)]
     passes: usize,
@@ -124,13 +141,24 @@ pub struct Args {
 /// When the scenario file is invalid, no scenario is selected, or a report cannot be written.
 pub async fn run(options: &Options, args: &Args) -> Result<()> {
     options.check_room(8 << 30)?;
-    let (there, missing): (Vec<System>, Vec<System>) = args
+    let (mut there, missing): (Vec<System>, Vec<System>) = args
         .systems
         .iter()
         .partition(|system| args.peers.has(**system));
     for system in missing {
         let name = system.name();
         println!("SKIPPED {name}: it is not installed; `cargo xtask peers install` does it");
+    }
+    if let Some(binary) = &args.baseline {
+        let path = binary.display();
+        ensure!(binary.is_file(), "--baseline: {path} is no file");
+        let own = there.iter().position(|it| *it == System::Millrace);
+        let own = own.context("a baseline needs millrace among --systems")?;
+        there.insert(own + 1, System::Baseline);
+        match &args.against {
+            Some(version) => println!("the baseline is version {version}"),
+            None => println!("the baseline is {path}"),
+        }
     }
     let settings = chosen(args)?;
     if there.is_empty() || settings.is_empty() {
@@ -230,11 +258,10 @@ impl Turn<'_> {
         let mut brokers: Option<Brokers> = None;
         let before = baseline::measure(&self.options.dir, BASELINE)?;
         for scenario in scenarios {
-            let can = scenario.only.is_empty() || scenario.only.contains(&self.system);
-            if !can {
+            if !scenario.is_for(self.system) {
                 continue;
             }
-            let running = match brokers.take() {
+            let running = match brokers.take().filter(|_| !scenario.own_cluster) {
                 Some(running) => running,
                 None => match self.start().await {
                     Ok(started) => started,
@@ -252,8 +279,7 @@ impl Turn<'_> {
                 }
                 Err(error) => println!("  {:24} FAILED: {error:#}", scenario.name),
             }
-            // A scenario that kills a broker needs a cluster of its own.
-            if scenario.course != scenario::Course::LeaderKilled {
+            if !scenario.own_cluster && scenario.course != scenario::Course::LeaderKilled {
                 brokers = Some(running);
             }
         }
@@ -271,7 +297,11 @@ impl Turn<'_> {
     }
 
     async fn start(&self) -> Result<Brokers> {
-        Brokers::start(self.options, &self.args.peers, self.system, self.setting).await
+        let mut options = self.options.clone();
+        if let (System::Baseline, Some(binary)) = (self.system, &self.args.baseline) {
+            options.binary.clone_from(binary);
+        }
+        Brokers::start(&options, &self.args.peers, self.system, self.setting).await
     }
 
     async fn one(&self, scenario: &Scenario, brokers: &Brokers) -> Result<Outcome> {
@@ -292,7 +322,7 @@ impl Turn<'_> {
         };
         let dir = &self.options.dir;
         match self.system {
-            System::Millrace => {
+            System::Millrace | System::Baseline => {
                 let target = targets::millrace::Millrace::new(brokers.own()?, scenario);
                 drive::run(scenario, times, target, brokers, dir).await
             }

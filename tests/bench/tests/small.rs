@@ -90,6 +90,30 @@ fn a_comparison_runs_with_whoever_is_there_and_loses_no_message() {
     assert!(plots.join("messages.svg").exists());
 }
 
+#[test]
+fn a_baseline_runs_in_the_same_pass_also_with_bound_queues() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let json = dir.path().join("compared.json");
+    let mut command = bench(dir.path());
+    command.args(["compare", "--passes", "1", "--only", "bound-10-"]);
+    command.arg("--baseline").arg(program::path().unwrap());
+    command.arg("--json").arg(&json);
+
+    let text = succeed(command);
+
+    assert!(text.contains("ours over the baseline"), "{text}");
+    let compared: Value = serde_json::from_slice(&std::fs::read(json).unwrap()).unwrap();
+    let runs = compared["runs"].as_array().unwrap();
+    let systems: Vec<&Value> = runs.iter().map(|run| &run["system"]).collect();
+    assert_eq!(systems, ["millrace", "baseline"].repeat(2), "{text}");
+    for run in runs {
+        assert_eq!(run["lost"], 0, "{run}");
+        assert!(run["published_per_s"].as_f64() > Some(0.0), "{run}");
+        let is_consumed = run["consumed_per_s"].as_f64() > Some(0.0);
+        assert_eq!(is_consumed, run["scenario"] == "bound-10-lone", "{run}");
+    }
+}
+
 /// At the time limit, `timeout` ends the program together with its brokers.
 fn bench(dir: &Path) -> Command {
     let mut command = Command::new("timeout");

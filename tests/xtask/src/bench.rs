@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 
 use crate::house::{House, succeed};
+use crate::released;
 
 /// Help text of the comparison. It is committed, so that `--help` does not have to build the
 /// measuring program; a test of `tests/bench` keeps it up to date.
@@ -40,6 +41,8 @@ pub(crate) fn run(house: &House, options: &Options) -> Result<()> {
         print!("{HELP}");
         return Ok(());
     }
+    let baseline = against(&options.arguments).map(|version| released::optimised(house, version));
+    let baseline = baseline.transpose()?;
     let home = home(house);
     // The clients of the other systems need many crates, and one is built from C.
     let features: &[&str] = if home.exists() { &["peers"] } else { &[] };
@@ -49,7 +52,24 @@ pub(crate) fn run(house: &House, options: &Options) -> Result<()> {
     command.env("MILLRACE_BIN", house.release_binary("millrace"));
     command.env("MILLRACE_BENCH_PEERS", home);
     command.arg("compare").args(&options.arguments);
+    if let Some(binary) = baseline {
+        command.arg("--baseline").arg(binary);
+    }
     succeed(&mut command)
+}
+
+/// The value of `--against`.
+fn against(arguments: &[String]) -> Option<&str> {
+    let mut arguments = arguments.iter().map(String::as_str);
+    while let Some(argument) = arguments.next() {
+        if argument == "--against" {
+            return arguments.next();
+        }
+        if let Some(version) = argument.strip_prefix("--against=") {
+            return Some(version);
+        }
+    }
+    None
 }
 
 /// Installs the other systems.
@@ -67,4 +87,22 @@ pub(crate) fn peers(house: &House, peers: &Peers) -> Result<()> {
 
 fn home(house: &House) -> PathBuf {
     house.cache().join("peers")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_to_compare_with_is_found_in_both_spellings() {
+        for (line, version) in [
+            ("--quick --against 0.2.0 --passes 1", Some("0.2.0")),
+            ("--against=0.1.0", Some("0.1.0")),
+            ("--quick --against", None),
+            ("--baseline old", None),
+        ] {
+            let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            assert_eq!(against(&arguments), version, "{line}");
+        }
+    }
 }

@@ -87,6 +87,20 @@ pub(crate) fn record(house: &House) -> Result<()> {
     Ok(())
 }
 
+/// Builds the broker of a released version with the profile `release`, unless the cache has it.
+///
+/// # Errors
+/// When no release has this version, the clone lacks its commit, or it does not build.
+pub(crate) fn optimised(house: &House, version: &str) -> Result<PathBuf> {
+    let release = RELEASES.iter().find(|it| it.version == version);
+    let release = release.with_context(|| {
+        let known = RELEASES.map(|it| it.version).join(", ");
+        format!("version {version} is not released; these are: {known}")
+    })?;
+    release.build(house, Wanted::OptimisedBroker)?;
+    Ok(release.place(house).join("optimised/millrace"))
+}
+
 struct Release {
     version: &'static str,
     commit: &'static str,
@@ -96,6 +110,7 @@ struct Release {
 #[derive(Clone, Copy)]
 enum Wanted {
     Broker,
+    OptimisedBroker,
     /// The example is that of this clone, so it may not compile with the sources of old releases.
     BrokerAndChecksums,
 }
@@ -108,9 +123,12 @@ impl Release {
 
     /// Builds the programs, unless the cache has them.
     fn build(&self, house: &House, wanted: Wanted) -> Result<()> {
-        let place = self.place(house);
+        let (place, profile) = match wanted {
+            Wanted::OptimisedBroker => (self.place(house).join("optimised"), "release"),
+            Wanted::Broker | Wanted::BrokerAndChecksums => (self.place(house), "debug"),
+        };
         let programs: &[&str] = match wanted {
-            Wanted::Broker => &["millrace"],
+            Wanted::Broker | Wanted::OptimisedBroker => &["millrace"],
             Wanted::BrokerAndChecksums => &["millrace", "examples/checksums"],
         };
         let kept = |program: &str| place.join(program.trim_start_matches("examples/"));
@@ -121,9 +139,13 @@ impl Release {
         self.unpack(house, &source)?;
         // The build directory starts with the dependencies that this clone has compiled.
         let target = builds::directory(house.cache(), &source)?;
-        // The workspace and a test are selected for the same reason as in `House::build`.
-        let mut build = house.cargo(["build", "--quiet", "--workspace", "--test", "rules"]);
-        build.args(["--bin", "millrace"]);
+        let mut build = house.cargo(["build", "--quiet", "--bin", "millrace"]);
+        if let Wanted::OptimisedBroker = wanted {
+            build.args(["--release", "--package", "millrace"]);
+        } else {
+            // The workspace and a test are selected for the same reason as in `House::build`.
+            build.args(["--workspace", "--test", "rules"]);
+        }
         if let Wanted::BrokerAndChecksums = wanted {
             let mut copy = house.command("cp");
             copy.args(["--recursive", "--no-target-directory", CHECKSUMS]);
@@ -133,7 +155,7 @@ impl Release {
         eprintln!("building version {} (once, takes minutes)", self.version);
         succeed(build.current_dir(&source).env("CARGO_TARGET_DIR", &target))?;
         for program in programs {
-            let built = target.join(house.triple()).join("debug").join(program);
+            let built = target.join(house.triple()).join(profile).join(program);
             // Renamed when it is complete, so that an interrupted run leaves no half of it.
             let part = place.join("part");
             fs::copy(&built, &part).with_context(|| format!("cannot copy {}", built.display()))?;

@@ -42,7 +42,7 @@ impl Peers {
             home.is_some_and(|home| home.join(path).exists())
         };
         match system {
-            System::Millrace => true,
+            System::Millrace | System::Baseline => true,
             System::Nats => there("bin/nats-server"),
             System::Kafka => there("jars/share/ShareConsumer.class"),
             System::Rabbitmq => there("trixie/usr/lib/rabbitmq"),
@@ -115,7 +115,7 @@ impl Brokers {
             pids: Vec::new(),
             own: None,
         };
-        if system == System::Millrace {
+        if system.is_millrace() {
             let cluster = Cluster::start(options, nodes, shards, "").await?;
             let pid = |place| Ok(cluster.broker(place)?.pid());
             brokers.pids = (0..nodes).map(pid).collect::<Result<_>>()?;
@@ -149,6 +149,12 @@ impl Brokers {
     /// When it is another system.
     pub fn own(&self) -> Result<Arc<Cluster>> {
         self.own.clone().context("this is not Millrace")
+    }
+
+    /// Number of brokers that were started.
+    #[must_use]
+    pub const fn nodes(&self) -> usize {
+        self.pids.len()
     }
 
     /// Resources that the running brokers have used.

@@ -81,7 +81,8 @@ pub async fn run<T: Target>(
     let audiences = scenario.audiences();
     let meter = Meter::new(scenario.producers, audiences);
     let is_backlog = scenario.course == Course::Backlog;
-    let begins_empty = !is_backlog && scenario.backlog == 0;
+    let is_consumed = !is_backlog && audiences > 0;
+    let begins_empty = is_consumed && scenario.backlog == 0;
     let mut consumers = JoinSet::new();
     if begins_empty {
         consumers = consume(scenario, &target, &meter);
@@ -99,7 +100,7 @@ pub async fn run<T: Target>(
     let producers: JoinSet<()> = producing.collect();
 
     begun(&meter, begins_empty, scenario.backlog).await?;
-    if !is_backlog && !begins_empty {
+    if is_consumed && !begins_empty {
         consumers = consume(scenario, &target, &meter);
     }
     let from = now() + nanos(times.warm);
@@ -132,9 +133,9 @@ pub async fn run<T: Target>(
     if scenario.course != Course::LeaderKilled {
         target.remove().await.context("removing")?;
     }
-    let consumed = (after.consumed - before.consumed) / audiences as u64;
+    let consumed = (after.consumed - before.consumed) / audiences.max(1) as u64;
     let consumed_per_s = consumed as f64 / consuming.as_secs_f64();
-    let cost = cost(&before, &after);
+    let cost = cost(&before, &after, scenario.payload_bytes * brokers.nodes());
     Ok(Outcome::new(&meter, &cost, consumed_per_s))
 }
 
@@ -181,12 +182,13 @@ async fn join_producers(mut producers: JoinSet<()>, meter: &Meter) {
 }
 
 /// Resources that were used between two moments for the published messages.
-fn cost(before: &RunCounters, after: &RunCounters) -> Cost {
+fn cost(before: &RunCounters, after: &RunCounters, stored_bytes: usize) -> Cost {
     let device = after.device.zip(before.device);
     let journal = after.journal.zip(before.journal);
     Cost {
         time: after.at - before.at,
         published: after.confirmed - before.confirmed,
+        stored_bytes,
         cpu: after.used.cpu.saturating_sub(before.used.cpu),
         rss_bytes: after.used.rss_bytes,
         flushes: device.map(|(after, before)| after.flushes - before.flushes),

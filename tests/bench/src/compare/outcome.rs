@@ -15,6 +15,8 @@ pub struct Cost {
     pub time: Duration,
     /// Number of confirmed messages.
     pub published: u64,
+    /// Size of a message's payload on all nodes together.
+    pub stored_bytes: usize,
     /// Processor time of all brokers.
     pub cpu: Duration,
     /// Memory of all brokers at the end.
@@ -48,6 +50,8 @@ pub struct Outcome {
     pub flushes_per_million: Option<f64>,
     /// Bytes written to the disk per message.
     pub written_bytes_per_message: Option<f64>,
+    /// Bytes written to the disk per node and byte of payload.
+    pub written_bytes_per_byte: Option<f64>,
     /// For Millrace: journal records per node and message, including those of deliveries and
     /// settlements.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -73,6 +77,7 @@ impl Outcome {
     #[must_use]
     pub fn new(meter: &Meter, cost: &Cost, consumed_per_s: f64) -> Self {
         let published = cost.published.max(1) as f64;
+        let stored = published * cost.stored_bytes as f64;
         let ms = |nanos: u64| nanos as f64 / 1e6;
         let (confirm, end_to_end) = (meter.confirm(), meter.end_to_end());
         Self {
@@ -85,6 +90,7 @@ impl Outcome {
             cpu_s_per_million: cost.cpu.as_secs_f64() / published * 1e6,
             flushes_per_million: cost.flushes.map(|flushes| flushes as f64 / published * 1e6),
             written_bytes_per_message: cost.written_bytes.map(|bytes| bytes as f64 / published),
+            written_bytes_per_byte: cost.written_bytes.map(|bytes| bytes as f64 / stored),
             commands_per_message: cost.journal.map(|journal| journal.records / published),
             journal_bytes_per_message: cost.journal.map(|journal| journal.bytes / published),
             rss_mib: cost.rss_bytes as f64 / f64::from(1 << 20),
@@ -131,6 +137,7 @@ impl Outcome {
             cpu_s_per_million: middle(|run| run.cpu_s_per_million),
             flushes_per_million: middle_if_told(|run| run.flushes_per_million),
             written_bytes_per_message: middle_if_told(|run| run.written_bytes_per_message),
+            written_bytes_per_byte: middle_if_told(|run| run.written_bytes_per_byte),
             commands_per_message: middle_if_told(|run| run.commands_per_message),
             journal_bytes_per_message: middle_if_told(|run| run.journal_bytes_per_message),
             rss_mib: middle(|run| run.rss_mib),

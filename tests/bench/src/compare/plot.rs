@@ -17,8 +17,8 @@ use super::table::{Row, Table};
 const WIDTH: u32 = 1100;
 /// Height of a picture with lines. It does not depend on the data.
 const HEIGHT: u32 = 460;
-/// Height of a scenario's group of four bars.
-const GROUP_HEIGHT: u32 = 52;
+/// Height of a scenario's group of five bars.
+const GROUP_HEIGHT: u32 = 60;
 /// Height of everything around the bars.
 const FRAME_HEIGHT: u32 = 110;
 /// Height of the legend.
@@ -26,10 +26,11 @@ const LEGEND_HEIGHT: u32 = 24;
 /// Width of an entry in the legend.
 const KEY_WIDTH: i32 = 180;
 /// Height of a bar, relative to the group of its scenario.
-const BAR: f64 = 0.2;
+const BAR: f64 = 0.16;
 
-const SYSTEMS: [(System, RGBColor); 4] = [
+const SYSTEMS: [(System, RGBColor); 5] = [
     (System::Millrace, RGBColor(20, 90, 160)),
+    (System::Baseline, RGBColor(140, 185, 225)),
     (System::Nats, RGBColor(60, 160, 110)),
     (System::Kafka, RGBColor(110, 110, 110)),
     (System::Rabbitmq, RGBColor(230, 130, 40)),
@@ -158,8 +159,10 @@ fn draw(table: &Table, title: &str, figure: OutcomeValue, path: &Path) -> Result
     let count = groups.len();
     let height = FRAME_HEIGHT + GROUP_HEIGHT * u32::try_from(count)?;
     let area = SVGBackend::new(path, (WIDTH, height)).into_drawing_area();
-    let systems = SYSTEMS.map(|(system, colour)| (system.name(), colour));
-    let plot = head(&area, title, systems)?;
+    let has_run = |(system, _): &(System, RGBColor)| rows.iter().any(|it| it.system == *system);
+    let systems: Vec<_> = SYSTEMS.into_iter().filter(has_run).collect();
+    let keys = systems.iter().map(|(it, colour)| (it.name(), *colour));
+    let plot = head(&area, title, keys)?;
     let mut chart = ChartBuilder::on(&plot)
         .margin(10)
         .margin_right(30)
@@ -181,7 +184,7 @@ fn draw(table: &Table, title: &str, figure: OutcomeValue, path: &Path) -> Result
         .y_label_offset(i32::try_from(GROUP_HEIGHT / 2)?)
         .y_label_formatter(&name)
         .draw()?;
-    for (place, (system, colour)) in SYSTEMS.iter().enumerate() {
+    for (place, (system, colour)) in systems.iter().enumerate() {
         let own = rows.iter().filter(|row| row.system == *system);
         let bars = own.filter_map(|row| {
             let group = groups.iter().position(|group| *group == label(row))?;

@@ -44,6 +44,8 @@ pub enum Course {
     /// Like `Steady`, but after half of the time, the leader of the first queue or partition is
     /// killed.
     LeaderKilled,
+    /// With `boundQueues`: no binding matches the messages, so nothing is consumed.
+    Unmatched,
 }
 
 /// A cluster that several scenarios share.
@@ -53,8 +55,8 @@ pub struct Setting {
     pub nodes: usize,
     /// What a confirmation guarantees.
     pub durability: Durability,
-    /// Number of data shards, for Millrace.
-    pub shards: u32,
+    /// Number of data shards, for Millrace; `None` for the default of the binary.
+    pub shards: Option<u32>,
 }
 
 /// The position of a scenario in a series. The scenarios of a series differ in one number.
@@ -97,12 +99,17 @@ pub struct Scenario {
     pub prefetch: u16,
     /// Number of queues or partitions. They are divided among the producers and consumers.
     pub places: usize,
+    /// Number of queues that are bound to one topic, each with a subject of its own. Producers
+    /// publish to the topic, with the subjects of the first `places` queues. Only for Millrace.
+    pub bound_queues: usize,
+    /// True if the scenario gets new brokers, so that it shares their memory with no other one.
+    pub own_cluster: bool,
     /// Whether each consumer receives every message.
     pub fan_out: bool,
     /// Number of messages that are published before the first consumer begins.
     pub backlog: u64,
-    /// Number of data shards of a Millrace cluster.
-    pub shards: u32,
+    /// Number of data shards of a Millrace cluster; without it, the default of the binary.
+    pub shards: Option<u32>,
     /// Position in a series, which is drawn as a line.
     pub series: Option<Series>,
     /// Messages per second of all producers together; without it, they send as fast as possible.
@@ -127,9 +134,11 @@ impl Default for Scenario {
             consumers: 4,
             prefetch: 256,
             places: 1,
+            bound_queues: 0,
+            own_cluster: false,
             fan_out: false,
             backlog: 0,
-            shards: 4,
+            shards: None,
             series: None,
             rate: None,
             consume_rate: None,
@@ -141,7 +150,18 @@ impl Scenario {
     /// Number of audiences. Each audience receives every message.
     #[must_use]
     pub const fn audiences(&self) -> usize {
-        if self.fan_out { self.consumers } else { 1 }
+        match self.course {
+            Course::Unmatched => 0,
+            _ if self.fan_out => self.consumers,
+            _ => 1,
+        }
+    }
+
+    /// True if the system can run the scenario.
+    #[must_use]
+    pub fn is_for(&self, system: System) -> bool {
+        let is_named = |it: &System| *it == system || it.is_millrace() && system.is_millrace();
+        self.only.is_empty() || self.only.iter().any(is_named)
     }
 
     /// Indexes of the queues or partitions to which a producer sends, in turn.
@@ -190,6 +210,16 @@ pub fn read(path: Option<&Path>) -> Result<Vec<Scenario>> {
             one.payload_bytes >= HEADER_BYTES,
             "{name}: payloadBytes is too small"
         );
+        if one.bound_queues > 0 || one.course == Course::Unmatched {
+            ensure!(
+                one.kind == Kind::Queue && one.only == [System::Millrace],
+                "{name}: bound queues need `kind: Queue` and `only: [Millrace]`"
+            );
+            ensure!(
+                one.bound_queues >= one.places,
+                "{name}: boundQueues is less than places"
+            );
+        }
     }
     Ok(scenarios)
 }

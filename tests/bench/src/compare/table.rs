@@ -8,6 +8,7 @@ use super::System;
 use super::limits::Limit;
 use super::outcome::Outcome;
 use super::scenario::{Durability, Series};
+use super::slower;
 
 /// The result of one system in one scenario.
 #[derive(Clone, Debug)]
@@ -29,14 +30,14 @@ pub struct Row {
 }
 
 /// A figure that is compared.
-struct Metric {
-    name: &'static str,
-    of: fn(&Outcome) -> f64,
+pub(super) struct Metric {
+    pub(super) name: &'static str,
+    pub(super) of: fn(&Outcome) -> f64,
     /// Whether a higher value is better.
-    is_gain: bool,
+    pub(super) is_gain: bool,
 }
 
-const METRICS: [Metric; 4] = [
+pub(super) const METRICS: [Metric; 4] = [
     Metric {
         name: "messages_per_s",
         of: Outcome::messages_per_s,
@@ -116,7 +117,7 @@ impl Table {
             let others = self.rows.iter().filter(valid).filter(same).filter(has_it);
             let others = others.filter(delivers);
             let others =
-                others.filter(|row| row.system != System::Millrace && row.durability == durability);
+                others.filter(|row| !row.system.is_millrace() && row.durability == durability);
             let better = |one: &&Row, other: &&Row| {
                 let order = (metric.of)(&one.outcome).total_cmp(&(metric.of)(&other.outcome));
                 if metric.is_gain {
@@ -187,6 +188,7 @@ impl Table {
             "limits": self.limits,
             "runs": self.rows.iter().map(run).collect::<Vec<_>>(),
             "ratios": self.ratios().iter().map(ratio).collect::<Vec<_>>(),
+            "slower": slower::find(&self.rows),
         })
     }
 }
@@ -208,7 +210,7 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{:>8.0} {:>8.0} {:>8.2} {:>8.2} {:>9.2} {:>8.0} {:>7.1} {:>9} {:>6.0}",
+            "{:>8.0} {:>8.0} {:>8.2} {:>8.2} {:>9.2} {:>8.0} {:>7.1} {:>9} {:>7} {:>6.0}",
             self.published_per_s,
             self.consumed_per_s,
             self.confirm_p50_ms,
@@ -218,6 +220,8 @@ impl fmt::Display for Outcome {
             self.cpu_s_per_million,
             self.flushes_per_million
                 .map_or("-".to_owned(), |flushes| format!("{flushes:.0}")),
+            self.written_bytes_per_byte
+                .map_or("-".to_owned(), |bytes| format!("{bytes:.2}")),
             self.rss_mib,
         )?;
         let mistakes = [self.lost, self.duplicated, self.failed];
@@ -234,7 +238,7 @@ impl fmt::Display for Outcome {
 
 /// Column heads for an `Outcome`.
 const HEADS: &str =
-    "   pub/s    con/s  conf50ms conf99ms  e2e99ms   gap ms  cpu s/M   flush/M    MiB";
+    "   pub/s    con/s  conf50ms conf99ms  e2e99ms   gap ms  cpu s/M   flush/M  disk/B    MiB";
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -266,11 +270,12 @@ impl fmt::Display for Table {
                 },
             )?;
         }
+        slower::write(f, &self.rows)?;
         writeln!(
             f,
             "\nours in the journal of each node, for each message published and consumed"
         )?;
-        for row in &self.rows {
+        for row in self.rows.iter().filter(|it| it.system == System::Millrace) {
             let outcome = &row.outcome;
             let told = outcome.commands_per_message;
             if let Some((commands, bytes)) = told.zip(outcome.journal_bytes_per_message) {

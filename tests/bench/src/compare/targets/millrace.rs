@@ -20,7 +20,7 @@ use super::{Sender, Target, Unconfirmed, confirmations, run_name};
 use crate::broker::Served as _;
 use crate::cluster::Cluster;
 use crate::compare::meter::{Sink, Ticket};
-use crate::compare::scenario::{Durability, Kind, Scenario};
+use crate::compare::scenario::{Course, Durability, Kind, Scenario};
 
 /// Number of objects in a change of the topology. Brokers accept more.
 const PAGE: usize = 500;
@@ -58,19 +58,29 @@ impl Millrace {
         format!("{kind}/default/{}-{place}", self.name)
     }
 
+    /// The queue or topic of a place, or one of the further bound queues.
     fn yaml(&self, place: usize) -> String {
         let name = format!("{}-{place}", self.name);
+        if self.scenario.bound_queues == 0 {
+            return self.object(self.scenario.kind, &name, "");
+        }
+        let (topic, subject) = (&self.name, subject(place));
+        let binding = format!(", bindings: [{{topic: {{name: {topic}}}, subject: {subject}}}]");
+        self.object(Kind::Queue, &name, &binding)
+    }
+
+    fn object(&self, kind: Kind, name: &str, more: &str) -> String {
         let durability = match self.scenario.durability {
             Durability::Synced => "Synced",
             Durability::Unsynced => "Replicated",
         };
-        let (kind, rest) = match self.scenario.kind {
+        let (kind, rest) = match kind {
             Kind::Queue => ("Queue", "delivery: {maxInFlight: 100000, ackDeadline: 10m}"),
             Kind::Stream => ("Topic", "partitions: 1"),
         };
         format!(
             "apiVersion: millrace.dev/v1alpha1\nkind: {kind}\nmetadata: {{name: {name}}}\n\
-             spec: {{deletionPolicy: Delete, durability: {durability}, {rest}}}\n---\n"
+             spec: {{deletionPolicy: Delete, durability: {durability}, {rest}{more}}}\n---\n"
         )
     }
 
@@ -98,9 +108,13 @@ impl Target for Millrace {
     type Sender = Publishers;
 
     async fn declare(&self) -> Result<()> {
-        let places: Vec<usize> = (0..self.scenario.places).collect();
+        let bound = self.scenario.bound_queues;
+        let places: Vec<usize> = (0..self.scenario.places.max(bound)).collect();
         for page in places.chunks(PAGE) {
-            let yaml: String = page.iter().map(|place| self.yaml(*place)).collect();
+            let mut yaml: String = page.iter().map(|place| self.yaml(*place)).collect();
+            if bound > 0 {
+                yaml += &self.object(Kind::Stream, &self.name, "");
+            }
             let upserts =
                 millrace_crds::load(&yaml).map_err(|report| anyhow::anyhow!("{report}"))?;
             let delta = ApplyTopologyRequest {
@@ -118,7 +132,17 @@ impl Target for Millrace {
         let publisher = |place: usize| {
             let client = clients.next()?;
             let options = PublisherOptions::default();
-            Ok((place, client.publisher(self.address(place), options)))
+            let topic = || format!("topic/default/{}", self.name);
+            let (address, subject) = match (self.scenario.bound_queues, self.scenario.course) {
+                (0, _) => (self.address(place), String::new()),
+                (unbound, Course::Unmatched) => (topic(), subject(unbound)),
+                _ => (topic(), subject(place)),
+            };
+            Ok(Destination {
+                place,
+                publisher: client.publisher(address, options),
+                subject,
+            })
         };
         Ok(Publishers {
             publishers: places.into_iter().map(publisher).collect::<Result<_>>()?,
@@ -161,12 +185,14 @@ impl Target for Millrace {
             .objects
             .into_iter()
             .filter(|it| is_own(&it.address));
-        let removals: Vec<Removal> = own
+        let mut removals: Vec<Removal> = own
             .map(|it| Removal {
                 address: it.address,
                 uid: it.uid,
             })
             .collect();
+        // Queues go before the topic that they are bound to.
+        removals.sort_by_key(|it| it.address.starts_with("topic/"));
         for page in removals.chunks(PAGE) {
             let delta = ApplyTopologyRequest {
                 removals: page.to_vec(),
@@ -236,23 +262,37 @@ impl Millrace {
     }
 }
 
+/// The subject that the bound queue with this index matches.
+fn subject(place: usize) -> String {
+    format!("orders.{place}.created")
+}
+
+/// How a producer reaches one queue or partition.
+struct Destination {
+    place: usize,
+    publisher: Publisher,
+    subject: String,
+}
+
 /// The publishers of a producer: one for each queue or partition.
 pub struct Publishers {
-    publishers: Vec<(usize, Publisher)>,
+    publishers: Vec<Destination>,
     waiting: Unconfirmed<Pending>,
 }
 
 impl Sender for Publishers {
     async fn send(&mut self, place: usize, payload: Bytes, ticket: Ticket) -> Result<()> {
-        let own = self.publishers.binary_search_by_key(&place, |(at, _)| *at);
+        let own = self.publishers.binary_search_by_key(&place, |it| it.place);
         let own = own
             .ok()
             .with_context(|| format!("no publisher for {place}"))?;
+        let own = &self.publishers[own];
         let message = Message {
             payload,
+            subject: own.subject.clone(),
             ..Message::default()
         };
-        let pending = self.publishers[own].1.send(&message).await?;
+        let pending = own.publisher.send(&message).await?;
         self.waiting.send((pending, ticket))?;
         Ok(())
     }
