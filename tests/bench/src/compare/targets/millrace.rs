@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::SelectAll;
 use millrace_client::{
-    Ack, Client, Consumer, ConsumerOptions, Error, Event, Message, Pending, Position, Publisher,
+    Ack, Consumer, ConsumerOptions, Error, Event, Message, Pending, Position, Publisher,
     PublisherOptions, Settling, SubscribeOptions,
 };
 use millrace_proto::v1::routing_client::RoutingClient;
@@ -24,8 +24,6 @@ use crate::compare::scenario::{Course, Durability, Kind, Scenario};
 
 /// Number of objects in a change of the topology. Brokers accept more.
 const PAGE: usize = 500;
-/// Number of streams on a connection. Servers allow more.
-const STREAMS: usize = 24;
 /// Upper bound for settlements without an answer.
 const SETTLING_MAX: usize = 20_000;
 /// Time limit until every node knows the declared queues.
@@ -127,10 +125,9 @@ impl Target for Millrace {
     }
 
     async fn sender(&self, index: usize) -> Result<Publishers> {
-        let mut clients = Clients::new(&self.cluster);
+        let client = self.cluster.client()?;
         let places = self.scenario.places_of_producer(index);
         let publisher = |place: usize| {
-            let client = clients.next()?;
             let options = PublisherOptions::default();
             let topic = || format!("topic/default/{}", self.name);
             let (address, subject) = match (self.scenario.bound_queues, self.scenario.course) {
@@ -138,14 +135,14 @@ impl Target for Millrace {
                 (unbound, Course::Unmatched) => (topic(), subject(unbound)),
                 _ => (topic(), subject(place)),
             };
-            Ok(Destination {
+            Destination {
                 place,
                 publisher: client.publisher(address, options),
                 subject,
-            })
+            }
         };
         Ok(Publishers {
-            publishers: places.into_iter().map(publisher).collect::<Result<_>>()?,
+            publishers: places.into_iter().map(publisher).collect(),
             // The confirmations of a stream arrive in the order of its messages.
             waiting: confirmations(|answer: Result<Ack, Error>| answer.map(drop)),
         })
@@ -206,7 +203,7 @@ impl Target for Millrace {
 
 impl Millrace {
     async fn take(&self, index: usize, mut sink: Sink) -> Result<()> {
-        let mut clients = Clients::new(&self.cluster);
+        let client = self.cluster.client()?;
         let mut consumers = SelectAll::new();
         for place in self.scenario.places_of_consumer(index) {
             let options = ConsumerOptions {
@@ -214,7 +211,7 @@ impl Millrace {
                 in_flight_max: self.scenario.prefetch.into(),
                 ..ConsumerOptions::default()
             };
-            let consumer: Consumer = clients.next()?.consumer(self.address(place), options);
+            let consumer: Consumer = client.consumer(self.address(place), options);
             consumers.push(consumer);
         }
         let (settled, mut settling) = mpsc::channel::<Settling>(SETTLING_MAX);
@@ -234,11 +231,11 @@ impl Millrace {
     }
 
     async fn read(&self, index: usize, mut sink: Sink) -> Result<()> {
-        let mut clients = Clients::new(&self.cluster);
+        let client = self.cluster.client()?;
         let (found, mut messages) = mpsc::channel(1024);
         let mut readers = tokio::task::JoinSet::new();
         for place in self.scenario.places_of_consumer(index) {
-            let reader = clients.next()?.reader(self.address(place));
+            let reader = client.reader(self.address(place));
             let mut subscription = reader.subscribe(SubscribeOptions {
                 from: Position::Earliest,
                 ..SubscribeOptions::default()
@@ -295,30 +292,5 @@ impl Sender for Publishers {
         let pending = own.publisher.send(&message).await?;
         self.waiting.send((pending, ticket))?;
         Ok(())
-    }
-}
-
-/// Creates clients. Several streams share one until it has [`STREAMS`] of them.
-struct Clients<'a> {
-    cluster: &'a Cluster,
-    client: Option<Client>,
-    streams: usize,
-}
-
-impl<'a> Clients<'a> {
-    const fn new(cluster: &'a Cluster) -> Self {
-        Self {
-            cluster,
-            client: None,
-            streams: 0,
-        }
-    }
-
-    fn next(&mut self) -> Result<Client> {
-        if self.streams.is_multiple_of(STREAMS) {
-            self.client = Some(self.cluster.client()?);
-        }
-        self.streams += 1;
-        self.client.clone().context("it was just made")
     }
 }
