@@ -48,6 +48,12 @@ pub trait Host: Send + Sync + 'static {
     /// If the system cannot start a thread.
     fn routine(&self, name: &str, routine: Box<dyn Routine>) -> io::Result<Box<dyn Join>>;
 
+    /// Whether tasks may run the short turns of workers. This needs threads that run nothing but
+    /// tasks, so that no caller which waits for a worker blocks them.
+    fn shares_turns(&self) -> bool {
+        false
+    }
+
     /// Whether to drop the next effect. A node has to work even if effects are lost, so a
     /// simulation drops some.
     fn loses_effect(&self) -> bool {

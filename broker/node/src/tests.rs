@@ -9,6 +9,7 @@ mod consumers;
 mod crashes;
 mod damage;
 mod dedup;
+mod deferring;
 mod flow;
 mod founding;
 mod host;

@@ -1,12 +1,14 @@
-//! The worker: a thread that owns some of the node's shards. In each turn, it takes its input, lets
-//! the shards order commands, hands all new records to the journal in one append, and applies
-//! committed entries. No other thread touches these shards.
+//! The worker owns some of the node's shards. In each turn, it takes its input, lets the shards
+//! order commands, hands all new records to the journal in one append, and applies committed
+//! entries. Nothing else touches these shards. `worker/runner.rs` runs the turns, one at a time.
 //!
 //! While the journal has no room, the worker takes no new commands but still applies committed
 //! ones. A turn is bounded; the rest of the work waits for the next turn.
 
 pub(crate) mod bereft;
 mod cutting;
+mod deferral;
+mod deferring;
 mod draining;
 mod hosting;
 pub(crate) mod inbox;
@@ -15,6 +17,7 @@ pub(crate) mod input;
 pub(crate) mod outbound;
 mod peers;
 pub(crate) mod reply;
+pub(crate) mod runner;
 mod shards;
 mod snapshots;
 pub(crate) mod turn;
@@ -24,7 +27,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millrace_storage::{CheckpointError, Next, Routine};
+use millrace_storage::{CheckpointError, Next};
 use millrace_types::{ErrorCode, LogIndex, Refusal, SessionId, ShardId};
 
 use crate::broker::facts::ShardFacts;
@@ -33,10 +36,11 @@ use crate::node::{Node, quarantined};
 use crate::peers::leaders::Led;
 use crate::peers::shortages::TOLD_EVERY;
 use crate::shards::data_shard::DataShard;
+use deferral::Deferral;
 use draining::{Draining, Leaving};
 use hosting::Former;
 use inbox::Inbox;
-use input::Input;
+use input::{Input, Proposal};
 use outbound::{Outbound, SyncMark};
 use shards::Shards;
 use turn::Turn;
@@ -48,13 +52,15 @@ const TICK_EVERY: Duration = Duration::from_millis(100);
 /// If the journal's files exceed the checkpoint threshold by this factor, the shards that keep the
 /// oldest files make a checkpoint, even if they have few new entries.
 const PINNED_FACTOR: u64 = 4;
-/// A thread that owns shards.
+
+/// The owner of some shards.
 pub(super) struct Worker {
     node: Arc<Node>,
     inbox: Arc<Inbox<Input>>,
     pub(super) shards: Shards,
     /// Inputs that wait until the journal has room.
     waiting: VecDeque<Input>,
+    deferral: Deferral<Proposal>,
     out: Outbound,
     /// Whether the journal has been asked to report free room.
     awaits_room: bool,
@@ -85,20 +91,6 @@ enum Flow {
     Stop,
 }
 
-impl Routine for Worker {
-    /// One turn. Ends the worker if it was told to stop or the journal has stopped.
-    fn step(&mut self, now: Instant) -> Next {
-        let next = self.turn(now);
-        let took = self.node.host.now().saturating_duration_since(now);
-        self.node.figures.worker_turns.add(took);
-        next
-    }
-
-    fn wait(&mut self, deadline: Option<Instant>) {
-        self.inbox.wait(deadline);
-    }
-}
-
 impl Drop for Worker {
     fn drop(&mut self) {
         // Dropping the shards answers all waiting callers with an unknown outcome.
@@ -117,6 +109,7 @@ impl Worker {
             inbox: Arc::clone(inbox),
             shards: Shards::default(),
             waiting: VecDeque::new(),
+            deferral: Deferral::new(),
             out: Outbound::default(),
             awaits_room: false,
             housekeeping_at: None,
@@ -133,17 +126,14 @@ impl Worker {
         }
     }
 
+    /// One turn. Ends the worker if it was told to stop or the journal has stopped.
     fn turn(&mut self, now: Instant) -> Next {
-        if self.look(now) == Flow::Stop {
+        if self.look(self.inbox.take(), now) == Flow::Stop {
             return Next::Ended;
         }
         self.gather(now);
-        self.apply(now);
-        if self.submit(now) == Flow::Stop {
+        if self.work(now) == Flow::Stop {
             return Next::Ended;
-        }
-        if self.out.is_empty() {
-            self.take_waiting(now);
         }
         if self.rehost {
             self.rehost(now);
@@ -152,24 +142,79 @@ impl Worker {
         self.on_time(now);
         self.go_on_leaving(now);
         self.go_on_draining(now);
+        self.end_turn(now)
+    }
+
+    /// A turn of a calm worker with light inputs. It leaves out all that may block or take long.
+    fn light_turn(&mut self, inputs: VecDeque<Input>, now: Instant) -> Next {
+        if self.look(inputs, now) == Flow::Stop {
+            return Next::Ended;
+        }
+        self.gather(now);
+        // A change of the catalogue is applied as a whole, however large it is.
+        let metadata = self.shards.get(ShardId::METADATA);
+        if metadata.is_some_and(|shard| shard.log().has_committed()) {
+            return Next::Now;
+        }
+        if self.work(now) == Flow::Stop {
+            return Next::Ended;
+        }
+        self.shards.on_time(now);
+        if self.tick_at.is_none() && self.shards.needs_ticks() {
+            return Next::Now;
+        }
+        self.plan_housekeeping(now);
+        self.end_turn(now)
+    }
+
+    /// Whether light turns are enough until the next deadline.
+    fn is_calm(&self) -> bool {
+        self.waiting.is_empty() && !self.rehost && !self.is_ending()
+    }
+
+    /// Whether the worker hands over its leaderships or drains.
+    const fn is_ending(&self) -> bool {
+        self.leaving.is_some() || self.draining.is_some()
+    }
+
+    /// Applies committed entries, and takes new commands if the journal has room.
+    fn work(&mut self, now: Instant) -> Flow {
+        self.apply(now);
+        let flow = self.submit(now);
+        if flow == Flow::On && self.out.is_empty() {
+            self.take_waiting(now);
+        }
+        flow
+    }
+
+    fn end_turn(&mut self, now: Instant) -> Next {
+        self.release_if_due(now);
         if self.submit(now) == Flow::Stop {
             return Next::Ended;
         }
         let may_take = self.out.is_empty() && !self.waiting.is_empty();
-        if may_take || self.has_committed() {
+        if self.shards.end_turn() || may_take {
             return Next::Now;
         }
         Next::Wait(self.next_deadline())
     }
 
-    /// Collects the records and messages of all shards.
+    /// Counts a turn that began at `start`, and returns the time of its end.
+    fn count_turn(&self, start: Instant) -> Instant {
+        let end = self.node.host.now();
+        let took = end.saturating_duration_since(start);
+        self.node.figures.worker_turns.add(took);
+        end
+    }
+
+    /// Collects the records and messages of the shards.
     fn gather(&mut self, now: Instant) {
         let mut broken = Vec::new();
-        for (id, shard) in self.shards.all_mut() {
+        self.shards.for_active(|id, shard| {
             if let Err(why) = shard.gather(now, &mut self.out) {
                 broken.push((id, why));
             }
-        }
+        });
         self.quarantine(broken);
     }
 
@@ -183,10 +228,9 @@ impl Worker {
         }
     }
 
-    /// Handles all inputs in the inbox. Those that may add records to the journal are only queued
-    /// in `waiting`.
-    fn look(&mut self, now: Instant) -> Flow {
-        for input in self.inbox.take() {
+    /// Handles inputs. Those that may add records to the journal are only queued in `waiting`.
+    fn look(&mut self, inputs: VecDeque<Input>, now: Instant) -> Flow {
+        for input in inputs {
             match input {
                 Input::Stop => return Flow::Stop,
                 Input::Room => self.awaits_room = false,
@@ -208,14 +252,14 @@ impl Worker {
                 Input::Leave(reply) => self.leaving = Some(Leaving::new(reply, now)),
                 Input::Drain(reply) => self.draining = Some(Draining::new(reply, now)),
                 // Heartbeats must not wait for the journal, or a slow disk would end sessions.
-                Input::Group(id, input) => match self.shards.data.get_mut(&id) {
+                Input::Group(id, input) => match self.shards.data_mut(id) {
                     Some(shard) => shard.on_group(*input, now),
                     None => input.refuse(not_here(id)),
                 },
                 // Other shards are paused meanwhile, so this must not wait either.
                 Input::Cut(id, cut, step) => self.take_cut_step(id, cut, step, now),
                 Input::Tallies(id, to) => {
-                    if let Some(shard) = self.shards.data.get_mut(&id) {
+                    if let Some(shard) = self.shards.data_mut(id) {
                         shard.send_tallies(to);
                     }
                 }
@@ -269,6 +313,7 @@ impl Worker {
         let mut turn = Turn::new(&*node.host);
         while !self.waiting.is_empty() && turn.goes_on() {
             if let Some(input) = self.waiting.pop_front() {
+                self.release_before(&input, now);
                 self.take(input, now);
             }
         }
@@ -276,41 +321,38 @@ impl Worker {
 
     fn take(&mut self, input: Input, now: Instant) {
         match input {
-            Input::Propose(proposal) => match self.shards.data.get_mut(&proposal.shard) {
-                Some(shard) => shard.propose(proposal, now),
-                None => proposal.caller.refuse(not_here(proposal.shard)),
-            },
-            Input::ProposeCatalogue(command, reply) => match &mut self.shards.metadata {
+            Input::Propose(proposal) => self.propose_or_defer(proposal, now),
+            Input::ProposeCatalogue(command, reply) => match self.shards.metadata_mut() {
                 Some(metadata) => metadata.change(command, reply, now),
                 None => reply.answer(Err(not_here(ShardId::METADATA))),
             },
             Input::Ask(id, question) => {
-                let shard = self.shards.data.get(&id).map(DataShard::shard);
+                let shard = self.shards.data(id).map(DataShard::shard);
                 question(shard.ok_or_else(|| not_here(id)));
             }
             // This is queued behind other input, so that the shard has noticed by now if it was
             // elected.
-            Input::AskCurrent(id, question) => match self.shards.data.get_mut(&id) {
+            Input::AskCurrent(id, question) => match self.shards.data_mut(id) {
                 Some(shard) => shard.ask_current(question),
                 None => question(Err(not_here(id))),
             },
-            Input::AskRevision(reply) => match &mut self.shards.metadata {
+            Input::AskRevision(reply) => match self.shards.metadata_mut() {
                 Some(metadata) => metadata.ask_current(reply),
                 None => reply.answer(Err(not_here(ShardId::METADATA))),
             },
-            Input::AskApplied(id, index, question) => match self.shards.data.get_mut(&id) {
+            Input::AskApplied(id, index, question) => match self.shards.data_mut(id) {
                 Some(shard) => shard.ask_applied(index, question),
                 None => question(Err(not_here(id))),
             },
             Input::Detach(connection) => {
-                if let Some(shard) = self.shards.data.get_mut(&connection.shard) {
+                if let Some(shard) = self.shards.data_mut(connection.shard) {
                     shard.detach(&connection, now);
                 }
             }
             Input::Doubt(shard, call) => self.doubt(shard, call),
             Input::Resume(connection) => self.resume(&connection, now),
             Input::Configured(shard, round, result) => {
-                if let Some(metadata) = &mut self.shards.metadata {
+                if let Some(metadata) = self.shards.metadata_mut() {
                     metadata.configured(shard, (round, result), now);
                 }
             }
@@ -344,21 +386,21 @@ impl Worker {
     }
 
     fn resume(&mut self, connection: &Arc<Connection>, now: Instant) {
-        if let Some(shard) = self.shards.data.get_mut(&connection.shard) {
+        if let Some(shard) = self.shards.data_mut(connection.shard) {
             shard.resume(connection, now);
         }
     }
 
     /// Notes that the answer of a `Receive` call may have come too late.
     fn doubt(&mut self, shard: ShardId, call: SessionId) {
-        if let Some(shard) = self.shards.data.get_mut(&shard) {
+        if let Some(shard) = self.shards.data_mut(shard) {
             shard.doubt(call);
         }
     }
 
     /// Tells all consumers that the node is shutting down, and ends calls that wait.
     fn begin_drain(&mut self) {
-        for shard in self.shards.data.values_mut() {
+        for shard in self.shards.all_data_mut() {
             shard.tell_drain();
             shard.stop_waiting();
         }
@@ -367,22 +409,16 @@ impl Worker {
     /// Applies committed entries.
     fn apply(&mut self, now: Instant) {
         let mut broken = Vec::new();
-        for (id, shard) in self.shards.all_mut() {
+        self.shards.for_active(|id, shard| {
             if !shard.log().has_committed() {
-                continue;
+                return;
             }
             match shard.apply(now) {
                 Ok(()) => shard.checkpoint(false, now),
                 Err(why) => broken.push((id, why)),
             }
-        }
+        });
         self.quarantine(broken);
-    }
-
-    /// Whether any shard has committed entries to apply.
-    fn has_committed(&self) -> bool {
-        let mut shards = self.shards.all();
-        shards.any(|(_, shard)| shard.log().has_committed())
     }
 
     /// Drops damaged shards. The other shards continue.
@@ -412,7 +448,7 @@ impl Worker {
         self.tick_at = ticked.then(|| now + TICK_EVERY);
         // Only the worker that owns the metadata shard reports for the node.
         let is_due = self.short_at.is_none_or(|at| at <= now);
-        if ticked && is_due && self.shards.metadata.is_some() {
+        if ticked && is_due && self.shards.get(ShardId::METADATA).is_some() {
             self.short_at = Some(now + TOLD_EVERY);
             if self.node.is_disk_short() {
                 self.node.tell_short();
@@ -430,8 +466,8 @@ impl Worker {
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        let shards = self.shards.data.values();
-        let shards = shards.filter_map(DataShard::next_deadline);
+        let shards = self.shards.next_deadline().into_iter();
+        let shards = shards.chain(self.deferral.next_deadline());
         let draining = self.draining.as_ref().map(|draining| draining.look_at);
         let looks = self.housekeeping_at.into_iter().chain(self.tick_at);
         let leaving = self.leaving.as_ref().map(|leaving| leaving.look_at);
@@ -443,16 +479,21 @@ impl Worker {
         if self.resume_at.is_some_and(|at| at <= now) {
             self.resume_overdue(now);
         }
-        for shard in self.shards.data.values_mut() {
-            shard.on_time(now);
-        }
-        if self.tick_at.is_none_or(|at| at <= now) {
+        self.shards.on_time(now);
+        if self
+            .tick_at
+            .map_or_else(|| self.shards.needs_ticks(), |at| at <= now)
+        {
             self.tick(now);
         }
         if self.housekeeping_at.is_some_and(|at| at <= now) {
             self.housekeeping_at = None;
             self.housekeeping(now);
         }
+        self.plan_housekeeping(now);
+    }
+
+    fn plan_housekeeping(&mut self, now: Instant) {
         if self.housekeeping_at.is_none() && (self.needs_housekeeping() || self.keeps_some()) {
             self.housekeeping_at = Some(now + HOUSEKEEPING_EVERY);
         }
@@ -499,7 +540,7 @@ impl Worker {
         let shards = self.shards.all();
         Facts {
             shards: shards.map(|(id, shard)| (id, shard.facts())).collect(),
-            waiting_receives: self.shards.data.values().map(DataShard::waiting).sum(),
+            waiting_receives: self.shards.all_data().map(DataShard::waiting).sum(),
         }
     }
 }

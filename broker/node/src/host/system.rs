@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use futures::future::BoxFuture;
 use millrace_storage::{Routine, drive};
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::{Host, Join};
 
@@ -60,6 +60,10 @@ impl Host for SystemHost {
         let thread = thread::Builder::new().name(name.into());
         let thread = thread.spawn(move || drive(routine))?;
         Ok(Box::new(Thread(thread)))
+    }
+
+    fn shares_turns(&self) -> bool {
+        self.runtime.runtime_flavor() == RuntimeFlavor::MultiThread
     }
 }
 

@@ -42,6 +42,7 @@ use crate::shards::slots::Slots;
 use crate::worker::Worker;
 use crate::worker::inbox::Inbox;
 use crate::worker::input::Input;
+use crate::worker::runner::Runner;
 use crate::worker::workers::Workers;
 
 /// A running node and its routines.
@@ -425,13 +426,15 @@ fn workers_of(node: &Arc<Node>, found: ReplicasOnDisk) -> Vec<Worker> {
         node.disk.journal.release(shard, found.covered);
         let data = DataShard::new(node, shard, found, now);
         let worker = &mut workers[worker_of(shard, count)];
-        worker.shards.data.insert(shard, data);
+        worker.shards.insert_data(shard, data);
     }
     if let Some(Ok(found)) = found.metadata {
         let shard = ShardId::METADATA;
         node.disk.journal.release(shard, found.covered);
         let metadata = MetadataShard::new(node, shard, found, now);
-        workers[worker_of(shard, count)].shards.metadata = Some(metadata);
+        workers[worker_of(shard, count)]
+            .shards
+            .insert_metadata(metadata);
     }
     workers
 }
@@ -479,7 +482,7 @@ fn run_workers(node: &Arc<Node>, workers: Vec<Worker>) -> Result<Vec<Box<dyn Joi
     let mut running = Vec::new();
     for (number, worker) in workers.into_iter().enumerate() {
         let name = format!("worker-{number}");
-        match node.host.routine(&name, Box::new(worker)) {
+        match Runner::start(&name, worker) {
             Ok(worker) => running.push(worker),
             Err(error) => {
                 node.workers

@@ -20,6 +20,7 @@ mod sweep;
 mod tidying;
 mod upgrading;
 mod upkeep;
+mod urgency;
 mod waking;
 
 use std::collections::{BTreeMap, BTreeSet};

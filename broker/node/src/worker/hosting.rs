@@ -226,9 +226,9 @@ impl Worker {
         self.former.cleared.remove(&shard);
         self.node.slots.note_used(shard);
         match start::open_replica(&self.node, shard, now) {
-            Ok(OpenedReplica::Metadata(metadata)) => self.shards.metadata = Some(*metadata),
+            Ok(OpenedReplica::Metadata(metadata)) => self.shards.insert_metadata(*metadata),
             Ok(OpenedReplica::Data(data)) => {
-                self.shards.data.insert(shard, *data);
+                self.shards.insert_data(shard, *data);
             }
             Err(why) => {
                 start::quarantine(shard, &why);

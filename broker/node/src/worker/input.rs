@@ -117,6 +117,22 @@ pub(crate) enum Input {
     ),
 }
 
+impl Input {
+    /// True for the inputs on the way of a message. Handling them never blocks.
+    pub(super) const fn is_light(&self) -> bool {
+        matches!(
+            self,
+            Self::Propose(_)
+                | Self::Ask(..)
+                | Self::AskCurrent(..)
+                | Self::AskApplied(..)
+                | Self::Group(..)
+                | Self::Synced(_)
+                | Self::Peer(_)
+        )
+    }
+}
+
 /// One input of a coordinator of consumer groups.
 pub(crate) enum GroupInput {
     Call(GroupName, MemberCall, Reply<MemberReply>),
