@@ -320,7 +320,6 @@ impl Client {
 /// When the URL, the authorities or the identity are malformed.
 pub(crate) fn endpoint(
     url: &str,
-    connect_timeout: Duration,
     (options, files): (&ClientOptions, Pem),
 ) -> Result<Endpoint, Error> {
     let invalid = |why: &dyn Display| {
@@ -346,8 +345,6 @@ pub(crate) fn endpoint(
     let endpoint = endpoint
         .user_agent(concat!("millrace-rust/", env!("CARGO_PKG_VERSION")))
         .map_err(|error| invalid(&error))?
-        .connect_timeout(connect_timeout)
-        .tcp_nodelay(true)
         .tcp_keepalive(Some(TCP_KEEPALIVE))
         .http2_keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)

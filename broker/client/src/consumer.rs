@@ -7,6 +7,7 @@
 //! settlement succeeds only when the server has confirmed it. If the confirmation is lost, the
 //! settlement is sent again; if the lease is over by then, the error has `Applied::Unknown`.
 
+mod alarm;
 mod buffer;
 mod driver;
 mod leases;

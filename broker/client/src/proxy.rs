@@ -1,11 +1,15 @@
 //! The forward proxy that `MILLRACE_PROXY` names, unless `MILLRACE_IGNORE_PROXY` is set. The client
 //! asks it for tunnels with HTTP's `CONNECT`, and leaves the names of servers for it to resolve.
 
+use std::time::Duration;
 use std::{env, io, iter};
 
 use futures::FutureExt as _;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::rt::TokioIo;
+use millrace_http2::Coalescing;
+use tokio::net::TcpStream;
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::ServiceExt as _;
@@ -15,19 +19,36 @@ use crate::error::{Applied, Error};
 /// Hosts that a proxy would take for its own machine.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
 
-/// Returns a channel that connects at its first use, through the proxy if there is one.
+/// Returns a channel that connects at its first use, through the proxy if there is one. `within` is
+/// the time limit for that.
 ///
 /// # Errors
 /// When `MILLRACE_PROXY` is malformed.
-pub(crate) fn channel(endpoint: &Endpoint) -> Result<Channel, Error> {
+pub(crate) fn channel(endpoint: Endpoint, within: Duration) -> Result<Channel, Error> {
     let variable = |name: &str| env::var_os(name).filter(|value| !value.is_empty());
     let named = variable("MILLRACE_PROXY").filter(|_| variable("MILLRACE_IGNORE_PROXY").is_none());
     let proxy = named.map(|url| parse(&url.to_string_lossy())).transpose()?;
     let is_local = LOCAL.contains(&endpoint.uri().host().unwrap_or_default());
     Ok(match proxy {
-        Some(proxy) if !is_local => through(proxy, endpoint),
-        _ => endpoint.connect_lazy(),
+        Some(proxy) if !is_local => through(proxy, &endpoint.connect_timeout(within)),
+        _ => {
+            let mut tcp = tcp(&endpoint);
+            tcp.enforce_http(false);
+            tcp.set_connect_timeout(Some(within));
+            endpoint.connect_with_connector_lazy(tcp.map_response(coalescing))
+        }
     })
+}
+
+fn tcp(endpoint: &Endpoint) -> HttpConnector {
+    let mut tcp = HttpConnector::new();
+    tcp.set_nodelay(true);
+    tcp.set_keepalive(endpoint.get_tcp_keepalive());
+    tcp
+}
+
+fn coalescing(socket: TokioIo<TcpStream>) -> TokioIo<Coalescing<TcpStream>> {
+    TokioIo::new(Coalescing::new(socket.into_inner()))
 }
 
 fn parse(url: &str) -> Result<Uri, Error> {
@@ -48,11 +69,8 @@ fn parse(url: &str) -> Result<Uri, Error> {
 }
 
 fn through(proxy: Uri, endpoint: &Endpoint) -> Channel {
-    let mut tcp = HttpConnector::new();
-    tcp.set_nodelay(true);
-    tcp.set_keepalive(endpoint.get_tcp_keepalive());
     let name = format!("proxy {proxy}");
-    let tunnel = Tunnel::new(proxy, tcp);
+    let tunnel = Tunnel::new(proxy, tcp(endpoint)).map_response(coalescing);
     endpoint.connect_with_connector_lazy(tower::service_fn(move |server: Uri| {
         let (name, opening) = (name.clone(), tunnel.clone().oneshot(with_port(server)));
         opening.map(move |opened| opened.map_err(|error| failure(&name, &error)))

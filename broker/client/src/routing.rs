@@ -109,9 +109,9 @@ fn connect(
     (options, identity): (&ClientOptions, &IdentityFiles),
 ) -> Result<ServerConnection, Error> {
     let (revision, identity) = identity.current()?;
-    let endpoint = client::endpoint(url, within, (options, identity))?;
+    let endpoint = client::endpoint(url, (options, identity))?;
     Ok(ServerConnection {
-        channel: Arc::new(proxy::channel(&endpoint)?),
+        channel: Arc::new(proxy::channel(endpoint, within)?),
         identity: revision,
     })
 }

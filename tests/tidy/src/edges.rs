@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 /// Each crate of the workspace with the crates that it may depend on. Dependencies of tests are not
 /// restricted.
-const ALLOWED: [(&str, &[&str]); 28] = [
+const ALLOWED: [(&str, &[&str]); 29] = [
     ("millrace-types", &[]),
     ("millrace-engine", &["millrace-types"]),
     ("millrace-storage", &["millrace-types"]),
@@ -13,7 +13,8 @@ const ALLOWED: [(&str, &[&str]); 28] = [
     ("millrace-records", &["millrace-proto", "millrace-types"]),
     ("millrace-crds", &["millrace-proto", "millrace-types"]),
     ("millrace-access", &["millrace-crds", "millrace-types"]),
-    ("millrace-client", &["millrace-proto"]),
+    ("millrace-http2", &[]),
+    ("millrace-client", &["millrace-http2", "millrace-proto"]),
     (
         "millrace-peers",
         &["millrace-proto", "millrace-replica", "millrace-types"],
@@ -163,9 +164,10 @@ const FRONTS: &str = "/broker/fronts/";
 /// The only crate that may depend on fronts.
 const MOUNTS_FRONTS: &str = "millrace-server";
 /// Crates that a front may depend on: the cluster as one broker, what fronts share, and messages.
-const FRONT: [&str; 5] = [
+const FRONT: [&str; 6] = [
     "millrace-cluster",
     "millrace-front",
+    "millrace-http2",
     "millrace-proto",
     "millrace-records",
     "millrace-types",

@@ -8,8 +8,9 @@ use millrace_proto::v1::{
     consume_frame::Frame, consume_reply::Reply,
 };
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Duration, Instant, sleep_until, timeout};
+use tokio::time::{Duration, Instant, timeout};
 
+use super::alarm::Alarm;
 use super::buffer::DriverEnd;
 use super::leases::{Leases, earlier};
 use super::settlements::Settlements;
@@ -221,8 +222,8 @@ impl SessionDriver {
             begun: begun.collect(),
             ..ConsumeFrame::default()
         };
-        let mut rpc = route.consumer();
-        Duplex::open(Some(first), async |frames| rpc.consume(frames).await).await
+        let path = "/millrace.v1.Consumer/Consume";
+        Duplex::open(Some(first), |frames| route.queue_stream(path, frames)).await
     }
 
     /// Runs one stream until it ends.
@@ -230,6 +231,7 @@ impl SessionDriver {
         self.pong_due = false;
         let mut leader_watch = self.client.leader_watch(route);
         let mut renewal = pin!(self.client.renewal());
+        let (mut again, mut check) = (Alarm::default(), Alarm::default());
         loop {
             if self.has_opened && self.is_finished() {
                 close(stream).await;
@@ -257,8 +259,8 @@ impl SessionDriver {
                     Err(status) => return ConsumeEnd::Lost(status.into()),
                 },
                 command = self.inbox.recv(), if self.inbox_open => self.heard(command),
-                () = alarm(again_at) => self.settlements.again(),
-                () = alarm(check_at), if self.has_opened => self.maintain_leases(Instant::now()),
+                () = again.at(again_at) => self.settlements.again(),
+                () = check.at(check_at), if self.has_opened => self.maintain_leases(Instant::now()),
                 () = &mut renewal, if self.has_opened => return ConsumeEnd::Renewed,
                 () = leader_watch.silent() => return ConsumeEnd::Lost(Error::connection_lost()),
                 slot = stream.frames.reserve(), if due => match slot {
@@ -459,14 +461,6 @@ fn unawaited(tag: Bytes, settle: Settle) -> Request {
         settle,
         attempted: false,
         answer: oneshot::channel().0,
-    }
-}
-
-/// Sleeps until a time; without one, for ever.
-async fn alarm(time: Option<Instant>) {
-    match time {
-        Some(time) => sleep_until(time).await,
-        None => std::future::pending().await,
     }
 }
 

@@ -468,8 +468,8 @@ impl PublishDriver {
 }
 
 async fn open(route: &Route) -> Result<PublishStream, Error> {
-    let mut rpc = route.publisher();
-    Duplex::open(None, async |frames| rpc.publish_stream(frames).await).await
+    let path = "/millrace.v1.Publisher/PublishStream";
+    Duplex::open(None, |frames| route.queue_stream(path, frames)).await
 }
 
 /// What happens to messages that have not waited too long yet.

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use millrace_http2::CompactCodec;
 use millrace_proto::v1::admin_client::AdminClient;
 use millrace_proto::v1::answers_client::AnswersClient;
 use millrace_proto::v1::client_sessions_client::ClientSessionsClient;
@@ -15,11 +16,15 @@ use millrace_proto::v1::publisher_client::PublisherClient;
 use millrace_proto::v1::queues_client::QueuesClient;
 use millrace_proto::v1::routing_client::RoutingClient;
 use millrace_proto::v1::stream_reader_client::StreamReaderClient;
+use prost::Message;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::client::REPLY_BYTES_MAX;
 use crate::token::TokenFile;
@@ -139,6 +144,24 @@ impl Route {
     fn line(&self) -> Line {
         let named = InterceptedService::new(self.channel(), self.recipient.clone());
         InterceptedService::new(named, self.tokens.clone())
+    }
+
+    /// Calls a method with small buffers. A client may have such a stream for each of thousands of
+    /// queues.
+    pub(crate) async fn queue_stream<F, R>(
+        &self,
+        path: &'static str,
+        frames: ReceiverStream<F>,
+    ) -> Result<Response<Streaming<R>>, Status>
+    where
+        F: Message + 'static,
+        R: Message + Default + 'static,
+    {
+        let mut grpc = Grpc::new(self.line()).max_decoding_message_size(REPLY_BYTES_MAX);
+        let ready = grpc.ready().await;
+        ready.map_err(|error| Status::unknown(format!("the connection is not ready: {error}")))?;
+        let (request, path) = (Request::new(frames), PathAndQuery::from_static(path));
+        grpc.streaming(request, path, CompactCodec::default()).await
     }
 
     pub(crate) fn publisher(&self) -> PublisherClient<Line> {

@@ -12,7 +12,9 @@ mod monitor;
 mod operations;
 mod outbox;
 mod publisher;
+mod queue_streams;
 mod queues;
+mod rare;
 mod routing;
 pub(crate) mod scaler;
 mod serve;
@@ -84,7 +86,7 @@ pub fn client_routes(front: &Front) -> Routes {
         .add_service(MonitorServer::new(monitor::MonitorService(front.clone())))
         .add_service(QueuesServer::new(queues::QueuesService(front.clone())))
         .add_service(RoutingServer::new(routing::RoutingService(front.clone())));
-    scaler::add(routes, front)
+    scaler::add(queue_streams::add(routes, front), front)
 }
 
 /// Builds the same services for calls that other nodes forward. These routes trust the forwarded

@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use millrace_cluster::Stop;
 use millrace_front::{Connection, Listener};
+use millrace_http2::Coalescing;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::service::Routes;
 use tonic::transport::Server;
@@ -66,7 +67,7 @@ impl millrace_front::Front for ClientPort {
         let connections = listener.into_acceptor().map(|connection| {
             let link = connection.link().clone();
             link.multiplex(STREAM_WINDOW_BYTES.into());
-            Ok::<_, io::Error>(Http2Connection::new(connection, link))
+            Ok::<_, io::Error>(Coalescing::new(Http2Connection::new(connection, link)))
         });
         let (router, stop) = (server().add_routes(self.routes.clone()), self.stop.clone());
         let draining = async move { stop.draining().await };

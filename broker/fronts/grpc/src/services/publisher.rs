@@ -2,11 +2,11 @@
 //! durability. If a stream ends early, its last error says whether undecided frames may have been
 //! applied.
 
-use std::future::Future;
+mod in_order;
+
+use std::future::{Future, poll_fn};
 use std::pin::Pin;
 
-use futures::StreamExt as _;
-use futures::stream::FuturesOrdered;
 use millrace_cluster::argument::{self, Destination, invalid};
 use millrace_cluster::{
     Amount, Caller, Decided, Decision, Entries, Inbound, Kind, Lapse, Partitioning, Publish,
@@ -21,12 +21,14 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::credit::{Account, Idle};
 use super::outbox::{Gone, Outbox, Replies, outbox};
+use super::rare::Rare;
 use super::serve::serve;
 use super::{Front, caller, has_had_time, unreadable};
 use crate::convert;
 use crate::convert::durability;
 use crate::refusals::Weights;
 use crate::status::status;
+use in_order::InOrder;
 
 /// Upper bound for undecided frames of one stream. Some dozen streams of small frames stay below
 /// the limit at which a shard refuses messages. Further frames wait in the flow-control window of
@@ -125,12 +127,14 @@ pub(super) async fn start(
         outbox,
         account,
         sending: None,
-        pending: FuturesOrdered::new(),
+        pending: InOrder::new(),
         sequence: 0,
     };
     let tasks = front.cluster.tasks();
+    // Boxed, because each wrapper of a future doubles its size.
+    let serving = Box::pin(stream.run(grant, frames));
     tasks.spawn(Kind::Stream, "publish stream", async move {
-        stream.run(grant, frames).await;
+        serving.await;
         Ok::<(), Refusal>(())
     });
     Ok(replies)
@@ -214,7 +218,7 @@ struct PublishStream {
     /// The last frame, while it waits to be sent. Meanwhile no other frame is read, and later ones
     /// wait in the flow-control window of the connection.
     sending: Option<Pin<Box<dyn Future<Output = Sent> + Send>>>,
-    pending: FuturesOrdered<Deciding>,
+    pending: InOrder<Deciding>,
     /// Number of the last frame that was read.
     sequence: u64,
 }
@@ -250,6 +254,7 @@ impl PublishStream {
     ) -> Result<Result<(), Refusal>, Gone> {
         self.send(Reply::Credit(grant)).await?;
         let stop = self.front.stop().clone();
+        let (mut stopped, mut drains) = (Rare::new(stop.ended()), Rare::new(stop.draining()));
         let mut told = None;
         let mut end: Option<Result<(), Refusal>> = None;
         loop {
@@ -260,17 +265,18 @@ impl PublishStream {
             }
             let room = self.pending.len() < FRAMES_MAX && self.sending.is_none();
             let listening = end.is_none() && room;
+            let is_idle = self.is_idle();
             tokio::select! {
                 biased;
-                () = stop.ended() => return Ok(Err(self.undecided())),
+                () = stopped.happened() => return Ok(Err(self.undecided())),
                 () = self.outbox.closed() => return Err(Gone),
-                () = has_had_time(told), if self.is_idle() => return Ok(Err(draining())),
-                () = stop.draining(), if told.is_none() => {
+                () = has_had_time(told), if is_idle => return Ok(Err(draining())),
+                () = drains.happened(), if told.is_none() => {
                     told = Some(Instant::now());
                     let reason = "the node is going down".to_owned();
                     self.send(Reply::Drain(v1::Drain { reason })).await?;
                 }
-                Some((frame, decided)) = self.pending.next(), if !self.pending.is_empty() => {
+                Some((frame, decided)) = poll_fn(|it| self.pending.poll_next(it)), if !is_idle => {
                     self.tell(frame, decided.results).await?;
                     if let (None, Some(why)) = (&end, decided.broken) {
                         end = Some(Err(cut(&why)));
@@ -279,7 +285,7 @@ impl PublishStream {
                 sent = sending(&mut self.sending) => {
                     self.sending = None;
                     let Sent { frame, decision } = sent;
-                    self.pending.push_back(Box::pin(async { (frame, decision.await) }));
+                    self.pending.push(Box::pin(async { (frame, decision.await) }));
                 }
                 // Frames that were read before the credential expired still get their results.
                 refusal = self.lapse.ended(), if end.is_none() => end = Some(Err(refusal)),

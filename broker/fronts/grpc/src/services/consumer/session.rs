@@ -24,6 +24,7 @@ use super::{Client, Refused, refusals, split};
 use crate::convert;
 use crate::convert::time::{duration, lease};
 use crate::services::outbox::{Gone, Outbox};
+use crate::services::rare::Rare;
 use crate::services::{has_had_time, unreadable};
 
 /// Interval of pings. A client can miss three of them before the time to live of its session is
@@ -259,6 +260,7 @@ impl<'a> Session<'a> {
     async fn run(mut self, mut frames: Inbound<v1::ConsumeFrame>) -> SessionEnd {
         self.send(Reply::Opened(self.opened())).await?;
         let stop = self.cluster.tasks().stop().clone();
+        let mut stopped = Rare::new(stop.ended());
         let mut ping = pings_every(PING_EVERY.min(self.consumer.session_ttl() / PINGS_MIN));
         loop {
             match self.input {
@@ -278,7 +280,7 @@ impl<'a> Session<'a> {
             let room = |bytes| self.room.take(bytes);
             tokio::select! {
                 biased;
-                () = stop.ended() => return Ok(Err(self.unfinished())),
+                () = stopped.happened() => return Ok(Err(self.unfinished())),
                 () = self.outbox.closed() => return Err(Gone),
                 () = has_had_time(self.told), if is_idle => return Ok(Err(draining())),
                 event = self.consumer.next(room), if !is_full => match event {
