@@ -30,6 +30,8 @@ pub use real::RealDisk;
 
 /// Bytes written at a time when a file is filled with zeros.
 const ZEROS_BYTES: usize = 1 << 20;
+/// A write of zeros repeats this buffer, so that it allocates nothing large.
+static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
 /// Large files are synced each time this many bytes were written. A sync of the journal has to wait
 /// for everything that the system was given before. This way it waits some milliseconds; without
@@ -209,14 +211,20 @@ pub trait DiskFile: Send + Sync {
     /// # Errors
     /// The error of the system, as for [`Self::write_all_at`].
     fn fill_zeros(&self, range: Range<u64>) -> io::Result<()> {
-        let zeros = vec![0; ZEROS_BYTES];
-        let mut at = range.start;
-        while at < range.end {
-            let rest = usize::try_from(range.end - at);
-            let step = rest.map_or(ZEROS_BYTES, |rest| rest.min(ZEROS_BYTES));
-            self.write_all_at(&[IoSlice::new(&zeros[..step])], at)?;
-            at += step as u64;
-        }
-        Ok(())
+        write_zeros(self, range)
     }
+}
+
+/// Writes zeros like any other data.
+pub(crate) fn write_zeros(file: &(impl DiskFile + ?Sized), range: Range<u64>) -> io::Result<()> {
+    let mut at = range.start;
+    while at < range.end {
+        let rest = usize::try_from(range.end - at);
+        let step = rest.map_or(ZEROS_BYTES, |rest| rest.min(ZEROS_BYTES));
+        let piece = |start: usize| IoSlice::new(&ZEROS[..ZEROS.len().min(step - start)]);
+        let slices: Vec<IoSlice<'_>> = (0..step).step_by(ZEROS.len()).map(piece).collect();
+        file.write_all_at(&slices, at)?;
+        at += step as u64;
+    }
+    Ok(())
 }

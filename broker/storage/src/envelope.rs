@@ -11,8 +11,9 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::disk::{Disk, DiskFile, OpenMode, SYNC_EVERY_BYTES};
 use crate::error::{Action, Corruption, DiskFailure, OpenError, ReadError, failed};
+use crate::size::in_memory;
 
 /// Size of the header before the payload.
 pub(crate) const HEADER_BYTES: usize = 24;
@@ -32,8 +33,8 @@ pub(crate) struct Kind {
 pub(crate) const TEMPORARY: &str = "new";
 /// Bytes verified in one step.
 const VERIFY_BYTES: u64 = 256 << 10;
-/// Bytes written in one step.
-const STEP_BYTES: usize = 4 << 20;
+/// Bytes written and synced in one step.
+const STEP_BYTES: usize = in_memory(SYNC_EVERY_BYTES);
 
 /// Replaces `path` by a file with `payload`. Durable when it returns. After a failure the
 /// unfinished file is removed, if the disk permits it.
@@ -109,6 +110,9 @@ impl Replacement {
             ReplacementStage::Write(file, at) => {
                 let (file, at) = (Arc::clone(file), *at);
                 let written = write_some(&*file, temporary, at, &mut self.parts)?;
+                if !self.parts.is_empty() {
+                    file.sync_data().map_err(failed(Action::Sync, temporary))?;
+                }
                 ReplacementStage::Write(file, at + written)
             }
             ReplacementStage::Rename => {

@@ -4,17 +4,15 @@
 //! room itself. The reserve is removed if a checkpoint does not fit. It is made again once there is
 //! enough room for messages, too; with less, it would fill the disk again.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::data_dir::DataDir;
-use crate::disk::{DiskFile, OpenMode};
+use crate::disk::{DiskFile, OpenMode, SYNC_EVERY_BYTES, write_zeros};
 use crate::error::{Action, DiskFailure, failed};
 
-/// Bytes of zeros written in one step.
-const STEP_BYTES: usize = 1 << 20;
 /// Time between two checks whether the reserve can be made again.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// Size of the reserve, and when it is made.
@@ -164,17 +162,15 @@ impl Reserve {
     }
 
     fn fill(&mut self, file: &dyn DiskFile, at: u64) -> Result<(), DiskFailure> {
-        if at < self.bytes {
-            let zeros = usize::try_from(self.bytes - at).unwrap_or(STEP_BYTES);
-            let zeros = vec![0; zeros.min(STEP_BYTES)];
-            file.write_all_at(&[IoSlice::new(&zeros)], at)
-                .map_err(failed(Action::Write, &self.path))?;
+        let end = self.bytes.min(at + SYNC_EVERY_BYTES);
+        write_zeros(file, at..end).map_err(failed(Action::Write, &self.path))?;
+        file.sync_data().map_err(failed(Action::Sync, &self.path))?;
+        if end < self.bytes {
             if let ReserveState::Filling(_, at) = &mut self.state {
-                *at += zeros.len() as u64;
+                *at = end;
             }
             return Ok(());
         }
-        file.sync_data().map_err(failed(Action::Sync, &self.path))?;
         self.sync_dir()?;
         self.state = ReserveState::Kept;
         Ok(())

@@ -1,7 +1,10 @@
 //! A full disk gets room again when messages are settled, because of the reserve for a checkpoint.
 
 use super::*;
-use crate::ReserveOptions;
+use crate::disk::SYNC_EVERY_BYTES;
+use crate::size::in_memory;
+use crate::testing::{data_path, random};
+use crate::{Area, CountedDisk, ReserveOptions};
 
 const RESERVE_BYTES: u64 = 300_000;
 /// Room that must stay free besides the reserve.
@@ -124,4 +127,34 @@ fn a_reserve_that_a_crash_left_unfinished_is_made_again() {
     let operations = disk.operations();
     idle(&steps(&dir));
     assert_eq!(disk.operations(), operations, "a finished one is kept");
+}
+
+#[test]
+fn a_large_state_and_the_reserve_are_synced_in_small_steps() {
+    let dir = open_counted_dir();
+    let syncs = |area| {
+        let seen = dir.disk().traffic().unwrap().seen();
+        seen.iter().find(|it| it.0 == area).unwrap().2.count()
+    };
+    let store = Store::open(&dir, SHARD, None).unwrap();
+    let (routine, handle) = Checkpointer::new(Box::new(|failure| panic!("{failure}")));
+    let options = ReserveOptions {
+        bytes: 5 * SYNC_EVERY_BYTES,
+        free_bytes_min: 0,
+    };
+    let steps = Steps(RefCell::new(routine.with_reserve(&dir, options)), handle);
+    let before = syncs(Area::Other);
+
+    let state = Box::new(|| Bytes::from(vec![1; in_memory(5 * SYNC_EVERY_BYTES)]));
+    let done = Box::new(|result: Result<LogIndex, _>| assert_eq!(result, Ok(LogIndex::new(1))));
+    steps.1.checkpoint(&store, covered(1), state, done);
+    idle(&steps);
+
+    assert!(syncs(Area::Checkpoints) > 5);
+    assert!(syncs(Area::Other) - before > 5);
+}
+
+fn open_counted_dir() -> DataDir {
+    let disk = Arc::new(CountedDisk::new(MemoryDisk::new()));
+    DataDir::open(disk, &data_path(), random()).unwrap()
 }
