@@ -16,6 +16,7 @@ mod host;
 mod leadership;
 mod levels;
 mod limits;
+mod linking;
 mod managing;
 mod moving;
 mod older;

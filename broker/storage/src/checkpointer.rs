@@ -5,7 +5,7 @@
 //! are removed after that. On a full disk, a checkpoint is tried again with the room of the reserve
 //! and without rewriting anything. If that fails, the previous checkpoint stays in force. Any other
 //! failure ends the routine for good, and is reported once. The checkpointer does not decide when a
-//! checkpoint is due.
+//! checkpoint is due. Between checkpoints it keeps the reserve, and frees retained journal files.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,9 +24,11 @@ use crate::store::spill::{Cut, Effort};
 
 mod attempt;
 mod reserve;
+mod unlinker;
 
 use attempt::{Attempt, Failed, Progress};
 use reserve::{Pending, Reserve};
+use unlinker::Unlinker;
 
 pub use reserve::ReserveOptions;
 
@@ -40,7 +42,7 @@ pub type EncodeSnapshot = Box<dyn FnOnce() -> Bytes + Send>;
 pub struct Checkpointer {
     shared: Arc<SharedQueue>,
     under_way: Option<Attempt>,
-    reserve: Option<Reserve>,
+    upkeep: Option<(Reserve, Unlinker)>,
     /// Called if the disk fails for another reason than being full.
     on_failure: Option<OnFailure>,
 }
@@ -101,16 +103,17 @@ impl Checkpointer {
         let routine = Self {
             shared,
             under_way: None,
-            reserve: None,
+            upkeep: None,
             on_failure: Some(on_failure),
         };
         (routine, handle)
     }
 
-    /// Keeps room on the disk for checkpoints that would not fit otherwise.
+    /// Keeps room on the disk for checkpoints that would not fit otherwise, and frees the retained
+    /// journal files of which little is linked.
     #[must_use]
-    pub fn with_reserve(mut self, dir: &DataDir, options: ReserveOptions) -> Self {
-        self.reserve = Some(Reserve::new(dir, options));
+    pub fn with_directory(mut self, dir: &DataDir, options: ReserveOptions) -> Self {
+        self.upkeep = Some((Reserve::new(dir, options), Unlinker::new(dir)));
         self
     }
 
@@ -125,7 +128,11 @@ impl Checkpointer {
             Err(Failed::Full(path)) => path,
             Err(Failed::Stop(failure)) => return self.fail(failure, attempt.into_job()),
         };
-        let released = match self.reserve.as_mut().map(Reserve::release) {
+        let release = |(reserve, unlinker): &mut (Reserve, Unlinker)| match unlinker.abandon() {
+            true => Ok(true),
+            false => reserve.release(),
+        };
+        let released = match self.upkeep.as_mut().map(release) {
             Some(Ok(released)) => released,
             Some(Err(failure)) => return self.fail(failure, attempt.into_job()),
             None => false,
@@ -143,7 +150,7 @@ impl Checkpointer {
 
     /// Maintains the reserve while there is no checkpoint to write.
     fn idle(&mut self, now: Instant) -> Next {
-        let Some(reserve) = &mut self.reserve else {
+        let Some((reserve, _)) = &mut self.upkeep else {
             return Next::Wait(None);
         };
         match reserve.pending(now) {
@@ -178,6 +185,14 @@ impl Routine for Checkpointer {
         if let Some(attempt) = self.under_way.take() {
             return self.advance(attempt);
         }
+        // One step before each checkpoint, too, so that a busy node also frees files.
+        let is_open = self.shared.lock().phase == QueuePhase::Open;
+        let upkeep = self.upkeep.as_mut().filter(|_| is_open);
+        let unlinking = match upkeep.map(|(reserve, unlinker)| unlinker.step(reserve, now)) {
+            Some(Ok(next)) => next,
+            Some(Err(failure)) => return self.fail(failure, None),
+            None => Next::Wait(None),
+        };
         let mut inbox = self.shared.lock();
         match (inbox.jobs.pop_front(), inbox.phase) {
             (Some(job), _) => {
@@ -186,7 +201,12 @@ impl Routine for Checkpointer {
             }
             (None, QueuePhase::Open) => {
                 drop(inbox);
-                self.idle(now)
+                match (self.idle(now), unlinking) {
+                    (Next::Wait(one), Next::Wait(other)) => {
+                        Next::Wait(one.into_iter().chain(other).min())
+                    }
+                    (Next::Wait(_), next) | (next, _) => next,
+                }
             }
             (None, QueuePhase::Closing | QueuePhase::Closed) => {
                 inbox.phase = QueuePhase::Closed;

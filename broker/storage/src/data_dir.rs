@@ -27,6 +27,7 @@ use self::outdated::Outdated;
 use self::restoring::RestoreFile;
 use crate::disk::{Disk, Lock};
 use crate::error::{Action, DiskFailure, OpenError, failed};
+use crate::links::Links;
 
 pub use self::belonging::BelongError;
 pub use self::identity::Cluster;
@@ -62,6 +63,7 @@ struct Inner {
     outdated: Mutex<Outdated>,
     /// The content of the file `restore`. Locked while the file is replaced, and alone.
     restore: Mutex<Option<RestoreFile>>,
+    links: Links,
     random: Random,
     _lock: Lock,
 }
@@ -102,6 +104,7 @@ impl DataDir {
             path: path.into(),
             node: identity.node,
             identity: Mutex::new(identity),
+            links: Links::default(),
             random,
             _lock: lock,
         })))
@@ -289,6 +292,10 @@ impl DataDir {
 
     pub(crate) fn random(&self) -> io::Result<u64> {
         (self.0.random)()
+    }
+
+    pub(crate) fn links(&self) -> &Links {
+        &self.0.links
     }
 
     pub(crate) fn journal_path(&self) -> PathBuf {

@@ -205,6 +205,15 @@ pub trait DiskFile: Send + Sync {
     /// The error of the system.
     fn set_bytes(&self, bytes: u64) -> io::Result<()>;
 
+    /// Gives an empty file this length and the space for it, without writing. It reads as zeros.
+    /// The first sync of each part takes longer than after [`Self::fill_zeros`].
+    ///
+    /// # Errors
+    /// `Unsupported` if the file system cannot do this; otherwise the error of the system.
+    fn allocate(&self, _bytes: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Fills a range with zeros, so that later writes there neither allocate room nor extend the
     /// file.
     ///

@@ -14,6 +14,7 @@ use crate::checkpoint::{self, ListedLog, ListedSegment};
 use crate::journal::format::{BatchHeader, BatchPlace, Encoded, JournalHeader, decode_frame};
 use crate::journal::inventory::Inventory;
 use crate::store::index::{self, Block};
+use crate::store::linked::{self, LinkTable, LinkedSegment};
 use crate::store::offsets;
 use crate::store::run::Run;
 use crate::store::segment::{self, FrameHeader, Layout};
@@ -360,4 +361,36 @@ fn a_directory_from_before_there_were_several_founders_has_founded_alone() {
     assert!(dir.hold(last, replica).is_err());
     dir.hold(last, ReplicaId::new(9)).unwrap();
     assert_eq!(dir.replica(ShardId::new(1)), Some(ReplicaId::new(7)));
+}
+
+#[test]
+fn a_linked_segment_is_as_it_was() {
+    let mut table = LinkTable::new(0x2a);
+    table.push_own(b"own ");
+    table.push_linked(b"linked ", 9);
+    table.push_linked(b"twice ", 1);
+    table.push_own(b"end");
+    let written = [&b"own end"[..], &table.encode()].concat();
+
+    let golden = golden("linked-1", &written);
+
+    assert_eq!(written, golden);
+    let disk = MemoryDisk::new();
+    let dir = open_dir(&disk);
+    disk.create_dir_all(&dir.journal_path()).unwrap();
+    let source = dir.journal_path().join("000000000000002a.retained");
+    put(&disk, &source, b"-twice --linked -");
+    let name = "0000000000000012.in-journal-000000000000002a";
+    assert_eq!(linked::parse_name(name), Some((12, 0x2a)));
+    put(&disk, &dir.path().join(name), &golden);
+    let segment = LinkedSegment::open(&dir, &dir.path().join(name), 0x2a).unwrap();
+    let whole = b"own linked twice end";
+    assert_eq!(segment.table.crc, crc32c::crc32c(whole));
+    for start in 0..whole.len() {
+        for end in start..=whole.len() {
+            let mut part = vec![0; end - start];
+            crate::DiskFile::read_exact_at(&segment, &mut part, start as u64).unwrap();
+            assert_eq!(part, whole[start..end]);
+        }
+    }
 }

@@ -18,10 +18,10 @@
 //! grow with the number of shards.
 //!
 //! Files (`DIR/journal/NUMBER.journal`) are filled with zeros once, have a fixed size, and are
-//! reused under a new number. Each start begins a new file, so that nothing is written behind bytes
-//! of which it is unknown whether they were synced. A seal behind the last batch distinguishes
-//! damage to that batch from a torn write (`docs/storage.md`). `journal/format.rs` describes the
-//! format.
+//! reused under a new number, unless segments have linked them (`links.rs`). Each start begins a
+//! new file, so that nothing is written behind bytes of which it is unknown whether they were
+//! synced. A seal behind the last batch distinguishes damage to that batch from a torn write
+//! (`docs/storage.md`). `journal/format.rs` describes the format.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -32,10 +32,11 @@ use millrace_types::{LogIndex, ReplicaId, ShardId, Term};
 
 use crate::data_dir::DataDir;
 use crate::error::{Corruption, DiskFailure, OpenError};
+use crate::links::LinkOptions;
 use crate::routine::Starter;
 
 mod committer;
-mod files;
+pub(crate) mod files;
 mod fold;
 pub(crate) mod format;
 mod handle;
@@ -75,6 +76,8 @@ pub struct JournalOptions {
     pub queued_bytes_max: u64,
     /// Released files that are kept for reuse. Further ones are deleted.
     pub spare_files_max: usize,
+    /// Which bodies stay in the journal's files for good.
+    pub links: LinkOptions,
 }
 
 impl Default for JournalOptions {
@@ -85,6 +88,7 @@ impl Default for JournalOptions {
             batch_bytes_max: 8 << 20,
             queued_bytes_max: 64 << 20,
             spare_files_max: 2,
+            links: LinkOptions::default(),
         }
     }
 }

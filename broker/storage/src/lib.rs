@@ -23,6 +23,7 @@ mod incarnation;
 #[doc(hidden)]
 pub mod inspect;
 mod journal;
+mod links;
 #[cfg(test)]
 mod node_tests;
 mod range_set;
@@ -57,6 +58,7 @@ pub use journal::{
     JournalRecord, JournalStats, NextFile, RecordKind, Recovery, Room, ShardRecovery, SyncTimes,
     TornTail, Wanted,
 };
+pub use links::LinkOptions;
 pub use millrace_types::CLUSTER_ID_BYTES_MAX;
 pub use routine::{Next, Routine, Starter, drive};
 pub use scrubber::{

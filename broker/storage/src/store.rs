@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
-use millrace_types::{LogId, Offset, ShardId, Wall};
+use millrace_types::{LogId, LogIndex, Offset, ShardId, Wall};
 
 use crate::checkpoint::Manifest;
 use crate::data_dir::DataDir;
@@ -24,13 +24,16 @@ use crate::error::{DiskFailure, OpenError, ReadError};
 
 pub(crate) mod backup;
 mod blocks;
+pub(crate) mod copy;
 pub(crate) mod files;
 pub(crate) mod index;
+pub(crate) mod linked;
 mod listing;
 mod log;
 pub(crate) mod offsets;
 mod open;
 mod packed;
+mod parts;
 mod pinned;
 mod pins;
 mod read;
@@ -141,6 +144,25 @@ impl Store {
         let mut batch = BodyBatch::new(first, 0, stored_at, bytes, epoch, &self.pinned);
         (batch.count, batch.is_packed) = (count, true);
         self.add(log, batch);
+    }
+
+    /// True if a body of this size is worth a call of `note_entry`.
+    #[must_use]
+    pub fn may_link(&self, body_bytes: usize) -> bool {
+        self.dir.links().is_large(body_bytes)
+    }
+
+    /// Says that the batch at `first`, which was just appended, is the body of this entry or a part
+    /// of it, and is likely to stay for long. If it is the whole body, a checkpoint may leave it in
+    /// the journal's file instead of copying it.
+    pub fn note_entry(&self, log: LogId, first: Offset, entry: LogIndex) {
+        if let Some(log) = self.log(log)
+            && let Some(resident) = log.lock().batches.get_mut(&first.get())
+        {
+            let bytes = resident.batch.records.len() as u64;
+            let place = self.dir.links().claim(self.shard, entry, bytes);
+            resident.place = place.map(Box::new);
+        }
     }
 
     #[inline]
@@ -267,6 +289,11 @@ impl Store {
     /// Version 0.1.0 cannot read such frames. A store does not write them unless this was called.
     pub fn allow_gaps(&self) {
         self.is_spaced.store(true, Ordering::Relaxed);
+    }
+
+    /// Lets checkpoints of all shards write linked segments, which version 0.2.0 cannot read.
+    pub fn allow_links(&self) {
+        self.dir.links().allow();
     }
 
     /// The format version of new segments.

@@ -63,7 +63,7 @@ pub(crate) fn small() -> JournalOptions {
         batch_records_max: 16,
         batch_bytes_max: 4 << 10,
         queued_bytes_max: 64 << 10,
-        spare_files_max: 2,
+        ..JournalOptions::default()
     }
 }
 

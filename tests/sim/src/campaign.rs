@@ -46,6 +46,8 @@ pub struct Totals {
     pub faults: u64,
     /// Backups that were restored and checked.
     pub restores: u64,
+    /// Journal files that were retained for linked segments.
+    pub retained: u64,
     /// Number of seeds with a violation.
     pub violations: u64,
 }
@@ -57,6 +59,7 @@ impl Totals {
         self.crashes += report.crashes;
         self.faults += report.faults;
         self.restores += report.restores;
+        self.retained += report.retained;
         self.violations += u64::from(report.violation.is_some());
     }
 
@@ -69,11 +72,12 @@ impl Totals {
             crashes,
             faults,
             restores,
+            retained,
             violations,
         } = self;
         format!(
             "sim: {seeds} seeds, {operations} operations, {crashes} crashes, {faults} faults, \
-             {restores} restores, {violations} violations"
+             {restores} restores, {retained} retained files, {violations} violations"
         )
     }
 }

@@ -24,6 +24,8 @@ pub(crate) struct Medium {
     failed: AtomicU64,
     /// Number of operations that failed because of a planned fault, except for a full disk.
     broken: AtomicU64,
+    /// Number of journal files that were retained for linked segments.
+    retained: AtomicU64,
     /// The first failure of this process after which the node must not acknowledge anything.
     fatal: Mutex<Option<String>>,
     /// Number of the operation inside which the process ends, and whether that operation is still
@@ -79,6 +81,7 @@ impl Medium {
             operations: Arc::default(),
             failed: AtomicU64::new(0),
             broken: AtomicU64::new(0),
+            retained: AtomicU64::new(0),
             fatal: Mutex::default(),
             ends_at: Mutex::default(),
             ended: AtomicBool::new(false),
@@ -109,6 +112,12 @@ impl Medium {
     #[must_use]
     pub(crate) fn broken(&self) -> u64 {
         self.broken.load(Ordering::Relaxed)
+    }
+
+    /// Number of journal files that were retained for linked segments.
+    #[must_use]
+    pub(crate) fn retained(&self) -> u64 {
+        self.retained.load(Ordering::Relaxed)
     }
 
     /// The first failed write or sync of this process, except on a full disk.
@@ -374,7 +383,10 @@ impl Disk for SimDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.run(|| self.faulty.rename(from, to))
+        self.run(|| self.faulty.rename(from, to))?;
+        let is_retained = to.extension().is_some_and(|name| name == "retained");
+        (self.medium.retained).fetch_add(u64::from(is_retained), Ordering::Relaxed);
+        Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {

@@ -57,6 +57,8 @@ pub struct NodeShape {
     pub workers: usize,
     /// Size of a journal file.
     pub journal_file_bytes: u64,
+    /// Whether checkpoints leave the bodies of topics in the journal's files.
+    pub links: bool,
     /// Upper bound for the records of a batch.
     pub batch_records_max: usize,
     /// Amount of journal after which a checkpoint is written.

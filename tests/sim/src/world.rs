@@ -55,6 +55,8 @@ pub struct Report {
     pub faults: u64,
     /// Number of times that a backup was restored and checked.
     pub restores: u64,
+    /// Number of journal files that were retained for linked segments.
+    pub retained: u64,
     /// Hash of all events. Equal runs have the same one.
     pub trace: u64,
     /// The first violation.
@@ -116,6 +118,7 @@ pub fn run(plan: &Plan, loud: bool) -> Report {
         Ok(())
     });
     let mut report = world.report;
+    report.retained = world.nodes.iter().map(|it| it.medium.retained()).sum();
     report.trace = watch.trace();
     report.violation = watch.violation();
     report.recent = watch.recent();

@@ -47,3 +47,15 @@ fn seeds_with_backups_restore_some_and_repeat_the_same_run() {
     }
     assert!(restores >= 6, "only {restores} backups were restored");
 }
+
+#[test]
+fn seeds_with_linked_segments_retain_files_and_keep_every_invariant() {
+    let seeds = (0..).filter(|seed| generate::links(*seed) && !generate::has_several_nodes(*seed));
+    let mut retained = 0;
+    for seed in seeds.take(5) {
+        let report = campaign::one(seed, false);
+        assert_eq!(report.violation, None, "cargo xtask sim --seed {seed}");
+        retained += report.retained;
+    }
+    assert!(retained > 0);
+}

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use millrace_replica::Point;
 use millrace_storage::{CheckpointError, Covered, EncodeSnapshot, Store};
-use millrace_types::{FRAMES_LEVEL, LogIndex, ShardId};
+use millrace_types::{FRAMES_LEVEL, LogIndex, STREAMS_LEVEL, ShardId};
 
 use crate::node::Node;
 use crate::worker::input::Input;
@@ -132,6 +132,9 @@ pub(crate) fn start(
     }
     if node.has_level(FRAMES_LEVEL) {
         store.allow_gaps();
+    }
+    if node.has_level(STREAMS_LEVEL) {
+        store.allow_links();
     }
     // `owned` also finds quarantined shards, whose checkpoints must be reported, too.
     let inbox = Arc::clone(&node.slots.owned(shard).inbox);

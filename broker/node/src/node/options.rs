@@ -195,6 +195,10 @@ impl NodeOptions {
     pub(crate) fn fit(&mut self, capacity_bytes: u64) {
         let part = capacity_bytes / JOURNAL_DISK_PARTS;
         let part = (part - part % JOURNAL_FILE_BYTES_MIN).max(JOURNAL_FILE_BYTES_MIN);
+        if part < self.journal.file_bytes {
+            // Linked segments may take more space than copies.
+            self.journal.links = millrace_storage::LinkOptions::NEVER;
+        }
         self.journal.file_bytes = self.journal.file_bytes.min(part);
         self.checkpoint_journal_bytes = self.checkpoint_journal_bytes.min(part);
     }

@@ -91,7 +91,7 @@ pub(crate) fn start(
         .start(on_failure(&phase, &inboxes), &mut run)
         .map_err(StartError::Thread)?;
     let (routine, checkpointer) = Checkpointer::new(on_failure(&phase, &inboxes));
-    let routine = routine.with_reserve(&dir, reserve(&options));
+    let routine = routine.with_directory(&dir, reserve(&options));
     if let Err(error) = run("checkpointer", Box::new(routine)) {
         journal.drain();
         return Err(StartError::Thread(error));

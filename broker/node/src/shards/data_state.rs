@@ -8,7 +8,7 @@ use millrace_engine::Shard;
 use millrace_engine::command::{Command, Entry, PublishPart};
 use millrace_engine::outcome::{BodyChange, Effect, Outcome};
 use millrace_storage::{EncodeSnapshot, Store};
-use millrace_types::{Count, Elapsed, LogIndex, Wall};
+use millrace_types::{Count, Elapsed, LogId, LogIndex, Offset, Wall};
 
 use super::shard_work::ShardState;
 use crate::peers::calls::cutting::StateFacts;
@@ -46,6 +46,7 @@ impl DataState {
                     let records = match (&entry.command, &applied.outcome) {
                         (Command::Publish { batch, .. }, _) if batch.is_packed => {
                             store.append_packed(log, first, stored_at, count, body.clone());
+                            self.offer_link(log, first, index, &body);
                             continue;
                         }
                         (Command::PublishMany { parts }, Outcome::Several(outcomes)) => {
@@ -54,6 +55,7 @@ impl DataState {
                         _ => body.clone(),
                     };
                     store.append(log, first, stored_at, count, records);
+                    self.offer_link(log, first, index, &body);
                 }
                 BodyChange::Discard { log, offsets } => self.store.discard(log, offsets),
                 BodyChange::Thin { log, offsets } => self.store.thin(log, &offsets),
@@ -61,6 +63,17 @@ impl DataState {
             }
         }
         (applied.outcome, applied.effects)
+    }
+
+    /// Lets a large batch of a topic stay where the journal has written it. Messages of queues and
+    /// compacted topics are removed one by one, so their segments would soon be rewritten.
+    fn offer_link(&self, log: LogId, first: Offset, entry: LogIndex, body: &Bytes) {
+        if self.store.may_link(body.len())
+            && let Some(partition) = self.shard.partition(log)
+            && partition.spec().compaction.is_none()
+        {
+            self.store.note_entry(log, first, entry);
+        }
     }
 }
 

@@ -61,7 +61,7 @@ impl Attempt {
             snapshot,
             done,
         } = job;
-        let spill = Box::new(store.begin_spill(cut, covered.index, effort));
+        let spill = Box::new(store.begin_spill(cut, &covered, effort));
         Self {
             store,
             cut,

@@ -87,10 +87,18 @@ impl Reserve {
             self.remove()?;
             tracing::warn!(
                 bytes = self.bytes,
-                "the disk is full; the reserve is given to a checkpoint"
+                "the disk is full; the reserve is used to free space"
             );
         }
         Ok(there)
+    }
+
+    /// The space that `release` gives.
+    pub(super) const fn kept_bytes(&self) -> u64 {
+        match self.state {
+            ReserveState::Kept => self.bytes,
+            ReserveState::Unknown | ReserveState::Absent(_) | ReserveState::Filling(..) => 0,
+        }
     }
 
     pub(super) fn pending(&self, now: Instant) -> Pending {

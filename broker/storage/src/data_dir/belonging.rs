@@ -321,6 +321,7 @@ impl DataDir {
                 let path = directory.join(name);
                 let removed = self.disk().remove(&path);
                 removed.map_err(failed(Action::Remove, &path))?;
+                self.links().removed(self, &path);
             }
             let synced = self.disk().sync_dir(&directory);
             synced.map_err(failed(Action::Sync, &directory))?;

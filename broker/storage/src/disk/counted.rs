@@ -211,6 +211,10 @@ impl DiskFile for CountedFile {
         self.file.set_bytes(bytes)
     }
 
+    fn allocate(&self, bytes: u64) -> io::Result<()> {
+        self.file.allocate(bytes)
+    }
+
     fn fill_zeros(&self, range: Range<u64>) -> io::Result<()> {
         self.file.fill_zeros(range.clone())?;
         let bytes = range.end.saturating_sub(range.start);

@@ -1,9 +1,10 @@
 //! Names, creates and reuses the files of the journal.
 //!
-//! `NUMBER.journal` is in use and has a valid header, `NUMBER.spare` waits to be reused, and
-//! `NUMBER.new` is being filled with zeros. `journal/supply.rs` decides when a file is prepared or
-//! taken out of use.
+//! `NUMBER.journal` is in use and has a valid header, `NUMBER.spare` waits to be reused,
+//! `NUMBER.retained` has bodies of linked segments, and `NUMBER.new` is being filled with zeros.
+//! `journal/supply.rs` decides when a file is prepared or taken out of use.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use crate::error::{Action, DiskFailure, OpenError, failed};
 
 const JOURNAL: &str = "journal";
 const SPARE: &str = "spare";
+const RETAINED: &str = "retained";
 const NEW: &str = "new";
 
 /// The files in the journal's directory.
@@ -25,6 +27,8 @@ pub(crate) struct Listing {
     pub(crate) journals: Vec<PathBuf>,
     /// Files that can be reused.
     pub(crate) spares: Vec<PathBuf>,
+    /// Numbers of the files that are kept for linked segments.
+    pub(crate) retained: Vec<u64>,
     /// Higher than the number in any file name.
     pub(crate) number_next: u64,
 }
@@ -42,6 +46,7 @@ impl Listing {
         let mut listing = Self {
             journals: Vec::new(),
             spares: Vec::new(),
+            retained: Vec::new(),
             number_next: 1,
         };
         for name in names {
@@ -52,6 +57,7 @@ impl Listing {
             listing.number_next = listing.number_next.max(number.saturating_add(1));
             match extension {
                 JOURNAL => listing.journals.push(path),
+                RETAINED => listing.retained.push(number),
                 SPARE if is_reusable(dir, &path, options)? => listing.spares.push(path),
                 _ => disk.remove(&path).map_err(failed(Action::Remove, &path))?,
             }
@@ -62,7 +68,7 @@ impl Listing {
 
 fn parse(name: &str) -> Option<(u64, &str)> {
     let (number, extension) = name.split_once('.')?;
-    let known = [JOURNAL, SPARE, NEW].contains(&extension);
+    let known = [JOURNAL, SPARE, RETAINED, NEW].contains(&extension);
     let number = u64::from_str_radix(number, 16).ok()?;
     known.then_some((number, extension))
 }
@@ -86,19 +92,60 @@ pub(crate) fn number_of(path: &Path) -> Option<u64> {
     (extension == JOURNAL).then_some(number)
 }
 
+/// Path of the file with this number once the journal is done with it, if it is linked.
+pub(crate) fn retained_path(dir: &DataDir, number: u64) -> PathBuf {
+    named(dir, number, RETAINED)
+}
+
+/// Opens a file that is in use or retained, for reading. It may be renamed at any time, but only
+/// from the first name to the second.
+pub(crate) fn open_linked(dir: &DataDir, number: u64) -> Result<Arc<dyn DiskFile>, DiskFailure> {
+    let open = |path: PathBuf| {
+        let file = dir.disk().open(&path, OpenMode::Read);
+        file.map_err(failed(Action::Open, &path))
+    };
+    match open(path_of(dir, number)) {
+        Err(failure) if failure.source.kind() == io::ErrorKind::NotFound => {
+            open(retained_path(dir, number))
+        }
+        opened => opened,
+    }
+}
+
+/// Numbers of the files that are in use or retained. The journal must not be running.
+pub(crate) fn numbers_kept(dir: &DataDir) -> Result<BTreeSet<u64>, DiskFailure> {
+    let directory = dir.journal_path();
+    let names = match dir.disk().list(&directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        names => names.map_err(failed(Action::List, &directory))?,
+    };
+    let files = names.iter().filter_map(|name| parse(name));
+    let kept = files.filter(|(_, extension)| [JOURNAL, RETAINED].contains(extension));
+    Ok(kept.map(|(number, _)| number).collect())
+}
+
 fn named(dir: &DataDir, number: u64, extension: &str) -> PathBuf {
     dir.journal_path()
         .join(format!("{number:016x}.{extension}"))
 }
 
-/// Takes a file out of use. Returns the path of the spare file, or removes the file if it does not
-/// have the usual size.
+/// Takes a file out of use. Returns the path of the spare file, unless the file is linked and
+/// therefore retained, or does not have the usual size and is removed.
 pub(crate) fn retire(
     dir: &DataDir,
     path: &Path,
     bytes: u64,
     options: JournalOptions,
 ) -> Result<Option<PathBuf>, DiskFailure> {
+    if let Some(number) = number_of(path)
+        && dir.links().end_file(number)
+    {
+        dir.disk()
+            .rename(path, &retained_path(dir, number))
+            .map_err(failed(Action::Rename, path))?;
+        dir.links().retained(dir, number);
+        return Ok(None);
+    }
     if bytes != options.file_bytes {
         dir.disk()
             .remove(path)
@@ -187,7 +234,19 @@ fn create(
         ));
     }
     let file = envelope::create(&**disk, &path)?;
-    if let Err(failure) = fill(&*file, &path, file_bytes) {
+    // A file that will be retained is used only once, so zeros would double what is written.
+    let allocated = dir
+        .links()
+        .is_streaming()
+        .then(|| file.allocate(file_bytes));
+    let made = match allocated {
+        Some(Ok(())) => Ok(()),
+        Some(Err(error)) if error.kind() != io::ErrorKind::Unsupported => {
+            Err(failed(Action::Resize, &path)(error))
+        }
+        Some(Err(_)) | None => fill(&*file, &path, file_bytes),
+    };
+    if let Err(failure) = made {
         // Gives the room back at once. The next start would remove the file, too.
         drop(disk.remove(&path));
         return Err(failure);

@@ -254,6 +254,19 @@ impl Encoded {
         }
     }
 
+    /// The place of each record's body, counted from the start of the batch.
+    pub(crate) fn bodies<'a>(
+        &'a self,
+        records: &'a [JournalRecord],
+    ) -> impl Iterator<Item = (u64, &'a JournalRecord)> {
+        let mut bodies_before = 0;
+        self.parts.iter().zip(records).map(move |(part, record)| {
+            let at = part.end as u64 + bodies_before;
+            bodies_before += record.body.len() as u64;
+            (at, record)
+        })
+    }
+
     /// The buffers to write, including the zeros up to the next batch.
     pub(crate) fn slices<'a>(&'a self, records: &'a [JournalRecord]) -> Vec<IoSlice<'a>> {
         static ZEROS: [u8; SECTOR] = [0; SECTOR];

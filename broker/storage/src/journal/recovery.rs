@@ -55,6 +55,7 @@ pub(crate) fn recover(
 ) -> Result<(Recovery, ResumePoint, Replay), OpenError> {
     let listing = files::Listing::read(dir, options)?;
     let mut inventory = open_inventory(dir, &listing)?;
+    dir.links().load(dir, options, &listing.retained)?;
     let mut scans = Vec::new();
     for path in &listing.journals {
         if !millrace_types::mutant!(CacheTrusted) {

@@ -15,6 +15,7 @@ use super::{JournalOptions, JournalRecord};
 use crate::data_dir::DataDir;
 use crate::disk::DiskFile;
 use crate::error::{Action, DiskFailure, OpenError, failed};
+use crate::links::BodyPlace;
 
 /// A journal file that is ready for batches.
 pub(crate) struct ActiveFile {
@@ -69,6 +70,9 @@ impl JournalWriter {
         match &active {
             Some(active) => live.push(LiveFile::new(active.path.clone(), active.file_bytes)),
             None => live.end(),
+        }
+        if let Some(active) = &active {
+            dir.links().begin_file(active.number, active.file_bytes);
         }
         let (previous, sequence_next) = (found.previous, found.sequence_next);
         let live = Arc::new(Mutex::new(live));
@@ -150,6 +154,7 @@ impl JournalWriter {
             self.previous = active.number;
         }
         let file = LiveFile::new(next.path.clone(), next.file_bytes);
+        self.dir.links().begin_file(next.number, next.file_bytes);
         self.active = Some(next);
         self.live().push(file);
         Ok(BatchRoom::Made)
@@ -170,7 +175,18 @@ impl JournalWriter {
             .file
             .write_all_at(&batch.slices(records), active.at)
             .map_err(failed(Action::Write, &active.path))?;
-        let at = active.at;
+        let (at, links) = (active.at, self.dir.links());
+        let bodies = batch.bodies(records);
+        for (within, record) in bodies.filter(|(_, record)| links.is_large(record.body.len())) {
+            let place = BodyPlace {
+                file: active.number,
+                at: at + within,
+                bytes: record.body.len() as u64,
+                sequence: self.sequence_next,
+                term: record.term,
+            };
+            links.wrote(record.shard, record.index, place);
+        }
         active.at += bytes;
         active.ordinal += 1;
         self.sequence_next += 1;
@@ -202,7 +218,9 @@ impl JournalWriter {
             return Ok(());
         };
         let synced = active.file.sync_data();
-        synced.map_err(failed(Action::Sync, &active.path))
+        synced.map_err(failed(Action::Sync, &active.path))?;
+        self.dir.links().set_synced(self.last());
+        Ok(())
     }
 
     pub(crate) fn live(&self) -> MutexGuard<'_, Live> {

@@ -7,10 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use millrace_types::{LogId, ShardId};
 
 use super::index::Block;
+use super::linked::{self, LinkedSegment};
 use super::segment::{self, SEGMENT_BYTES_MAX};
 use crate::data_dir::DataDir;
 use crate::disk::{DiskFile, OpenMode};
-use crate::error::{Action, DiskFailure, failed};
+use crate::error::{Action, DiskFailure, ReadError, failed};
 
 /// Segments that all stores of a node keep open for reading. Far below the usual limit of 1024
 /// files.
@@ -28,6 +29,8 @@ pub(crate) struct Files {
     path: PathBuf,
     open_max: usize,
     state: Mutex<FilesState>,
+    /// The number of the journal file of each linked segment. Locked after `state`.
+    sources: Mutex<BTreeMap<u64, u64>>,
 }
 
 #[derive(Default)]
@@ -76,6 +79,7 @@ impl Files {
             path: directory(dir, shard),
             open_max: (OPEN_FILES_MAX / shards).max(OPEN_FILES_MIN),
             state: Mutex::default(),
+            sources: Mutex::default(),
         }
     }
 
@@ -87,12 +91,62 @@ impl Files {
         &self.path
     }
 
+    pub(super) fn sources(&self) -> MutexGuard<'_, BTreeMap<u64, u64>> {
+        self.sources.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The number of a segment's journal file; `None` unless the segment is linked.
+    pub(crate) fn source(&self, number: u64) -> Option<u64> {
+        self.sources().get(&number).copied()
+    }
+
+    /// Notes that a segment is linked from now on, or is not any more.
+    pub(crate) fn set_source(&self, number: u64, source: Option<u64>) {
+        let mut state = self.lock();
+        state.open.retain(|(open, _)| *open != number);
+        match source {
+            Some(source) => self.sources().insert(number, source),
+            None => self.sources().remove(&number),
+        };
+    }
+
+    /// Numbers of the linked segments.
+    pub(crate) fn linked(&self) -> BTreeSet<u64> {
+        self.sources().keys().copied().collect()
+    }
+
     pub(crate) fn path(&self, number: u64) -> PathBuf {
+        match self.source(number) {
+            Some(source) => self.link_path(number, source),
+            None => self.plain_path(number),
+        }
+    }
+
+    pub(crate) fn plain_path(&self, number: u64) -> PathBuf {
         self.path.join(segment::name(number))
     }
 
+    pub(crate) fn link_path(&self, number: u64, source: u64) -> PathBuf {
+        self.path.join(linked::name(number, source))
+    }
+
+    /// Opens a segment for reading, even if it is open already.
+    pub(crate) fn open_anew(&self, number: u64) -> Result<Arc<dyn DiskFile>, ReadError> {
+        if let Some(source) = self.source(number) {
+            match LinkedSegment::open(&self.dir, &self.link_path(number, source), source) {
+                Ok(segment) => return Ok(Arc::new(segment)),
+                Err(error) if self.source(number).is_some() => return Err(error),
+                // A copy has just replaced the segment, or it was removed.
+                Err(_) => {}
+            }
+        }
+        let path = self.plain_path(number);
+        let file = self.dir.disk().open(&path, OpenMode::Read);
+        Ok(file.map_err(failed(Action::Open, &path))?)
+    }
+
     /// Opens a segment for reading. This happens outside the lock, so two readers may both open it.
-    pub(crate) fn open(&self, number: u64) -> Result<Arc<dyn DiskFile>, DiskFailure> {
+    pub(crate) fn open(&self, number: u64) -> Result<Arc<dyn DiskFile>, ReadError> {
         let found = {
             let mut state = self.lock();
             let place = state.open.iter().position(|(open, _)| *open == number);
@@ -104,14 +158,18 @@ impl Files {
         if let Some((_, file)) = found {
             return Ok(file);
         }
-        let path = self.path(number);
-        let file = self.dir.disk().open(&path, OpenMode::Read);
-        let file = file.map_err(failed(Action::Open, &path))?;
+        let source = self.source(number);
+        let file = self.open_anew(number)?;
         let mut state = self.lock();
-        if state.open.len() >= self.open_max {
+        // A linked segment keeps two files open.
+        let open_max = self.open_max / if source.is_some() { 2 } else { 1 };
+        while state.open.len() >= open_max {
             state.open.pop_front();
         }
-        state.open.push_back((number, Arc::clone(&file)));
+        // A journal file that was removed meanwhile would keep its space while it is open.
+        if self.source(number) == source {
+            state.open.push_back((number, Arc::clone(&file)));
+        }
         Ok(file)
     }
 
@@ -136,8 +194,7 @@ impl Files {
     /// Removes a file that no checkpoint lists, and returns its size. A pinned file is removed
     /// later, and 0 is returned.
     pub(crate) fn remove(&self, number: u64) -> Result<u64, DiskFailure> {
-        let path = self.path(number);
-        let bytes = {
+        let (path, bytes) = {
             let mut state = self.lock();
             if state.holds > 0 || state.pins.contains_key(&number) {
                 state.doomed.insert(number);
@@ -155,10 +212,13 @@ impl Files {
                 // Another thread has removed it.
                 return Ok(0);
             };
-            known.bytes
+            let path = self.path(number);
+            self.sources().remove(&number);
+            (path, known.bytes)
         };
         let removed = self.dir.disk().remove(&path);
         removed.map_err(failed(Action::Remove, &path))?;
+        self.dir.links().removed(&self.dir, &path);
         Ok(bytes)
     }
 }
@@ -195,14 +255,16 @@ impl FilesState {
     }
 
     /// Number and size of the newest segment of `owner`, or of the newest shared one, if it can
-    /// still grow.
+    /// still grow. The linked segments, which are in `sources`, do not count.
     pub(crate) fn growing(
         &self,
         owner: Option<LogId>,
+        sources: &BTreeMap<u64, u64>,
         untouched: impl Fn(u64) -> bool,
     ) -> Option<(u64, u64)> {
         let mut youngest = self.known.iter().rev();
-        let (number, known) = youngest.find(|(_, known)| known.owner == owner)?;
+        let (number, known) = youngest
+            .find(|(number, known)| known.owner == owner && !sources.contains_key(number))?;
         let grows = !known.closed && known.bytes < SEGMENT_BYTES_MAX && untouched(*number);
         grows.then_some((*number, known.bytes))
     }

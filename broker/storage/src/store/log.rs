@@ -9,6 +9,7 @@ use millrace_types::{LogId, Offset, Wall};
 
 use super::pinned::Pinned;
 use super::run::Run;
+use crate::links::BodyPlace;
 use crate::range_set::RangeSet;
 use crate::records::{self, RecordsError};
 use crate::size::in_memory;
@@ -51,6 +52,8 @@ pub(crate) struct LogState {
 /// A batch in memory, and how much of it is still needed.
 pub(crate) struct Resident {
     pub(crate) batch: Arc<BodyBatch>,
+    /// Where the journal has the same bytes, if they may be linked.
+    pub(crate) place: Option<Box<BodyPlace>>,
     /// Number of messages in it that are not discarded.
     live: u32,
     /// When only this many messages are left, `discard` checks whether a copy of them is smaller.
@@ -173,6 +176,7 @@ impl Resident {
             live: batch.count,
             look_at: batch.count / 2,
             batch: Arc::new(batch),
+            place: None,
         }
     }
 }

@@ -9,7 +9,8 @@
 //! - Those that the checkpoint names as retired.
 //! - Those of an earlier era, whose state a snapshot has replaced.
 //!
-//! Any other file is unknown and set aside.
+//! An unfinished copy of a linked segment is removed, too, and so is a linked segment whose copy
+//! is in place. Any other file is unknown and set aside.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,7 +21,9 @@ use std::sync::{Arc, RwLock};
 use millrace_types::ShardId;
 
 use super::backup::Captures;
+use super::copy::DRAFT_SUFFIX;
 use super::files::{self, Files, Known};
+use super::linked;
 use super::log::{Log, LogState};
 use super::pinned::Pinned;
 use super::segment::{self, SEGMENT_BYTES_MAX, SegmentHeader};
@@ -30,6 +33,7 @@ use crate::checkpoint::{ListedLog, ListedSegment, Manifest};
 use crate::data_dir::DataDir;
 use crate::disk::OpenMode;
 use crate::error::{Action, Corruption, OpenError, failed};
+use crate::journal::files::{numbers_kept, retained_path};
 use crate::snapshot;
 
 pub(super) fn open(
@@ -38,7 +42,7 @@ pub(super) fn open(
     manifest: Option<&Manifest>,
 ) -> Result<Arc<Store>, OpenError> {
     let store = open_listed(dir, shard, manifest)?;
-    sweep(dir, shard, manifest)?;
+    sweep(&store, manifest)?;
     Ok(store)
 }
 
@@ -55,12 +59,16 @@ pub(super) fn open_listed(
         .map_err(failed(Action::Create, directory))?;
     let (mut active, mut disk_bytes) = (BTreeMap::new(), 0);
     if let Some(manifest) = manifest {
+        find_linked(dir, &files, manifest)?;
         let mut state = files.lock();
         state.next = manifest.next_segment;
         for listed in &manifest.segments {
-            check_segment(dir, shard, listed, &files.path(listed.number))?;
+            let is_linked = files.source(listed.number).is_some();
+            if !is_linked {
+                check_segment(dir, shard, listed, &files.path(listed.number))?;
+            }
             let (bytes, owner) = (listed.bytes, listed.owner);
-            let closed = bytes >= SEGMENT_BYTES_MAX;
+            let closed = is_linked || bytes >= SEGMENT_BYTES_MAX;
             let known = Known {
                 bytes,
                 owner,
@@ -78,7 +86,7 @@ pub(super) fn open_listed(
         active,
         ..Logs::default()
     };
-    Ok(Arc::new(Store {
+    let store = Arc::new(Store {
         dir: dir.clone(),
         shard,
         logs: RwLock::new(logs),
@@ -92,7 +100,36 @@ pub(super) fn open_listed(
         retired: AtomicBool::new(false),
         is_spaced: AtomicBool::new(false),
         captures: Captures::default(),
-    }))
+    });
+    for listed in manifest.iter().flat_map(|manifest| &manifest.segments) {
+        store.note_listed(listed.number, listed.bytes);
+    }
+    Ok(store)
+}
+
+/// Notes which of the listed segments are linked, and checks that their journal files exist. Reads
+/// only names, because there may be very many; the scrubber verifies the content.
+fn find_linked(dir: &DataDir, files: &Files, manifest: &Manifest) -> Result<(), OpenError> {
+    let directory = files.directory();
+    let names = dir.disk().list(directory);
+    let names = names.map_err(failed(Action::List, directory))?;
+    let links = names.iter().filter_map(|name| linked::parse_name(name));
+    let is_copied = |number: u64| names.binary_search(&segment::name(number)).is_ok();
+    let links: BTreeMap<u64, u64> = links.filter(|(number, _)| !is_copied(*number)).collect();
+    if links.is_empty() {
+        return Ok(());
+    }
+    let kept = numbers_kept(dir)?;
+    for listed in &manifest.segments {
+        match links.get(&listed.number) {
+            Some(source) if !kept.contains(source) => {
+                let (path, at, kind) = (retained_path(dir, *source), 0, Corruption::Missing);
+                return Err(OpenError::Corrupt { path, at, kind });
+            }
+            source => files.set_source(listed.number, source.copied()),
+        }
+    }
+    Ok(())
 }
 
 fn state_of(listed: &ListedLog) -> LogState {
@@ -145,7 +182,8 @@ fn check_segment(
 }
 
 /// Removes or sets aside every file that is not listed.
-fn sweep(dir: &DataDir, shard: ShardId, manifest: Option<&Manifest>) -> Result<(), OpenError> {
+fn sweep(store: &Store, manifest: Option<&Manifest>) -> Result<(), OpenError> {
+    let (dir, shard) = (&store.dir, store.shard);
     let (disk, path) = (dir.disk(), files::directory(dir, shard));
     let segments = manifest.iter().flat_map(|manifest| &manifest.segments);
     let listed: BTreeSet<u64> = segments.map(|segment| segment.number).collect();
@@ -159,14 +197,22 @@ fn sweep(dir: &DataDir, shard: ShardId, manifest: Option<&Manifest>) -> Result<(
         None => importing && number >= snapshot::staged_from(0),
     };
     for name in disk.list(&path).map_err(failed(Action::List, &path))? {
-        let number = segment::parse_name(&name);
-        if number.is_some_and(|number| listed.contains(&number)) {
+        let link = linked::parse_name(&name);
+        let number = segment::parse_name(&name).or(link.map(|(number, _)| number));
+        let file = path.join(&name);
+        let of_listed = number.filter(|number| listed.contains(number));
+        if of_listed.is_some_and(|number| store.files.path(number) == file) {
             continue;
         }
-        let file = path.join(&name);
-        if number.is_some_and(ours_to_remove) {
+        if of_listed.is_some() {
+            // The process that copied the segment may have been killed before the name was durable.
+            disk.sync_dir(&path).map_err(failed(Action::Sync, &path))?;
+        }
+        if of_listed.is_some() || number.is_some_and(ours_to_remove) || name.ends_with(DRAFT_SUFFIX)
+        {
             tracing::info!(path = %file.display(), "removed a segment no checkpoint needs");
             disk.remove(&file).map_err(failed(Action::Remove, &file))?;
+            dir.links().removed(dir, &file);
         } else {
             set_aside(dir, shard, &file, &name)?;
         }

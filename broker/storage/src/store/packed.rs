@@ -69,6 +69,7 @@ impl Packing {
             stored_at,
             records,
             framing: Framing::Packed(Box::new(self)),
+            origin: None,
         })
     }
 

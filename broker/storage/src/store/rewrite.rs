@@ -103,7 +103,9 @@ pub(super) fn choose(store: &Store, logs: &[Arc<Log>]) -> Victims {
 /// Lists what to rewrite: the live data of the segments that are given up, and short runs.
 pub(super) fn plan(store: &Store, victims: &Victims) -> Vec<Rewriting> {
     let mut budget = victims.budget;
-    let damaged = store.files.lock().damaged.clone();
+    // Joining would copy the bodies that linked segments have left in place.
+    let mut spared = store.files.linked();
+    spared.extend(&store.files.lock().damaged);
     let mut plan = Vec::new();
     for log in store.all_logs() {
         let state = log.lock();
@@ -115,7 +117,7 @@ pub(super) fn plan(store: &Store, victims: &Victims) -> Vec<Rewriting> {
             plan.extend(Rewriting::new(&log, group.to_vec(), &state));
         }
         let joined = join(&state.runs, |run| {
-            !given_up(run) && !damaged.contains(&run.file)
+            !given_up(run) && !spared.contains(&run.file)
         });
         let bytes: u64 = joined.iter().map(|run| u64::from(run.bytes)).sum();
         if bytes <= budget {
@@ -192,6 +194,7 @@ impl Rewriting {
                     stored_at: frame.header.stored_at,
                     records: frame.records.clone(),
                     framing: Framing::Unchecked,
+                    origin: None,
                 }),
                 (None, Offsets::Spaced(_)) => return Err(malformed),
             }
@@ -224,6 +227,7 @@ pub(super) fn live_parts(frame: &Frame, live: &[Range<u64>]) -> Option<Vec<Batch
             stored_at: frame.header.stored_at,
             records: frame.records.slice(start as usize..end as usize),
             framing: Framing::Checked,
+            origin: None,
         });
     }
     Some(parts)

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use millrace_types::{ShardId, Wall};
 
 use super::index::{self, BLOCK_BYTES, Block};
+use super::linked::LinkTable;
 use super::offsets;
 use super::packed::Packing;
 use super::run::Run;
@@ -33,6 +34,15 @@ pub(super) struct BatchPart {
     pub(super) stored_at: Wall,
     pub(super) records: Bytes,
     pub(super) framing: Framing,
+    /// Where the journal has `records`, if they are to be linked.
+    pub(super) origin: Option<Origin>,
+}
+
+/// A place in a journal file.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Origin {
+    pub(super) file: u64,
+    pub(super) at: u64,
 }
 
 /// Whether the records of a part are known to be split correctly into messages.
@@ -91,7 +101,11 @@ impl Iterator for Frames {
             stored_at: rest.stored_at,
             records: rest.records.split_to(bytes),
             framing: rest.framing.clone(),
+            origin: rest.origin,
         };
+        if let Some(origin) = &mut rest.origin {
+            origin.at += bytes as u64;
+        }
         rest.range.start = cut;
         self.0 = Some(rest);
         Some(frame)
@@ -116,6 +130,8 @@ pub(super) struct SegmentWriter {
     allows_gaps: bool,
     /// Parts that get a frame together.
     group: Vec<BatchPart>,
+    /// Set for a linked segment, before anything is written.
+    pub(super) links: Option<LinkTable>,
 }
 
 /// A run that is being written.
@@ -145,6 +161,7 @@ impl SegmentWriter {
             run: None,
             allows_gaps: version >= segment::VERSION,
             group: Vec::new(),
+            links: None,
         }
     }
 
@@ -152,13 +169,14 @@ impl SegmentWriter {
     pub(super) fn write_header(&mut self, shard: ShardId, version: u32) {
         let number = self.number;
         let header = SegmentHeader { shard, number }.encode(version);
-        self.add(header, Bytes::new());
+        self.add(header, Bytes::new(), None);
     }
 
     /// Size of the segment, with what is not flushed yet. Parts that still wait for others to share
     /// their frame are left out.
     pub(super) fn bytes(&self) -> u64 {
-        self.at + self.pending_bytes
+        let own = self.at + self.pending_bytes;
+        self.links.as_ref().map_or(own, |links| links.bytes)
     }
 
     /// Adds a part to the current run, or begins a run with it. Offsets ascend within a run.
@@ -246,10 +264,8 @@ impl SegmentWriter {
         begun.run.bytes += u32::try_from(bytes.len()).expect("a header") + header.length;
         begun.run.messages += header.count;
         bytes.extend(list.into_iter().flatten());
-        let mut records = parts.into_iter().map(|part| part.records);
-        self.add(bytes, records.next().unwrap_or_default());
-        for records in records {
-            self.add(Vec::new(), records);
+        for part in parts {
+            self.add(std::mem::take(&mut bytes), part.records, part.origin);
         }
     }
 
@@ -263,17 +279,34 @@ impl SegmentWriter {
         } = self.run.take()?;
         let index = index::encode(&blocks, seed);
         run.index_bytes = u32::try_from(index.len()).expect("a segment is bounded");
-        self.add(index, Bytes::new());
+        self.add(index, Bytes::new(), None);
         Some(run)
     }
 
-    fn add(&mut self, header: Vec<u8>, records: Bytes) {
+    fn add(&mut self, header: Vec<u8>, mut records: Bytes, origin: Option<Origin>) {
+        if let Some(links) = &mut self.links {
+            links.push_own(&header);
+            match origin.filter(|origin| origin.file == links.source) {
+                Some(origin) => links.push_linked(&std::mem::take(&mut records), origin.at),
+                None => links.push_own(&records),
+            }
+        }
         let bytes = header.len() as u64 + records.len() as u64;
         if bytes == 0 {
             return;
         }
         self.pending_bytes += bytes;
         self.pending.push((header, records));
+    }
+
+    /// As `flush`, when nothing more is added. A linked segment gets its table.
+    pub(super) fn finish(&mut self) -> Result<(), DiskFailure> {
+        if let Some(links) = &self.links {
+            let table = links.encode();
+            self.pending_bytes += table.len() as u64;
+            self.pending.push((table, Bytes::new()));
+        }
+        self.flush()
     }
 
     /// Passes everything to the disk. Syncs the file after every `sync_every_bytes`.

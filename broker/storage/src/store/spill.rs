@@ -5,8 +5,8 @@
 //! Until `publish`, the rest of the store does not see what was written. An attempt that fails
 //! leaves the store as it was, and the next attempt overwrites its data.
 
-use std::collections::VecDeque;
-use std::ops::Range;
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
@@ -14,15 +14,18 @@ use millrace_types::{LogId, LogIndex};
 
 use super::Store;
 use super::files::Known;
-use super::log::{BodyBatch, Log};
-use super::packed::Packing;
+use super::linked::LinkTable;
+use super::log::Log;
+use super::parts::live_parts;
 use super::rewrite::{self, Rewriting, Victims};
 use super::run::Run;
 use super::segment::{self, SEGMENT_BYTES_MAX, SegmentHeader};
-use super::segment_writer::{BatchPart, Frames, Framing, SegmentWriter};
+use super::segment_writer::{BatchPart, Frames, SegmentWriter};
 use super::thinning::Omitted;
+use crate::checkpoint::Covered;
 use crate::disk::OpenMode;
 use crate::error::{Action, DiskFailure, failed};
+use crate::links::{Linkable, ListedLink};
 
 /// Approximate number of bytes written in one step.
 const STEP_BYTES: u64 = 4 << 20;
@@ -52,9 +55,8 @@ pub(crate) struct Spill {
     victims: Option<Victims>,
     waiting: VecDeque<Task>,
     current: Option<Current>,
-    /// The segment that logs with little to write share.
-    shared: Option<SegmentWriter>,
-    own: Option<SegmentWriter>,
+    linkable: Option<Linkable>,
+    writers: BTreeMap<Target, SegmentWriter>,
     unsynced: VecDeque<SegmentWriter>,
     dir_synced: bool,
     /// The segments to which the spill appends.
@@ -66,6 +68,16 @@ pub(crate) struct Spill {
     pub(super) retired: Vec<u64>,
 }
 
+/// The segment to which a log is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Target {
+    /// The segment that logs with little to write share.
+    Shared,
+    Own(LogId),
+    /// The segment that logs share for their bodies in this journal file.
+    Linked(u64),
+}
+
 enum Task {
     Spill(Arc<Log>),
     Rewrite(Rewriting),
@@ -75,7 +87,7 @@ enum Task {
 struct Current {
     log: Arc<Log>,
     source: Source,
-    owner: Option<LogId>,
+    target: Target,
     replaces: Vec<Run>,
     written: Vec<Run>,
     omitted: Omitted,
@@ -111,16 +123,16 @@ impl Store {
     }
 
     /// Begins to write the bodies that were appended before `cut`.
-    pub(crate) fn begin_spill(&self, cut: Cut, index: LogIndex, effort: Effort) -> Spill {
+    pub(crate) fn begin_spill(&self, cut: Cut, covered: &Covered, effort: Effort) -> Spill {
         let logs = self.all_logs();
         Spill {
-            index,
+            index: covered.index,
             cut,
             victims: (effort == Effort::Full).then(|| rewrite::choose(self, &logs)),
             waiting: logs.into_iter().map(Task::Spill).collect(),
             current: None,
-            shared: None,
-            own: None,
+            linkable: self.dir.links().linkable(&self.dir, covered.term),
+            writers: BTreeMap::new(),
             unsynced: VecDeque::new(),
             dir_synced: false,
             touched: Vec::new(),
@@ -148,14 +160,14 @@ impl Store {
             if spill.current.is_some() {
                 self.write_some(spill, &mut budget)?;
             } else if let Some(task) = spill.waiting.pop_front() {
-                spill.current = begin(task, spill.cut);
+                spill.current = begin(task, spill.cut, spill.linkable.as_ref());
             } else if let Some(victims) = spill.victims.take() {
                 let rewriting = rewrite::plan(self, &victims);
                 spill
                     .waiting
                     .extend(rewriting.into_iter().map(Task::Rewrite));
-            } else if let Some(shared) = spill.shared.take() {
-                spill.retire(shared)?;
+            } else if let Some(target) = spill.writers.keys().next().copied() {
+                spill.retire(target)?;
             } else {
                 return self.finish_names(spill);
             }
@@ -192,14 +204,15 @@ impl Store {
                         // of them.
                         tracing::error!(%error, "a segment is damaged; it is not rewritten");
                         spill.end_run(&current);
-                        return spill.retire_own();
+                        return spill.retire(Target::Own(current.log.id));
                     }
                 },
             };
             let Some(parts) = parts else {
                 current.written.extend(spill.end_run(&current));
+                let own = Target::Own(current.log.id);
                 spill.finish(current);
-                return spill.retire_own();
+                return spill.retire(own);
             };
             for part in parts {
                 let bytes = part.frame_bytes();
@@ -207,7 +220,12 @@ impl Store {
                 part.live()
                     .iter()
                     .for_each(|it| current.omitted.written(it));
-                let writer = self.writer(spill, current.owner)?;
+                let linked = part.origin.map(|origin| Target::Linked(origin.file));
+                if let Some(target) = linked.filter(|target| *target != current.target) {
+                    current.written.extend(spill.end_run(&current));
+                    current.target = target;
+                }
+                let writer = self.writer(spill, current.target)?;
                 writer.push(seed, part)?;
                 let full = writer.bytes() >= SEGMENT_BYTES_MAX;
                 self.stats.segment_bytes.add(bytes);
@@ -216,11 +234,7 @@ impl Store {
                 }
                 if full {
                     current.written.extend(spill.end_run(&current));
-                    let writer = match current.owner {
-                        Some(_) => spill.own.take(),
-                        None => spill.shared.take(),
-                    };
-                    writer.map_or(Ok(()), |writer| spill.retire(writer))?;
+                    spill.retire(current.target)?;
                 }
             }
             if *budget == 0 {
@@ -230,38 +244,32 @@ impl Store {
         }
     }
 
-    /// The writer of the segment for `owner`, or of the shared segment if there is no owner.
     fn writer<'a>(
         &self,
         spill: &'a mut Spill,
-        owner: Option<LogId>,
+        target: Target,
     ) -> Result<&'a mut SegmentWriter, DiskFailure> {
-        let there = match owner {
-            Some(_) => spill.own.is_some(),
-            None => spill.shared.is_some(),
-        };
-        if !there {
-            let writer = self.open_writer(spill, owner)?;
-            match owner {
-                Some(_) => spill.own = Some(writer),
-                None => spill.shared = Some(writer),
-            }
+        if !spill.writers.contains_key(&target) {
+            let writer = self.open_writer(spill, target)?;
+            spill.writers.insert(target, writer);
         }
-        let writer = match owner {
-            Some(_) => spill.own.as_mut(),
-            None => spill.shared.as_mut(),
-        };
-        Ok(writer.expect("opened above"))
+        Ok(spill.writers.get_mut(&target).expect("opened above"))
     }
 
-    fn open_writer(
-        &self,
-        spill: &mut Spill,
-        owner: Option<LogId>,
-    ) -> Result<SegmentWriter, DiskFailure> {
+    fn open_writer(&self, spill: &mut Spill, target: Target) -> Result<SegmentWriter, DiskFailure> {
+        let (owner, source) = match target {
+            Target::Shared => (None, None),
+            Target::Own(log) => (Some(log), None),
+            Target::Linked(file) => (None, Some(file)),
+        };
         let (number, before) = {
             let mut state = self.files.lock();
-            match state.growing(owner, |number| !spill.has_touched(number)) {
+            let untouched = |number| !spill.has_touched(number);
+            let growing = match source {
+                Some(_) => None,
+                None => state.growing(owner, &self.files.sources(), untouched),
+            };
+            match growing {
                 Some((number, bytes)) => (number, Some(bytes)),
                 None => {
                     state.next += 1;
@@ -276,6 +284,12 @@ impl Store {
             before,
             bytes: before.unwrap_or(0),
         });
+        // If the journal has given the file up meanwhile, the bodies are copied.
+        let keep = |file: &u64| (self.dir.links()).add(*file, &self.files.link_path(number, *file));
+        let source = source.filter(keep);
+        if source.is_some() {
+            self.files.set_source(number, source);
+        }
         let path = self.files.path(number);
         let (disk, directory) = (self.dir.disk(), self.files.directory());
         let mode = match before {
@@ -297,6 +311,7 @@ impl Store {
             Some(_) | None => allowed,
         };
         let mut writer = SegmentWriter::new((file, path), number, before.unwrap_or(0), version);
+        writer.links = source.map(LinkTable::new);
         if before.is_none() {
             writer.write_header(shard, version);
         }
@@ -306,14 +321,15 @@ impl Store {
     /// Applies the spill, once the checkpoint is durable: readers find the bodies on disk, and
     /// their memory is freed. Returns the segments that have to be removed, because they are no
     /// longer listed.
-    pub(crate) fn publish(&self, spill: Spill) -> Vec<u64> {
+    pub(crate) fn publish(self: &Arc<Self>, spill: Spill) -> Vec<u64> {
         let mut grown = 0;
         {
             let mut files = self.files.lock();
             for touched in &spill.touched {
                 grown += touched.bytes - touched.before.unwrap_or(0);
                 let (bytes, owner) = (touched.bytes, touched.owner);
-                let closed = bytes >= SEGMENT_BYTES_MAX;
+                let is_linked = self.files.source(touched.number).is_some();
+                let closed = is_linked || bytes >= SEGMENT_BYTES_MAX;
                 files.known.insert(
                     touched.number,
                     Known {
@@ -323,6 +339,9 @@ impl Store {
                     },
                 );
             }
+        }
+        for touched in &spill.touched {
+            self.note_listed(touched.number, touched.bytes);
         }
         self.disk_bytes.fetch_add(grown, Ordering::Relaxed);
         let mut idle = Vec::new();
@@ -365,6 +384,20 @@ impl Store {
         spill.retired
     }
 
+    /// Makes a segment of the checkpoint in force known to the directory's links, if it is linked.
+    pub(super) fn note_listed(self: &Arc<Self>, number: u64, bytes: u64) {
+        if let Some(source) = self.files.source(number) {
+            let store = Arc::downgrade(self);
+            let segment = ListedLink {
+                store,
+                number,
+                bytes,
+            };
+            let path = self.files.link_path(number, source);
+            self.dir.links().listed(source, path, segment);
+        }
+    }
+
     /// Removes a segment that the checkpoint in force does not list.
     pub(crate) fn remove_segment(&self, number: u64) -> Result<(), DiskFailure> {
         let bytes = self.files.remove(number)?;
@@ -385,7 +418,8 @@ impl Store {
                     }
                 }
                 None => {
-                    if disk.remove(&path).is_err() {
+                    let is_left = |error: io::Error| error.kind() != io::ErrorKind::NotFound;
+                    if disk.remove(&path).is_err_and(is_left) {
                         // The next checkpoint removes the file.
                         let (bytes, owner, closed) = (0, touched.owner, true);
                         let known = Known {
@@ -394,6 +428,9 @@ impl Store {
                             closed,
                         };
                         self.files.lock().known.insert(touched.number, known);
+                    } else {
+                        self.files.set_source(touched.number, None);
+                        self.dir.links().removed(&self.dir, &path);
                     }
                 }
             }
@@ -407,11 +444,7 @@ impl Spill {
     }
 
     fn end_run(&mut self, current: &Current) -> Option<Run> {
-        match current.owner {
-            Some(_) => self.own.as_mut(),
-            None => self.shared.as_mut(),
-        }
-        .and_then(SegmentWriter::end_run)
+        self.writers.get_mut(&current.target)?.end_run()
     }
 
     fn finish(&mut self, current: Current) {
@@ -423,14 +456,12 @@ impl Spill {
         });
     }
 
-    fn retire_own(&mut self) -> Result<(), DiskFailure> {
-        let own = self.own.take();
-        own.map_or(Ok(()), |writer| self.retire(writer))
-    }
-
-    /// Ends writing to a segment. The next step syncs it.
-    fn retire(&mut self, mut writer: SegmentWriter) -> Result<(), DiskFailure> {
-        writer.flush()?;
+    /// Ends writing to a segment, if one is open. The next step syncs it.
+    fn retire(&mut self, target: Target) -> Result<(), DiskFailure> {
+        let Some(mut writer) = self.writers.remove(&target) else {
+            return Ok(());
+        };
+        writer.finish()?;
         for touched in &mut self.touched {
             if touched.number == writer.number {
                 touched.bytes = writer.bytes();
@@ -442,16 +473,21 @@ impl Spill {
 }
 
 /// Prepares a task; `None` if there is nothing to write.
-fn begin(task: Task, cut: Cut) -> Option<Current> {
-    let own = |log: &Log, bytes| (bytes >= OWN_BYTES_MIN).then_some(log.id);
+fn begin(task: Task, cut: Cut, linkable: Option<&Linkable>) -> Option<Current> {
+    let target = |log: &Log, bytes| match bytes >= OWN_BYTES_MIN {
+        true => Target::Own(log.id),
+        false => Target::Shared,
+    };
     match task {
         Task::Spill(log) => {
-            let parts = live_parts(&log, cut);
+            let parts = live_parts(&log, cut.0, linkable);
             let bytes: u64 = parts.iter().map(BatchPart::frame_bytes).sum();
             let offsets = parts.first()?.range.start..parts.last()?.range.end;
             let omitted = Omitted::new(&log.lock(), offsets);
+            // Bodies that are not linked stay in the run of their neighbours.
+            let linked = parts.iter().find_map(|part| part.origin);
             Some(Current {
-                owner: own(&log, bytes),
+                target: linked.map_or(target(&log, bytes), |origin| Target::Linked(origin.file)),
                 log,
                 omitted,
                 source: Source::Memory(parts.into_iter().flat_map(BatchPart::frames)),
@@ -463,7 +499,7 @@ fn begin(task: Task, cut: Cut) -> Option<Current> {
             let offsets = rewriting.runs.front()?.first..rewriting.runs.back()?.end;
             let omitted = Omitted::new(&rewriting.log.lock(), offsets);
             Some(Current {
-                owner: own(&rewriting.log, rewriting.bytes),
+                target: target(&rewriting.log, rewriting.bytes),
                 log: Arc::clone(&rewriting.log),
                 replaces: rewriting.runs.iter().copied().collect(),
                 source: Source::Disk(rewriting),
@@ -472,46 +508,4 @@ fn begin(task: Task, cut: Cut) -> Option<Current> {
             })
         }
     }
-}
-
-/// The live records of a log that were appended before `cut`.
-fn live_parts(log: &Log, cut: Cut) -> Vec<BatchPart> {
-    let batches: Vec<(Arc<BodyBatch>, Vec<Range<u64>>)> = {
-        let state = log.lock();
-        let all = state.batches.values().map(|resident| &resident.batch);
-        all.filter(|batch| batch.epoch <= cut.0)
-            .map(|batch| (Arc::clone(batch), state.discarded.gaps(batch.range())))
-            .collect()
-    };
-    let mut parts = Vec::new();
-    for (batch, ranges) in batches {
-        if batch.is_packed {
-            let (all, live) = (batch.range(), ranges);
-            parts.extend(Packing { all, live }.part(batch.stored_at, batch.records.clone()));
-            continue;
-        }
-        for range in ranges {
-            // A batch that cannot be split is kept whole, so that nothing is lost. This should not
-            // happen, as the caller of `append` has checked the framing.
-            let (range, records) = match batch.slice(range.clone()) {
-                Ok(records) => (range, records),
-                Err(_) => (batch.range(), batch.records.clone()),
-            };
-            let whole = range == batch.range();
-            parts.push(BatchPart {
-                range,
-                stored_at: batch.stored_at,
-                records,
-                // Cutting a part out of a batch checks the framing of all records.
-                framing: match whole {
-                    true => Framing::Unchecked,
-                    false => Framing::Checked,
-                },
-            });
-            if whole {
-                break;
-            }
-        }
-    }
-    parts
 }

@@ -102,6 +102,7 @@ fn present(store: &Store, log: LogId) -> Vec<u64> {
 mod backup;
 mod crashes;
 mod index;
+mod linking;
 mod memory;
 mod packed;
 mod rewriting;

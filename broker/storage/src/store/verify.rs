@@ -40,11 +40,14 @@ impl Store {
     /// has been removed in the meantime is no error.
     pub(crate) fn verify_segment(&self, number: u64) -> Result<(), ReadError> {
         let (path, shard) = (self.files.path(number), self.shard);
-        let check = || {
-            let file = self.files.open(number)?;
-            SegmentHeader { shard, number }.check(&*file, &path)
+        let is_known = || self.files.lock().known.contains_key(&number);
+        // Opening a linked segment verifies its table.
+        let file = match self.files.open_anew(number) {
+            Ok(file) => file,
+            Err(error) => return if is_known() { Err(error) } else { Ok(()) },
         };
-        let result = match check() {
+        let header = SegmentHeader { shard, number };
+        let result = match header.check(&*file, &path) {
             Ok(_) => Ok(()),
             Err(OpenError::Corrupt { path, at, kind }) => {
                 Err(ReadError::Corrupt { path, at, kind })
@@ -65,8 +68,7 @@ impl Store {
             }),
             Err(_) => Ok(()),
         };
-        let is_known = self.files.lock().known.contains_key(&number);
-        if is_known { result } else { Ok(()) }
+        if is_known() { result } else { Ok(()) }
     }
 
     /// True if the run is still part of its log.

@@ -67,7 +67,7 @@ pub(super) fn options() -> JournalOptions {
         batch_records_max: 16,
         batch_bytes_max: 4 << 10,
         queued_bytes_max: 64 << 10,
-        spare_files_max: 2,
+        ..JournalOptions::default()
     }
 }
 

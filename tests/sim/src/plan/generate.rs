@@ -35,7 +35,7 @@ const PARTS: [&str; 3] = ["journal/", "shards/", "/"];
 pub fn plan(seed: u64) -> Plan {
     let mut random = Random::new(seed);
     let schedule = random.bits();
-    let node = node(&mut random);
+    let node = node(seed, &mut random);
     let objects = objects(&mut random);
     let mix = Mix::new(&mut random);
     let count = random.within(STEPS.0, STEPS.1);
@@ -133,6 +133,12 @@ pub const fn has_groups(seed: u64) -> bool {
     groups::has_groups(seed)
 }
 
+/// Whether checkpoints write linked segments in this plan.
+#[must_use]
+pub const fn links(seed: u64) -> bool {
+    seed % 5 < 3
+}
+
 /// Whether messages are parked in this plan.
 #[must_use]
 pub fn parks(seed: u64) -> bool {
@@ -145,8 +151,9 @@ pub fn starts_later(seed: u64) -> bool {
     features::uses(seed, Feature::LaterStarts)
 }
 
-fn node(random: &mut Random) -> NodeShape {
+fn node(seed: u64, random: &mut Random) -> NodeShape {
     NodeShape {
+        links: links(seed),
         shards: *random.pick(&[2, 2, 3, 4]),
         workers: *random.pick(&[1, 1, 2, 3]),
         journal_file_bytes: *random.pick(&[16 << 10, 16 << 10, 32 << 10, 64 << 10]),

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use millrace_node::{Alone, Broker, Network, NodeOptions, StartError};
-use millrace_storage::{Crash, Fault, JournalOptions, Operation};
+use millrace_storage::{Crash, Fault, JournalOptions, LinkOptions, Operation};
 
 use super::{EndOfRun, STARTS_MAX, World};
 use crate::client::{Client, NodeContext};
@@ -396,6 +396,10 @@ fn options(shape: &NodeShape) -> NodeOptions {
         journal: JournalOptions {
             file_bytes: shape.journal_file_bytes,
             batch_records_max: shape.batch_records_max,
+            links: match shape.links {
+                true => LinkOptions::ALWAYS,
+                false => LinkOptions::NEVER,
+            },
             ..JournalOptions::default()
         },
         ..NodeOptions::new(PathBuf::from(DATA_DIR))

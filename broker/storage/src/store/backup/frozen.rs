@@ -239,6 +239,7 @@ fn parts_of(batch: &BodyBatch, live: &[Range<u64>]) -> Option<Vec<BatchPart>> {
             stored_at: batch.stored_at,
             records: batch.slice(range.clone()).ok()?,
             framing: Framing::Unchecked,
+            origin: None,
         })
     };
     live.iter().map(part).collect()

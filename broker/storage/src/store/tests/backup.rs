@@ -144,3 +144,24 @@ fn everything(export: &CutExport) -> Vec<FrameChunk> {
 fn restore(export: &CutExport) -> Replica {
     Replica::restored(export.outline(), &everything(export))
 }
+
+#[test]
+fn a_snapshot_and_a_backup_have_the_bodies_of_linked_segments() {
+    let disk = MemoryDisk::new();
+    let mut node = linking::Node::new(&disk);
+    node.stream(6).unwrap();
+    assert!(node.links(0).len() > 3);
+    let replica = Replica {
+        disk,
+        dir: node.dir.clone(),
+        store: Arc::clone(&node.stores[0]),
+        steps: checkpointer(),
+        index: 0,
+    };
+    let expected = present(&replica.store, LOG);
+
+    for copy in [replica.sent(), restore(&replica.export())] {
+        assert_eq!(present(&copy.store, LOG), expected);
+        copy.scrub();
+    }
+}

@@ -12,7 +12,7 @@ const FREE_BYTES_MIN: u64 = 500_000;
 
 fn steps(dir: &DataDir) -> Steps {
     let (routine, handle) = Checkpointer::new(Box::new(|failure| panic!("{failure}")));
-    let routine = routine.with_reserve(
+    let routine = routine.with_directory(
         dir,
         ReserveOptions {
             bytes: RESERVE_BYTES,
@@ -142,7 +142,7 @@ fn a_large_state_and_the_reserve_are_synced_in_small_steps() {
         bytes: 5 * SYNC_EVERY_BYTES,
         free_bytes_min: 0,
     };
-    let steps = Steps(RefCell::new(routine.with_reserve(&dir, options)), handle);
+    let steps = Steps(RefCell::new(routine.with_directory(&dir, options)), handle);
     let before = syncs(Area::Other);
 
     let state = Box::new(|| Bytes::from(vec![1; in_memory(5 * SYNC_EVERY_BYTES)]));
