@@ -2,6 +2,7 @@
 //! message bodies.
 
 pub(crate) mod bodies;
+mod buffers;
 pub(crate) mod checkpoint_plan;
 pub(crate) mod loading;
 pub(crate) mod readers;
@@ -16,6 +17,7 @@ use std::time::Instant;
 use millrace_storage::{CheckpointerHandle, DataDir, JournalHandle, NextFile};
 use tokio::sync::Semaphore;
 
+use buffers::BufferPool;
 use loading::LOADS_MAX;
 use readers::Readers;
 
@@ -30,6 +32,7 @@ pub(crate) struct LocalDisk {
     pub(crate) readers: Arc<Readers>,
     /// Bounds concurrent reads of the journal for followers.
     pub(crate) loads: Semaphore,
+    buffers: BufferPool,
     look: Look,
 }
 
@@ -56,6 +59,7 @@ impl LocalDisk {
             checkpointer,
             readers: Arc::new(readers),
             loads: Semaphore::new(LOADS_MAX),
+            buffers: BufferPool::default(),
             look: Look {
                 start: now,
                 looked: AtomicU64::new(0),

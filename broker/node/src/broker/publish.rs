@@ -236,7 +236,7 @@ impl Broker {
         };
         // Copy the records: they may be a slice of a large receive buffer, which would stay in
         // memory as long as one of the messages.
-        let body = Bytes::copy_from_slice(&batch.records);
+        let body = self.node.copy_body(&batch.records);
         self.propose_publish(Proposal {
             shard,
             command: Command::Publish {
