@@ -118,6 +118,9 @@ enum ClusterVerb {
     /// List the shards: leader, replicas and how far each replica lags behind
     #[command(after_help = EXIT_CODES)]
     Shards(nodes::ListArgs),
+    /// Raise the number of shards; new queues and partitions go to the emptiest ones
+    #[command(after_help = EXIT_CODES)]
+    SetShards(nodes::SetShardsArgs),
     /// Prepare a node to be stopped: move its leaderships to other nodes and wait
     #[command(after_help = EXIT_CODES)]
     Drain(nodes::DrainArgs),
@@ -302,6 +305,7 @@ impl ClusterCommand {
             ClusterVerb::Export(args) => export::run(args).await,
             ClusterVerb::Nodes(args) => nodes::nodes(args).await,
             ClusterVerb::Shards(args) => nodes::shards(args).await,
+            ClusterVerb::SetShards(args) => nodes::set_shards(args).await,
             ClusterVerb::CanStop(args) => nodes::can_stop(args).await,
             ClusterVerb::Drain(args) => nodes::drain(args).await,
             ClusterVerb::Undrain(args) => nodes::undrain(args).await,
@@ -375,6 +379,7 @@ impl ClusterCommand {
             | ClusterVerb::Cordon(args)
             | ClusterVerb::Uncordon(args)
             | ClusterVerb::Forget(args) => control(&mut args.port),
+            ClusterVerb::SetShards(args) => control(&mut args.port),
             ClusterVerb::Transfer(args) => control(&mut args.port),
             ClusterVerb::Move(args) => control(&mut args.port),
             ClusterVerb::Backup(args) => args.port().map_or((PortOptions::None, None), control),

@@ -72,6 +72,17 @@ pub(crate) struct DrainArgs {
     wait: Duration,
 }
 
+/// Options of `millrace set-shards`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct SetShardsArgs {
+    /// Number of shards for queues and topics without a replication of their own. It can never be
+    /// lowered again
+    #[arg(value_name = "N")]
+    shards: u32,
+    #[command(flatten)]
+    pub(crate) port: ControlPort,
+}
+
 /// Options of `millrace transfer`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct TransferArgs {
@@ -202,7 +213,9 @@ pub(crate) async fn shards(args: ListArgs) -> Result<(), Failure> {
         let shards: Vec<Value> = answer.shards.iter().map(shard_value).collect();
         return output::text(&format!("{:#}", Value::Array(shards)));
     }
-    const HEAD: [&str; 7] = ["SHARD", "NODE", "ROLE", "LAG", "TERM", "APPLIED", "STATE"];
+    const HEAD: [&str; 8] = [
+        "SHARD", "NODE", "ROLE", "LAG", "TERM", "APPLIED", "STATE", "FOR",
+    ];
     let rows = answer.shards.iter().flat_map(shard_rows);
     output::text(&table(&HEAD, &rows.collect::<Vec<_>>()))
 }
@@ -229,9 +242,19 @@ fn shard_rows(shard: &Shard) -> Vec<Vec<String>> {
             shard.term.to_string(),
             shard.applied.to_string(),
             word.to_owned(),
+            purpose(shard),
         ]
     };
     shard.members.iter().map(row).collect()
+}
+
+/// What a shard holds. `set-shards` counts those for `any` queue or topic.
+fn purpose(shard: &Shard) -> String {
+    match (shard.shard, shard.own_replication) {
+        (0, _) => "catalogue".to_owned(),
+        (_, 0) => "any".to_owned(),
+        (_, replication) => format!("replication={replication}"),
+    }
 }
 
 fn role(shard: &Shard, member: &ShardMember) -> &'static str {
@@ -259,6 +282,7 @@ fn shard_value(shard: &Shard) -> Value {
         "last": shard.last,
         "applied": shard.applied,
         "changing": shard.changing,
+        "own_replication": (shard.own_replication > 0).then_some(shard.own_replication),
         "members": shard.members.iter().map(member).collect::<Vec<_>>(),
     })
 }
@@ -367,6 +391,15 @@ impl NodeArgs {
         let failed = |error| self.port.failed(&format!("cannot {verb}"), &error);
         outcome.map(|_| ()).map_err(failed)
     }
+}
+
+/// Runs `millrace set-shards`.
+pub(crate) async fn set_shards(args: SetShardsArgs) -> Result<(), Failure> {
+    let SetShardsArgs { shards, port } = args;
+    let set = port.open()?.set_shards(shards).await;
+    set.map_err(|error| port.failed("cannot set the number of shards", &error))?;
+    tell::line(format_args!("the cluster has {shards} shards"));
+    Ok(())
 }
 
 /// Runs `millrace transfer`.

@@ -123,7 +123,7 @@ pub(crate) struct Args {
     /// volume was restored from a snapshot
     #[arg(long, value_name = "ID", env = "MILLRACE_VOLUME_ID")]
     volume_id: Option<String>,
-    /// Number of data shards; used only when the data directory is created
+    /// Number of data shards of a new cluster; `millrace set-shards` raises it later
     #[arg(
         long,
         value_name = "N",

@@ -9,7 +9,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-use crate::rules::{between, bytes_from, form, processors, same};
+use crate::rules::{between, bytes_from, form, only_raised, processors, same};
 use crate::{Cpu, Size, Span};
 
 mod auth;
@@ -203,8 +203,9 @@ pub struct BrokerClusterSpec {
     /// condition `Ready` has the value. Default: the cluster waits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recover: Option<Recover>,
-    /// The backup that the cluster begins with; its shards count instead of `config.shards`. Has no
-    /// effect on a cluster that was founded already. Default: the cluster begins empty.
+    /// The backup that the cluster begins with; it brings its shards, and a higher `config.shards`
+    /// adds more. Has no effect on a cluster that was founded already. Default: the cluster begins
+    /// empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
     /// Whether the operator carries out changes of this resource. Queues and topics are updated in
@@ -276,12 +277,14 @@ pub struct Amounts {
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BrokerConfig {
-    /// Number of data shards, among which queues and partitions are distributed. 2 to 256, default
-    /// 4. Cannot be changed.
-    #[serde(default = "shards")]
+    /// Number of data shards, among which queues and partitions are distributed. 2 to 256. Can be
+    /// raised without a restart, but not lowered. Default: 18 for a new cluster; an existing or
+    /// restored one keeps its number.
+    // The schema has no default: the API server would write it into existing clusters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 2, max = 256))]
-    #[x_kube(validation = same("shards"))]
-    pub shards: u32,
+    #[x_kube(validation = only_raised("shards"))]
+    pub shards: Option<u32>,
     /// Number of replicas of each shard, each on another broker. With fewer brokers, every broker
     /// has one. 1 to 5, default 3. Cannot be changed.
     #[serde(default = "replication")]
@@ -353,10 +356,6 @@ fn one() -> i32 {
     1
 }
 
-fn shards() -> u32 {
-    4
-}
-
 fn replication() -> u32 {
     3
 }
@@ -401,7 +400,7 @@ impl Default for BrokerClusterSpec {
 impl Default for BrokerConfig {
     fn default() -> Self {
         Self {
-            shards: shards(),
+            shards: None,
             replication: replication(),
             log: log(),
         }

@@ -55,6 +55,7 @@ pub use common::{ClusterRef, Dedup, DeletionPolicy, Durability, QueueRef, Source
 pub use documents::BYTES_MAX as FILE_BYTES_MAX;
 pub use encoding::{EncodingError, decode};
 pub use log_filter::{LogFilterError, log_filter};
+pub use millrace_types::{GROWTH_LEVEL, SHARDS_DEFAULT, SHARDS_MAX};
 pub use quantity::Quantity;
 pub use queue::{
     Backoff, Binding, DeadLetter, DeadLetterLimits, Delivery, Expiry, ExpiryAction, HeaderMatch,

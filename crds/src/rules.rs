@@ -22,6 +22,11 @@ pub(crate) fn same(field: &str) -> Rule {
     Rule::new("self == oldSelf").message(format!("{field} cannot be changed").as_str())
 }
 
+/// Rule: the number cannot be lowered.
+pub(crate) fn only_raised(field: &str) -> Rule {
+    Rule::new("self >= oldSelf").message(format!("{field} can be raised, but not lowered").as_str())
+}
+
 /// Rule: a duration from `min` to `max`, both included. It checks the form, too, because the API
 /// server prints the message of a rule, but only the bare pattern of a schema.
 pub(crate) fn between(min: &str, max: &str) -> Rule {

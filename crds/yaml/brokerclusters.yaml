@@ -205,7 +205,6 @@ spec:
                 type: object
               config:
                 default:
-                  shards: 4
                   replication: 3
                   log: info
                 description: Settings of the broker itself.
@@ -236,16 +235,16 @@ spec:
                     - message: replication cannot be changed
                       rule: self == oldSelf
                   shards:
-                    default: 4
                     description: |-
-                      Number of data shards, among which queues and partitions are distributed. 2 to 256, default
-                      4. Cannot be changed.
+                      Number of data shards, among which queues and partitions are distributed. 2 to 256. Can be
+                      raised without a restart, but not lowered. Default: 18 for a new cluster; an existing or
+                      restored one keeps its number.
                     maximum: 256.0
                     minimum: 2.0
                     type: integer
                     x-kubernetes-validations:
-                    - message: shards cannot be changed
-                      rule: self == oldSelf
+                    - message: shards can be raised, but not lowered
+                      rule: self >= oldSelf
                 type: object
               image:
                 description: |-
@@ -299,7 +298,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                          as many as the memory of a broker allows, at least 4096.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -343,7 +342,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                          as many as the memory of a broker allows, at least 4096.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -434,7 +433,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                          as many as the memory of a broker allows, at least 4096.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -536,7 +535,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                          as many as the memory of a broker allows, at least 4096.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -586,7 +585,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                          as many as the memory of a broker allows, at least 4096.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -633,7 +632,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                          as many as the memory of a broker allows, at least 4096.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -672,7 +671,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                          as many as the memory of a broker allows, at least 4096.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -731,7 +730,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                          as many as the memory of a broker allows, at least 4096.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -1574,8 +1573,9 @@ spec:
                   rule: "!has(self.limits.memory) || !has(self.requests.memory) || quantity(string(self.requests.memory)).compareTo(quantity(string(self.limits.memory))) <= 0"
               restore:
                 description: |-
-                  The backup that the cluster begins with; its shards count instead of `config.shards`. Has no
-                  effect on a cluster that was founded already. Default: the cluster begins empty.
+                  The backup that the cluster begins with; it brings its shards, and a higher `config.shards`
+                  adds more. Has no effect on a cluster that was founded already. Default: the cluster begins
+                  empty.
                 properties:
                   backup:
                     default: latest
@@ -3383,6 +3383,12 @@ spec:
                 description: Label selector of the pods, for the scale subresource.
                 maxLength: 512
                 type: string
+              shards:
+                description: |-
+                  Number of data shards in effect, without those for queues and topics with a replication of
+                  their own. Absent until brokers of version 0.3.0 or later have reported it.
+                format: int32
+                type: integer
               sharedSubscriptions:
                 description: |-
                   The backlog of the shared subscriptions of MQTT. Absent without `spec.listeners.mqtt`, and

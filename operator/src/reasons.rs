@@ -363,6 +363,9 @@ reasons! {
     RESTORE_IGNORED = "RestoreIgnored", [WARNING],
         "`spec.restore` has no effect, because the cluster was founded before.",
         "Remove it, or restore to a new BrokerCluster with new claims.";
+    SHARDS_UNCHANGED = "ShardsUnchanged", [WARNING],
+        "The cluster has another number of shards than `spec.config.shards`, and keeps it.",
+        "Set the number that the message names, or finish the upgrade to feature level 4.";
     HELD = "Held", [READY],
         "The cluster was restored with `hold`: deliveries, expiry, retention and backups are \
          stopped.",

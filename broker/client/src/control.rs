@@ -13,7 +13,8 @@ use millrace_proto::v1::cluster_client::ClusterClient;
 use millrace_proto::v1::{
     ApplyTopologyRequest, ApplyTopologyResponse, BlockersResponse, MetadataRequest,
     MetadataResponse, MoveReplicaRequest, NodeRequest, NodesRequest, NodesResponse,
-    OrderedResponse, SetReplicationRequest, ShardsRequest, ShardsResponse, TransferLeaderRequest,
+    OrderedResponse, SetReplicationRequest, SetShardsRequest, ShardsRequest, ShardsResponse,
+    TransferLeaderRequest,
 };
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Code, Request};
@@ -306,6 +307,18 @@ impl Control {
         let ask = |route: Route| {
             let request = self.request(asked);
             async move { rpc(&route).set_replication(request).await }
+        };
+        self.client.call(None, Duration::ZERO, ask).await
+    }
+
+    /// Raises the number of data shards for queues and topics without a replication of their own.
+    ///
+    /// # Errors
+    /// When the server refuses the call or the token, or no server can be reached.
+    pub async fn set_shards(&self, shards: u32) -> Result<OrderedResponse, Error> {
+        let ask = |route: Route| {
+            let request = self.request(SetShardsRequest { shards });
+            async move { rpc(&route).set_shards(request).await }
         };
         self.client.call(None, Duration::ZERO, ask).await
     }

@@ -13,6 +13,7 @@ mod clients;
 mod compile;
 mod declared;
 mod exchanges;
+mod growth;
 mod history;
 mod index;
 mod objects;
@@ -40,7 +41,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use millrace_types::{
     Address, BACKUP_LEVEL, CLIENT_OBJECTS_LEVEL, DIRECTORY_LEVEL, EXCHANGES_LEVEL, ErrorCode,
-    LogId, LogIndex, RESTORE_LEVEL, RULES_LEVEL, Refusal, ShardId, Stamp, Wall,
+    GROWTH_LEVEL, LogId, LogIndex, RESTORE_LEVEL, RULES_LEVEL, Refusal, ShardId, Stamp, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -123,7 +124,7 @@ pub enum CatalogueCommand {
         revision: u64,
     },
     /// Sets the number of data shards with which the cluster is founded; their ids start at 1. More
-    /// are added when an object needs another shard class.
+    /// are added by `SetShards`, and when an object needs another shard class.
     Init {
         /// Number of data shards, at least 1.
         data_shards: u32,
@@ -200,6 +201,11 @@ pub enum CatalogueCommand {
     },
     /// Ends the hold of a restored cluster. Does nothing if there is none.
     Resume,
+    /// Adds data shards of the ordinary class until there are this many. Nothing moves to them.
+    SetShards {
+        /// Number of ordinary data shards; not less than the present one.
+        shards: u32,
+    },
 }
 
 numbered! { enum CatalogueCommand {
@@ -247,9 +253,28 @@ impl CatalogueCommand {
                 level: BACKUP_LEVEL,
                 field: "resuming a restored cluster",
             }),
+            Self::SetShards { .. } => Some(growth::RAISING),
+            Self::Roster(command) if matches!(**command, RosterCommand::NoteAbsent { .. }) => {
+                Some(Needs {
+                    level: GROWTH_LEVEL,
+                    field: "avoiding absent nodes",
+                })
+            }
             _ => by_client,
         };
         Parts::of(self).needs().max(by_client).max(listing)
+    }
+
+    /// True if the command may choose shards for new logs, or add shards.
+    #[must_use]
+    pub const fn places(&self) -> bool {
+        matches!(
+            self,
+            Self::ApplyTopology { .. }
+                | Self::Declare { .. }
+                | Self::Redeclare { .. }
+                | Self::SetShards { .. }
+        )
     }
 }
 
@@ -343,6 +368,7 @@ impl Catalogue {
             CatalogueCommand::FileApplied { digest } => Ok(self.topology.note_file(*digest)),
             CatalogueCommand::Resume => Ok(self.resume(now)),
             CatalogueCommand::Init { data_shards } => self.init(*data_shards),
+            CatalogueCommand::SetShards { shards } => self.set_shards(*shards),
             CatalogueCommand::BeginAnew { at } => {
                 self.begin_anew(*at);
                 Ok(true)
@@ -456,21 +482,6 @@ impl Catalogue {
             return Err(Refusal::new(ErrorCode::ShardUnavailable, message));
         }
         Ok(())
-    }
-
-    /// The data shards of a class, in order of their ids.
-    fn shards_of(&self, class: ShardClass) -> impl Iterator<Item = ShardId> {
-        let all = (1..=self.topology.data_shards).map(ShardId::new);
-        all.filter(move |shard| self.roster.class_of(*shard) == class)
-    }
-
-    /// Adds a data shard; the caller has checked the limit. The nodes of its replicas are chosen
-    /// later.
-    fn add_shard(&mut self, class: ShardClass) -> ShardId {
-        self.topology.data_shards = self.topology.data_shards.saturating_add(1);
-        let shard = ShardId::new(self.topology.data_shards);
-        Arc::make_mut(&mut self.roster).add_shard(shard, class);
-        shard
     }
 
     fn shard_configured(&mut self, shard: ShardId, revision: u64) -> Result<bool, Refusal> {

@@ -48,6 +48,9 @@ use link::HomeLink;
 /// Upper bound of the shards that hold sessions; they are the first data shards. A node keeps a
 /// call open for each of them, and a message with QoS 1 or 2 is offered to each.
 const HOME_SHARDS_MAX: u32 = 16;
+/// Up to this many founding shards all hold sessions; of more, only one in this many. So the
+/// default number of shards does not make each message dearer.
+const SHARDS_PER_HOME: u32 = 4;
 /// Memory of a node for the messages that wait in mailboxes, unless a quarter of its memory for
 /// bodies is less. Beyond it, the oldest are evicted.
 const FETCHED_BYTES_MAX: u64 = 128 << 20;
@@ -73,7 +76,7 @@ impl Node {
     /// Number of the shards that hold sessions. Shards that were added after the founding hold
     /// none.
     pub(crate) fn home_shards_len(&self) -> u32 {
-        self.disk.data_dir.data_shards().min(HOME_SHARDS_MAX)
+        homes_of(self.disk.data_dir.data_shards())
     }
 
     pub(crate) fn home_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
@@ -147,6 +150,12 @@ impl Node {
     }
 }
 
+/// Number of homes among the founding shards. Stored sessions depend on this function.
+fn homes_of(founding_shards: u32) -> u32 {
+    let homes = (founding_shards / SHARDS_PER_HOME).clamp(SHARDS_PER_HOME, HOME_SHARDS_MAX);
+    homes.min(founding_shards)
+}
+
 /// Stored sessions depend on this function, so it must never change.
 fn home_among(data_shards: u32, exchange: &Address, client_id: &str) -> ShardId {
     let parts = [exchange.namespace(), "/", exchange.name(), "/", client_id];
@@ -174,6 +183,12 @@ mod tests {
         // Computed with another implementation of CRC-32C.
         let homes = [(4, "a"), (7, "sensor-17"), (16, "é"), (200, "sensor-18")];
         assert_eq!(homes.map(|(shards, id)| home(shards, id)), [4, 7, 14, 10]);
+    }
+
+    #[test]
+    fn the_number_of_homes_never_changes() {
+        let homes = [2, 4, 18, 32, 64, 256].map(homes_of);
+        assert_eq!(homes, [2, 4, 4, 8, 16, 16]);
     }
 
     #[test]

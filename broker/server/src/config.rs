@@ -67,7 +67,7 @@ pub struct Config {
     /// File with the id of the volume, for a node that gets the id only after its start. The node
     /// waits a while for the content if the file exists and is empty.
     pub volume_id_file: Option<PathBuf>,
-    /// Number of data shards.
+    /// Number of data shards of a new cluster.
     pub shards: u32,
     /// Number of threads that own the shards; `None` takes half of the cores.
     pub workers: Option<usize>,
@@ -211,10 +211,12 @@ pub enum EmptyTopology {
 
 /// A new broker fills its journal files with zeros, so small ones let it start sooner.
 const LOCAL_JOURNAL_FILE_BYTES: u64 = 8 << 20;
+/// With few shards, a new broker creates few files.
+const LOCAL_SHARDS: u32 = 4;
 
 impl Config {
-    /// Default configuration for a data directory, with free loopback ports and small journal
-    /// files. For tests and embedding.
+    /// Default configuration for a data directory, with free loopback ports, small journal
+    /// files and few shards. For tests and embedding.
     #[must_use]
     pub fn local(data_dir: impl Into<PathBuf>) -> Self {
         let anywhere = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -236,7 +238,7 @@ impl Config {
             cluster_id: None,
             volume_id: None,
             volume_id_file: None,
-            shards: SHARDS_DEFAULT,
+            shards: LOCAL_SHARDS,
             workers: None,
             memory_limit: None,
             disk_reserve: None,

@@ -62,8 +62,8 @@ impl Cluster for ClusterService {
         _request: Request<v1::ShardsRequest>,
     ) -> Result<Response<v1::ShardsResponse>, Status> {
         let found = self.broker.shards().await.map_err(status)?;
-        let shards = found.into_iter().map(nodes::standing).collect();
-        Ok(Response::new(v1::ShardsResponse { shards }))
+        let view = self.broker.catalogue().borrow().clone();
+        Ok(Response::new(nodes::shards(found, &view)))
     }
 
     async fn can_stop(
@@ -151,6 +151,13 @@ impl Cluster for ClusterService {
     ) -> Result<Response<v1::OrderedResponse>, Status> {
         let replication = request.into_inner().replication;
         ordered(self.broker.set_replication(replication).await)
+    }
+
+    async fn set_shards(
+        &self,
+        request: Request<v1::SetShardsRequest>,
+    ) -> Result<Response<v1::OrderedResponse>, Status> {
+        ordered(self.broker.set_shards(request.into_inner().shards).await)
     }
 }
 

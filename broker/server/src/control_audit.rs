@@ -13,7 +13,7 @@ use tonic::transport::server::TcpConnectInfo;
 use crate::token::Guard;
 
 /// The calls that change the cluster, by the last part of their path.
-const CHANGES: [&str; 14] = [
+const CHANGES: [&str; 15] = [
     "ApplyTopology",
     "DrainNode",
     "UndrainNode",
@@ -23,6 +23,7 @@ const CHANGES: [&str; 14] = [
     "TransferLeader",
     "MoveReplica",
     "SetReplication",
+    "SetShards",
     "Install",
     "RequireEncryption",
     "Bootstrap",

@@ -105,9 +105,7 @@ const fn open(error: &OpenError) -> u8 {
         OpenError::IdentityMissing { .. }
         | OpenError::Incomplete { .. }
         | OpenError::Corrupt { .. } => exit::DATA_DIR_DAMAGED,
-        OpenError::ShardCount { .. }
-        | OpenError::ShardsOutOfRange { .. }
-        | OpenError::Founding { .. } => exit::USAGE,
+        OpenError::ShardsOutOfRange { .. } | OpenError::Founding { .. } => exit::USAGE,
         OpenError::Belong { source } => belong(source),
         OpenError::Io { .. } | OpenError::TooSmall { .. } => exit::DATA_DIR,
     }

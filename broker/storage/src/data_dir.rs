@@ -42,7 +42,7 @@ pub struct Expect<'a> {
     /// The cluster that the directory must belong to. `None` accepts any, and draws an id at the
     /// first start.
     pub cluster_id: Option<&'a str>,
-    /// Number of data shards, without the metadata shard.
+    /// Number of data shards, without the metadata shard, if the directory founds a cluster.
     pub shards: u32,
 }
 
@@ -114,7 +114,7 @@ impl DataDir {
     ///
     /// # Errors
     /// As `open`, and if the directory belongs to another cluster, or the number of shards is
-    /// another one or out of bounds.
+    /// out of bounds.
     pub fn open_alone(
         disk: Arc<dyn Disk>,
         path: &Path,
@@ -129,10 +129,7 @@ impl DataDir {
         if dir.cluster().is_none() {
             dir.found_alone(expect)?;
         }
-        // A restored cluster has the shards of its backup, whatever its node is configured with.
-        let restored = dir.restored_from().map(|_| dir.data_shards());
-        let shards = restored.unwrap_or(expect.shards);
-        dir.check(Expect { shards, ..expect })?;
+        dir.check(expect)?;
         Ok(dir)
     }
 
@@ -140,7 +137,7 @@ impl DataDir {
     /// too.
     ///
     /// # Errors
-    /// If it belongs to another cluster or has another number of shards.
+    /// If it belongs to another cluster.
     pub fn check(&self, expect: Expect<'_>) -> Result<(), OpenError> {
         let Some(cluster) = self.cluster() else {
             return Ok(());
@@ -152,14 +149,6 @@ impl DataDir {
                 path: self.path().into(),
                 expected: expected.into(),
                 found: cluster.id,
-            });
-        }
-        let (expected, found) = (expect.shards, cluster.shards);
-        if found != expected {
-            return Err(OpenError::ShardCount {
-                path: self.path().into(),
-                expected,
-                found,
             });
         }
         Ok(())

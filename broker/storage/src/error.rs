@@ -99,18 +99,6 @@ pub enum OpenError {
         /// Number of bytes that a first start needs.
         free_min: u64,
     },
-    /// The directory was made for another number of data shards, which cannot change yet.
-    #[error(
-        "data directory {path} has {found} data shards, not {expected}; the number cannot change"
-    )]
-    ShardCount {
-        /// The data directory.
-        path: PathBuf,
-        /// The number that was asked for.
-        expected: u32,
-        /// The number that the directory was made with.
-        found: u32,
-    },
     /// The directory holds data, but no file says to which node it belongs.
     #[error("data directory {path} holds data but no identity file")]
     IdentityMissing {

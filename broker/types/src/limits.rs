@@ -62,9 +62,11 @@ pub const CLIENT_OBJECTS_LEVEL: u32 = 3;
 pub const NAMES_LEVEL: u32 = 3;
 /// Feature level from which on nodes have small numbers and addresses by protocol and network.
 pub const DIRECTORY_LEVEL: u32 = 3;
-/// Data shards of a cluster unless configured. Enough to keep several workers busy, few enough that
-/// one fsync still covers many commands.
-pub const SHARDS_DEFAULT: u32 = 4;
+/// Feature level from which on the number of data shards can be raised, and new queues and
+/// partitions avoid shards that cannot have a leader.
+pub const GROWTH_LEVEL: u32 = 4;
+/// Data shards of a new cluster unless configured. They divide evenly among 3, 6 and 9 brokers.
+pub const SHARDS_DEFAULT: u32 = 18;
 /// Upper bound of a cluster's data shards. Each shard costs a checkpoint and space in each journal
 /// batch.
 pub const SHARDS_MAX: u32 = 256;

@@ -43,7 +43,7 @@ pub struct Listener {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsMode>,
     /// Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-    /// 4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+    /// as many as the memory of a broker allows, at least 4096.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_048_576))]
     pub max_connections: Option<u32>,

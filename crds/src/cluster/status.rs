@@ -53,6 +53,10 @@ pub struct BrokerClusterStatus {
     /// never falls. A downgrade is possible only to versions that support this level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature_level: Option<i32>,
+    /// Number of data shards in effect, without those for queues and topics with a replication of
+    /// their own. Absent until brokers of version 0.3.0 or later have reported it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shards: Option<i32>,
     /// Id of the cluster, created once and stored on every disk of the cluster.
     #[serde(default, rename = "clusterID", skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
@@ -244,6 +248,7 @@ impl Default for BrokerClusterStatus {
             image: None,
             version: unknown(),
             feature_level: None,
+            shards: None,
             cluster_id: None,
             auth_mode: None,
             endpoint: None,

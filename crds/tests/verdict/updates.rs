@@ -101,7 +101,7 @@ async fn what_cannot_be_changed_in_a_cluster_is_refused_by_name() {
     let class = |class: &str| json!({ "storage": { "storageClassName": class } });
     let no_class = json!({ "storage": { "storageClassName": null } });
     let fixed_class = Some("spec.storage.storageClassName");
-    let shards = json!({ "config": { "shards": 8 } });
+    let shards = |shards: u32| json!({ "config": { "shards": shards } });
     let copies = json!({ "config": { "replication": 1 } });
     for (before, change, field) in [
         (size("10Gi"), size("20Gi"), None),
@@ -110,7 +110,9 @@ async fn what_cannot_be_changed_in_a_cluster_is_refused_by_name() {
         (class("a"), class("b"), fixed_class),
         (class("a"), no_class, fixed_class),
         (json!({}), class("a"), fixed_class),
-        (json!({}), shards, Some("spec.config.shards")),
+        (shards(8), shards(4), Some("spec.config.shards")),
+        (shards(4), shards(8), None),
+        (json!({}), shards(24), None),
         (json!({}), copies, Some("spec.config.replication")),
         (json!({}), json!({ "replicas": 3 }), None),
         (json!({}), json!({ "replicas": 10 }), Some("spec.replicas")),

@@ -20,7 +20,7 @@ use millrace_proto::v1::cluster_client::ClusterClient;
 use millrace_proto::v1::{
     self, AccessDecision, AccessQuestion, CertificateState, DecideRequest,
     DescribeCertificateRequest, InstallCertificateRequest, NodeHosting, NodeRequest, NodesRequest,
-    RequireEncryptionRequest, ShardsRequest, TokenIssuer,
+    RequireEncryptionRequest, SetShardsRequest, ShardsRequest, TokenIssuer,
 };
 use tokio::time::timeout;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -189,6 +189,7 @@ impl Brokers for Wire {
         let feature_level = nodes.feature_level;
         Ok(View {
             feature_level,
+            ordinary_shards: Some(shards.ordinary_shards).filter(|it| *it > 0),
             ..view(nodes.nodes, &shards.shards)
         })
     }
@@ -226,6 +227,13 @@ impl Brokers for Wire {
             return Ok(());
         }
         ordered.map(drop).map_err(|status| refused(&status))
+    }
+
+    async fn set_shards(&self, at: IpAddr, token: &Token, shards: u32) -> Result<(), Unanswered> {
+        let request = authorized(SetShardsRequest { shards }, token)?;
+        let mut client = ClusterClient::new(self.channel(at, token).await?);
+        let set = client.set_shards(request).await;
+        set.map(drop).map_err(|status| refused(&status))
     }
 
     async fn recover(&self, at: IpAddr, token: &Token, node: &str) -> Result<Reply, Unanswered> {
@@ -540,6 +548,7 @@ fn view(nodes: Vec<v1::Node>, shards: &[v1::Shard]) -> View {
             voters: count(voters.count()),
             copies: count(copies.count()),
             is_changing: shard.changing,
+            has_own_replication: shard.own_replication > 0,
             leader: match shard.leader.as_str() {
                 "" => Leader::Nobody,
                 node => Leader::Node(node.to_owned()),

@@ -109,7 +109,11 @@ pub(crate) async fn apply(
             | Step::DeleteClaim { .. } => {
                 on_claim(ctx, cluster, desired, &step).await.map_err(api)?;
             }
-            Step::Bootstrap { .. } | Step::Steer { .. } | Step::Recover(_) | Step::Resume => {
+            Step::Bootstrap { .. }
+            | Step::Steer { .. }
+            | Step::Recover(_)
+            | Step::Resume
+            | Step::SetShards(_) => {
                 let done = on_brokers(ctx, desired, observed, &step).await;
                 let record = done.map_err(|source| ApplyError::Broker {
                     what: what.clone(),
@@ -274,6 +278,12 @@ async fn on_brokers(
             let resumed = first_reply(&all, |at| ctx.backups.resume(at, &token)).await;
             resumed.map_err(|refusal| Unanswered(refusal.to_string()))?;
             tracing::info!(cluster = %desired.key, "hold has ended");
+        }
+        Step::SetShards(shards) => {
+            let token = control_token(ctx, desired).await?;
+            let all = addresses(&observed.pods);
+            first(&all, |at| ctx.brokers.set_shards(at, &token, *shards)).await?;
+            tracing::info!(cluster = %desired.key, shards, "number of shards is raised");
         }
         Step::Recover(source) => {
             let record = recover(ctx, desired, observed, source.as_ref()).await?;

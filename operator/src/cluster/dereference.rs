@@ -4,13 +4,14 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, PodSpec};
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 use millrace_crds::BrokerCluster;
 
 use super::desired::{ClusterId, NODES_MAX};
 use super::facts::{Claim, Platform, References, Running, TokenKeys};
+use super::validate::SHARDS_VARIABLE;
 use super::{build, client_authorities, platform, restore};
 use crate::names::ClusterKey;
 use crate::{hash, labels, names};
@@ -63,6 +64,10 @@ pub(super) async fn dereference(
         claims,
         stateful_set_id: set.as_ref().and_then(template_id),
         running: pod.as_ref().and_then(running),
+        shards_setting: match pod {
+            Some(_) => shards_setting(client, &key).await?,
+            None => None,
+        },
         fresh_id: fresh_id.expect("hexadecimal digits make an id"),
         default_image: default_image.to_owned(),
         keys: TokenKeys::default(),
@@ -92,6 +97,12 @@ pub(super) async fn claims(
         claims.push(Claim::read(&claim, ordinal));
     }
     Ok(claims)
+}
+
+async fn shards_setting(client: &Client, key: &ClusterKey) -> kube::Result<Option<u32>> {
+    let api: Api<ConfigMap> = Api::namespaced(client.clone(), &key.namespace);
+    let settings = api.get_opt(&key.config_map()).await?;
+    Ok(settings.and_then(|it| it.data?.get(SHARDS_VARIABLE)?.parse().ok()))
 }
 
 fn is_ours(set: &StatefulSet, key: &ClusterKey) -> bool {
@@ -148,11 +159,15 @@ mod tests {
         let api = FakeApi::default();
         let pods = json!({ "metadata": {}, "items": [pod] });
         api.has("/api/v1/namespaces/shop/pods", pods);
+        let settings = json!({ "metadata": {}, "data": { SHARDS_VARIABLE: "4" } });
+        api.has("/api/v1/namespaces/shop/configmaps/orders-config", settings);
         let cluster: BrokerCluster = serde_json::from_value(cluster()).unwrap();
 
         let references = dereference(&api.client(), &cluster, "millrace:2").await;
 
-        let running = references.unwrap().running.unwrap();
+        let references = references.unwrap();
+        assert_eq!(references.shards_setting, Some(4));
+        let running = references.running.unwrap();
         assert_eq!(running.image, "millrace:1");
         assert_eq!(running.resources.limits, None);
     }

@@ -104,8 +104,10 @@ pub struct Desired {
     pub replicas: u32,
     /// Number of replicas of each shard; fewer if there are fewer brokers.
     pub replication: u32,
-    /// Number of data shards.
+    /// Number of data shards with which the cluster is or was founded.
     pub shards: u32,
+    /// Number of data shards that the spec asks for; `None` leaves it as it is.
+    pub shards_asked: Option<u32>,
     /// The disk of each broker.
     pub disk: Disk,
     /// Requests and limits of each broker container.

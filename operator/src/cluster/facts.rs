@@ -29,6 +29,8 @@ pub struct References {
     pub fresh_id: ClusterId,
     /// Image and resources of the cluster's pods; `None` if there are none.
     pub running: Option<Running>,
+    /// The number of shards in the settings that the pods have; `None` if there are none yet.
+    pub shards_setting: Option<u32>,
     /// Image for a cluster whose spec names none.
     pub default_image: String,
     /// Keys by which brokers verify tokens.
@@ -193,6 +195,9 @@ impl Said {
 pub struct View {
     /// The feature level that the whole cluster uses; 0 if unknown.
     pub feature_level: u32,
+    /// Number of data shards without a replication of their own; `None` if the brokers are too old
+    /// to report it.
+    pub ordinary_shards: Option<u32>,
     /// Nodes by id.
     pub nodes: BTreeMap<String, Node>,
     /// Shards by number; 0 is the metadata shard.
@@ -222,7 +227,7 @@ impl View {
     #[must_use]
     pub fn thin(&self, size: &Desired) -> Vec<String> {
         let is_thin = |number: u32, shard: &Shard| {
-            shard.is_changing || shard.copies < wanted(size, number, shard)
+            shard.is_changing || shard.copies < self.wanted(size, number, shard)
         };
         self.numbers(is_thin)
     }
@@ -235,7 +240,7 @@ impl View {
         const COPIES_MIN: u32 = 3;
         let is_fragile = |number: u32, shard: &Shard| {
             let majority = shard.voters / 2 + 1;
-            wanted(size, number, shard) >= COPIES_MIN && shard.copies <= majority
+            self.wanted(size, number, shard) >= COPIES_MIN && shard.copies <= majority
         };
         self.numbers(is_fragile)
     }
@@ -245,16 +250,19 @@ impl View {
         let shards = shards.filter(|(number, shard)| of(**number, shard));
         shards.map(|(number, _)| number.to_string()).collect()
     }
-}
 
-/// Number of voting replicas that a shard should have.
-fn wanted(size: &Desired, number: u32, shard: &Shard) -> u32 {
-    match number {
-        0 => odd(size.replicas.min(METADATA_COPIES_MAX)),
-        _ if number <= size.shards => size.replicas.min(size.replication),
-        // Shards beyond the declared number serve queues and topics with a replication of their
-        // own.
-        _ => shard.voters,
+    /// Number of voting replicas that a shard should have.
+    fn wanted(&self, size: &Desired, number: u32, shard: &Shard) -> u32 {
+        let is_ordinary = match self.ordinary_shards {
+            Some(_) => !shard.has_own_replication,
+            // Older brokers add shards only for queues and topics with a replication of their own.
+            None => number <= size.shards,
+        };
+        match number {
+            0 => odd(size.replicas.min(METADATA_COPIES_MAX)),
+            _ if is_ordinary => size.replicas.min(size.replication),
+            _ => shard.voters,
+        }
     }
 }
 
@@ -282,6 +290,8 @@ pub struct Shard {
     pub copies: u32,
     /// True while replicas are added or removed, or leadership moves.
     pub is_changing: bool,
+    /// True if the brokers report that it serves queues and topics with a replication of their own.
+    pub has_own_replication: bool,
 }
 
 /// The leader of a shard.

@@ -31,6 +31,7 @@ mod refresh;
 mod replace;
 mod restore;
 mod roll;
+mod shards;
 mod shrink;
 mod volumes;
 mod whereabouts;
@@ -44,6 +45,7 @@ pub use hold::HELD;
 pub(in crate::cluster) use recover::objection;
 pub use recover::{RECOVER, replied, state as recovery_state};
 pub use replace::REPLACE_NODE;
+pub(in crate::cluster) use shards::obstacle as shards_obstacle;
 pub(in crate::cluster) use shrink::leaving as leaving_broker;
 pub use shrink::{EMPTY_NODE, REMOVE_POD};
 
@@ -165,6 +167,8 @@ pub enum Step {
     Recover(Option<Source>),
     /// Ends the hold of a restored cluster.
     Resume,
+    /// Raises the number of data shards to this one.
+    SetShards(u32),
     /// Deletes an object that the cluster should not have any more.
     Delete {
         /// Kind of the object.
@@ -351,6 +355,7 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     plan.steps
         .extend(certificates::certificates(desired, observed));
     plan.steps.extend(restore::resume(desired, observed));
+    plan.steps.extend(shards::raise(desired, observed));
     let mut plan = hold::consent(desired, observed, plan);
     // These steps change nothing of the cluster, so they are also done while the cluster is paused.
     // A starting broker waits for the id of its volume.

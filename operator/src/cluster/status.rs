@@ -114,6 +114,8 @@ pub fn status(inputs: Inputs<'_>, now: Timestamp) -> BrokerClusterStatus {
             .filter(|level| *level > 0)
             .and_then(|level| i32::try_from(level).ok());
         status.feature_level = level.or(status.feature_level);
+        let shards = observed.view.as_ref().and_then(|view| view.ordinary_shards);
+        status.shards = shards.and_then(|it| it.try_into().ok()).or(status.shards);
     }
     status.restore = restore::restore(inputs);
     if let (Some(founding), Some(shards)) = (&mut status.founding, restore::shards(inputs)) {

@@ -11,20 +11,21 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt};
 use millrace_crds::{
     Amounts, AutoExpand, BrokerCluster, BrokerClusterSpec, BrokerClusterStatus, Cpu,
-    ImagePullPolicy, Quotas, Resources, Size, Storage, TolerationEffect, TolerationOperator,
+    ImagePullPolicy, Quotas, Resources, SHARDS_DEFAULT, Size, Storage, TolerationEffect,
+    TolerationOperator,
 };
 
 use super::admission::{access_file, admission};
 use super::client_objects;
 use super::desired::{ClusterId, Desired, Disk, Expansion, Image, NODES_MAX};
 use super::facts::{References, Running};
-use super::restore::{Beginning, is_restored};
+use super::restore::Beginning;
 use super::windows::Windows;
 use crate::names::{CLUSTER_NAME_BYTES_MAX, ClusterKey};
 use crate::{names, reasons};
 
 /// Environment variable with the number of data shards.
-const SHARDS_VARIABLE: &str = "MILLRACE_SHARDS";
+pub(super) const SHARDS_VARIABLE: &str = "MILLRACE_SHARDS";
 /// Environment variable with the time that a broker may drain before it stops.
 const DRAIN_VARIABLE: &str = "MILLRACE_DRAIN_TIMEOUT";
 /// Settings file with the filter of the broker's log.
@@ -93,10 +94,11 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
         image,
         replicas: replicas(spec)?,
         replication: spec.config.replication,
-        shards: shards(cluster),
+        shards: shards(cluster, &references),
+        shards_asked: spec.config.shards,
         disk: disk(&spec.storage)?,
         resources: resources(&with_defaults(&spec.resources, running)?)?,
-        settings: settings(spec)?,
+        settings: settings(spec, &references)?,
         live_settings: live_settings(spec, &key.namespace, &references, access),
         admission,
         drain_timeout: spec
@@ -151,11 +153,12 @@ fn owner(cluster: &BrokerCluster) -> Result<OwnerReference, Invalid> {
     })
 }
 
-/// A restored cluster has the shards of its backup, whatever the spec says.
-fn shards(cluster: &BrokerCluster) -> u32 {
-    let status = cluster.status.as_ref().filter(|it| is_restored(Some(it)));
+/// The number of shards of the founding. A restored cluster has recorded that of its backup.
+fn shards(cluster: &BrokerCluster, references: &References) -> u32 {
+    let status = cluster.status.as_ref();
     let founded = status.and_then(|it| u32::try_from(it.founding.as_ref()?.shards).ok());
-    founded.unwrap_or(cluster.spec.config.shards)
+    let asked = cluster.spec.config.shards.or(references.shards_setting);
+    founded.or(asked).unwrap_or(SHARDS_DEFAULT)
 }
 
 /// Files from annotations change the pod template, so running brokers get them together with
@@ -231,10 +234,18 @@ fn image(spec: &BrokerClusterSpec, pinned: Option<String>, default: String) -> I
     }
 }
 
-fn settings(spec: &BrokerClusterSpec) -> Result<BTreeMap<String, String>, Invalid> {
+fn settings(
+    spec: &BrokerClusterSpec,
+    references: &References,
+) -> Result<BTreeMap<String, String>, Invalid> {
+    // Brokers of a founded cluster ignore this setting. It stays, because a change restarts them.
+    let shards = references.shards_setting.or(spec.config.shards);
     let drain_timeout = spec.shutdown.drain_timeout.as_str().to_owned();
     let mut settings = BTreeMap::from([
-        (SHARDS_VARIABLE.to_owned(), spec.config.shards.to_string()),
+        (
+            SHARDS_VARIABLE.to_owned(),
+            shards.unwrap_or(SHARDS_DEFAULT).to_string(),
+        ),
         (DRAIN_VARIABLE.to_owned(), drain_timeout),
     ]);
     if let Some(reserve) = &spec.storage.reserve {

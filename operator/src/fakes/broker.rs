@@ -233,6 +233,13 @@ impl Cluster for FakeBroker {
         Err(not_faked())
     }
 
+    async fn set_shards(
+        &self,
+        _request: tonic::Request<millrace_proto::v1::SetShardsRequest>,
+    ) -> Result<tonic::Response<millrace_proto::v1::OrderedResponse>, tonic::Status> {
+        Err(not_faked())
+    }
+
     async fn metadata(
         &self,
         request: tonic::Request<MetadataRequest>,

@@ -47,7 +47,7 @@ apiVersion: v1
 kind: ConfigMap
 data:
   MILLRACE_DRAIN_TIMEOUT: 120s
-  MILLRACE_SHARDS: "4"
+  MILLRACE_SHARDS: "18"
   access: "{\"mode\":\"Open\",\"modeIsAssumed\":true,\"sameNamespace\":\"Allow\",\"failStaticFor\":\"24h\",\"decisions\":\"Operator\",\"serviceAccounts\":{\"audiences\":[\"millrace.dev/shop/orders\"],\"outageGrace\":\"4h\",\"issuers\":[]},\"managers\":[],\"deny\":[],\"users\":[],\"rights\":[]}"
   feature_level_max: ""
   log: info
@@ -68,7 +68,7 @@ metadata:
     name: orders
     uid: 11111111-2222-3333-4444-555555555555
   annotations:
-    millrace.dev/applied-hash: 67515349a1ebf4a0
+    millrace.dev/applied-hash: a7e4cf8cbf51d815
 ---
 apiVersion: v1
 kind: Service
@@ -191,7 +191,7 @@ metadata:
     name: orders
     uid: 11111111-2222-3333-4444-555555555555
   annotations:
-    millrace.dev/applied-hash: a7c4732dd3c0092a
+    millrace.dev/applied-hash: 1febaf855d2d909a
 spec:
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
@@ -207,7 +207,7 @@ spec:
   template:
     metadata:
       annotations:
-        millrace.dev/template-hash: eee9c999e10dc0a2
+        millrace.dev/template-hash: bb3586d0091a8283
       labels:
         app.kubernetes.io/component: broker
         app.kubernetes.io/instance: orders

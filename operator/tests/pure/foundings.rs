@@ -83,7 +83,7 @@ fn all_who_are_wanted_found_the_cluster_and_the_record_comes_first() {
     let first = &told[0].founders[0];
     assert_eq!(first.node_id, node(0));
     assert_eq!(first.address, "orders-0.orders-nodes.shop.svc:7073");
-    assert_eq!((told[0].shards, told[0].replication), (4, 3));
+    assert_eq!((told[0].shards, told[0].replication), (18, 3));
 }
 
 #[test]

@@ -24,6 +24,7 @@ mod recoveries;
 mod replacements;
 mod restores;
 mod rolls;
+mod shards;
 mod shrinks;
 mod sizes;
 mod statuses;

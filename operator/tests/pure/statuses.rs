@@ -30,7 +30,7 @@ fn settled() -> Outcome {
 }
 
 /// Status and reason of a condition.
-fn says<'a>(status: &'a BrokerClusterStatus, type_: &str) -> (&'a str, &'a str) {
+pub(crate) fn says<'a>(status: &'a BrokerClusterStatus, type_: &str) -> (&'a str, &'a str) {
     let condition = condition::find(&status.conditions, type_).expect("the condition is there");
     if let Some(reason) = reasons::find(&condition.reason) {
         assert!(reason.conditions.contains(&type_), "{type_}: {reason:?}");
@@ -38,7 +38,11 @@ fn says<'a>(status: &'a BrokerClusterStatus, type_: &str) -> (&'a str, &'a str) 
     (&condition.status, &condition.reason)
 }
 
-fn of(desired: &Desired, observed: &Observed, report: Option<&Report>) -> BrokerClusterStatus {
+pub(crate) fn of(
+    desired: &Desired,
+    observed: &Observed,
+    report: Option<&Report>,
+) -> BrokerClusterStatus {
     let previous = observed.status.clone().unwrap_or_default();
     let inputs = Inputs {
         previous: &previous,

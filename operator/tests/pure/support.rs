@@ -41,6 +41,7 @@ pub(crate) fn claimless() -> References {
         claims: Vec::new(),
         stateful_set_id: None,
         running: None,
+        shards_setting: None,
         fresh_id: ClusterId::parse(FRESH_ID).unwrap(),
         default_image: DEFAULT_IMAGE.to_owned(),
         keys: TokenKeys::default(),
@@ -132,6 +133,7 @@ pub(crate) fn converged(desired: &Desired) -> Observed {
             voters,
             copies: voters,
             is_changing: false,
+            has_own_replication: false,
         }
     };
     let nodes = ordinals.clone().map(|ordinal| {
@@ -160,8 +162,11 @@ pub(crate) fn converged(desired: &Desired) -> Observed {
         brokers: brokers.collect(),
         view: Some(View {
             feature_level: 1,
+            ordinary_shards: None,
             nodes: nodes.collect(),
-            shards: (0..5).map(|number| (number, shard(number))).collect(),
+            shards: (0..=desired.shards)
+                .map(|number| (number, shard(number)))
+                .collect(),
         }),
         status: Some(status),
         ..Observed::default()
@@ -270,6 +275,7 @@ pub(crate) fn words(plan: &Plan) -> Vec<String> {
         Step::Refresh { pod, .. } => format!("refresh {pod}"),
         Step::Recover(Some(source)) => format!("recover {} {}", source.pod, source.node_id),
         Step::Recover(None) => "restore".to_owned(),
+        Step::SetShards(shards) => format!("shards {shards}"),
         Step::Resume => "resume".to_owned(),
         Step::Steer { act, node_id } => format!("{} {node_id}", act.verb()),
         Step::Record(Record::Authority(authority)) => {

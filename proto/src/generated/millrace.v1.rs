@@ -7130,6 +7130,10 @@ pub struct ShardsResponse {
     /// By number; 0 is the metadata shard.
     #[prost(message, repeated, tag = "1")]
     pub shards: ::prost::alloc::vec::Vec<Shard>,
+    /// Data shards for queues and topics without a replication of their own: what `SetShards` raises.
+    /// Brokers before version 0.3.0 leave it unset.
+    #[prost(uint32, tag = "2")]
+    pub ordinary_shards: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Shard {
@@ -7152,6 +7156,10 @@ pub struct Shard {
     /// By replica id.
     #[prost(message, repeated, tag = "7")]
     pub members: ::prost::alloc::vec::Vec<ShardMember>,
+    /// The replication that its queues and topics ask for; 0 for the cluster's. Brokers before version
+    /// 0.3.0 leave it unset.
+    #[prost(uint32, tag = "8")]
+    pub own_replication: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShardMember {
@@ -7216,6 +7224,12 @@ pub struct SetReplicationRequest {
     /// Voters of a data shard when there are nodes enough: 1 to 5.
     #[prost(uint32, tag = "1")]
     pub replication: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetShardsRequest {
+    /// Ordinary data shards that the cluster is to have. With all others, there are at most 256.
+    #[prost(uint32, tag = "1")]
+    pub shards: u32,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -7792,6 +7806,32 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("millrace.v1.Cluster", "SetReplication"));
             self.inner.unary(req, path, codec).await
         }
+        /// Raises the number of ordinary data shards. Nothing moves: new queues and partitions go to the
+        /// emptiest shards. The present number does nothing, a lower one is refused. Needs feature level 4.
+        pub async fn set_shards(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetShardsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::OrderedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Cluster/SetShards",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Cluster", "SetShards"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -7890,6 +7930,12 @@ pub mod cluster_server {
         async fn set_replication(
             &self,
             request: tonic::Request<super::SetReplicationRequest>,
+        ) -> std::result::Result<tonic::Response<super::OrderedResponse>, tonic::Status>;
+        /// Raises the number of ordinary data shards. Nothing moves: new queues and partitions go to the
+        /// emptiest shards. The present number does nothing, a lower one is refused. Needs feature level 4.
+        async fn set_shards(
+            &self,
+            request: tonic::Request<super::SetShardsRequest>,
         ) -> std::result::Result<tonic::Response<super::OrderedResponse>, tonic::Status>;
     }
     /// For the operator; on the control port, with the control token.
@@ -8564,6 +8610,49 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetReplicationSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Cluster/SetShards" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetShardsSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::SetShardsRequest>
+                    for SetShardsSvc<T> {
+                        type Response = super::OrderedResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetShardsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::set_shards(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetShardsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -75,7 +75,7 @@ brokers_of_three() {
   for n in 1 2 3; do
     millrace serve --data-dir .data-$n --listen 127.0.0.$n:7070 --control-listen 127.0.0.$n:7071 \
       --metrics-listen 127.0.0.$n:7072 --peer-listen 127.0.0.$n:7073 \
-      --peers 127.0.0.1:7073,127.0.0.2:7073,127.0.0.3:7073 2>>.broker.log &
+      --shards 4 --peers 127.0.0.1:7073,127.0.0.2:7073,127.0.0.3:7073 2>>.broker.log &
     nodes+=($!)
   done
 }

@@ -4,7 +4,8 @@
 //!
 //! A new log goes to the shard of its class that has the fewest logs, and among equals to the
 //! lowest. A queue and its implicit dead-letter queue share a shard; the partitions of a topic are
-//! first of all spread over the shards.
+//! first of all spread over the shards. A shard that cannot have a leader is chosen only if its
+//! class has no other, and cannot get one.
 //!
 //! A delta examines only the objects that it names, and those that refer to an object whose logs or
 //! dead-letter queue it changes. The work does not grow with the size of the catalogue.
@@ -34,6 +35,8 @@ pub(super) struct Transaction<'a> {
     changed: bool,
     /// Exchanges that have lost a binding.
     unbound: Vec<Address>,
+    /// The shards that cannot have a leader; `None` until a log is placed.
+    unavailable: Option<BTreeSet<ShardId>>,
     /// Time of the entry.
     now: Wall,
 }
@@ -54,6 +57,7 @@ impl<'a> Transaction<'a> {
             before: Before::new(),
             changed: false,
             unbound: Vec::new(),
+            unavailable: None,
         }
     }
 
@@ -222,26 +226,29 @@ impl<'a> Transaction<'a> {
         class: ShardClass,
         own: impl Fn(ShardId) -> (usize, usize),
     ) -> ShardId {
-        let load = |shard: ShardId| {
+        let catalogue = &*self.catalogue;
+        let unavailable = &*self
+            .unavailable
+            .get_or_insert_with(|| catalogue.roster.unavailable_shards());
+        let rank = |shard: ShardId| {
             let (own, new) = own(shard);
-            (own, self.catalogue.index.load(shard) + new, shard)
+            let load = catalogue.index.load(shard) + new;
+            (unavailable.contains(&shard), own, load, shard)
         };
-        let (shards, best) = {
-            let shards = self.catalogue.shards_of(class).map(load);
-            shards.fold((0, None), |(count, best), next| {
-                let best = best.map_or(next, |best| next.min(best));
-                (count + 1, Some(best))
-            })
+        let Some((is_unavailable, own, load, best)) = catalogue.shards_of(class).map(rank).min()
+        else {
+            return self.catalogue.add_shard(class);
         };
-        let is_free = |(own, load, _): (usize, usize, ShardId)| (own, load) == (0, 0);
         // The last few shard ids are reserved, so that every other class can still get its first
         // shard.
         let may_grow = !class.is_ordinary()
-            && shards < CLASS_SHARDS_MAX
-            && self.catalogue.topology.data_shards < SHARDS_MAX - REPLICATION_MAX;
-        match best {
-            Some(best) if is_free(best) || !may_grow => best.2,
-            None | Some(_) => self.catalogue.add_shard(class),
+            && catalogue.topology.data_shards < SHARDS_MAX - REPLICATION_MAX
+            && catalogue.roster.has_nodes_for(class);
+        let is_crowded =
+            || (own, load) != (0, 0) && catalogue.shards_of(class).count() < CLASS_SHARDS_MAX;
+        match may_grow && (is_unavailable || is_crowded()) {
+            true => self.catalogue.add_shard(class),
+            false => best,
         }
     }
 

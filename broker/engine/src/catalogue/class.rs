@@ -1,11 +1,11 @@
 //! Shard classes: what queues and topics may require of the shards they live on. The cluster is
-//! founded with shards of the ordinary class. Shards of another class are added when an object
-//! first requires it, and get higher ids.
+//! founded with shards of the ordinary class, and can get more of them. Shards of another class are
+//! added when an object first requires it.
 
 use serde::{Deserialize, Serialize};
 
-/// Upper bound of data shards in each class except the ordinary one. It is the number of data
-/// shards with which a broker founds a cluster, so that several workers and leaders share the load.
+/// Number of data shards up to which each class except the ordinary one grows, so that several
+/// workers and leaders share its load. A class gets more only when none of them is available.
 pub const CLASS_SHARDS_MAX: usize = 4;
 
 /// What a queue or topic requires of its shards.

@@ -6,17 +6,18 @@
 //! replaces a later one. The roster does not decide where replicas belong: the planner proposes
 //! that, and the roster records it.
 
+mod availability;
 mod change;
 mod command;
 mod directory;
 mod refound;
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    BACKUP_LEVEL, DIRECTORY_LEVEL, LogIndex, NodeId, ReplicaId, SHARDS_MAX, ShardId,
+    BACKUP_LEVEL, DIRECTORY_LEVEL, GROWTH_LEVEL, LogIndex, NodeId, ReplicaId, SHARDS_MAX, ShardId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -169,11 +170,19 @@ pub struct Roster {
     /// After a restore, upper bound of the voters that a shard waits for; 0 once all have theirs.
     #[serde(skip)]
     awaited_voters: u32,
+    /// Number of the founding's data shards once ordinary ones were added; 0 until then.
+    #[serde(skip)]
+    raised_from: u32,
+    /// The nodes that did not answer when logs or shards were last placed.
+    #[serde(skip)]
+    absent: BTreeSet<NodeId>,
 }
 
 numbered! { struct Roster {
     1: directory since DIRECTORY_LEVEL,
     280: awaited_voters since BACKUP_LEVEL,
+    320: raised_from since GROWTH_LEVEL,
+    321: absent since GROWTH_LEVEL,
 } }
 
 impl Target {
@@ -373,8 +382,29 @@ impl Roster {
         replicas.map(Replicas::class).unwrap_or_default()
     }
 
+    /// Number of data shards for queues and topics without a replication of their own.
+    #[must_use]
+    pub fn ordinary_shards(&self) -> u32 {
+        let data = self.shards().filter(|(id, _)| *id != ShardId::METADATA);
+        data.map(|(_, it)| u32::from(it.class.is_ordinary())).sum()
+    }
+
+    /// Number of data shards with which the cluster was founded. Groups, client sessions and last
+    /// values are spread over these by a hash, so a restored cluster needs the same number.
+    #[must_use]
+    pub fn founding_shards(&self) -> u32 {
+        if self.raised_from > 0 {
+            return self.raised_from;
+        }
+        let ordinary = self.shards().take_while(|(_, it)| it.class.is_ordinary());
+        ordinary.last().map_or(0, |(shard, _)| shard.get())
+    }
+
     /// Adds a shard after the founding. It gets its first replicas with its first target.
     pub(super) fn add_shard(&mut self, shard: ShardId, class: ShardClass) {
+        if class.is_ordinary() {
+            self.raised_from = self.founding_shards();
+        }
         let replicas = Replicas {
             class,
             ..Replicas::default()
@@ -420,6 +450,9 @@ impl Roster {
         let highest = self.shards.keys().next_back();
         if highest.is_some_and(|shard| shard.get() > SHARDS_MAX) {
             return Err("there are too many shards");
+        }
+        if self.raised_from > self.ordinary_shards() {
+            return Err("there are fewer shards than at the founding");
         }
         if !self.directory.is_consistent() {
             return Err("two nodes have the same number");

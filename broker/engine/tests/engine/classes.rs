@@ -13,7 +13,7 @@ use crate::catalogue::{Desk, queue, topic};
 const A: NodeId = NodeId::new(101);
 const B: NodeId = NodeId::new(102);
 
-fn with(replication: u32, mut declared: Declared) -> Declared {
+pub(crate) fn with(replication: u32, mut declared: Declared) -> Declared {
     let replication = Some(replication);
     match &mut declared.spec {
         DeclaredSpec::Queue(queue) => queue.class = ShardClass { replication },

@@ -460,8 +460,8 @@ fn the_golden_files_have_every_change_of_nodes_and_replicas() {
     let kinds: Vec<u8> = kinds.collect();
     let all = u8::try_from(kinds.len()).unwrap();
     assert_eq!(kinds, (0..all).collect::<Vec<u8>>());
-    // `ListAddresses` is newer than version 2, and has a golden file of its own.
-    let mut unknown = vec![2, 0, 0, 3, all + 1];
+    // `ListAddresses` and `NoteAbsent` are newer than version 2.
+    let mut unknown = vec![2, 0, 0, 3, all + 2];
     unknown.resize(100, 0);
     let error = CatalogueEntry::decode(&unknown).unwrap_err();
     assert!(matches!(error, DecodeError::Malformed(_)), "{error}");

@@ -23,6 +23,7 @@ mod fields;
 mod formats;
 mod freezing;
 mod groups;
+mod growth;
 mod hold;
 mod last_values;
 mod leases;

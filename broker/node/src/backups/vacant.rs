@@ -1,5 +1,5 @@
-//! Shards that a cut can do without: those that were added for a class, and host no queue and no
-//! partition. Groups, client sessions and last values are only on the founding shards.
+//! Shards that a cut can do without: those that were added after the founding, and host no queue
+//! and no partition. Groups, client sessions and last values are only on the founding shards.
 //!
 //! Guarantees: a shard is left out only if it hosts nothing in the catalogue at the cut.
 

@@ -3,7 +3,8 @@
 
 use futures::future::join_all;
 use millrace_engine::catalogue::{
-    Hosting, Leading, NodeAddress, NodeFacts, RosterCommand, Target, WantedReplica,
+    CatalogueCommand, Hosting, Leading, NodeAddress, NodeFacts, RosterCommand, Target,
+    WantedReplica,
 };
 use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
 
@@ -157,6 +158,20 @@ impl Broker {
     pub async fn set_replication(&self, replication: u32) -> Result<(), Refusal> {
         self.order_roster(RosterCommand::SetReplication { replication })
             .await
+    }
+
+    /// Raises the number of ordinary data shards. Returns when the catalogue has them; they get
+    /// their replicas and leaders a moment later. Repeating the call has no effect.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` for a lower number, and below feature level 4; `LIMIT_REACHED`,
+    /// `NOT_LEADER`.
+    pub async fn set_shards(&self, shards: u32) -> Result<(), Refusal> {
+        let command = CatalogueCommand::SetShards { shards };
+        // A leader of an earlier version could not read the command, and so not say why it fails.
+        self.node.await_level(command.needs()).await?;
+        let order = || self.node.order_catalogue(command.clone());
+        self.node.awaiting_leader(order).await.map(drop)
     }
 
     /// Hands the leadership of a shard to a node and makes that node the preferred leader. Returns

@@ -172,8 +172,9 @@ impl Broker {
         let object = view.require(address)?;
         if object.is_exchange() {
             // Any node routes. The name chooses a shard, which spreads publishers over the nodes.
-            let shard =
-                super::partition::partition_for(address.name().as_bytes(), view.data_shards());
+            // Only the founding shards count, so that the choice stays when shards are added.
+            let shards = self.node.disk.data_dir.data_shards();
+            let shard = super::partition::partition_for(address.name().as_bytes(), shards);
             return Ok(vec![ShardId::new(shard + 1)]);
         }
         let queue = object.queue().map(|(shard, _)| shard);

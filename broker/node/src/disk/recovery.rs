@@ -33,6 +33,9 @@ const REPLAY_SKIPS: u64 = 7;
 /// limit of their own, a quarter of this. So there is always room for pumps, settlements and the
 /// shard's own commands.
 const UNAPPLIED_BYTES_MAX: u64 = 4 * IN_FLIGHT_BYTES_MAX;
+/// Number of shards that can keep their full share of bodies in memory at the same time. So further
+/// shards take nothing from a busy one while they are idle; `Node::is_over_share` bounds the sum.
+const BUSY_SHARDS: u32 = 4;
 /// Fraction of the memory for message bodies that all shards together use to keep recent entries
 /// for followers. Followers that lack older entries get them from the journal.
 const WINDOW_MEMORY_PARTS: u64 = 32;
@@ -255,11 +258,12 @@ impl<T: Apply> Recovered<T> {
         {
             state.commit = state.commit.min(self.last());
         }
-        let shards = u64::from(options.shards.max(1));
+        let shards = dir.data_shards().max(1);
+        let busy = u64::from(shards.min(BUSY_SHARDS));
         let thresholds = Thresholds {
             journal_bytes: options.checkpoint_journal_bytes,
             entries: options.checkpoint_entries,
-            resident_bytes: options.memory_bytes_max / CHECKPOINT_MEMORY_PARTS / shards,
+            resident_bytes: options.memory_bytes_max / CHECKPOINT_MEMORY_PARTS / busy,
         };
         let recovered = millrace_replica::Recovered {
             hard_state,
@@ -269,7 +273,9 @@ impl<T: Apply> Recovered<T> {
             applied,
         };
         let own = dir.replica(shard).unwrap_or_default();
-        let window = options.memory_bytes_max / WINDOW_MEMORY_PARTS / shards;
+        // Shards that are added later get ever smaller shares.
+        let shares = u64::from(shards.max(shard.get()));
+        let window = options.memory_bytes_max / WINDOW_MEMORY_PARTS / shares;
         let options = ReplicaOptions {
             unapplied_bytes_max: UNAPPLIED_BYTES_MAX,
             window_bytes_max: window.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX),

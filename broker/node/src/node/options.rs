@@ -129,8 +129,8 @@ pub struct NodeOptions {
     /// The founding record, for a node that is one of several founders. Without one, a node whose
     /// data directory belongs to no cluster founds a cluster alone.
     pub founding: Option<Founding>,
-    /// Number of data shards. A data directory with another number is refused. A founding record
-    /// has its own number, which takes precedence.
+    /// Number of data shards of a new cluster. A data directory that belongs to a cluster and a
+    /// founding record have their own number, which takes precedence.
     pub shards: u32,
     /// Number of threads that own the shards.
     pub workers: usize,

@@ -3,7 +3,7 @@
 use millrace_types::{Refusal, ShardId};
 
 use super::Node;
-use super::options::CROWDED_QUARTERS;
+use super::options::{CHECKPOINT_MEMORY_PARTS, CROWDED_QUARTERS};
 use crate::broker::gate::{self, Permit};
 use crate::shards::shard_log::Keeps;
 use crate::shards::slot::Slot;
@@ -51,6 +51,14 @@ impl Node {
             self.disk.readers.free_memory();
             self.slots.resident_bytes() >= high
         }
+    }
+
+    /// True if a shard with these bodies in memory has to make a checkpoint for the sake of the
+    /// others: it has more than an equal share, and all together have used the memory up.
+    pub(crate) fn is_over_share(&self, resident_bytes: u64) -> bool {
+        let all = self.options.memory_bytes_max / CHECKPOINT_MEMORY_PARTS;
+        let shards = self.slots.used().count().saturating_sub(1).max(1) as u64;
+        resident_bytes >= all / shards && self.slots.resident_bytes() >= all
     }
 
     /// Free disk space, as of a moment ago; 0 if the journal cannot get its next file.

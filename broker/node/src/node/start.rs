@@ -242,7 +242,12 @@ fn open(
     let random = Arc::new(move || host.random());
     let path = &options.data_dir;
     let Some(founding) = founding else {
-        return Ok(DataDir::open_alone(disk, path, expect, random)?);
+        let dir = DataDir::open_alone(disk, path, expect, random)?;
+        let founded = dir.data_shards();
+        if founded != shards {
+            tracing::info!(founded, "the number of shards for a new cluster is ignored");
+        }
+        return Ok(dir);
     };
     let dir = DataDir::open(disk, path, random)?;
     dir.check(expect)?;

@@ -6,14 +6,14 @@ mod backups;
 mod expiring;
 mod placing;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use millrace_engine::DecodeError;
 use millrace_engine::catalogue::{CatalogueCommand, CatalogueEntry};
-use millrace_types::{ErrorCode, LogIndex, Refusal, ShardId};
+use millrace_types::{ErrorCode, LogIndex, NodeId, Refusal, ShardId};
 
 use super::metadata_state::MetadataState;
 use super::shard_log::NotTaken;
@@ -39,6 +39,8 @@ pub(crate) struct MetadataWork {
     noted: BTreeMap<ShardId, u64>,
     /// Whether replicas must be planned again, because nodes or replicas have changed.
     replan: bool,
+    /// The absent nodes, as last proposed to the catalogue.
+    absent: BTreeSet<NodeId>,
     /// Whether data shards may lack configuration since the last `push`.
     untold: bool,
     /// Whether the catalogue has changed since the last `publish`.
@@ -101,6 +103,11 @@ impl ShardWork for MetadataWork {
     fn order(shard: &mut MetadataShard, (command, reply): Self::Proposal, now: Instant) {
         if let Err(refusal) = shard.node.check_level(command.needs()) {
             return reply.answer(Err(refusal));
+        }
+        if command.places()
+            && let Some(note) = shard.note_of_absence()
+        {
+            Self::order(shard, (note.into(), Reply::none()), now);
         }
         let stamp = shard.clock.stamp(now, shard.node.time_of_day());
         let entry = CatalogueEntry { stamp, command };

@@ -279,6 +279,7 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
     fn checkpoint(&mut self, wanted: bool, now: Instant) {
         let applied = self.state.applied();
         let resident = self.state.store().memory_bytes();
+        let wanted = wanted || self.node.is_over_share(resident);
         let start = self.plan.is_due(applied, resident, now)
             || (wanted && self.plan.is_possible(applied, now));
         if !start {

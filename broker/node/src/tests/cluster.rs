@@ -13,6 +13,7 @@ mod elsewhere;
 mod exchanges;
 mod failover;
 mod full_disk;
+mod growth;
 mod handover;
 mod hold;
 mod inboxes;

@@ -1,7 +1,7 @@
 //! Encodes nodes and shards.
 
 use millrace_node::{
-    Blocker, Hosting, Leading, MemberStanding, NodeAddress, NodeState, ShardStanding,
+    Blocker, CatalogueView, Hosting, Leading, MemberStanding, NodeAddress, NodeState, ShardStanding,
 };
 use millrace_proto::v1;
 use millrace_types::{NodeId, Refusal, ShardId};
@@ -69,8 +69,17 @@ fn address(address: NodeAddress) -> v1::NodeAddress {
     }
 }
 
-pub(crate) fn standing(standing: ShardStanding) -> v1::Shard {
+pub(crate) fn shards(shards: Vec<ShardStanding>, view: &CatalogueView) -> v1::ShardsResponse {
+    v1::ShardsResponse {
+        shards: shards.into_iter().map(|it| standing(it, view)).collect(),
+        ordinary_shards: view.roster().ordinary_shards(),
+    }
+}
+
+fn standing(standing: ShardStanding, view: &CatalogueView) -> v1::Shard {
+    let replicas = view.roster().shard(standing.shard);
     v1::Shard {
+        own_replication: replicas.and_then(|it| it.class().replication).unwrap_or(0),
         shard: standing.shard.get(),
         leader: standing.leader.map(name).unwrap_or_default(),
         term: standing.term.get(),

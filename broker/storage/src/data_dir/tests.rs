@@ -109,26 +109,14 @@ fn a_directory_in_use_is_refused() {
 }
 
 #[test]
-fn another_number_of_shards_is_refused_with_both_numbers() {
+fn a_directory_keeps_its_number_of_shards_and_an_impossible_one_is_refused() {
     let disk = MemoryDisk::new();
     drop(open(&disk, ANY).unwrap());
-    let refused = open(
-        &disk,
-        Expect {
-            cluster_id: None,
-            shards: 8,
-        },
-    )
-    .err()
-    .unwrap();
-    let OpenError::ShardCount {
-        expected: 8,
-        found: 4,
-        ..
-    } = refused
-    else {
-        panic!("{refused:?}")
+    let other = Expect {
+        cluster_id: None,
+        shards: 8,
     };
+    assert_eq!(open(&disk, other).unwrap().data_shards(), 4);
     for shards in [0, SHARDS_MAX + 1] {
         let refused = open(
             &disk,

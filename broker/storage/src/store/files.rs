@@ -73,7 +73,8 @@ pub(crate) struct Index {
 
 impl Files {
     pub(crate) fn new(dir: &DataDir, shard: ShardId) -> Self {
-        let shards = 1 + dir.data_shards() as usize + LATER_SHARDS;
+        // Beyond the expected shards, each one gets a smaller share.
+        let shards = 1 + (dir.data_shards() as usize + LATER_SHARDS).max(shard.get() as usize);
         Self {
             dir: dir.clone(),
             path: directory(dir, shard),

@@ -246,6 +246,7 @@ fn three_pods(status: &serde_json::Value) -> FakeApi {
         claims: Vec::new(),
         stateful_set_id: None,
         running: None,
+        shards_setting: None,
         fresh_id: ClusterId::parse("unused").unwrap(),
         default_image: "millrace:1".to_owned(),
         keys: TokenKeys::default(),

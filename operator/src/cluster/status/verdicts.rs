@@ -289,6 +289,8 @@ fn warnings(inputs: Inputs<'_>) -> Vec<(&'static str, String)> {
         if let Some(objection) = objection(&sized, observed) {
             warnings.push((reasons::RECOVERY_REFUSED, objection));
         }
+        let obstacle = crate::cluster::plan::shards_obstacle(desired, observed);
+        warnings.extend(obstacle.map(|why| (reasons::SHARDS_UNCHANGED, why)));
     }
     warnings.extend(restore::warning(inputs));
     warnings.extend(certificates::warnings(inputs, desired));

@@ -1,5 +1,6 @@
 //! Backups of busy brokers, and their restores, judged by the ledger's timeline.
 
+mod grown;
 mod long;
 mod place;
 mod restored;

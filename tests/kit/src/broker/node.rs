@@ -22,6 +22,8 @@ const TOPOLOGY_FILE: &str = "topology.yaml";
 /// A new broker fills its journal files with zeros. At their default size, that takes longer than
 /// most tests.
 const SMALL_JOURNAL: [&str; 2] = ["--journal-file-size", "8Mi"];
+/// With few shards, several queues of a test share one, and its faults reach all of them soon.
+const FEW_SHARDS: [&str; 2] = ["--shards", "4"];
 
 /// The data directory of a broker, and the options to start one. Dropping it deletes the directory.
 #[derive(Debug)]
@@ -48,7 +50,8 @@ impl Node {
     /// # Errors
     /// When no directory can be created.
     pub fn new(topology: &str) -> Result<Self> {
-        Ok(Self::new_in(&std::env::temp_dir(), topology)?.with(SMALL_JOURNAL))
+        let node = Self::new_in(&std::env::temp_dir(), topology)?;
+        Ok(node.with(SMALL_JOURNAL).with(FEW_SHARDS))
     }
 
     /// Like [`Self::new`], below this directory, and with all options at their defaults.

@@ -35,7 +35,11 @@ impl Nodes {
         .await
     }
 
-    async fn shard_of(&self, address: &str) -> Result<u32> {
+    /// The shard of a queue, or of a topic's first partition.
+    ///
+    /// # Errors
+    /// When no node runs, or the address is unknown.
+    pub async fn shard_of(&self, address: &str) -> Result<u32> {
         let broker = self.running.iter().flatten().next();
         let mut routing = routing(broker.context("none runs")?).await?;
         let addresses = vec![address.to_owned()];

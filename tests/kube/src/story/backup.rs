@@ -103,7 +103,7 @@ fn founded(world: &mut World) -> Result<Verdict> {
     kubectl(world, "delete crd brokerbackups.millrace.dev")?;
     let operator = ["delete", "pods", "--all", "-n", SYSTEM];
     world.shell.kubectl(&operator)?;
-    // The restored cluster has the default number of shards in its spec.
+    // The restored cluster names no number of shards, and keeps these.
     apply_cluster(world, json!({ "config": { "shards": 2 } }))?;
     world.shell.apply(SHOP, QUEUE)?;
     minio::start(world)?;

@@ -59,6 +59,7 @@ metadata: {name: main}
 spec:
   replicas: 3
   resources: {requests: {cpu: 50m, memory: 64Mi}}
+  config: {shards: 4}
   storage: {size: 1Gi, storageClassName: sized}
 ";
 

@@ -93,6 +93,7 @@ metadata: {{name: {CLUSTER}}}
 spec:
   replicas: {replicas}
   resources: {{requests: {{cpu: 50m, memory: 64Mi}}}}
+  config: {{shards: 4}}
   storage: {storage}
 "
     )

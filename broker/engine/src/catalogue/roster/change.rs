@@ -47,6 +47,7 @@ impl Roster {
                 members,
             } => self.report(*shard, *index, members),
             RosterCommand::ListAddresses { node, addresses } => self.list(*node, addresses),
+            RosterCommand::NoteAbsent { nodes } => Ok(self.note_absent(nodes)),
         }?;
         if changed {
             if self.feature_level >= DIRECTORY_LEVEL {
@@ -239,6 +240,7 @@ impl Roster {
             return Err(in_use(node, message).with("shards", shards));
         }
         self.nodes.remove(&node);
+        self.absent.remove(&node);
         // All remaining nodes may support a higher feature level than the removed one.
         self.raise_feature_level();
         Ok(true)

@@ -1,5 +1,6 @@
 //! The commands that change nodes and replicas.
 
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -73,6 +74,12 @@ pub enum RosterCommand {
         node: NodeId,
         /// All of these addresses.
         addresses: Vec<NodeAddress>,
+    },
+    /// The leader of the metadata shard reports the nodes that do not answer it. New logs and new
+    /// shards avoid them.
+    NoteAbsent {
+        /// All of these nodes. Unknown ones are ignored.
+        nodes: BTreeSet<NodeId>,
     },
 }
 

@@ -23,6 +23,7 @@ impl Roster {
         let mut roster = Self {
             revision: self.revision,
             feature_level: self.feature_level,
+            raised_from: self.raised_from,
             ..Self::default()
         };
         // `Found` checks the settings, and makes the target and the report of each replica.
@@ -47,14 +48,6 @@ impl Roster {
         roster.awaited_voters = new.nodes;
         roster.end_waiting();
         Ok(roster)
-    }
-
-    /// Number of data shards with which the cluster was founded. Groups, client sessions and last
-    /// values are spread over these by a hash, so a restored cluster needs the same number.
-    #[must_use]
-    pub fn founding_shards(&self) -> u32 {
-        let ordinary = self.shards().take_while(|(_, it)| it.class.is_ordinary());
-        ordinary.last().map_or(0, |(shard, _)| shard.get())
     }
 
     /// True from a restore until every data shard has had its voters. The cluster takes no messages

@@ -1,6 +1,7 @@
 //! Records how the cluster was founded, and plans the placement of replicas whenever nodes or
-//! replicas have changed.
+//! replicas have changed. Tells the catalogue which nodes are absent before it places anything.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use super::MetadataShard;
@@ -8,6 +9,7 @@ use crate::catalogue::placement::plan::plan;
 use crate::catalogue::placement::registering;
 use crate::worker::reply::Reply;
 use millrace_engine::catalogue::RosterCommand;
+use millrace_types::{GROWTH_LEVEL, NodeId};
 
 impl MetadataShard {
     /// Begins the work of a new leader: records the founding of the cluster if the catalogue lacks
@@ -24,6 +26,22 @@ impl MetadataShard {
             }
             None => tracing::error!("this node has no founding record"),
         }
+    }
+
+    /// The command that brings the catalogue's absent nodes up to date; `None` if they are. Every
+    /// node has a replica of this shard, so its leader hears from all that run.
+    pub(super) fn note_of_absence(&mut self) -> Option<RosterCommand> {
+        let roster = self.state.catalogue.roster();
+        if roster.feature_level() < GROWTH_LEVEL {
+            return None;
+        }
+        let nodes: BTreeSet<NodeId> = self.log.absent_nodes(roster.absent());
+        // An earlier note may still be on its way.
+        if nodes == *roster.absent() && nodes == self.work.absent {
+            return None;
+        }
+        self.work.absent.clone_from(&nodes);
+        Some(RosterCommand::NoteAbsent { nodes })
     }
 
     /// Plans the placement of replicas if anything has changed. Waits while other changes are in

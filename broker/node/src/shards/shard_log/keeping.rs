@@ -3,10 +3,10 @@
 //! of a snapshot. `ShardLog::progress` also uses the record of active followers that this module
 //! keeps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_replica::{Entry, Progress};
-use millrace_types::{LogIndex, ReplicaId};
+use millrace_types::{LogIndex, NodeId, ReplicaId};
 
 use super::ShardLog;
 
@@ -19,6 +19,9 @@ const NOTICED_EVERY: u64 = 4;
 /// How long a follower counts as active after a check has seen it, in ticks. This spans two checks,
 /// because one of them may come right after Raft's reset.
 const LATELY_TICKS: u64 = 8;
+/// How long a follower has to be silent until its node counts as absent, in ticks: 5 s, which is
+/// longer than a busy node is not scheduled.
+const ABSENT_TICKS: u64 = 50;
 
 /// Whether to keep entries for followers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,12 +41,15 @@ pub(super) struct Keeping {
     ticks: u64,
     /// When each follower was last seen active, in ticks.
     there: BTreeMap<ReplicaId, u64>,
+    /// The first check at which this replica led, in ticks; `None` while it does not lead.
+    leading_since: Option<u64>,
 }
 
 impl Keeping {
     /// Notes which followers are active.
     fn notice(&mut self, followers: &[Progress]) {
         let now = self.ticks;
+        self.leading_since = (!followers.is_empty()).then(|| self.leading_since.unwrap_or(now));
         self.there.retain(|_, then| now - *then <= WAITED_TICKS);
         let active = followers.iter().filter(|follower| follower.active);
         self.there
@@ -54,6 +60,12 @@ impl Keeping {
     pub(super) fn was_there(&self, follower: ReplicaId) -> bool {
         let then = self.there.get(&follower);
         then.is_some_and(|then| self.ticks - then <= LATELY_TICKS)
+    }
+
+    /// Ticks for which a follower has not answered this leader.
+    fn silence(&self, follower: ReplicaId) -> u64 {
+        let heard = self.there.get(&follower).copied().unwrap_or(0);
+        self.ticks - heard.max(self.leading_since.unwrap_or(self.ticks))
     }
 
     /// Notes that a checkpoint covers all entries up to `index`.
@@ -69,6 +81,20 @@ impl ShardLog {
         if self.keeping.ticks.is_multiple_of(NOTICED_EVERY) {
             self.keeping.notice(&self.replica.progress());
         }
+    }
+
+    /// The nodes of the followers that have been silent for a while. A new leader has not waited
+    /// that long yet, so the nodes in `before` stay absent until they answer.
+    pub(crate) fn absent_nodes(&self, before: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let progress = self.replica.progress();
+        let silent = progress
+            .iter()
+            .filter(|it| !it.active && !self.keeping.was_there(it.replica));
+        let silent = silent.filter_map(|it| self.replica.members().find(it.replica));
+        let absent = silent.filter(|it| {
+            before.contains(&it.node) || self.keeping.silence(it.replica) >= ABSENT_TICKS
+        });
+        absent.map(|it| it.node).collect()
     }
 
     /// Releases entries that a checkpoint covers and no follower needs. Returns the last released

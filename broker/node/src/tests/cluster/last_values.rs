@@ -11,7 +11,7 @@ use crate::{LastValueConfirm, LiveMessage};
 
 const EXCHANGE: &str = "topic/test/plant";
 
-fn plant() -> Declared {
+pub(super) fn plant() -> Declared {
     let exchange = DeclaredExchange::plain(ExchangeType::Topic);
     declared(EXCHANGE, DeclaredSpec::Exchange(exchange))
 }
@@ -46,7 +46,11 @@ impl Cluster {
     }
 
     /// Stores each `SUBJECT=TEXT`, all at once.
-    async fn keep(&self, node: usize, values: impl IntoIterator<Item = impl AsRef<str>>) {
+    pub(super) async fn keep(
+        &self,
+        node: usize,
+        values: impl IntoIterator<Item = impl AsRef<str>>,
+    ) {
         let value = |it: &str| it.split_once('=').map(|(at, text)| message(text, at));
         let values = values.into_iter().map(|it| value(it.as_ref()).unwrap());
         let mut confirms = Vec::new();
@@ -73,7 +77,7 @@ impl Cluster {
         Ok(all)
     }
 
-    async fn values(&self, node: usize, pattern: &str) -> Vec<String> {
+    pub(super) async fn values(&self, node: usize, pattern: &str) -> Vec<String> {
         self.read_values(node, pattern).await.unwrap()
     }
 

@@ -322,7 +322,7 @@ fn catalogue_command(kinds: &mut Kinds, command: &CatalogueCommand) {
         4: [
             CatalogueCommand::FileApplied { .. }, CatalogueCommand::Exchange { .. },
             CatalogueCommand::Cut { .. }, CatalogueCommand::Backup { .. },
-            CatalogueCommand::Resume,
+            CatalogueCommand::Resume, CatalogueCommand::SetShards { .. },
         ],
         3: [
             CatalogueCommand::BeginAnew { .. }, CatalogueCommand::Declare { .. },
@@ -354,6 +354,7 @@ fn catalogue_command(kinds: &mut Kinds, command: &CatalogueCommand) {
                 RosterCommand::Place { .. }, RosterCommand::ReportMembers { .. },
             ],
             3: [RosterCommand::ListAddresses { .. }],
+            4: [RosterCommand::NoteAbsent { .. }],
         ),
         _ => {}
     }

@@ -642,8 +642,7 @@ const file_millrace_go_client_v1_cluster_proto_rawDesc = "" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\tR\x03uid\"3\n" +
 	"\x15ApplyTopologyResponse\x12\x1a\n" +
-	"\brevision\x18\x01 \x01(\x04R\brevision2\xa4\n" +
-	"\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision2\x82\v\n" +
 	"\aCluster\x12[\n" +
 	"\bMetadata\x12&.millrace_go_client.v1.MetadataRequest\x1a'.millrace_go_client.v1.MetadataResponse\x12j\n" +
 	"\rApplyTopology\x12+.millrace_go_client.v1.ApplyTopologyRequest\x1a,.millrace_go_client.v1.ApplyTopologyResponse\x12R\n" +
@@ -660,7 +659,8 @@ const file_millrace_go_client_v1_cluster_proto_rawDesc = "" +
 	"ForgetNode\x12\".millrace_go_client.v1.NodeRequest\x1a&.millrace_go_client.v1.OrderedResponse\x12f\n" +
 	"\x0eTransferLeader\x12,.millrace_go_client.v1.TransferLeaderRequest\x1a&.millrace_go_client.v1.OrderedResponse\x12`\n" +
 	"\vMoveReplica\x12).millrace_go_client.v1.MoveReplicaRequest\x1a&.millrace_go_client.v1.OrderedResponse\x12f\n" +
-	"\x0eSetReplication\x12,.millrace_go_client.v1.SetReplicationRequest\x1a&.millrace_go_client.v1.OrderedResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"\x0eSetReplication\x12,.millrace_go_client.v1.SetReplicationRequest\x1a&.millrace_go_client.v1.OrderedResponse\x12\\\n" +
+	"\tSetShards\x12'.millrace_go_client.v1.SetShardsRequest\x1a&.millrace_go_client.v1.OrderedResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
 	file_millrace_go_client_v1_cluster_proto_rawDescOnce sync.Once
@@ -693,10 +693,11 @@ var file_millrace_go_client_v1_cluster_proto_goTypes = []any{
 	(*TransferLeaderRequest)(nil), // 14: millrace_go_client.v1.TransferLeaderRequest
 	(*MoveReplicaRequest)(nil),    // 15: millrace_go_client.v1.MoveReplicaRequest
 	(*SetReplicationRequest)(nil), // 16: millrace_go_client.v1.SetReplicationRequest
-	(*NodesResponse)(nil),         // 17: millrace_go_client.v1.NodesResponse
-	(*ShardsResponse)(nil),        // 18: millrace_go_client.v1.ShardsResponse
-	(*BlockersResponse)(nil),      // 19: millrace_go_client.v1.BlockersResponse
-	(*OrderedResponse)(nil),       // 20: millrace_go_client.v1.OrderedResponse
+	(*SetShardsRequest)(nil),      // 17: millrace_go_client.v1.SetShardsRequest
+	(*NodesResponse)(nil),         // 18: millrace_go_client.v1.NodesResponse
+	(*ShardsResponse)(nil),        // 19: millrace_go_client.v1.ShardsResponse
+	(*BlockersResponse)(nil),      // 20: millrace_go_client.v1.BlockersResponse
+	(*OrderedResponse)(nil),       // 21: millrace_go_client.v1.OrderedResponse
 }
 var file_millrace_go_client_v1_cluster_proto_depIdxs = []int32{
 	2,  // 0: millrace_go_client.v1.MetadataResponse.topology:type_name -> millrace_go_client.v1.TopologyState
@@ -720,22 +721,24 @@ var file_millrace_go_client_v1_cluster_proto_depIdxs = []int32{
 	14, // 18: millrace_go_client.v1.Cluster.TransferLeader:input_type -> millrace_go_client.v1.TransferLeaderRequest
 	15, // 19: millrace_go_client.v1.Cluster.MoveReplica:input_type -> millrace_go_client.v1.MoveReplicaRequest
 	16, // 20: millrace_go_client.v1.Cluster.SetReplication:input_type -> millrace_go_client.v1.SetReplicationRequest
-	1,  // 21: millrace_go_client.v1.Cluster.Metadata:output_type -> millrace_go_client.v1.MetadataResponse
-	7,  // 22: millrace_go_client.v1.Cluster.ApplyTopology:output_type -> millrace_go_client.v1.ApplyTopologyResponse
-	17, // 23: millrace_go_client.v1.Cluster.Nodes:output_type -> millrace_go_client.v1.NodesResponse
-	18, // 24: millrace_go_client.v1.Cluster.Shards:output_type -> millrace_go_client.v1.ShardsResponse
-	19, // 25: millrace_go_client.v1.Cluster.CanStop:output_type -> millrace_go_client.v1.BlockersResponse
-	19, // 26: millrace_go_client.v1.Cluster.CaughtUp:output_type -> millrace_go_client.v1.BlockersResponse
-	20, // 27: millrace_go_client.v1.Cluster.DrainNode:output_type -> millrace_go_client.v1.OrderedResponse
-	20, // 28: millrace_go_client.v1.Cluster.UndrainNode:output_type -> millrace_go_client.v1.OrderedResponse
-	20, // 29: millrace_go_client.v1.Cluster.CordonNode:output_type -> millrace_go_client.v1.OrderedResponse
-	20, // 30: millrace_go_client.v1.Cluster.UncordonNode:output_type -> millrace_go_client.v1.OrderedResponse
-	20, // 31: millrace_go_client.v1.Cluster.ForgetNode:output_type -> millrace_go_client.v1.OrderedResponse
-	20, // 32: millrace_go_client.v1.Cluster.TransferLeader:output_type -> millrace_go_client.v1.OrderedResponse
-	20, // 33: millrace_go_client.v1.Cluster.MoveReplica:output_type -> millrace_go_client.v1.OrderedResponse
-	20, // 34: millrace_go_client.v1.Cluster.SetReplication:output_type -> millrace_go_client.v1.OrderedResponse
-	21, // [21:35] is the sub-list for method output_type
-	7,  // [7:21] is the sub-list for method input_type
+	17, // 21: millrace_go_client.v1.Cluster.SetShards:input_type -> millrace_go_client.v1.SetShardsRequest
+	1,  // 22: millrace_go_client.v1.Cluster.Metadata:output_type -> millrace_go_client.v1.MetadataResponse
+	7,  // 23: millrace_go_client.v1.Cluster.ApplyTopology:output_type -> millrace_go_client.v1.ApplyTopologyResponse
+	18, // 24: millrace_go_client.v1.Cluster.Nodes:output_type -> millrace_go_client.v1.NodesResponse
+	19, // 25: millrace_go_client.v1.Cluster.Shards:output_type -> millrace_go_client.v1.ShardsResponse
+	20, // 26: millrace_go_client.v1.Cluster.CanStop:output_type -> millrace_go_client.v1.BlockersResponse
+	20, // 27: millrace_go_client.v1.Cluster.CaughtUp:output_type -> millrace_go_client.v1.BlockersResponse
+	21, // 28: millrace_go_client.v1.Cluster.DrainNode:output_type -> millrace_go_client.v1.OrderedResponse
+	21, // 29: millrace_go_client.v1.Cluster.UndrainNode:output_type -> millrace_go_client.v1.OrderedResponse
+	21, // 30: millrace_go_client.v1.Cluster.CordonNode:output_type -> millrace_go_client.v1.OrderedResponse
+	21, // 31: millrace_go_client.v1.Cluster.UncordonNode:output_type -> millrace_go_client.v1.OrderedResponse
+	21, // 32: millrace_go_client.v1.Cluster.ForgetNode:output_type -> millrace_go_client.v1.OrderedResponse
+	21, // 33: millrace_go_client.v1.Cluster.TransferLeader:output_type -> millrace_go_client.v1.OrderedResponse
+	21, // 34: millrace_go_client.v1.Cluster.MoveReplica:output_type -> millrace_go_client.v1.OrderedResponse
+	21, // 35: millrace_go_client.v1.Cluster.SetReplication:output_type -> millrace_go_client.v1.OrderedResponse
+	21, // 36: millrace_go_client.v1.Cluster.SetShards:output_type -> millrace_go_client.v1.OrderedResponse
+	22, // [22:37] is the sub-list for method output_type
+	7,  // [7:22] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name
 	7,  // [7:7] is the sub-list for extension extendee
 	0,  // [0:7] is the sub-list for field type_name

@@ -428,9 +428,12 @@ func (*ShardsRequest) Descriptor() ([]byte, []int) {
 type ShardsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// By number; 0 is the metadata shard.
-	Shards        []*Shard `protobuf:"bytes,1,rep,name=shards,proto3" json:"shards,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Shards []*Shard `protobuf:"bytes,1,rep,name=shards,proto3" json:"shards,omitempty"`
+	// Data shards for queues and topics without a replication of their own: what `SetShards` raises.
+	// Brokers before version 0.3.0 leave it unset.
+	OrdinaryShards uint32 `protobuf:"varint,2,opt,name=ordinary_shards,json=ordinaryShards,proto3" json:"ordinary_shards,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ShardsResponse) Reset() {
@@ -470,6 +473,13 @@ func (x *ShardsResponse) GetShards() []*Shard {
 	return nil
 }
 
+func (x *ShardsResponse) GetOrdinaryShards() uint32 {
+	if x != nil {
+		return x.OrdinaryShards
+	}
+	return 0
+}
+
 type Shard struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -483,9 +493,12 @@ type Shard struct {
 	// A change of members or a hand-over is under way.
 	Changing bool `protobuf:"varint,6,opt,name=changing,proto3" json:"changing,omitempty"`
 	// By replica id.
-	Members       []*ShardMember `protobuf:"bytes,7,rep,name=members,proto3" json:"members,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Members []*ShardMember `protobuf:"bytes,7,rep,name=members,proto3" json:"members,omitempty"`
+	// The replication that its queues and topics ask for; 0 for the cluster's. Brokers before version
+	// 0.3.0 leave it unset.
+	OwnReplication uint32 `protobuf:"varint,8,opt,name=own_replication,json=ownReplication,proto3" json:"own_replication,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Shard) Reset() {
@@ -565,6 +578,13 @@ func (x *Shard) GetMembers() []*ShardMember {
 		return x.Members
 	}
 	return nil
+}
+
+func (x *Shard) GetOwnReplication() uint32 {
+	if x != nil {
+		return x.OwnReplication
+	}
+	return 0
 }
 
 type ShardMember struct {
@@ -992,6 +1012,51 @@ func (x *SetReplicationRequest) GetReplication() uint32 {
 	return 0
 }
 
+type SetShardsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Ordinary data shards that the cluster is to have. With all others, there are at most 256.
+	Shards        uint32 `protobuf:"varint,1,opt,name=shards,proto3" json:"shards,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetShardsRequest) Reset() {
+	*x = SetShardsRequest{}
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetShardsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetShardsRequest) ProtoMessage() {}
+
+func (x *SetShardsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetShardsRequest.ProtoReflect.Descriptor instead.
+func (*SetShardsRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *SetShardsRequest) GetShards() uint32 {
+	if x != nil {
+		return x.Shards
+	}
+	return 0
+}
+
 var File_millrace_go_client_v1_nodes_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_nodes_proto_rawDesc = "" +
@@ -1021,9 +1086,10 @@ const file_millrace_go_client_v1_nodes_proto_rawDesc = "" +
 	"\bprotocol\x18\x01 \x01(\tR\bprotocol\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\"\x0f\n" +
-	"\rShardsRequest\"F\n" +
+	"\rShardsRequest\"o\n" +
 	"\x0eShardsResponse\x124\n" +
-	"\x06shards\x18\x01 \x03(\v2\x1c.millrace_go_client.v1.ShardR\x06shards\"\xd1\x01\n" +
+	"\x06shards\x18\x01 \x03(\v2\x1c.millrace_go_client.v1.ShardR\x06shards\x12'\n" +
+	"\x0fordinary_shards\x18\x02 \x01(\rR\x0eordinaryShards\"\xfa\x01\n" +
 	"\x05Shard\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
@@ -1031,7 +1097,8 @@ const file_millrace_go_client_v1_nodes_proto_rawDesc = "" +
 	"\x04last\x18\x04 \x01(\x04R\x04last\x12\x18\n" +
 	"\aapplied\x18\x05 \x01(\x04R\aapplied\x12\x1a\n" +
 	"\bchanging\x18\x06 \x01(\bR\bchanging\x12<\n" +
-	"\amembers\x18\a \x03(\v2\".millrace_go_client.v1.ShardMemberR\amembers\"\x80\x01\n" +
+	"\amembers\x18\a \x03(\v2\".millrace_go_client.v1.ShardMemberR\amembers\x12'\n" +
+	"\x0fown_replication\x18\b \x01(\rR\x0eownReplication\"\x80\x01\n" +
 	"\vShardMember\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\x04R\areplica\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x14\n" +
@@ -1057,7 +1124,9 @@ const file_millrace_go_client_v1_nodes_proto_rawDesc = "" +
 	"\n" +
 	"to_node_id\x18\x03 \x01(\tR\btoNodeId\"9\n" +
 	"\x15SetReplicationRequest\x12 \n" +
-	"\vreplication\x18\x01 \x01(\rR\vreplication*x\n" +
+	"\vreplication\x18\x01 \x01(\rR\vreplication\"*\n" +
+	"\x10SetShardsRequest\x12\x16\n" +
+	"\x06shards\x18\x01 \x01(\rR\x06shards*x\n" +
 	"\vNodeHosting\x12\x1c\n" +
 	"\x18NODE_HOSTING_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11NODE_HOSTING_OPEN\x10\x01\x12\x19\n" +
@@ -1077,7 +1146,7 @@ func file_millrace_go_client_v1_nodes_proto_rawDescGZIP() []byte {
 }
 
 var file_millrace_go_client_v1_nodes_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_millrace_go_client_v1_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_millrace_go_client_v1_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_millrace_go_client_v1_nodes_proto_goTypes = []any{
 	(NodeHosting)(0),              // 0: millrace_go_client.v1.NodeHosting
 	(*NodesRequest)(nil),          // 1: millrace_go_client.v1.NodesRequest
@@ -1095,6 +1164,7 @@ var file_millrace_go_client_v1_nodes_proto_goTypes = []any{
 	(*TransferLeaderRequest)(nil), // 13: millrace_go_client.v1.TransferLeaderRequest
 	(*MoveReplicaRequest)(nil),    // 14: millrace_go_client.v1.MoveReplicaRequest
 	(*SetReplicationRequest)(nil), // 15: millrace_go_client.v1.SetReplicationRequest
+	(*SetShardsRequest)(nil),      // 16: millrace_go_client.v1.SetShardsRequest
 }
 var file_millrace_go_client_v1_nodes_proto_depIdxs = []int32{
 	3,  // 0: millrace_go_client.v1.NodesResponse.nodes:type_name -> millrace_go_client.v1.Node
@@ -1121,7 +1191,7 @@ func file_millrace_go_client_v1_nodes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_nodes_proto_rawDesc), len(file_millrace_go_client_v1_nodes_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   15,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

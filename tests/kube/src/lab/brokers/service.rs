@@ -14,8 +14,8 @@ use millrace_proto::v1::cluster_server::{self, ClusterServer};
 use millrace_proto::v1::{
     ApplyTopologyRequest, ApplyTopologyResponse, Blocker, BlockersResponse, Error, MetadataRequest,
     MetadataResponse, MoveReplicaRequest, NodeHosting, NodeRequest, NodesRequest, NodesResponse,
-    ObjectState, OrderedResponse, SetReplicationRequest, Shard, ShardMember, ShardsRequest,
-    ShardsResponse, TopologyState, TransferLeaderRequest,
+    ObjectState, OrderedResponse, SetReplicationRequest, SetShardsRequest, Shard, ShardMember,
+    ShardsRequest, ShardsResponse, TopologyState, TransferLeaderRequest,
 };
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
@@ -262,7 +262,10 @@ impl cluster_server::Cluster for Brokers {
 
     async fn shards(&self, request: Request<ShardsRequest>) -> Answer<ShardsResponse> {
         let shards = self.state().shards(called(&request))?;
-        Ok(Response::new(ShardsResponse { shards }))
+        Ok(Response::new(ShardsResponse {
+            shards,
+            ..ShardsResponse::default()
+        }))
     }
 
     async fn can_stop(&self, request: Request<NodeRequest>) -> Answer<BlockersResponse> {
@@ -313,6 +316,10 @@ impl cluster_server::Cluster for Brokers {
 
     async fn move_replica(&self, _: Request<MoveReplicaRequest>) -> Answer<OrderedResponse> {
         Err(Status::unimplemented("the operator does not ask for it"))
+    }
+
+    async fn set_shards(&self, _: Request<SetShardsRequest>) -> Answer<OrderedResponse> {
+        Err(Status::unimplemented("these brokers have feature level 1"))
     }
 
     async fn set_replication(&self, _: Request<SetReplicationRequest>) -> Answer<OrderedResponse> {

@@ -31,6 +31,9 @@ pub(super) fn plan(roster: &Roster, drafts: &mut Drafts) {
         let size = size(roster, replicas);
         if !replicas.is_converged() {
             changed |= sketch.unstick(replicas, size);
+        } else if replicas.is_unborn() {
+            // A new shard has no state to send, and its queues wait for it.
+            changed |= sketch.repair(size);
         } else if moving < MOVES_MAX && sketch.repair(size) {
             changed = true;
             moving += 1;
@@ -138,14 +141,17 @@ impl DataPlanner<'_> {
     }
 
     /// The best node for another replica: in the least crowded zone, and with the fewest replicas.
+    /// A new shard takes absent nodes last, because it needs a majority to begin.
     fn candidate(&self, suits: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
+        let is_new = (self.roster.shard(self.shard)).is_some_and(Replicas::is_unborn);
         let nodes = self.roster.nodes();
         let able = nodes.filter(|(id, node)| node.takes_replicas() && !self.draft.is_on(*id));
         let able = able.map(|(id, _)| id).filter(suits);
         able.min_by_key(|node| {
             let zone = zone_of(self.roster, *node);
             let crowd = self.draft.voters_in(self.roster, zone);
-            (crowd, self.load.of(*node), *node)
+            let is_avoided = is_new && self.roster.absent().contains(node);
+            (is_avoided, crowd, self.load.of(*node), *node)
         })
     }
 

@@ -19,7 +19,14 @@ impl Cluster {
         self.has_backups().await;
         let shard = self.shard(SINGLE);
         self.kill(self.leader(shard, &[0, 1, 2]).await);
-        self.host.sleep(2 * ELECTION).await;
+        // The node does not count as absent yet when this returns.
+        for founded in (0..=SHARDS).map(ShardId::new) {
+            let leader = self.leader(founded, &self.alive()).await;
+            for follower in self.alive().into_iter().filter(|it| *it != leader) {
+                self.follows(follower, founded).await;
+            }
+        }
+        self.host.sleep(20 * HOP).await;
         (shard, self.leader(ShardId::METADATA, &self.alive()).await)
     }
 
@@ -95,4 +102,31 @@ fn a_lost_shard_is_not_left_out_if_it_gets_a_queue_during_the_cut() {
         let refusal = cut.unwrap_err();
         assert!(refusal.message.contains(SINGLE), "{refusal}");
     });
+}
+
+#[test]
+fn a_new_queue_avoids_a_lost_shard_and_its_node_so_that_cuts_go_on() {
+    for seed in 733..736 {
+        live(seed, STEADY, |cluster| async move {
+            let (lost, node) = cluster.lose_single().await;
+            cluster.delete_single(node).await;
+            cluster.host.sleep(2 * ELECTION).await;
+
+            // More shards than nodes, so that one would be on each node.
+            let names = [SINGLE, "queue/test/b", "queue/test/c"];
+            let alone = |name| queue_with(name, |queue| queue.class.replication = Some(1));
+            let upserts = names.map(alone).into();
+            cluster.change_catalogue(node, upserts, Vec::new()).await;
+            cluster.host.sleep(ELECTION).await;
+
+            for name in names {
+                assert_ne!(cluster.shard(name), lost);
+                let leader = cluster.leader(cluster.shard(name), &cluster.alive()).await;
+                cluster.publish(leader, name, "kept").await.unwrap();
+            }
+            let cut = cluster.cut(node, SOON).await.unwrap();
+            let kept = frames(cluster.shard_in(&cut, SINGLE)).await.unwrap();
+            assert!(has(&kept, "kept"));
+        });
+    }
 }
