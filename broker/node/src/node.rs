@@ -22,6 +22,7 @@ use crate::backups::Backups;
 use crate::broker::bundle::HeldPublishes;
 use crate::broker::clients::Clients;
 use crate::catalogue::LocalCatalogue;
+use crate::catalogue::placement::load::LoadMeter;
 use crate::client_sessions::ClientSessions;
 use crate::disk::LocalDisk;
 use crate::disk::bodies::Bodies;
@@ -58,6 +59,7 @@ pub(super) struct Node {
     pub(super) peers: Peers,
     pub(super) backups: Backups,
     pub(super) figures: Figures,
+    pub(super) load_meter: LoadMeter,
     /// Whether all effects are dropped, for tests.
     #[cfg(test)]
     pub(super) effects_lost: std::sync::atomic::AtomicBool,

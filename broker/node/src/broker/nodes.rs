@@ -175,8 +175,8 @@ impl Broker {
     }
 
     /// Hands the leadership of a shard to a node and makes that node the preferred leader. Returns
-    /// when the hand-over has begun or is not needed. Because leaders are spread evenly over the
-    /// nodes, another shard may move in the opposite direction.
+    /// when the hand-over has begun or is not needed. Because leaders are spread over the nodes by
+    /// count or by load, this or another shard may later move in the opposite direction.
     ///
     /// # Errors
     /// `NO_SUCH_NODE`; `INVALID_ARGUMENT` if the node has no voting replica; `NODE_IN_USE` if it is

@@ -7,6 +7,7 @@ use millrace_storage::{Limits, PackedBatch};
 use millrace_types::{Address, BATCH_MESSAGES_MAX, Offset, Refusal};
 
 use super::Broker;
+use crate::catalogue::placement::load::work_of_read;
 
 /// A batch may unpack to one part in this many of the memory for message bodies. A front of a node
 /// with the same memory allows a little less.
@@ -70,6 +71,8 @@ impl Broker {
             };
             let found = bodies.packed(log, from, available.end, limits).await;
             batches = found.map_err(|error| bodies.unreadable(&error))?;
+            let sizes = batches.iter().map(|batch| batch.bytes.len());
+            self.node.add_work(shard, work_of_read(sizes));
         }
         Ok(Some(PackedAnswer {
             is_full: batches.len() == BATCHES_MAX,

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use super::Broker;
 use super::api::{Position, Read, ReadAnswer, Record};
 use crate::catalogue::logs::Extent;
+use crate::catalogue::placement::load::work_of_read;
 use crate::node::draining;
 use crate::node::options::RETRY_AFTER_MS;
 
@@ -81,6 +82,8 @@ impl Broker {
                 from = next;
                 continue;
             }
+            let sizes = records.iter().map(|record| record.message.len());
+            self.node.add_work(shard, work_of_read(sizes));
             return Ok(ReadAnswer {
                 records,
                 next,

@@ -151,6 +151,12 @@ pub struct NodeOptions {
     /// Time for which this node leads a shard before it hands over to the preferred one, which may
     /// just have come back and stop again.
     pub lead_at_least: Duration,
+    /// Interval at which the leader of the catalogue asks for the loads of shards. At most one
+    /// leader is moved in six of these.
+    pub load_interval: Duration,
+    /// Load of all shards from which on leaders are spread by load instead of by count, in
+    /// estimated microseconds of processor time per second.
+    pub busy_load: u64,
     /// The highest feature level that this node offers to its cluster. As long as one node offers a
     /// lower level, the cluster can go back to an older version.
     pub feature_level_max: u32,
@@ -183,6 +189,8 @@ impl NodeOptions {
             checkpoint_journal_bytes: 64 << 20,
             checkpoint_entries: 200_000,
             lead_at_least: Duration::from_secs(5),
+            load_interval: Duration::from_secs(10),
+            busy_load: 100_000,
             feature_level_max: u32::MAX,
             advertised: Advertised::default(),
             session_ttl: SESSION_TTL_DEFAULT,

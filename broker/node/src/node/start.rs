@@ -20,6 +20,7 @@ use super::{Node, Phase, not_leader, quarantined};
 use crate::broker::bundle::HeldPublishes;
 use crate::broker::clients::Clients;
 use crate::catalogue::LocalCatalogue;
+use crate::catalogue::placement::load::LoadMeter;
 use crate::catalogue::placement::{learning, registering};
 use crate::catalogue::view::CatalogueView;
 use crate::client_sessions::ClientSessions;
@@ -119,6 +120,7 @@ pub(crate) fn start(
         backups: Default::default(),
         peers: Peers::new(network, snapshots),
         figures: Figures::default(),
+        load_meter: LoadMeter::new(now),
         #[cfg(test)]
         effects_lost: std::sync::atomic::AtomicBool::new(false),
     });

@@ -197,6 +197,9 @@ pub(crate) enum Question {
         cut: u64,
         call: cutting::CutCall,
     },
+    /// The loads of the shards that the node leads. Answer: `ShardLoads`. Nodes below the feature
+    /// level `OPERATIONS_LEVEL` do not know this question.
+    Loads,
 }
 
 impl Question {
@@ -230,6 +233,7 @@ impl Question {
             | Self::Figures { .. }
             | Self::ReadTimed { .. }
             | Self::Await { .. }
+            | Self::Loads
             | Self::Usage => None,
         }
     }

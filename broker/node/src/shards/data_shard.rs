@@ -229,6 +229,7 @@ impl DataShard {
             }
         }
         let caller = caller.unwrap_or_else(|| Caller::Reply(Reply::none()));
+        self.count_work(&entry.command, body.len());
         let (outcome, effects) = self.state.apply(index, &entry, body);
         self.note(&entry.command, &outcome);
         if !self.log.leads() {

@@ -20,6 +20,7 @@ use super::shard_log::NotTaken;
 use super::shard_replica::ShardReplica;
 use super::shard_work::{Ordered, ShardWork};
 use crate::catalogue::configuring::Round;
+use crate::catalogue::placement::balancing::Balancing;
 use crate::host::Host;
 use crate::peers::leaders::Led;
 use crate::worker::input::Input;
@@ -41,6 +42,8 @@ pub(crate) struct MetadataWork {
     replan: bool,
     /// The absent nodes, as last proposed to the catalogue.
     absent: BTreeSet<NodeId>,
+    /// `None` unless this replica leads, and leaders can be spread by load.
+    balancing: Option<Balancing>,
     /// Whether data shards may lack configuration since the last `push`.
     untold: bool,
     /// Whether the catalogue has changed since the last `publish`.
@@ -153,6 +156,7 @@ impl ShardWork for MetadataWork {
 
     fn close(shard: &mut MetadataShard, _: &Refusal) {
         shard.work.rounds.clear();
+        shard.work.balancing = None;
     }
 
     fn installed(shard: &mut MetadataShard, _: &MetadataState) {

@@ -11,6 +11,7 @@ use millrace_storage::Store;
 use millrace_types::{ErrorCode, Refusal, ShardId};
 
 use crate::broker::gate::Gate;
+use crate::node::figures::Counter;
 use crate::node::options::RETRY_AFTER_MS;
 use crate::node::quarantined;
 use crate::worker::inbox::Inbox;
@@ -23,6 +24,8 @@ pub(crate) struct Slot {
     pub(crate) inbox: Arc<Inbox<Input>>,
     /// Admission of publishes.
     pub(crate) gate: Arc<Gate>,
+    /// Estimated microseconds of work for the shard's commands as its leader, and for its readers.
+    pub(crate) work: Counter,
     content: RwLock<Content>,
 }
 
@@ -62,6 +65,7 @@ impl Slot {
             shard,
             inbox: Arc::clone(inbox),
             gate: Arc::default(),
+            work: Counter::default(),
             content: RwLock::new(content),
         }
     }

@@ -4,7 +4,8 @@
 //! Every node has a replica of the metadata shard, and up to five of these vote. A data shard has
 //! as many voters as its class or the cluster's replication says, if there are enough nodes. They
 //! are spread over zones first, and then over nodes by the number of replicas that these have. A
-//! new shard begins with all of its voters. Leaders are spread over nodes in the same way.
+//! new shard begins with all of its voters. Leaders are spread over nodes in the same way,
+//! unless the cluster has load: then `balance` moves them.
 //!
 //! Promises: there are no changes where none are needed. A shard that is moving to its target gets
 //! another target only if it cannot reach that one. At most a minority of a shard's voters, or one,
@@ -29,13 +30,36 @@ const MOVES_MAX: usize = 4;
 
 /// The changes that are needed; empty if all replicas are where they belong, or on their way there.
 pub(crate) fn plan(roster: &Roster) -> Vec<RosterCommand> {
+    plan_with(roster, PreferredLeaders::Spread)
+}
+
+/// As `plan`, but only a shard without a fit preferred leader gets another one.
+pub(crate) fn plan_keeping_leaders(roster: &Roster) -> Vec<RosterCommand> {
+    plan_with(roster, PreferredLeaders::Keep)
+}
+
+/// The part of `plan` that changes preferred leaders.
+pub(super) fn spread_by_count(roster: &Roster) -> Vec<RosterCommand> {
+    let mut drafts = Drafts::of(roster);
+    spread_leaders(roster, &mut drafts, PreferredLeaders::Spread);
+    drafts.commands()
+}
+
+/// What happens to the preferred leaders of a node that leads more shards than others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PreferredLeaders {
+    Spread,
+    Keep,
+}
+
+fn plan_with(roster: &Roster, preferred: PreferredLeaders) -> Vec<RosterCommand> {
     if !roster.is_founded() {
         return Vec::new();
     }
     let mut drafts = Drafts::of(roster);
     metadata::plan(roster, &mut drafts);
     data::plan(roster, &mut drafts);
-    spread_leaders(roster, &mut drafts);
+    spread_leaders(roster, &mut drafts, preferred);
     let mut commands = drafts.commands();
     let is_over = |(id, node): &(NodeId, &KnownNode)| {
         matches!(node.hosting, Hosting::Replaced { .. }) && !roster.is_in_use(*id)
@@ -116,7 +140,7 @@ fn open_nodes(roster: &Roster) -> usize {
 
 /// Chooses a leader for each shard with several voters, and relieves nodes that lead more shards
 /// than others. A shard that is moving keeps its leader if that may stay.
-fn spread_leaders(roster: &Roster, drafts: &mut Drafts) {
+fn spread_leaders(roster: &Roster, drafts: &mut Drafts, preferred: PreferredLeaders) {
     let mut leads = NodeLoads::default();
     for draft in drafts.iter() {
         leads.extend(draft.leader);
@@ -144,6 +168,7 @@ fn spread_leaders(roster: &Roster, drafts: &mut Drafts) {
             continue;
         };
         match draft.leader {
+            Some(_) if preferred == PreferredLeaders::Keep => continue,
             Some(leader) if leads.of(leader) < leads.of(best) + 2 => continue,
             Some(leader) => leads.remove(leader),
             None => {}

@@ -1,6 +1,7 @@
 //! Tests the planner and the leaders together, without a log or a network. In these tests, their
 //! decisions take effect at once, and a new replica has caught up one step later.
 
+mod loads;
 mod plans;
 mod property;
 mod steps;
@@ -14,7 +15,7 @@ use millrace_engine::{Catalogue, CatalogueCommand, CatalogueEntry};
 use millrace_replica::{Change, Flow, Member, Progress, Seat};
 use millrace_types::{LogIndex, NodeId, ReplicaId, ShardId, Stamp};
 
-use super::plan::plan;
+use super::plan::{plan, plan_keeping_leaders};
 use super::steer::{Scene, SteeringStep, role};
 
 /// Upper bound of the rounds until there is nothing left to change.
@@ -26,6 +27,8 @@ struct World {
     shards: BTreeMap<ShardId, Group>,
     /// Nodes that do not answer.
     down: BTreeSet<NodeId>,
+    /// True while the cluster has load, so that the planner does not spread leaders.
+    keeps_leaders: bool,
     index: u64,
 }
 
@@ -60,6 +63,7 @@ impl World {
             catalogue: Catalogue::new(),
             shards: BTreeMap::new(),
             down: BTreeSet::new(),
+            keeps_leaders: false,
             index: 0,
         };
         let members = |shard: u32| vec![(ReplicaId::new(1 << 40 | u64::from(shard)), node(1))];
@@ -172,7 +176,10 @@ impl World {
 
     /// Makes a plan and carries it out. Returns whether it was empty.
     fn plan(&mut self) -> bool {
-        let commands = plan(self.roster());
+        let commands = match self.keeps_leaders {
+            true => plan_keeping_leaders(self.roster()),
+            false => plan(self.roster()),
+        };
         for command in &commands {
             self.check_place(command);
             assert!(self.apply(command.clone()), "does nothing: {command:?}");

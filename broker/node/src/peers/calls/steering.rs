@@ -1,11 +1,14 @@
 //! The state of shards, and the handover of their leadership, on this node and on others.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use millrace_engine::catalogue::Roster;
 use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
 
 use super::asking::not_understood;
-use super::{Question, decode_answer, with_version};
+use super::{Question, decode_answer, encode, with_version};
+use crate::catalogue::placement::load::ShardLoads;
 use crate::catalogue::placement::standing::ShardStanding;
 use crate::node::{Node, not_leader};
 use crate::peers::leaders::Led;
@@ -37,6 +40,17 @@ impl Node {
     pub(crate) async fn standing_of(&self, node: NodeId) -> Result<Vec<ShardStanding>, Refusal> {
         let question = Question::Standing;
         self.ask_of(node, ShardId::METADATA, &question, &[]).await
+    }
+
+    /// The loads of the shards that another node leads; `None` if it does not answer in time.
+    pub(crate) async fn loads_of(&self, node: NodeId, within: Duration) -> Option<ShardLoads> {
+        let question = encode(&Question::Loads, &[]);
+        let answer = tokio::select! {
+            biased;
+            answer = self.peers.network.call(node, question) => answer.ok()?,
+            () = self.host.sleep(within) => return None,
+        };
+        decode_answer(&answer)?.0.ok()
     }
 
     /// The roster of another node, if it is later than the revision `known`.

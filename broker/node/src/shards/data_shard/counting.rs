@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use super::DataShard;
 use crate::activity::counts::Counted;
 use crate::activity::tallies::ShardTallies;
+use crate::catalogue::placement::load::work_of_command;
 use crate::node::figures::LeaseEnd;
 
 impl DataShard {
@@ -18,6 +19,14 @@ impl DataShard {
             && let Err(unsent) = to.send(self.work.tallies.take())
         {
             self.work.tallies = unsent;
+        }
+    }
+
+    /// Adds a command to the load of the shard, if this replica leads.
+    pub(super) fn count_work(&self, command: &Command, body_bytes: usize) {
+        if self.log.leads() {
+            let work = work_of_command(command, body_bytes);
+            self.node.add_work(self.id, work);
         }
     }
 

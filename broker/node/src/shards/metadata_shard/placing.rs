@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use super::MetadataShard;
-use crate::catalogue::placement::plan::plan;
+use crate::catalogue::placement::balancing::Balancing;
+use crate::catalogue::placement::plan::{plan, plan_keeping_leaders};
 use crate::catalogue::placement::registering;
 use crate::worker::reply::Reply;
 use millrace_engine::catalogue::RosterCommand;
@@ -51,7 +52,15 @@ impl MetadataShard {
             return;
         }
         self.work.replan = false;
-        for command in plan(self.state.catalogue.roster()) {
+        let roster = self.state.catalogue.roster();
+        if self.work.balancing.is_none() {
+            self.work.balancing = Balancing::start(&self.node, roster);
+        }
+        let commands = match self.work.balancing.as_ref().is_none_or(Balancing::is_idle) {
+            true => plan(roster),
+            false => plan_keeping_leaders(roster),
+        };
+        for command in commands {
             tracing::debug!(?command, "replicas are placed");
             self.change(command.into(), Reply::none(), now);
         }
