@@ -1,7 +1,8 @@
 //! The loads that leaders put on nodes, and the search for moves that even them out.
 //!
-//! Moves are worthwhile if they clearly lower the highest load among the nodes that they touch. So
-//! a shard that alone overloads any node stays where it is, and no move is undone by the next.
+//! Moves are worthwhile if they clearly lower the highest load among the nodes that they touch, or
+//! narrow a wide gap between two nodes without reversing it. So a shard that alone overloads any
+//! node stays where it is, and no move is undone by the next.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,12 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_engine::catalogue::{Role, Roster};
 use millrace_types::{NodeId, ShardId};
 
-/// Loads count as even while none differs from their mean by more than this part of it.
+/// Loads count as even while none differs from their mean by more than this part of it. The gap
+/// between two loads is wide if it exceeds this part of the higher one, and of the mean.
 const EVEN_PARTS: u64 = 4;
 /// Moves have to lower the highest load by this part of it, and of the mean.
 const RELIEF_PARTS: u64 = 8;
 /// A shard with at most this part of a node's mean load is light, and is spread by count.
-const LIGHT_PARTS: u64 = 16;
+const LIGHT_PARTS: u64 = 128;
 /// Upper bound of the moves that are planned together. A leader can only move to a node with a
 /// replica, which may have to give a shard away first.
 const CHAIN_MAX: usize = 3;
@@ -127,9 +129,15 @@ impl LeaderLayout {
         nodes.all(|node| node.load.abs_diff(self.mean) <= self.mean / EVEN_PARTS)
     }
 
-    /// The chains in which the node at the end of this one gives another shard away.
+    /// The chains in which the node at the end of this one gives another shard away. A chain is of
+    /// no use unless it begins at its busiest node, and with a shard that relieves it.
     fn continuations(&self, chain: &[LeaderMove]) -> impl Iterator<Item = Vec<LeaderMove>> {
         let end = chain.last().and_then(|last| self.nodes.get(&last.to));
+        let end = end.filter(|end| {
+            let (from, load) = self.shards[&chain[0].shard];
+            let first = self.nodes[&from].load;
+            end.load <= first && self.is_clear_relief(first, load)
+        });
         let next = end.into_iter().flat_map(|node| &node.moves);
         let next = next.filter(|next| chain.iter().all(|it| it.shard != next.shard));
         next.map(|next| chain.iter().chain([next]).copied().collect())
@@ -149,14 +157,29 @@ impl LeaderLayout {
             peak = loads[&one.to].max(peak);
         }
         let relief = before.checked_sub(*loads.values().max()?)?;
-        (relief > before.max(self.mean) / RELIEF_PARTS).then_some((relief, Reverse(peak)))
+        let narrows_gap = matches!(chain, [one] if self.narrows_gap(*one));
+        (narrows_gap || self.is_clear_relief(before, relief)).then_some((relief, Reverse(peak)))
+    }
+
+    fn is_clear_relief(&self, load: u64, relief: u64) -> bool {
+        relief > load.max(self.mean) / RELIEF_PARTS
+    }
+
+    /// A node with many shards gets no clear relief from any one of them.
+    fn narrows_gap(&self, one: LeaderMove) -> bool {
+        let (from, to) = (self.nodes[&one.from].load, self.nodes[&one.to].load);
+        let (gap, (_, load)) = (from.saturating_sub(to), self.shards[&one.shard]);
+        gap > from.max(self.mean) / EVEN_PARTS && load <= gap / 2 && !self.is_light(load)
+    }
+
+    const fn is_light(&self, load: u64) -> bool {
+        load <= self.mean / LIGHT_PARTS
     }
 
     /// True if a possible move evens out the numbers of shards, and burdens no node.
     fn spreads_light_shard(&self, one: LeaderMove) -> bool {
         let (from, to) = (&self.nodes[&one.from], &self.nodes[&one.to]);
         let (_, load) = self.shards[&one.shard];
-        let is_light = load <= self.mean / LIGHT_PARTS;
-        is_light && from.shards >= to.shards + 2 && to.load + load <= self.mean
+        self.is_light(load) && from.shards >= to.shards + 2 && to.load + load <= self.mean
     }
 }

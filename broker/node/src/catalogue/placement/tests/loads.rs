@@ -24,11 +24,11 @@ fn nine() -> Loaded {
     Loaded::of(18, 9)
 }
 
-/// Six times the load for each shard that one of the first three nodes leads.
+/// Four times the load for each shard that a node of the first zone leads.
 fn uneven(cluster: &Loaded) -> impl Fn(u32) -> u64 + use<> {
     let mut hot = cluster.world.data();
-    hot.retain(|shard| cluster.world.leader(*shard) <= 3);
-    move |shard| BUSY_LOAD * if hot.contains(&shard) { 6 } else { 1 }
+    hot.retain(|shard| cluster.world.leader(*shard) % 3 == 1);
+    move |shard| BUSY_LOAD * if hot.contains(&shard) { 4 } else { 1 }
 }
 
 impl Loaded {
@@ -44,7 +44,7 @@ impl Loaded {
     /// Runs rounds with these loads of shards. Returns the number of moves by load.
     fn run(&mut self, rounds: u32, mut load: impl FnMut(u32) -> u64) -> usize {
         let before = self.moves.len();
-        for _ in 0..rounds {
+        for round in 0..rounds {
             self.round += 1;
             let nodes = self.world.roster().nodes().map(|(id, _)| id);
             let up = nodes.filter(|id| !self.world.down.contains(id));
@@ -55,9 +55,12 @@ impl Loaded {
                 }
             }
             let step = self.balancer.round(self.world.roster(), &reports);
+            let was_busy = self.world.keeps_leaders;
             self.world.keeps_leaders = step != BalanceStep::ByCount;
             if let BalanceStep::Move(command) = step {
                 self.make(command);
+            } else if round > 0 && was_busy == self.world.keeps_leaders {
+                continue;
             }
             self.world.settle();
         }
@@ -135,6 +138,31 @@ fn one_hot_shard_stays_and_only_its_neighbours_leave() {
     assert!(!moved.is_empty() && !moved.contains(&1), "{moved:?}");
     assert_eq!(moved.len(), cluster.moves.len(), "a shard has moved twice");
     assert_eq!(cluster.run(ROUNDS, load), 0);
+}
+
+#[test]
+fn many_small_shards_are_evened_out_too() {
+    let mut cluster = Loaded::of(48, 3);
+    let leaders = cluster.leaders();
+    let load = |shard: u32| {
+        BUSY_LOAD
+            * if leaders[shard as usize - 1] == 1 {
+                4
+            } else {
+                1
+            }
+    };
+    assert!(!cluster.is_even(3, load));
+    cluster.run(ROUNDS / 3, load);
+    assert!(cluster.is_even(3, load), "{:?}", cluster.by_node(load));
+}
+
+#[test]
+fn noise_beside_a_hot_shard_moves_nothing_once_the_others_are_spread() {
+    let mut cluster = Loaded::of(18, 3);
+    let load = |shard| BUSY_LOAD * if shard == 1 { 20 } else { 1 };
+    cluster.run(ROUNDS / 2, noisy(1, load));
+    assert_eq!(cluster.run(ROUNDS, noisy(2, load)), 0);
 }
 
 #[test]
