@@ -3,6 +3,7 @@
 //! nothing about messages.
 
 mod asking;
+pub(crate) mod concurrency;
 pub(crate) mod figures;
 mod finding;
 pub(crate) mod leader_wait;

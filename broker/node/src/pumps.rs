@@ -25,22 +25,24 @@ use tokio_util::task::TaskTracker;
 use crate::broker::facts::Problem;
 use crate::catalogue::logs::BoundShard;
 use crate::node::Node;
+use crate::node::concurrency::PUMPS;
+use crate::node::options::NodeOptions;
 
 pub use message::has_header;
 pub(super) use transfer::SKIPPED_MIN;
 
-/// Upper bound of the pumps that run at a time: each keeps a batch in memory.
-const RUNNING_MAX: usize = 32;
+/// Number of tables among which the shards are divided, so that workers rarely want the same lock.
+const TABLES: usize = 32;
 /// Upper bound of the bytes in one step: small beside a journal batch, so that commands of clients
 /// are not delayed.
 pub(super) const STEP_BYTES_MAX: u64 = 1 << 20;
 /// Upper bound of the messages in one step.
 pub(super) const STEP_MESSAGES_MAX: usize = 1_000;
 
-/// Upper bound of the pumps that are woken at once when a queue has room: more than run at a time,
-/// and a fraction of a millisecond of work. When these pumps have moved messages, they wake further
-/// ones.
-const ROOM_WAKES_MAX: usize = 256;
+/// Upper bound of the pumps that are woken at once when a queue has room: as many as can run at a
+/// time, and a fraction of a millisecond of work. When these pumps have moved messages, they wake
+/// further ones.
+const ROOM_WAKES_MAX: usize = PUMPS.max;
 
 /// Interval at which a pump that waits for room on the disk looks again.
 const ROOM_LOOK: Duration = Duration::from_millis(500);
@@ -134,35 +136,39 @@ pub(super) struct Pumps {
     permits: Arc<Semaphore>,
     /// Limits the passes of compaction that run at a time.
     passes: Semaphore,
-    state: Mutex<PumpTable>,
+    tables: [Mutex<PumpTable>; TABLES],
+    waiting: Mutex<WaitingPumps>,
     scans: transfer::Scans,
     full_at_start: transfer::FullAtStart,
     /// Notified after each step of an outbox's pump.
     outbox_moved: Notify,
 }
 
+/// The pumps of some shards.
 #[derive(Default)]
 struct PumpTable {
     /// The shards that this node leads. Pumps run only for these.
     led: BTreeSet<ShardId>,
     running: BTreeMap<Job, RunningPump>,
-    /// By queue: pumps with dead letters that wait for room in it.
-    waiting: BTreeMap<LogId, BTreeSet<Job>>,
     /// Why pumps cannot continue.
     blocked: BTreeMap<Job, Problem>,
     /// By shard: the first number in its outbox when a connect last began to wait for it in vain.
     stalled_outboxes: BTreeMap<ShardId, u64>,
 }
 
-impl PumpTable {
+/// By queue: pumps with dead letters that wait for room in it.
+#[derive(Default)]
+struct WaitingPumps(BTreeMap<LogId, BTreeSet<Job>>);
+
+impl WaitingPumps {
     /// Removes some of the pumps that wait for room in a queue.
-    fn take_waiting(&mut self, queue: LogId) -> BTreeSet<Job> {
-        let Some(mut waiting) = self.waiting.remove(&queue) else {
+    fn take(&mut self, queue: LogId) -> BTreeSet<Job> {
+        let Some(mut waiting) = self.0.remove(&queue) else {
             return BTreeSet::new();
         };
         if let Some(beyond) = waiting.iter().nth(ROOM_WAKES_MAX).copied() {
             let rest = waiting.split_off(&beyond);
-            self.waiting.insert(queue, rest);
+            self.0.insert(queue, rest);
         }
         waiting
     }
@@ -203,13 +209,14 @@ impl From<BoundShard> for Job {
 
 impl Pumps {
     /// Starts without any pumps.
-    pub(super) fn new() -> Self {
+    pub(super) fn new(options: &NodeOptions) -> Self {
         Self {
             tracker: TaskTracker::new(),
             stop: CancellationToken::new(),
-            permits: Arc::new(Semaphore::new(RUNNING_MAX)),
+            permits: Arc::new(Semaphore::new(PUMPS.of(options))),
             passes: Semaphore::new(compact::PASSES_MAX),
-            state: Mutex::default(),
+            tables: std::array::from_fn(|_| Mutex::default()),
+            waiting: Mutex::default(),
             scans: transfer::Scans::default(),
             full_at_start: transfer::FullAtStart::default(),
             outbox_moved: Notify::new(),
@@ -219,7 +226,7 @@ impl Pumps {
     /// Starts a pump, because there may be messages to move. If the pump is running, it runs once
     /// more afterwards.
     pub(super) fn wake(node: &Arc<Node>, job: Job) {
-        node.pumps.lock().blocked.remove(&job);
+        node.pumps.lock(job.shard()).blocked.remove(&job);
         Self::again(node, job);
     }
 
@@ -230,7 +237,7 @@ impl Pumps {
             return;
         }
         {
-            let mut state = pumps.lock();
+            let mut state = pumps.lock(job.shard());
             if !state.led.contains(&job.shard()) {
                 return;
             }
@@ -264,7 +271,7 @@ impl Pumps {
             return;
         }
         {
-            let mut state = pumps.lock();
+            let mut state = pumps.lock(job.shard());
             if state.running.contains_key(&job) || !state.led.contains(&job.shard()) {
                 return;
             }
@@ -282,12 +289,12 @@ impl Pumps {
     /// Notes that a pump may find no room in a queue, so that `room` wakes it. Must be called
     /// before the pump tries, or it could miss room that becomes free at that moment.
     fn expect_room(&self, queue: LogId, job: Job) {
-        self.lock().waiting.entry(queue).or_default().insert(job);
+        self.waiting().0.entry(queue).or_default().insert(job);
     }
 
     /// Wakes pumps with dead letters for a queue, because the queue may have room again.
     pub(super) fn room(node: &Arc<Node>, queue: LogId) {
-        let woken = node.pumps.lock().take_waiting(queue);
+        let woken = node.pumps.waiting().take(queue);
         for job in woken {
             Self::wake(node, job);
         }
@@ -295,12 +302,12 @@ impl Pumps {
 
     /// Why a pump cannot continue; `None` if nothing stops it.
     pub(super) fn blocked(&self, job: Job) -> Option<Problem> {
-        self.lock().blocked.get(&job).cloned()
+        self.lock(job.shard()).blocked.get(&job).cloned()
     }
 
     /// The queues of a shard whose bindings cannot copy, with the reasons.
     pub(super) fn blocked_bindings(&self, of: ShardId) -> BTreeMap<LogId, Problem> {
-        let state = self.lock();
+        let state = self.lock(of);
         let bindings = state.blocked.iter().filter_map(|(job, why)| match *job {
             Job::Transfer { shard, queue } if shard == of => Some((queue, why.clone())),
             _ => None,
@@ -311,7 +318,7 @@ impl Pumps {
     /// All reasons why messages do not move into or out of a queue.
     pub(super) fn problems(&self, shard: ShardId, queue: LogId) -> Vec<Problem> {
         let jobs = [Job::Transfer { shard, queue }, Job::Dead { shard, queue }];
-        let state = self.lock();
+        let state = self.lock(shard);
         jobs.iter()
             .filter_map(|job| state.blocked.get(job).cloned())
             .collect()
@@ -328,20 +335,20 @@ impl Pumps {
     /// Allows the pumps of a shard to run, because this node leads it now.
     pub(super) fn lead(&self, shard: ShardId) {
         self.scans.forget_shard(shard);
-        self.lock().led.insert(shard);
+        self.lock(shard).led.insert(shard);
     }
 
     /// Ends the pumps of a shard at once, because this node does not lead it any more. The new
     /// leader finds in the shard's state what is left to do.
     pub(super) fn follow(&self, shard: ShardId) {
         self.scans.forget_shard(shard);
-        let mut state = self.lock();
+        let mut state = self.lock(shard);
         state.led.remove(&shard);
         state.blocked.retain(|job, _| job.shard() != shard);
-        for waiting in state.waiting.values_mut() {
+        self.waiting().0.retain(|_, waiting| {
             waiting.retain(|job| job.shard() != shard);
-        }
-        state.waiting.retain(|_, waiting| !waiting.is_empty());
+            !waiting.is_empty()
+        });
         for (job, running) in &mut state.running {
             if job.shard() == shard {
                 running.again = false;
@@ -362,22 +369,29 @@ impl Pumps {
         self.stop.cancel();
     }
 
-    fn lock(&self) -> MutexGuard<'_, PumpTable> {
+    /// The table with the pumps of a shard.
+    fn lock(&self, shard: ShardId) -> MutexGuard<'_, PumpTable> {
         // No code panics while it holds the lock, so the state is valid even if the lock is
         // poisoned.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        let table = &self.tables[shard.get() as usize % TABLES];
+        table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// No table may be locked while this lock is held.
+    fn waiting(&self) -> MutexGuard<'_, WaitingPumps> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The token that stops a running pump.
     fn stops(&self, job: Job) -> CancellationToken {
-        let state = self.lock();
+        let state = self.lock(job.shard());
         let running = state.running.get(&job);
         running.map_or_else(CancellationToken::new, |running| running.stop.clone())
     }
 
     /// Records how a pump ended. Returns whether it has to run again.
     fn ended(&self, job: Job, ended: &PumpEnd) -> bool {
-        let mut state = self.lock();
+        let mut state = self.lock(job.shard());
         let again = state.running.remove(&job).is_some_and(|r| r.again);
         if !state.led.contains(&job.shard()) {
             return false;

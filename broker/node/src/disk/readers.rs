@@ -12,7 +12,8 @@ use tokio::sync::Semaphore;
 
 use super::unpacked::{BatchKey, UnpackedCache};
 use crate::host::{self, Host};
-use crate::node::options::READERS_MAX;
+use crate::node::concurrency::DISK_READS;
+use crate::node::options::NodeOptions;
 
 /// The cache has one part in this many of the memory for message bodies.
 const CACHE_PARTS: u64 = 16;
@@ -29,10 +30,11 @@ pub(crate) struct Readers {
 }
 
 impl Readers {
-    pub(crate) fn new(memory_bytes_max: u64) -> Self {
-        let cache_bytes = usize::try_from(memory_bytes_max / CACHE_PARTS).unwrap_or(usize::MAX);
+    pub(crate) fn new(options: &NodeOptions) -> Self {
+        let cache_bytes = options.memory_bytes_max / CACHE_PARTS;
+        let cache_bytes = usize::try_from(cache_bytes).unwrap_or(usize::MAX);
         Self {
-            places: Arc::new(Semaphore::new(READERS_MAX)),
+            places: Arc::new(Semaphore::new(DISK_READS.of(options))),
             turn: Arc::new(Semaphore::new(1)),
             cache: Mutex::new(UnpackedCache::new(cache_bytes)),
         }

@@ -10,9 +10,6 @@ use millrace_types::{Founding, SHARDS_DEFAULT};
 /// Upper bound of the wait of a `Receive` call. It is shorter than the idle timeouts of common
 /// proxies.
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Upper bound of the concurrent reads from the disk: a few keep it busy, more would only wait for
-/// each other.
-pub(crate) const READERS_MAX: usize = 16;
 /// Upper bound of the messages in one `Receive`, `Peek` or page of a list: bounds the work of a
 /// call.
 pub const MESSAGES_MAX: u32 = 1_000;
@@ -134,6 +131,8 @@ pub struct NodeOptions {
     pub shards: u32,
     /// Number of threads that own the shards.
     pub workers: usize,
+    /// Cores that the process may use. By default it is what its affinity and its cgroup allow.
+    pub cores: usize,
     /// Memory for message bodies. Checkpoints start at an eighth of it, and publishes are refused
     /// beyond it.
     pub memory_bytes_max: u64,
@@ -182,6 +181,7 @@ impl NodeOptions {
             founding: None,
             shards: SHARDS_DEFAULT,
             workers: (cores / 2).max(1),
+            cores,
             memory_bytes_max: MEMORY_BYTES_DEFAULT,
             disk_reserve_bytes: DISK_RESERVE_BYTES_DEFAULT,
             scrub_bytes_per_second: SCRUB_BYTES_PER_SECOND_DEFAULT,

@@ -100,10 +100,11 @@ pub(crate) fn start(
     let view = first_view(&found);
     let snapshots = Snapshots::new(&*host, &options);
     let slots = Slots::new(slots(&found, &inboxes), slots_used(&dir));
-    let (now, readers) = (host.now(), Readers::new(options.memory_bytes_max));
+    let (now, readers) = (host.now(), Readers::new(&options));
     let node = Arc::new(Node {
         catalogue: LocalCatalogue::new(view, options.feature_level_max),
         live: LiveState::new(options.memory_bytes_max),
+        pumps: Pumps::new(&options),
         options,
         phase,
         wall_clock: WallClock::new(now, host.wall()),
@@ -112,7 +113,6 @@ pub(crate) fn start(
         workers: Workers::new(inboxes),
         slots,
         disk: LocalDisk::new(dir, journal, checkpointer, readers, now),
-        pumps: Pumps::new(),
         held: HeldPublishes::default(),
         sessions: ClientSessions::default(),
         values: Default::default(),

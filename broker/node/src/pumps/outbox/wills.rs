@@ -25,7 +25,7 @@ impl Node {
         let Ok(Some((first, last))) = self.ask(shard, numbers).await else {
             return;
         };
-        if self.pumps.lock().stalled_outboxes.get(&shard) == Some(&first) {
+        if self.pumps.lock(shard).stalled_outboxes.get(&shard) == Some(&first) {
             return;
         }
         tokio::select! {
@@ -33,7 +33,7 @@ impl Node {
             // After a refusal, nothing can be waited for.
             _ = self.wills_sent(shard, last) => {}
             () = self.host.sleep(WAIT_MAX) => {
-                self.pumps.lock().stalled_outboxes.insert(shard, first);
+                self.pumps.lock(shard).stalled_outboxes.insert(shard, first);
             }
         }
     }
