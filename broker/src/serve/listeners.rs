@@ -19,11 +19,16 @@ use super::descriptors;
 
 /// Highest value of `--NAME-max-connections`: the file descriptors that Linux gives a process.
 const CONNECTIONS_MAX: u64 = 1 << 20;
-/// Open files that light connections leave to segments, other nodes and other listeners.
+/// Open files that are left to segments, other nodes, and the first connections of other listeners.
 const DESCRIPTORS_KEPT: u64 = 4_096;
 /// Upper estimate for the memory of a light connection with a consumer. `--memory-limit` does not
 /// cover it, but is half of the memory by default, and connections may take the other half.
-const CONNECTION_BYTES: u64 = 32 << 10;
+const LIGHT_CONNECTION_BYTES: u64 = 32 << 10;
+/// The same for a connection of any other protocol, with its buffers and a few streams.
+const CONNECTION_BYTES: u64 = 256 << 10;
+/// A listener of such a protocol may have this part of the open files, so that all of them together
+/// leave most to light connections.
+const DESCRIPTOR_PARTS: u64 = 16;
 
 /// The listeners that the command line asks for.
 #[derive(Debug)]
@@ -173,10 +178,7 @@ fn origin(text: &str) -> Result<String, &'static str> {
 
 fn limits(kind: &ListenerKind) -> [Arg; 2] {
     let clients = kind.clients;
-    let default = match has_light_connections(kind) {
-        true => format!("as open files and --memory-limit allow, at least {CONNECTIONS_DEFAULT}"),
-        false => CONNECTIONS_DEFAULT.to_string(),
-    };
+    let default = format!("as open files and --memory-limit allow, at least {CONNECTIONS_DEFAULT}");
     let modes = PossibleValuesParser::new(TlsMode::ALL.map(TlsMode::word)).map(|word| {
         let mode = TlsMode::ALL.into_iter().find(|mode| mode.word() == word);
         mode.expect("the parser knows only these words")
@@ -214,13 +216,7 @@ fn option(kind: &ListenerKind, option: ListenerOption, value: &'static str) -> A
 
 fn settings(matches: &ArgMatches, kind: &'static ListenerKind) -> ListenerSettings {
     let usual = ListenerSettings::of(kind);
-    let connections_max = given(matches, kind, ListenerOption::MaxConnections).or_else(|| {
-        let memory = matches.try_get_one("memory_limit").ok().flatten().copied();
-        has_light_connections(kind).then(|| {
-            let memory = memory.unwrap_or_else(memory_limit_default);
-            light_connections(descriptors::limit(), memory)
-        })
-    });
+    let connections_max = given(matches, kind, ListenerOption::MaxConnections);
     let creates_topics = given(matches, kind, ListenerOption::CreateTopics);
     ListenerSettings {
         kind,
@@ -233,7 +229,8 @@ fn settings(matches: &ArgMatches, kind: &'static ListenerKind) -> ListenerSettin
         },
         namespace: given(matches, kind, ListenerOption::Namespace).unwrap_or(usual.namespace),
         tls: given(matches, kind, ListenerOption::Tls).unwrap_or(usual.tls),
-        connections_max: connections_max.unwrap_or(usual.connections_max),
+        connections_max: connections_max
+            .unwrap_or_else(|| ProcessLimits::of(matches).connections(kind)),
     }
 }
 
@@ -242,12 +239,42 @@ fn has_light_connections(kind: &ListenerKind) -> bool {
     kind.protocol == "amqp" || kind.is_for_mqtt()
 }
 
-/// The number of such connections for a process with these limits of open files and of memory.
-fn light_connections(descriptors: u64, memory_bytes: u64) -> usize {
-    let by_files = descriptors.saturating_sub(DESCRIPTORS_KEPT);
-    let most = by_files.min(memory_bytes / CONNECTION_BYTES);
-    let most = usize::try_from(most.min(CONNECTIONS_MAX)).unwrap_or(usize::MAX);
-    most.max(CONNECTIONS_DEFAULT)
+/// What the default numbers of connections follow from.
+#[derive(Clone, Copy, Debug)]
+struct ProcessLimits {
+    descriptors: u64,
+    memory_bytes: u64,
+    /// Number of listeners whose connections are not light.
+    heavy_listeners: u64,
+}
+
+impl ProcessLimits {
+    fn of(matches: &ArgMatches) -> Self {
+        let memory = matches.try_get_one("memory_limit").ok().flatten().copied();
+        let listens = |kind| given::<SocketAddr>(matches, kind, ListenerOption::Listen).is_some();
+        let others = LISTENERS.iter();
+        let others = others.filter(|kind| listens(*kind) && !has_light_connections(kind));
+        Self {
+            descriptors: descriptors::limit(),
+            memory_bytes: memory.unwrap_or_else(memory_limit_default),
+            heavy_listeners: 1 + others.count() as u64,
+        }
+    }
+
+    fn connections(self, kind: &ListenerKind) -> usize {
+        let least = CONNECTIONS_DEFAULT as u64;
+        let files = self.descriptors.saturating_sub(DESCRIPTORS_KEPT);
+        let heavy = (files / DESCRIPTOR_PARTS).min(self.memory_bytes / CONNECTION_BYTES);
+        let heavy = heavy.clamp(least, CONNECTIONS_MAX);
+        let most = match has_light_connections(kind) {
+            true => {
+                let files = files.saturating_sub((heavy - least) * self.heavy_listeners);
+                files.min(self.memory_bytes / LIGHT_CONNECTION_BYTES)
+            }
+            false => heavy,
+        };
+        usize::try_from(most.clamp(least, CONNECTIONS_MAX)).unwrap_or(usize::MAX)
+    }
 }
 
 /// The value of an option; `None` also if the listener has no such option.
@@ -277,15 +304,24 @@ mod tests {
     }
 
     #[test]
-    fn light_connections_follow_open_files_and_memory() {
-        for (descriptors, memory, connections) in [
-            (1_024, 4 << 30, 4_096),
-            (20_000, 4 << 30, 15_904),
-            (1 << 20, 512 << 20, 16_384),
-            (1 << 20, 4 << 30, 131_072),
-            (u64::MAX, u64::MAX, 1 << 20),
+    fn connections_follow_open_files_and_memory() {
+        let amqp = LISTENERS.iter().find(|kind| kind.name == "amqp").unwrap();
+        for (descriptors, memory_bytes, heavy, light) in [
+            (1_024, 4 << 30, 4_096, 4_096),
+            (20_000, 4 << 30, 4_096, 15_904),
+            (135_168, 4 << 30, 8_192, 122_880),
+            (1 << 20, 1 << 20, 4_096, 4_096),
+            (1 << 20, 512 << 20, 4_096, 16_384),
+            (1 << 20, 4 << 30, 16_384, 131_072),
+            (u64::MAX, u64::MAX, 1 << 20, 1 << 20),
         ] {
-            assert_eq!(light_connections(descriptors, memory), connections);
+            let process = ProcessLimits {
+                descriptors,
+                memory_bytes,
+                heavy_listeners: 2,
+            };
+            let most = (process.connections(&GRPC), process.connections(amqp));
+            assert_eq!(most, (heavy, light), "{process:?}");
         }
     }
 
@@ -293,7 +329,7 @@ mod tests {
     fn each_row_of_the_table_has_its_options() {
         for kind in LISTENERS.iter().filter(|kind| !kind.is_for_page()) {
             let line = "--X-listen=[::]:1 --X-advertise=a:2 --X-namespace=shop --X-tls=required \
-                        --X-max-connections=7";
+                        --X-max-connections=7 --grpc-max-connections=4096";
             let options = parse(&line.replace('X', kind.name)).unwrap();
             let expected = ListenerConfig {
                 listen: "[::]:1".parse().unwrap(),
