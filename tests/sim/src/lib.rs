@@ -29,4 +29,5 @@ mod shrink;
 mod watch;
 mod world;
 
+pub use world::balance::{BalanceReport, NodeShares, balance};
 pub use world::{Report, run};

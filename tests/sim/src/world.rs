@@ -3,6 +3,7 @@
 
 mod ask;
 mod backups;
+pub(crate) mod balance;
 mod cluster;
 mod damage;
 mod devices;
@@ -17,6 +18,7 @@ mod steering;
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_node::NodeOptions;
 use millrace_types::Founding;
 
 use crate::client::{Client, ClientState, Consumers};
@@ -81,6 +83,8 @@ pub(crate) struct World<'a> {
     wiped: bool,
     /// Whether the faults have ended.
     calm: bool,
+    /// Changes the options with which nodes start.
+    tune: fn(&mut NodeOptions),
 }
 
 /// Ends a run early, after a violation or when it cannot continue.
@@ -89,43 +93,55 @@ pub(crate) struct EndOfRun;
 /// Runs a plan. If `loud`, prints every event.
 #[must_use]
 pub fn run(plan: &Plan, loud: bool) -> Report {
-    let time = Time::new();
-    let drifts = plan.cluster.drifts.iter();
-    let clocks: Vec<Arc<Clock>> = drifts.map(|drift| Clock::new(&time, *drift)).collect();
-    let watch = Watch::new(&time, clocks.clone(), loud);
-    let net = Net::new(&time, &watch, plan);
-    let state = ClientState::new(watch.clone(), plan);
-    let nodes: Vec<Machine> = clocks.into_iter().map(Machine::new).collect();
-    if mix(plan.seed ^ COPIES_SALT).is_multiple_of(COPIES_ONE_OF) {
-        nodes.iter().for_each(|node| node.medium.copy_on_write());
-    }
-    let mut world = World {
-        plan,
-        time,
-        net,
-        nodes,
-        state,
-        consumers: Consumers::default(),
-        random: Random::new(plan.schedule),
-        report: Report::default(),
-        founding: None,
-        wiped: false,
-        calm: false,
-    };
+    let mut world = World::new(plan, loud);
     world.guarded(World::play);
-    world.guarded(|world| {
-        world.end();
-        Ok(())
-    });
-    let mut report = world.report;
-    report.retained = world.nodes.iter().map(|it| it.medium.retained()).sum();
-    report.trace = watch.trace();
-    report.violation = watch.violation();
-    report.recent = watch.recent();
-    report
+    world.into_report()
 }
 
-impl World<'_> {
+impl<'a> World<'a> {
+    fn new(plan: &'a Plan, loud: bool) -> Self {
+        let time = Time::new();
+        let drifts = plan.cluster.drifts.iter();
+        let clocks: Vec<Arc<Clock>> = drifts.map(|drift| Clock::new(&time, *drift)).collect();
+        let watch = Watch::new(&time, clocks.clone(), loud);
+        let net = Net::new(&time, &watch, plan);
+        let state = ClientState::new(watch, plan);
+        let nodes: Vec<Machine> = clocks.into_iter().map(Machine::new).collect();
+        if mix(plan.seed ^ COPIES_SALT).is_multiple_of(COPIES_ONE_OF) {
+            nodes.iter().for_each(|node| node.medium.copy_on_write());
+        }
+        Self {
+            plan,
+            time,
+            net,
+            nodes,
+            state,
+            consumers: Consumers::default(),
+            random: Random::new(plan.schedule),
+            report: Report::default(),
+            founding: None,
+            wiped: false,
+            calm: false,
+            tune: |_| {},
+        }
+    }
+
+    /// Stops all nodes.
+    fn into_report(mut self) -> Report {
+        self.guarded(|world| {
+            world.end();
+            Ok(())
+        });
+        let watch = &self.state.watch;
+        Report {
+            retained: self.nodes.iter().map(|it| it.medium.retained()).sum(),
+            trace: watch.trace(),
+            violation: watch.violation(),
+            recent: watch.recent(),
+            ..self.report
+        }
+    }
+
     fn play(&mut self) -> Result<(), EndOfRun> {
         self.found()?;
         self.declare_all()?;

@@ -179,14 +179,16 @@ impl World<'_> {
         };
         let founding = self.founding.clone();
         let founding = founding.filter(|_| self.nodes[node].is_founder);
+        let mut options = NodeOptions {
+            founding,
+            ..options(&self.plan.node)
+        };
+        (self.tune)(&mut options);
         let broker = Broker::start_on(
             Arc::new(disk.clone()),
             Arc::new(host.clone()),
             network,
-            NodeOptions {
-                founding,
-                ..options(&self.plan.node)
-            },
+            options,
         );
         self.note_silent_faults(node);
         let broker = match broker {

@@ -5,7 +5,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millrace_node::{Broker, ShardStanding};
-use millrace_types::{NodeId, Refusal, ShardId};
+use millrace_types::{METADATA_VOTERS_MAX, NodeId, Refusal, ShardId};
 
 use super::cluster::REPLICATION;
 use super::{EndOfRun, World};
@@ -149,10 +149,9 @@ impl World<'_> {
                 ShardId::METADATA => nodes,
                 _ => nodes.min(replication),
             };
-            let well = it
-                .members
-                .iter()
-                .all(|machine| machine.active && machine.votes);
+            let voters = it.members.iter().filter(|member| member.votes).count();
+            let well = it.members.iter().all(|member| member.active)
+                && voters == wanted.min(METADATA_VOTERS_MAX);
             it.leader.is_none() || it.changing || it.members.len() != wanted || !well
         });
         unsteady.map(|shard| format!("shard {} is not as it should be: {shard:?}", shard.shard))
