@@ -68,6 +68,13 @@ impl LocalDisk {
         }
     }
 
+    /// Empties the caches of reads, which must never keep a publish from being admitted.
+    #[cold]
+    pub(crate) fn clear_caches(&self) {
+        self.data_dir.block_cache().clear();
+        self.readers.free_memory();
+    }
+
     /// Free bytes on the disk, at most a moment old; 0 if the journal cannot get its next file.
     pub(crate) fn free_bytes(&self, now: Instant) -> u64 {
         let look = &self.look;

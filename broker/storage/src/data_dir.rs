@@ -28,6 +28,7 @@ use self::restoring::RestoreFile;
 use crate::disk::{Disk, Lock};
 use crate::error::{Action, DiskFailure, OpenError, failed};
 use crate::links::Links;
+use crate::store::BlockCache;
 
 pub use self::belonging::BelongError;
 pub use self::identity::Cluster;
@@ -65,6 +66,7 @@ struct Inner {
     restore: Mutex<Option<RestoreFile>>,
     links: Links,
     random: Random,
+    block_cache: Arc<BlockCache>,
     _lock: Lock,
 }
 
@@ -106,6 +108,7 @@ impl DataDir {
             identity: Mutex::new(identity),
             links: Links::default(),
             random,
+            block_cache: Arc::default(),
             _lock: lock,
         })))
     }
@@ -159,6 +162,12 @@ impl DataDir {
     pub fn cluster(&self) -> Option<Cluster> {
         let identity = self.lock();
         identity.belongs.as_ref().map(|all| all.cluster.clone())
+    }
+
+    /// The cache that all stores in this directory share.
+    #[must_use]
+    pub fn block_cache(&self) -> &Arc<BlockCache> {
+        &self.0.block_cache
     }
 
     /// The node that the directory belongs to.

@@ -71,5 +71,5 @@ pub use store::backup::{
     BuildError, CutExport, CutRead, FrameChunk, FrozenCut, LiveOffsets, LogOutline, LogRange,
     ShardBuilder, ShardCheck, ShardOutline,
 };
-pub use store::{Limits, PackedBatch, Store, StoreStats, StoredRecord, Stretch};
+pub use store::{BlockCache, Limits, PackedBatch, Store, StoreStats, StoredRecord, Stretch};
 pub use times::{Times, TimesSeen};

@@ -185,7 +185,7 @@ impl Iterator for Split {
 
 /// Size of the first record's encoded length, and the length itself. The record ends within
 /// `bytes`.
-fn next(bytes: &[u8], record: u32) -> Result<(usize, usize), RecordsError> {
+pub(crate) fn next(bytes: &[u8], record: u32) -> Result<(usize, usize), RecordsError> {
     #[cfg(test)]
     WALKED.set(WALKED.get() + 1);
     let mut length = 0_u64;

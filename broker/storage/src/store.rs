@@ -24,6 +24,8 @@ use crate::error::{DiskFailure, OpenError, ReadError};
 
 pub(crate) mod backup;
 mod blocks;
+mod cache;
+mod clock_cache;
 pub(crate) mod copy;
 pub(crate) mod files;
 pub(crate) mod index;
@@ -34,9 +36,11 @@ pub(crate) mod offsets;
 mod open;
 mod packed;
 mod parts;
+mod picker;
 mod pinned;
 mod pins;
 mod read;
+mod record_index;
 mod rewrite;
 pub(crate) mod run;
 pub(crate) mod segment;
@@ -49,6 +53,7 @@ mod thinning;
 mod verify;
 
 use backup::Captures;
+pub use cache::BlockCache;
 use files::Files;
 use log::{BodyBatch, BodyLocation, Log, LogState};
 pub use packed::PackedBatch;
@@ -238,7 +243,7 @@ impl Store {
     }
 
     /// Memory that bodies occupy for any reason. Includes discarded bodies that are still being
-    /// written or sent, and what was read from segments and is still referred to.
+    /// written or sent, and what was read from segments and is cached or still referred to.
     #[must_use]
     pub fn pinned_bytes(&self) -> u64 {
         self.pinned.bytes()
@@ -277,6 +282,7 @@ impl Store {
     /// Marks the store as replaced by another one. Its files are removed once nothing reads them.
     pub fn retire(&self) {
         self.retired.store(true, Ordering::Release);
+        self.files.cache.forget_all();
     }
 
     /// True if another store has replaced this one.

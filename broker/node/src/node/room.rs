@@ -39,8 +39,12 @@ impl Node {
     pub(crate) fn check_room_of(&self, shard: ShardId) -> Result<(), Refusal> {
         let now = self.host.now();
         gate::check_disk(self.disk.free_bytes(now), self.disk_reserve_bytes())?;
-        gate::check_memory(self.slots.resident_bytes(), self.options.memory_bytes_max)
-            .inspect_err(|_| self.disk.readers.free_memory())?;
+        let check_memory =
+            || gate::check_memory(self.slots.resident_bytes(), self.options.memory_bytes_max);
+        check_memory().or_else(|_| {
+            self.disk.clear_caches();
+            check_memory()
+        })?;
         self.peers.shortages.check(shard, now)
     }
 
@@ -48,7 +52,7 @@ impl Node {
     pub(crate) fn is_crowded(&self) -> bool {
         let high = self.options.memory_bytes_max / 4 * CROWDED_QUARTERS;
         self.slots.resident_bytes() >= high && {
-            self.disk.readers.free_memory();
+            self.disk.clear_caches();
             self.slots.resident_bytes() >= high
         }
     }

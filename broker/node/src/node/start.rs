@@ -46,6 +46,9 @@ use crate::worker::input::Input;
 use crate::worker::runner::Runner;
 use crate::worker::workers::Workers;
 
+/// The cache of blocks has one part in this many of the memory for message bodies.
+const BLOCK_CACHE_PARTS: u64 = 8;
+
 /// A running node and its routines.
 pub(crate) struct Started {
     /// The shared parts of the node.
@@ -77,6 +80,8 @@ pub(crate) fn start(
     let dir = open(disk, &host, &options)?;
     dir.check_first_room(options.free_bytes_min())?;
     options.fit(dir.capacity_bytes().map_err(OpenError::from)?);
+    let cache_bytes = options.memory_bytes_max / BLOCK_CACHE_PARTS;
+    dir.block_cache().set_limit(cache_bytes);
     let (mut journal, recovery) = open_journal(&dir, options.journal)?;
     let found = recover(&dir, &mut journal, recovery, (&*host, &options))?;
 

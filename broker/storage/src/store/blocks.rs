@@ -3,9 +3,11 @@
 //! a second time, because a bit that flipped on its way is no damage.
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use millrace_types::LogId;
 
 use super::Store;
@@ -26,18 +28,39 @@ pub(crate) struct LoadedBlock {
     pub(crate) frames: Arc<[Frame]>,
     /// First offset of the next block, or the end of the run.
     pub(crate) next: u64,
+    /// The block as it is in the segment's file.
+    pub(super) bytes: Bytes,
+    at: u64,
 }
 
 impl LoadedBlock {
     /// Whether the offset is in the range of the block. Its message may have been discarded.
     pub(crate) fn holds(&self, at: u64) -> bool {
-        let first = self.frames.first().map(|frame| frame.header.first);
-        first.is_some_and(|first| (first..self.next).contains(&at))
+        self.offsets().contains(&at)
+    }
+
+    pub(super) fn offsets(&self) -> Range<u64> {
+        self.frames.first().map_or(self.next, |it| it.header.first)..self.next
+    }
+
+    /// Place of the block in its segment's file.
+    pub(super) fn place(&self) -> Range<u64> {
+        self.at..self.at + self.bytes.len() as u64
+    }
+
+    /// Memory that the block takes besides its bytes.
+    pub(super) fn overhead_bytes(&self) -> u64 {
+        let offsets = self
+            .frames
+            .iter()
+            .map(|it| size_of_val(it.offsets.ranges()));
+        (size_of_val(&*self.frames) + offsets.sum::<usize>()) as u64
     }
 }
 
 impl Store {
-    /// Reads the block of a run that `which` chooses. Marks the segment if it is damaged.
+    /// Reads the block of a run that `which` chooses, never from the cache. Marks the segment if it
+    /// is damaged.
     pub(crate) fn block(
         &self,
         log: LogId,
@@ -100,7 +123,8 @@ impl Store {
         read.map_err(|error| unread(error, &path, at))?;
         self.stats.read_bytes.add(buffer.len() as u64);
         let seed = segment::seed(self.shard, log);
-        let frames = segment::frames(self.pinned.hold(buffer, 0), &path, at, seed)?;
+        let bytes = self.pinned.hold(buffer, 0);
+        let frames = segment::frames(bytes.clone(), &path, at, seed)?;
         let next = following.map_or(run.end, |next| next.first);
         // Valid frames in the wrong place are damage, too.
         let ascending = frames
@@ -111,8 +135,12 @@ impl Store {
         if !ascending || starts != Some(block.first) || ends > next {
             return Err(corrupt(at));
         }
-        let frames = frames.into();
-        Ok(LoadedBlock { frames, next })
+        Ok(LoadedBlock {
+            frames: frames.into(),
+            next,
+            bytes,
+            at,
+        })
     }
 
     fn index_of(&self, file: &dyn DiskFile, log: LogId, run: &Run) -> Result<Index, ReadError> {
@@ -151,6 +179,8 @@ impl Store {
         tracing::warn!(path = %path.display(), at = run.at,
             "an index is damaged or does not fit; it is built from the messages");
         self.stats.indexes_built.add(1);
+        // Cached blocks end where the old index says.
+        self.files.cache.forget_segment(run.file);
         let mut blocks = Vec::new();
         let mut frames = Headers::new(file, run, segment::seed(self.shard, log));
         while let Some((at, header)) = frames.next(&path)? {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millrace_types::{LogId, ShardId};
 
+use super::cache::StoreCache;
 use super::index::Block;
 use super::linked::{self, LinkedSegment};
 use super::segment::{self, SEGMENT_BYTES_MAX};
@@ -25,6 +26,7 @@ const INDEXES_MAX: usize = 64;
 
 /// The segment files of one store.
 pub(crate) struct Files {
+    pub(super) cache: StoreCache,
     dir: DataDir,
     path: PathBuf,
     open_max: usize,
@@ -81,6 +83,7 @@ impl Files {
             open_max: (OPEN_FILES_MAX / shards).max(OPEN_FILES_MIN),
             state: Mutex::default(),
             sources: Mutex::default(),
+            cache: StoreCache::new(dir.block_cache()),
         }
     }
 
@@ -217,6 +220,7 @@ impl Files {
             self.sources().remove(&number);
             (path, known.bytes)
         };
+        self.cache.forget_segment(number);
         let removed = self.dir.disk().remove(&path);
         removed.map_err(failed(Action::Remove, &path))?;
         self.dir.links().removed(&self.dir, &path);

@@ -11,6 +11,7 @@ use super::index;
 use super::log::{BodyLocation, Log};
 use super::offsets::Offsets;
 use super::packed::Packing;
+use super::picker::{self, Picker};
 use super::run::Run;
 use super::segment::Frame;
 use super::{Limits, PackedBatch, Store, StoredRecord, Stretch};
@@ -18,31 +19,13 @@ use crate::error::{Corruption, ReadError};
 use crate::records;
 use crate::size::in_memory;
 
-/// Number of blocks that the records of one fetch may keep in memory. Small records of further
-/// blocks are copied: a few hundred scattered messages would keep 64 KiB each.
-const BLOCKS_HELD_MAX: usize = 16;
-/// Upper bound of a record that is copied. Larger ones are a good part of their block.
-const COPIED_BYTES_MAX: usize = index::BLOCK_BYTES as usize / 8;
-
-/// Fetches bodies of one log. Remembers the last block and its place in a frame, because
-/// neighbouring messages are asked for together.
+/// Fetches bodies of one log. Remembers the last block, because neighbouring messages are asked for
+/// together.
 struct Fetch<'a> {
     store: &'a Store,
     log: &'a Log,
     block: Option<((u64, u32), LoadedBlock)>,
-    /// Number of blocks read so far.
-    blocks: usize,
-    walk: Option<Walk>,
-}
-
-/// The place that a fetch has reached in a frame. Offsets in ascending order cost one walk
-/// together.
-struct Walk {
-    /// The frame, by the place of its run and its first offset.
-    frame: ((u64, u32), u64),
-    /// Number of records before those of `rest`.
-    next: usize,
-    rest: records::Split,
+    picker: Picker<'a>,
 }
 
 /// The result of looking for a message at its place.
@@ -171,8 +154,8 @@ pub(crate) fn read_each(
     let mut order: Vec<(usize, Offset)> = offsets.iter().copied().enumerate().collect();
     order.sort_by_key(|(_, offset)| *offset);
     let (mut found, mut bytes) = (Vec::with_capacity(order.len()), 0_u64);
-    for (at, offset) in order {
-        let record = fetch.one(offset);
+    for (number, &(at, offset)) in order.iter().enumerate() {
+        let record = fetch.one(offset, &order[number + 1..]);
         bytes = bytes.saturating_add(record.as_ref().map_or(0, |r| r.message.len() as u64));
         if bytes > bytes_max && !found.is_empty() {
             break;
@@ -185,7 +168,7 @@ pub(crate) fn read_each(
     if prefix.is_empty() {
         // The first offset asked for is a high one, and lower ones used up the bytes: it is
         // returned alone.
-        prefix.extend(offsets.first().map(|offset| fetch.one(*offset)));
+        prefix.extend(offsets.first().map(|offset| fetch.one(*offset, &[])));
     }
     prefix
 }
@@ -196,74 +179,47 @@ impl<'a> Fetch<'a> {
             store,
             log,
             block: None,
-            blocks: 0,
-            walk: None,
+            picker: Picker::new(store, log.id),
         }
     }
 
-    fn one(&mut self, offset: Offset) -> Result<StoredRecord, ReadError> {
+    /// `later` are the offsets that will be asked for next, in ascending order.
+    fn one(
+        &mut self,
+        offset: Offset,
+        later: &[(usize, Offset)],
+    ) -> Result<StoredRecord, ReadError> {
+        let at = offset.get();
         loop {
             let (end, located) = {
                 let state = self.log.lock();
-                (state.end, state.locate(offset.get()))
+                (state.end, state.locate(at))
             };
             let gone = || gone(self.log.id, offset, end);
             let place = match located {
-                Some((live, place)) if live == offset.get() => place,
+                Some((live, place)) if live == at => place,
                 _ => return Err(gone()),
             };
-            let Some(found) = self.find(offset.get(), &place)? else {
-                continue;
-            };
-            let Located::Records {
-                offsets,
-                stored_at,
-                records,
-            } = found
-            else {
-                return Err(gone());
-            };
-            let number = offsets.place(offset.get()).ok_or_else(gone)?;
-            let record = match &place {
-                // The records begin with the one asked for.
-                BodyLocation::Memory(_) => records::split(records).next().and_then(Result::ok),
-                BodyLocation::Disk(run) => {
-                    let frame = (run.place(), offsets.range().start);
-                    let record = self.walk_to(number, frame, records);
-                    record.map(|record| self.detached(record))
+            match &place {
+                BodyLocation::Memory(batch) if batch.is_packed => return Err(gone()),
+                BodyLocation::Memory(batch) => {
+                    let record = batch.slice(at..at + 1).ok();
+                    let message = record.and_then(|record| records::split(record).next()?.ok());
+                    return Ok(StoredRecord {
+                        offset,
+                        stored_at: batch.stored_at,
+                        message: message.ok_or_else(|| self.malformed(&place))?,
+                    });
                 }
-            };
-            let message = record.ok_or_else(|| self.malformed(&place))?;
-            return Ok(StoredRecord {
-                offset,
-                stored_at,
-                message,
-            });
+                BodyLocation::Disk(run) => {
+                    let later = later.iter().map(|(_, offset)| offset.get());
+                    let picked = self.picker.pick(run, at, later);
+                    if let Some(record) = self.unless_outdated(run, picked)? {
+                        return record.ok_or_else(gone);
+                    }
+                }
+            }
         }
-    }
-
-    /// The record, or a copy that does not keep its block in memory.
-    fn detached(&self, record: Bytes) -> Bytes {
-        match self.blocks > BLOCKS_HELD_MAX && record.len() <= COPIED_BYTES_MAX {
-            true => self.store.pinned.hold(record.to_vec(), 0),
-            false => record,
-        }
-    }
-
-    /// The record with this number in a frame. Continues the last walk if it went through the same
-    /// frame.
-    fn walk_to(&mut self, at: usize, frame: ((u64, u32), u64), records: Bytes) -> Option<Bytes> {
-        let here = |walk: &Walk| walk.frame == frame && walk.next <= at;
-        let walk = self.walk.take().filter(here);
-        let mut walk = walk.unwrap_or_else(|| Walk {
-            frame,
-            next: 0,
-            rest: records::split(records),
-        });
-        let record = walk.rest.nth(at - walk.next).and_then(Result::ok);
-        walk.next = at + 1;
-        self.walk = Some(walk);
-        record
     }
 
     /// Finds the records at `at`. `None` if the place is outdated and has to be located again.
@@ -288,25 +244,33 @@ impl<'a> Fetch<'a> {
                     records,
                 }))
             }
-            BodyLocation::Disk(run) => match self.find_on_disk(at, run) {
-                Err(ReadError::Io { source, .. })
-                    if source.kind() == io::ErrorKind::NotFound && self.is_gone(run) =>
-                {
-                    Ok(None)
+            BodyLocation::Disk(run) => {
+                let found = self.find_on_disk(at, run);
+                self.unless_outdated(run, found)
+            }
+        }
+    }
+
+    /// `None` if a read has failed because its run was removed meanwhile.
+    fn unless_outdated<T>(
+        &self,
+        run: &Run,
+        read: Result<T, ReadError>,
+    ) -> Result<Option<T>, ReadError> {
+        match read {
+            Err(ReadError::Io { path, source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+                if self.is_gone(run) {
+                    return Ok(None);
                 }
-                Err(ReadError::Io { path, source, .. })
-                    if source.kind() == io::ErrorKind::NotFound =>
-                {
-                    let (at, kind) = (u64::from(run.at), Corruption::Missing);
-                    Err(ReadError::Corrupt { path, at, kind })
-                }
-                found => found.map(Some),
-            },
+                let (at, kind) = (u64::from(run.at), Corruption::Missing);
+                Err(ReadError::Corrupt { path, at, kind })
+            }
+            read => read.map(Some),
         }
     }
 
     fn find_on_disk(&mut self, at: u64, run: &Run) -> Result<Located, ReadError> {
-        let block = self.block(run, at, |blocks| index::block_of(blocks, at))?;
+        let block = self.block(run, at)?;
         let place = block
             .frames
             .partition_point(|frame| frame.header.range().end <= at);
@@ -345,21 +309,23 @@ impl<'a> Fetch<'a> {
     }
 
     /// The block that holds `at`, or would hold it.
-    fn block(
-        &mut self,
-        run: &Run,
-        at: u64,
-        which: impl Fn(&[index::Block]) -> usize,
-    ) -> Result<LoadedBlock, ReadError> {
+    fn block(&mut self, run: &Run, at: u64) -> Result<LoadedBlock, ReadError> {
         if let Some((place, block)) = &self.block
             && *place == run.place()
             && block.holds(at)
         {
             return Ok(block.clone());
         }
-        let block = self.store.block(self.log.id, run, which)?;
+        let block = match self.store.files.cache.block(run, at) {
+            Some(block) => block,
+            None => {
+                let which = |blocks: &[index::Block]| index::block_of(blocks, at);
+                let block = self.store.block(self.log.id, run, which)?;
+                self.store.keep(run, &block, None);
+                block
+            }
+        };
         self.block = Some((run.place(), block.clone()));
-        self.blocks += 1;
         Ok(block)
     }
 
@@ -371,18 +337,13 @@ impl<'a> Fetch<'a> {
 
     /// The framing was checked before records were appended, so malformed ones are damaged.
     fn malformed(&self, place: &BodyLocation) -> ReadError {
-        let path = match place {
-            BodyLocation::Memory(_) => self.store.files.directory().into(),
-            BodyLocation::Disk(run) => self.store.files.path(run.file),
-        };
-        let at = match place {
-            BodyLocation::Memory(_) => 0,
-            BodyLocation::Disk(run) => u64::from(run.at),
-        };
-        ReadError::Corrupt {
-            path,
-            at,
-            kind: Corruption::Content,
+        match place {
+            BodyLocation::Memory(_) => ReadError::Corrupt {
+                path: self.store.files.directory().into(),
+                at: 0,
+                kind: Corruption::Content,
+            },
+            BodyLocation::Disk(run) => picker::malformed(self.store, run),
         }
     }
 }

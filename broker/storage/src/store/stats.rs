@@ -16,7 +16,7 @@ pub struct StoreStats {
     pub checkpoint_bytes: u64,
     /// Number of checkpoints written.
     pub checkpoints: u64,
-    /// Bytes of the blocks read from segments, to return, send or rewrite messages.
+    /// Bytes read from segments, to return, send or rewrite messages.
     pub read_bytes: u64,
     /// Number of segments that checkpoints have written to and synced.
     pub syncs: u64,

@@ -100,6 +100,7 @@ fn present(store: &Store, log: LogId) -> Vec<u64> {
 }
 
 mod backup;
+mod cache;
 mod crashes;
 mod index;
 mod linking;

@@ -69,6 +69,7 @@ proptest! {
     ) {
         let disk = MemoryDisk::new();
         let dir = open_dir(&disk);
+        dir.block_cache().set_limit(1 << 20);
         let (store, steps_of) = (Store::open(&dir, SHARD, None).unwrap(), checkpointer());
         store.allow_gaps();
         let (mut model, mut end, mut index) = (Vec::new(), 0, 0);
@@ -95,6 +96,11 @@ proptest! {
                 }
             }
             prop_assert_eq!(&present(&store, LOG), &model);
+            let asked: Vec<Offset> = (0..end).step_by(2).map(Offset::new).collect();
+            for (offset, found) in asked.iter().zip(store.read_each(LOG, &asked, u64::MAX)) {
+                let expected = model.contains(&offset.get()).then(|| message(offset.get()));
+                prop_assert_eq!(found.ok().map(|record| record.message), expected);
+            }
         }
         while step() {}
         checkpoint(&steps_of, &store, index + 1).unwrap();

@@ -5,8 +5,9 @@ use crate::records::WALKED;
 
 /// Number of messages in the largest batch.
 const COUNT: u64 = 10_000;
-/// One walk finds the place of each record, another one takes the records.
-const WALKED_MAX: u64 = 2 * COUNT;
+/// One walk finds the place of each record, another one takes the records. The first also passes
+/// the ten records of a small batch in the same block.
+const WALKED_MAX: u64 = 2 * COUNT + 10;
 
 /// Number of records that are walked through to read these messages. Checks their bodies, too.
 fn walked(store: &Store, offsets: &[Offset]) -> u64 {
