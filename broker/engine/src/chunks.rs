@@ -34,11 +34,19 @@ pub(crate) struct Chunks<K, V>(Option<Box<Filled<K, V>>>);
 #[derive(Clone)]
 struct Filled<K, V> {
     /// No chunk is empty.
-    chunks: Vec<Arc<Chunk<K, V>>>,
+    chunks: Vec<Chunk<K, V>>,
     len: usize,
 }
 
-type Chunk<K, V> = VecDeque<(K, V)>;
+#[derive(Clone)]
+struct Chunk<K, V> {
+    /// A copy of the first key, so that a search reads the memory of one chunk only.
+    first: K,
+    entries: Arc<VecDeque<(K, V)>>,
+}
+
+/// The number of a chunk, and an index in it.
+type Place = (usize, usize);
 
 /// An ordered set that is as cheap to copy.
 pub(crate) type ChunkSet<K> = Chunks<K, ()>;
@@ -62,24 +70,24 @@ impl<K, V> Chunks<K, V> {
         self.0.is_none()
     }
 
-    fn chunks(&self) -> &[Arc<Chunk<K, V>>] {
+    fn chunks(&self) -> &[Chunk<K, V>] {
         self.0.as_ref().map_or(&[], |filled| &filled.chunks)
     }
 
-    fn chunks_mut(&mut self) -> &mut [Arc<Chunk<K, V>>] {
+    fn chunks_mut(&mut self) -> &mut [Chunk<K, V>] {
         self.0.as_mut().map_or(&mut [], |filled| &mut filled.chunks)
     }
 
     /// The content, for a change; creates it if the map is empty.
     fn fill(&mut self) -> &mut Filled<K, V> {
         self.0.get_or_insert_with(|| {
-            let (chunks, len) = (Vec::new(), 0);
+            let (chunks, len) = (Vec::with_capacity(1), 0);
             Box::new(Filled { chunks, len })
         })
     }
 
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> + Clone {
-        let entries = self.chunks().iter().flat_map(|chunk| chunk.iter());
+        let entries = self.chunks().iter().flat_map(|it| it.entries.iter());
         entries.map(|(key, value)| (key, value))
     }
 
@@ -106,21 +114,19 @@ impl<K, V> Chunks<K, V> {
     }
 
     pub(crate) fn first(&self) -> Option<(&K, &V)> {
-        let (key, value) = self.chunks().first()?.front()?;
+        let (key, value) = self.chunks().first()?.entries.front()?;
         Some((key, value))
     }
 
     pub(crate) fn last(&self) -> Option<(&K, &V)> {
-        let (key, value) = self.chunks().last()?.back()?;
+        let (key, value) = self.chunks().last()?.entries.back()?;
         Some((key, value))
     }
 }
 
 impl<K: Clone + Ord, V: Clone> Chunks<K, V> {
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
-        let (chunk, at) = self.find(key).ok()?;
-        let (_, value) = self.chunks().get(chunk)?.get(at)?;
-        Some(value)
+        Some(self.entry(self.find(key).ok()?)?.1)
     }
 
     pub(crate) fn contains_key(&self, key: &K) -> bool {
@@ -128,62 +134,29 @@ impl<K: Clone + Ord, V: Clone> Chunks<K, V> {
     }
 
     pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        let (chunk, at) = self.find(key).ok()?;
-        let (_, value) = Arc::make_mut(self.chunks_mut().get_mut(chunk)?).get_mut(at)?;
-        Some(value)
+        Some(self.entry_mut(self.find(key).ok()?)?.1)
     }
 
     /// Copies every chunk that another map shares.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
-        let chunks = self.chunks_mut().iter_mut().map(Arc::make_mut);
-        let entries = chunks.flat_map(|chunk| chunk.iter_mut());
+        let entries = self.chunks_mut().iter_mut().flat_map(Chunk::entries_mut);
         entries.map(|(key, value)| (&*key, value))
     }
 
     pub(crate) fn last_mut(&mut self) -> Option<(K, &mut V)> {
-        let (key, value) = Arc::make_mut(self.chunks_mut().last_mut()?).back_mut()?;
+        let (key, value) = self.chunks_mut().last_mut()?.entries_mut().back_mut()?;
         Some((key.clone(), value))
     }
 
     /// Sets a value and returns the old one.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let (chunk, at) = match self.find(&key) {
-            Ok((chunk, at)) => {
-                let (_, old) = Arc::make_mut(self.chunks_mut().get_mut(chunk)?).get_mut(at)?;
-                return Some(core::mem::replace(old, value));
+        match self.find(&key) {
+            Ok(place) => Some(core::mem::replace(self.entry_mut(place)?.1, value)),
+            Err(place) => {
+                self.fill().insert(place, key, value);
+                None
             }
-            Err(place) => place,
-        };
-        let Filled { chunks, len } = self.fill();
-        *len += 1;
-        let last = chunks.len().saturating_sub(1);
-        let Some(entries) = chunks.get_mut(chunk) else {
-            chunks.push(Arc::new(Chunk::from([(key, value)])));
-            return None;
-        };
-        if entries.len() < CHUNK_MAX {
-            let entries = Arc::make_mut(entries);
-            let growth = match chunk == last {
-                true => entries.len().max(3),
-                false => GROWTH,
-            };
-            make_room(entries, growth);
-            entries.insert(at, (key, value));
-        } else if chunk == last && at == entries.len() {
-            // Keys mostly grow, so a full chunk at the end stays full.
-            chunks.push(Arc::new(Chunk::from([(key, value)])));
-        } else {
-            let entries = Arc::make_mut(entries);
-            let mut second = entries.split_off(CHUNK_MAX / 2);
-            entries.shrink_to(CHUNK_MAX / 2 + GROWTH);
-            second.reserve_exact(GROWTH);
-            match at.checked_sub(CHUNK_MAX / 2) {
-                Some(at) => second.insert(at, (key, value)),
-                None => entries.insert(at, (key, value)),
-            }
-            chunks.insert(chunk + 1, Arc::new(second));
         }
-        None
     }
 
     /// Adds an entry without a search. Its key must be greater than all others.
@@ -191,17 +164,21 @@ impl<K: Clone + Ord, V: Clone> Chunks<K, V> {
         debug_assert!(self.last().is_none_or(|(last, _)| *last < key));
         let Filled { chunks, len } = self.fill();
         *len += 1;
-        match chunks.last_mut().filter(|last| last.len() < CHUNK_MAX) {
-            Some(last) => Arc::make_mut(last).push_back((key, value)),
-            None => chunks.push(Arc::new(Chunk::from([(key, value)]))),
+        match chunks.last_mut().filter(|it| it.entries.len() < CHUNK_MAX) {
+            Some(last) => last.entries_mut().push_back((key, value)),
+            None => chunks.push(Chunk::of(key, value)),
         }
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
-        let (chunk, at) = self.find(key).ok()?;
-        let (_, value) = Arc::make_mut(self.chunks_mut().get_mut(chunk)?).remove(at)?;
-        let filled = self.fill();
-        filled.tidy(chunk);
+        let (number, at) = self.find(key).ok()?;
+        let filled = self.0.as_mut()?;
+        let chunk = filled.chunks.get_mut(number)?;
+        let (_, value) = chunk.entries_mut().remove(at)?;
+        if let Some((first, _)) = chunk.entries.front().filter(|_| at == 0) {
+            chunk.first = first.clone();
+        }
+        filled.tidy(number);
         if filled.len == 0 {
             self.0 = None;
         }
@@ -210,58 +187,123 @@ impl<K: Clone + Ord, V: Clone> Chunks<K, V> {
 
     /// Entries whose key is `key` or greater, in order.
     pub(crate) fn from(&self, key: K) -> impl Iterator<Item = (&K, &V)> {
-        let (chunk, at) = self.find(&key).unwrap_or_else(|place| place);
-        let chunks = self.chunks().get(chunk..).unwrap_or_default();
-        let entries = chunks.iter().flat_map(|chunk| chunk.iter());
-        entries.skip(at).map(|(key, value)| (key, value))
+        self.entries_from(self.find(&key).unwrap_or_else(|place| place))
     }
 
     /// Entries whose key is greater than `key`, in order; all entries for `None`.
     pub(crate) fn after(&self, key: Option<K>) -> impl Iterator<Item = (&K, &V)> {
-        let (chunk, at) = match key.as_ref().map(|key| self.find(key)) {
+        self.entries_from(match key.as_ref().map(|key| self.find(key)) {
             None => (0, 0),
             Some(Ok((chunk, at))) => (chunk, at + 1),
             Some(Err(place)) => place,
-        };
-        let chunks = self.chunks().get(chunk..).unwrap_or_default();
-        let entries = chunks.iter().flat_map(|chunk| chunk.iter());
-        entries.skip(at).map(|(key, value)| (key, value))
+        })
     }
 
     /// The entry with the greatest key that is not above `key`.
     pub(crate) fn last_upto(&self, key: &K) -> Option<(&K, &V)> {
-        let (chunk, at) = match self.find(key) {
-            Ok(place) => place,
-            Err((chunk, at)) => (chunk, at.checked_sub(1)?),
-        };
-        let (key, value) = self.chunks().get(chunk)?.get(at)?;
+        self.entry(self.find_upto(key)?)
+    }
+
+    /// As `last_upto`, for a change of the value.
+    pub(crate) fn last_upto_mut(&mut self, key: &K) -> Option<(&K, &mut V)> {
+        self.entry_mut(self.find_upto(key)?)
+    }
+
+    fn entry(&self, (chunk, at): Place) -> Option<(&K, &V)> {
+        let (key, value) = self.chunks().get(chunk)?.entries.get(at)?;
         Some((key, value))
     }
 
-    /// The chunk of a key and its index in that chunk; as an error, where the key would be
-    /// inserted.
-    fn find(&self, key: &K) -> Result<(usize, usize), (usize, usize)> {
-        let begins_after = |chunk: &Arc<Chunk<K, V>>| chunk.front().is_some_and(|(k, _)| k <= key);
-        let chunk = self
-            .chunks()
-            .partition_point(begins_after)
-            .saturating_sub(1);
-        let Some(entries) = self.chunks().get(chunk) else {
+    fn entry_mut(&mut self, (chunk, at): Place) -> Option<(&K, &mut V)> {
+        let (key, value) = self
+            .chunks_mut()
+            .get_mut(chunk)?
+            .entries_mut()
+            .get_mut(at)?;
+        Some((key, value))
+    }
+
+    fn entries_from(&self, (chunk, at): Place) -> impl Iterator<Item = (&K, &V)> {
+        let chunks = self.chunks().get(chunk..).unwrap_or_default();
+        let entries = chunks.iter().flat_map(|chunk| chunk.entries.iter());
+        entries.skip(at).map(|(key, value)| (key, value))
+    }
+
+    fn find_upto(&self, key: &K) -> Option<Place> {
+        match self.find(key) {
+            Ok(place) => Some(place),
+            Err((chunk, at)) => Some((chunk, at.checked_sub(1)?)),
+        }
+    }
+
+    /// The place of a key; as an error, where the key would be inserted.
+    fn find(&self, key: &K) -> Result<Place, Place> {
+        let chunks = self.chunks();
+        let after = chunks.partition_point(|chunk| chunk.first <= *key);
+        let number = after.saturating_sub(1);
+        let Some(chunk) = chunks.get(number) else {
             return Err((0, 0));
         };
-        match entries.binary_search_by(|(k, _)| k.cmp(key)) {
-            Ok(at) => Ok((chunk, at)),
-            Err(at) => Err((chunk, at)),
+        #[cfg(test)]
+        tests::count_search();
+        match chunk.entries.binary_search_by(|(k, _)| k.cmp(key)) {
+            Ok(at) => Ok((number, at)),
+            Err(at) => Err((number, at)),
         }
     }
 }
 
+impl<K: Clone, V: Clone> Chunk<K, V> {
+    fn of(key: K, value: V) -> Self {
+        Self {
+            first: key.clone(),
+            entries: Arc::new(VecDeque::from([(key, value)])),
+        }
+    }
+
+    /// Copies the entries if another map shares them.
+    fn entries_mut(&mut self) -> &mut VecDeque<(K, V)> {
+        Arc::make_mut(&mut self.entries)
+    }
+}
+
 impl<K: Clone + Ord, V: Clone> Filled<K, V> {
+    fn insert(&mut self, (number, at): Place, key: K, value: V) {
+        self.len += 1;
+        let is_last = number + 1 == self.chunks.len();
+        // Keys mostly grow, so a full chunk at the end stays full.
+        let chunk = self.chunks.get_mut(number);
+        let Some(chunk) = chunk.filter(|_| !is_last || at < CHUNK_MAX) else {
+            return self.chunks.push(Chunk::of(key, value));
+        };
+        if at == 0 {
+            chunk.first = key.clone();
+        }
+        let entries = chunk.entries_mut();
+        if entries.len() < CHUNK_MAX {
+            let growth = match is_last {
+                true => entries.len().max(3),
+                false => GROWTH,
+            };
+            make_room(entries, growth);
+            return entries.insert(at, (key, value));
+        }
+        let mut second = entries.split_off(CHUNK_MAX / 2);
+        entries.shrink_to(CHUNK_MAX / 2 + GROWTH);
+        second.reserve_exact(GROWTH);
+        match at.checked_sub(CHUNK_MAX / 2) {
+            Some(at) => second.insert(at, (key, value)),
+            None => entries.insert(at, (key, value)),
+        }
+        let (first, entries) = (second[0].0.clone(), Arc::new(second));
+        self.chunks.insert(number + 1, Chunk { first, entries });
+    }
+
     /// Call after one entry of a chunk was removed: drops the chunk if it is empty, or merges it
     /// with a neighbour if it is small.
     fn tidy(&mut self, chunk: usize) {
         self.len -= 1;
-        let len = |at: usize| self.chunks.get(at).map(|chunk| chunk.len());
+        let len = |at: usize| self.chunks.get(at).map(|chunk| chunk.entries.len());
         let Some(own) = len(chunk).filter(|own| *own < CHUNK_MIN) else {
             return;
         };
@@ -277,9 +319,8 @@ impl<K: Clone + Ord, V: Clone> Filled<K, V> {
         } else {
             return;
         };
-        let second = self.chunks.remove(first + 1);
-        if let Some(first) = self.chunks.get_mut(first) {
-            let first = Arc::make_mut(first);
+        let second = self.chunks.remove(first + 1).entries;
+        if let Some(first) = self.chunks.get_mut(first).map(Chunk::entries_mut) {
             first.reserve_exact(second.len());
             first.extend(second.iter().cloned());
         }
@@ -287,7 +328,7 @@ impl<K: Clone + Ord, V: Clone> Filled<K, V> {
 }
 
 /// Grows a chunk by up to `growth` entries if it has no room for another one.
-fn make_room<K, V>(entries: &mut Chunk<K, V>, growth: usize) {
+fn make_room<K, V>(entries: &mut VecDeque<(K, V)>, growth: usize) {
     if entries.len() == entries.capacity() {
         entries.reserve_exact(growth.min(CHUNK_MAX - entries.len()));
     }
@@ -383,104 +424,4 @@ where
 }
 
 #[cfg(test)]
-mod tests {
-    use alloc::collections::BTreeMap;
-
-    use proptest::prelude::*;
-
-    use super::*;
-
-    fn check(chunks: &Chunks<u16, u32>, plain: &BTreeMap<u16, u32>) {
-        assert!(chunks.iter().eq(plain.iter()));
-        assert!(chunks.iter().rev().eq(plain.iter().rev()));
-        assert_eq!(chunks.len(), plain.len());
-        assert_eq!(chunks.first(), plain.first_key_value());
-        assert_eq!(chunks.last(), plain.last_key_value());
-        let small = |chunk: &&Arc<Chunk<u16, u32>>| chunk.len() <= CHUNK_MAX / 8;
-        let pairs = chunks.chunks().windows(2);
-        let wasted = pairs.filter(|pair| pair.iter().all(|chunk| small(&chunk)));
-        assert_eq!(wasted.count(), 0, "neighbours that could be one");
-        assert!(chunks.chunks().iter().all(|chunk| !chunk.is_empty()));
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(60))]
-
-        #[test]
-        fn chunks_do_what_a_tree_does_and_copies_stay_what_they_were(
-            runs in prop::collection::vec((0..3_u8, 0..4000_u16, 1..900_u16, 1..5_u16), 1..20),
-        ) {
-            let mut chunks = Chunks::new();
-            let mut plain = BTreeMap::new();
-            let mut copies = Vec::new();
-            for (kind, start, count, step) in runs {
-                copies.push((chunks.clone(), plain.clone()));
-                for key in (0..count).map(|n| start + n * step) {
-                    match kind {
-                        0 | 1 => {
-                            let value = u32::from(kind) * 7 + u32::from(start);
-                            prop_assert_eq!(chunks.insert(key, value), plain.insert(key, value));
-                        }
-                        _ => prop_assert_eq!(chunks.remove(&key), plain.remove(&key)),
-                    }
-                }
-                check(&chunks, &plain);
-                for key in [start, start + 1, 0, u16::MAX] {
-                    prop_assert_eq!(chunks.get(&key), plain.get(&key));
-                    prop_assert!(chunks.from(key).eq(plain.range(key..)));
-                    let after = plain.range(key..).filter(|(k, _)| **k > key);
-                    prop_assert!(chunks.after(Some(key)).eq(after));
-                    prop_assert_eq!(chunks.last_upto(&key), plain.range(..=key).next_back());
-                }
-            }
-            for (copy, plain) in &copies {
-                check(copy, plain);
-            }
-            let bytes = postcard::to_allocvec(&chunks).unwrap();
-            prop_assert_eq!(&bytes, &postcard::to_allocvec(&plain).unwrap());
-            prop_assert_eq!(postcard::from_bytes::<Chunks<u16, u32>>(&bytes), Ok(chunks));
-        }
-    }
-
-    #[test]
-    fn little_memory_is_unused_in_whatever_order_keys_arrive() {
-        let scattered: fn(u32) -> u32 = |n| n.wrapping_mul(0x9e37_79b9);
-        let in_lanes: fn(u32) -> u32 = |n| ((n % 10) << 20) | n;
-        for key in [scattered, in_lanes] {
-            let (mut chunks, mut copy) = (ChunkSet::new(), ChunkSet::new());
-            for n in 0..30_000 {
-                chunks.add(key(n));
-                // A checkpoint shares the chunks, so that the next change copies them.
-                if n % 7_000 == 0 {
-                    copy = chunks.clone();
-                }
-            }
-            let room: usize = chunks.chunks().iter().map(|chunk| chunk.capacity()).sum();
-            assert!(room < 35_000, "room for {room} entries");
-            assert_eq!((chunks.len(), copy.len()), (30_000, 28_001));
-        }
-    }
-
-    #[test]
-    fn keys_out_of_order_are_refused() {
-        for keys in [[(2_u16, 1_u32), (1, 1)], [(1, 1), (1, 1)]] {
-            let mut bytes = alloc::vec![2_u8];
-            for (key, value) in keys {
-                bytes.extend(postcard::to_allocvec(&key).unwrap());
-                bytes.extend(postcard::to_allocvec(&value).unwrap());
-            }
-            assert!(postcard::from_bytes::<Chunks<u16, u32>>(&bytes).is_err());
-        }
-    }
-
-    #[test]
-    fn a_copy_shares_all_but_what_changes() {
-        let mut chunks: Chunks<u32, u32> = (0..10_000).map(|n| (n, n)).collect();
-        let copy = chunks.clone();
-        *chunks.get_mut(&5_000).unwrap() += 1;
-        let both = chunks.chunks().iter().zip(copy.chunks());
-        let own = both.filter(|(a, b)| !Arc::ptr_eq(a, b)).count();
-        assert_eq!(own, 1);
-        assert_eq!(copy.get(&5_000), Some(&5_000));
-    }
-}
+pub(crate) mod tests;

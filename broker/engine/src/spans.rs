@@ -182,8 +182,8 @@ impl Spans {
         if self.keyed == 0 {
             return None;
         }
-        let first = self.find(offset)?;
-        let keys = self.by_first.get(&first)?.keys.as_ref()?;
+        let (first, span) = self.span_of(offset)?;
+        let keys = span.keys.as_ref()?;
         let key = keys.get(usize::try_from(first.until(offset)).ok()?)?;
         OrderKey::from_stored(*key)
     }
@@ -213,10 +213,9 @@ impl Spans {
 
     /// Removes one message.
     pub(crate) fn settle(&mut self, offset: Offset) {
-        let Some(first) = self.find(offset) else {
-            return;
-        };
-        let Some(span) = self.by_first.get_mut(&first) else {
+        let before = self.by_first.last_upto_mut(&offset);
+        let Some((&first, span)) = before.filter(|(first, it)| offset < first.plus(it.width))
+        else {
             return;
         };
         let share = span.share(first.until(offset), 1);

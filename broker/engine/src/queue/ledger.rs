@@ -16,7 +16,10 @@ mod keys;
 mod overdue;
 mod purge;
 mod returns;
+#[cfg(test)]
+mod tests;
 mod times;
+mod touched;
 mod waiting;
 mod work;
 
@@ -25,7 +28,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use millrace_types::{Elapsed, Offset, RULES_LEVEL, Wall};
+use millrace_types::{Elapsed, Offset, RULES_LEVEL};
 use serde::{Deserialize, Serialize};
 
 use super::admission::Load;
@@ -33,9 +36,7 @@ use super::aside::{Aside, LAST, Rank};
 use crate::chunks::Chunks;
 use crate::codec::DecodeError;
 use crate::codec::fields::numbered;
-use crate::command::Blame;
 use crate::outcome::{MessageState, MessageView};
-use crate::policy::FailurePolicy;
 use crate::spans::Spans;
 use index::LedgerIndex;
 
@@ -84,12 +85,14 @@ impl Ledger {
 
     fn front_ranked(&self) -> Option<(Rank, Offset)> {
         let returned = self.index.returned.first_key();
-        let plain = self.front_plain().map(|next| (LAST, next));
         match &self.aside {
-            None => returned.or(plain),
+            None => returned.or_else(|| Some((LAST, self.front_plain()?))),
             Some(aside) => {
-                let head = self.index.heads.first_key().map(|head| (LAST, head));
-                let all = [returned, plain, aside.waiting.first(), head];
+                let head = self.index.heads.first_key();
+                // An older head saves the searches for the key of the plain message.
+                let older = head.filter(|head| *head < self.next);
+                let next = older.or_else(|| self.front_plain()).or(head);
+                let all = [returned, aside.waiting.first(), next.map(|it| (LAST, it))];
                 let first = all.into_iter().flatten().min();
                 match self.front_joined() {
                     Some((before, joined)) if first.is_none_or(|it| (LAST, before) <= it) => {
@@ -151,34 +154,6 @@ impl Ledger {
     /// The next suspect to deliver.
     pub(crate) fn front_suspect(&self) -> Option<Offset> {
         self.index.suspects.first_key()
-    }
-
-    /// Leases a message that is ready. `now` is kept if this is its first delivery.
-    pub(crate) fn lease(
-        &mut self,
-        offset: Offset,
-        lease: Lease,
-        policy: FailurePolicy,
-        now: Wall,
-    ) -> Exception {
-        let old = match self.exceptions.get(&offset) {
-            Some(exception) => *exception,
-            None => Exception {
-                first_delivered: now,
-                ..Exception::new(self.pull_untouched(offset).unwrap_or_default())
-            },
-        };
-        let leased = Exception {
-            acquired: old.acquired.saturating_add(1),
-            state: DeliveryState::Leased(lease),
-            blame: Blame::default(),
-            lapsed: None,
-            policy,
-            goes_first: false,
-            ..old
-        };
-        self.put(offset, leased);
-        leased
     }
 
     /// Removes a message from the set or index that holds it, so that it can get another state or
@@ -252,38 +227,6 @@ impl Ledger {
     /// The entry of a message that was delivered and is not settled.
     pub(crate) fn exception(&self, offset: Offset) -> Option<&Exception> {
         self.exceptions.get(&offset)
-    }
-
-    /// Sets the entry of a message.
-    pub(crate) fn put(&mut self, offset: Offset, exception: Exception) {
-        let old = self.exceptions.insert(offset, exception);
-        if let Some(old) = &old {
-            self.index.take(offset, old);
-            if old.is_parked && !exception.is_parked {
-                self.parked_notes.remove(&offset);
-            }
-        }
-        self.index.add(offset, &exception);
-        let held = old.is_some_and(|old| old.holds_key());
-        match (held, exception.holds_key()) {
-            (false, true) => self.occupy(offset),
-            (true, false) => self.vacate(offset, exception.acquired),
-            _ => {}
-        }
-    }
-
-    /// Removes the entry of a message, if it has one.
-    fn remove(&mut self, offset: Offset) {
-        let Some(old) = self.exceptions.remove(&offset) else {
-            return;
-        };
-        self.index.take(offset, &old);
-        if old.is_parked {
-            self.parked_notes.remove(&offset);
-        }
-        if old.holds_key() {
-            self.vacate(offset, old.acquired);
-        }
     }
 
     /// The message whose lease or delay ended first, if one has ended.

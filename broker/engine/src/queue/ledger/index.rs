@@ -41,14 +41,22 @@ pub(super) struct LedgerIndex {
     pub(super) backoff: ChunkSet<Offset>,
     pub(super) dying: u64,
     pub(super) dying_bytes: u64,
-    /// For each order key: how many touched messages later ones have to wait for.
-    pub(super) busy: Chunks<OrderKey, u32>,
+    /// The order keys with touched messages that later ones have to wait for.
+    pub(super) busy: Chunks<OrderKey, BusyKey>,
     /// The first blocked message of each key that is not busy: it is ready.
     pub(super) heads: ChunkSet<Offset>,
     /// The messages in `Aside::joined` by key, in their order.
     pub(super) joined: Chunks<(OrderKey, Place), Offset>,
     /// Joined messages that are first in a key that is not busy, by their place.
     pub(super) joined_heads: ChunkSet<(Place, Offset)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct BusyKey {
+    /// Number of touched messages that hold the key.
+    pub(super) holders: u32,
+    /// The key's first blocked message, which saves a search among those of all keys.
+    pub(super) next: Option<Offset>,
 }
 
 impl LedgerIndex {

@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use millrace_types::Offset;
 
 use super::Ledger;
+use super::index::BusyKey;
 use crate::limits::BLOCKED_RUNS_MAX;
 use crate::marks::OrderKey;
 use crate::queue::aside::Place;
@@ -31,7 +32,7 @@ impl Ledger {
         }
         let joined = self.first_joined(key);
         !self.index.busy.contains_key(&key)
-            && self.first_blocked(key).is_none()
+            && self.search_blocked(key).is_none()
             && joined.is_none_or(|(place, _)| offset < place.before)
     }
 
@@ -54,28 +55,55 @@ impl Ledger {
     /// block it.
     pub(crate) fn is_behind(&self) -> bool {
         let runs = self.aside.as_ref().map_or(0, |aside| aside.blocked.runs());
-        self.next < self.end && !self.is_free(self.next) && runs < BLOCKED_RUNS_MAX
+        self.next < self.end && runs < BLOCKED_RUNS_MAX && !self.is_free(self.next)
     }
 
     /// Blocks `count` neighbours until all earlier messages with their key are settled or dead.
     pub(super) fn block(&mut self, key: OrderKey, first: Offset, count: u64) {
-        self.change_key(key, |ledger| {
+        let add = |ledger: &mut Self| {
             let aside = ledger.aside.get_or_insert_default();
             aside.blocked.add(key, first, count);
-        });
+        };
+        if let Some(busy) = self.index.busy.get_mut(&key) {
+            busy.next = Some(busy.next.map_or(first, |next| next.min(first)));
+            add(self);
+        } else if self.search_blocked(key).is_some_and(|next| next < first) {
+            add(self);
+        } else {
+            self.change_key(key, add);
+        }
     }
 
     /// Removes a message from the blocked ones, and returns whether it was blocked.
     pub(super) fn unblock(&mut self, offset: Offset) -> bool {
-        let Some(key) = self.spans.key(offset) else {
+        let (Some(key), Some(aside)) = (self.spans.key(offset), &mut self.aside) else {
             return false;
         };
-        let mut was_blocked = false;
-        self.change_key(key, |ledger| {
-            let aside = ledger.aside.as_mut();
-            was_blocked = aside.is_some_and(|aside| aside.blocked.take(key, offset));
-        });
-        was_blocked
+        if !aside.blocked.take(key, offset) {
+            return false;
+        }
+        match self.index.busy.get_mut(&key) {
+            Some(busy) if busy.next == Some(offset) => busy.next = aside.blocked.first_in(key),
+            Some(_) => {}
+            None => {
+                self.index.heads.remove(&offset);
+                self.change_key(key, |_| {});
+            }
+        }
+        true
+    }
+
+    /// Like `unblock`, for the oldest blocked message that is ready; false for any other. The
+    /// caller leases the message, so no other one of its key becomes ready.
+    pub(super) fn take_head(&mut self, offset: Offset) -> bool {
+        if self.index.heads.first_key() != Some(offset) {
+            return false;
+        }
+        let (Some(key), Some(aside)) = (self.spans.key(offset), &mut self.aside) else {
+            return false;
+        };
+        self.index.heads.remove(&offset);
+        aside.blocked.take(key, offset)
     }
 
     /// Puts a message that has become due behind those with its key. Later ones that are still in
@@ -139,47 +167,64 @@ impl Ledger {
     /// Notes that later messages with the same key have to wait for this one.
     pub(super) fn occupy(&mut self, offset: Offset) {
         if let Some(key) = self.spans.key(offset) {
-            self.change_key(key, |ledger| {
-                let count = ledger.index.busy.get(&key).copied().unwrap_or(0);
-                ledger.index.busy.insert(key, count.saturating_add(1));
-            });
+            self.occupy_key(key);
         }
+    }
+
+    fn occupy_key(&mut self, key: OrderKey) {
+        if let Some(busy) = self.index.busy.get_mut(&key) {
+            busy.holders = busy.holders.saturating_add(1);
+            return;
+        }
+        let next = self.search_blocked(key);
+        self.clear_head(key, next);
+        self.index.busy.insert(key, BusyKey { holders: 1, next });
     }
 
     /// Notes that later messages with the same key no longer have to wait for this one.
     pub(super) fn vacate(&mut self, offset: Offset, acquired: u32) {
-        if let Some(key) = self.spans.key(offset) {
-            self.change_key(key, |ledger| {
-                match ledger.index.busy.get(&key).copied().unwrap_or(0) {
-                    0 | 1 => ledger.index.busy.remove(&key),
-                    count => ledger.index.busy.insert(key, count - 1),
-                };
-            });
-            // An overdue message that was never delivered has no followers, and is none.
-            if acquired > 0 {
-                self.move_up(key, offset);
+        let Some(key) = self.spans.key(offset) else {
+            return;
+        };
+        match self.index.busy.remove(&key) {
+            Some(BusyKey { holders: 1, next }) => self.set_head(key, next),
+            Some(BusyKey { holders, next }) => {
+                let holders = holders - 1;
+                self.index.busy.insert(key, BusyKey { holders, next });
             }
+            None => {}
+        }
+        // An overdue message that was never delivered has no followers, and is none.
+        if acquired > 0 {
+            self.move_up(key, offset);
         }
     }
 
-    /// Changes the state of a key, and sets which of its blocked messages is ready afterwards.
+    /// Changes the waiting messages of a key, and sets which of them is ready afterwards. Of a busy
+    /// key, only the joined messages may change.
     fn change_key(&mut self, key: OrderKey, change: impl FnOnce(&mut Self)) {
-        if let Some(head) = self.first_blocked(key) {
+        if self.index.busy.contains_key(&key) {
+            return change(self);
+        }
+        self.clear_head(key, self.search_blocked(key));
+        change(self);
+        self.set_head(key, self.search_blocked(key));
+    }
+
+    /// Undoes `set_head`.
+    fn clear_head(&mut self, key: OrderKey, blocked: Option<Offset>) {
+        if let Some(head) = blocked {
             self.index.heads.remove(&head);
         }
         if let Some(head) = self.first_joined(key) {
             self.index.joined_heads.remove(&head);
         }
-        change(self);
-        self.set_head(key);
     }
 
-    /// Makes the first waiting message of a key ready, unless the key is busy.
-    fn set_head(&mut self, key: OrderKey) {
-        let (blocked, joined) = (self.first_blocked(key), self.first_joined(key));
-        if (blocked.is_none() && joined.is_none()) || self.index.busy.contains_key(&key) {
-            return;
-        }
+    /// Makes the first waiting message of a key ready. The key is not busy, and `blocked` is its
+    /// first blocked message.
+    fn set_head(&mut self, key: OrderKey, blocked: Option<Offset>) {
+        let joined = self.first_joined(key);
         match joined.filter(|(place, _)| blocked.is_none_or(|it| place.before <= it)) {
             Some(head) => self.index.joined_heads.add(head),
             None => blocked.is_some_and(|head| self.index.heads.add(head)),
@@ -195,6 +240,11 @@ impl Ledger {
     }
 
     pub(super) fn first_blocked(&self, key: OrderKey) -> Option<Offset> {
+        let busy = self.index.busy.get(&key);
+        busy.map_or_else(|| self.search_blocked(key), |busy| busy.next)
+    }
+
+    fn search_blocked(&self, key: OrderKey) -> Option<Offset> {
         self.aside.as_ref()?.blocked.first_in(key)
     }
 
@@ -206,11 +256,9 @@ impl Ledger {
         }
         let touched = self.exceptions.iter();
         let holding = touched.filter(|(_, exception)| exception.holds_key());
-        for (offset, _) in holding {
-            if let Some(key) = self.spans.key(*offset) {
-                let count = self.index.busy.get(&key).copied().unwrap_or(0);
-                self.index.busy.insert(key, count.saturating_add(1));
-            }
+        let held = holding.filter_map(|(offset, _)| self.spans.key(*offset));
+        for key in held.collect::<Vec<_>>() {
+            self.occupy_key(key);
         }
         let Some(aside) = &self.aside else {
             return;
@@ -223,6 +271,10 @@ impl Ledger {
                 keys.push(key);
             }
         }
-        keys.into_iter().for_each(|key| self.set_head(key));
+        for key in keys {
+            if !self.index.busy.contains_key(&key) {
+                self.set_head(key, self.search_blocked(key));
+            }
+        }
     }
 }

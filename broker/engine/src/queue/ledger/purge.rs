@@ -32,6 +32,10 @@ impl Ledger {
         self.spans.keep_only(&touched);
         self.next = self.end;
         self.index.heads = ChunkSet::new();
+        self.index
+            .busy
+            .iter_mut()
+            .for_each(|(_, it)| it.next = None);
         (self.index.joined, self.index.joined_heads) = Default::default();
         for offset in touched {
             if let Some(expiry) = aside.expiries.get(offset) {

@@ -1,0 +1,75 @@
+//! Changes the entries of touched messages, and with them the index and the state of their keys.
+
+use millrace_types::{Offset, Wall};
+
+use super::{DeliveryState, Exception, Lease, Ledger};
+use crate::command::Blame;
+use crate::policy::FailurePolicy;
+
+impl Ledger {
+    /// Leases a message that is ready. `now` is kept if this is its first delivery.
+    pub(crate) fn lease(
+        &mut self,
+        offset: Offset,
+        lease: Lease,
+        policy: FailurePolicy,
+        now: Wall,
+    ) -> Exception {
+        let old = match self.exceptions.get(&offset) {
+            Some(exception) => *exception,
+            None => {
+                let priority = match self.take_head(offset) {
+                    true => 0,
+                    false => self.pull_untouched(offset).unwrap_or_default(),
+                };
+                Exception {
+                    first_delivered: now,
+                    ..Exception::new(priority)
+                }
+            }
+        };
+        let leased = Exception {
+            acquired: old.acquired.saturating_add(1),
+            state: DeliveryState::Leased(lease),
+            blame: Blame::default(),
+            lapsed: None,
+            policy,
+            goes_first: false,
+            ..old
+        };
+        self.put(offset, leased);
+        leased
+    }
+
+    /// Sets the entry of a message.
+    pub(crate) fn put(&mut self, offset: Offset, exception: Exception) {
+        let old = self.exceptions.insert(offset, exception);
+        if let Some(old) = &old {
+            self.index.take(offset, old);
+            if old.is_parked && !exception.is_parked {
+                self.parked_notes.remove(&offset);
+            }
+        }
+        self.index.add(offset, &exception);
+        let held = old.is_some_and(|old| old.holds_key());
+        match (held, exception.holds_key()) {
+            (false, true) => self.occupy(offset),
+            (true, false) => self.vacate(offset, exception.acquired),
+            _ => {}
+        }
+    }
+
+    /// Removes the entry of a message, if it has one.
+    pub(super) fn remove(&mut self, offset: Offset) {
+        let Some(old) = self.exceptions.remove(&offset) else {
+            return;
+        };
+        self.index.take(offset, &old);
+        if old.is_parked {
+            self.parked_notes.remove(&offset);
+        }
+        if old.holds_key() {
+            self.vacate(offset, old.acquired);
+        }
+    }
+}
