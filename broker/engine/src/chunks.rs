@@ -7,6 +7,7 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 use core::fmt;
 use core::marker::PhantomData;
 
@@ -24,6 +25,9 @@ const MERGED_MAX: usize = CHUNK_MAX / 4 * 3;
 /// Number of entries by which a chunk grows, unless it is the last one. Doubling would leave a
 /// third of the memory unused in a map whose keys arrive in no order.
 const GROWTH: usize = CHUNK_MAX / 16;
+/// Number of entries behind the latest change that are looked at before a search. Consumers get
+/// messages in turn, so the leases of one of them lie a few entries apart.
+const NEAR: usize = 8;
 
 /// An ordered map. An empty one takes a single pointer: each queue has nine maps, and most queues
 /// are idle.
@@ -36,6 +40,8 @@ struct Filled<K, V> {
     /// No chunk is empty.
     chunks: Vec<Chunk<K, V>>,
     len: usize,
+    /// The place of the latest change. Only a hint: other entries may have moved there.
+    cursor: Place,
 }
 
 #[derive(Clone)]
@@ -81,8 +87,11 @@ impl<K, V> Chunks<K, V> {
     /// The content, for a change; creates it if the map is empty.
     fn fill(&mut self) -> &mut Filled<K, V> {
         self.0.get_or_insert_with(|| {
-            let (chunks, len) = (Vec::with_capacity(1), 0);
-            Box::new(Filled { chunks, len })
+            Box::new(Filled {
+                chunks: Vec::with_capacity(1),
+                len: 0,
+                cursor: (0, 0),
+            })
         })
     }
 
@@ -162,7 +171,7 @@ impl<K: Clone + Ord, V: Clone> Chunks<K, V> {
     /// Adds an entry without a search. Its key must be greater than all others.
     pub(crate) fn push(&mut self, key: K, value: V) {
         debug_assert!(self.last().is_none_or(|(last, _)| *last < key));
-        let Filled { chunks, len } = self.fill();
+        let Filled { chunks, len, .. } = self.fill();
         *len += 1;
         match chunks.last_mut().filter(|it| it.entries.len() < CHUNK_MAX) {
             Some(last) => last.entries_mut().push_back((key, value)),
@@ -173,6 +182,7 @@ impl<K: Clone + Ord, V: Clone> Chunks<K, V> {
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         let (number, at) = self.find(key).ok()?;
         let filled = self.0.as_mut()?;
+        filled.cursor = (number, at);
         let chunk = filled.chunks.get_mut(number)?;
         let (_, value) = chunk.entries_mut().remove(at)?;
         if let Some((first, _)) = chunk.entries.front().filter(|_| at == 0) {
@@ -215,6 +225,7 @@ impl<K: Clone + Ord, V: Clone> Chunks<K, V> {
     }
 
     fn entry_mut(&mut self, (chunk, at): Place) -> Option<(&K, &mut V)> {
+        self.0.as_mut()?.cursor = (chunk, at);
         let (key, value) = self
             .chunks_mut()
             .get_mut(chunk)?
@@ -238,18 +249,7 @@ impl<K: Clone + Ord, V: Clone> Chunks<K, V> {
 
     /// The place of a key; as an error, where the key would be inserted.
     fn find(&self, key: &K) -> Result<Place, Place> {
-        let chunks = self.chunks();
-        let after = chunks.partition_point(|chunk| chunk.first <= *key);
-        let number = after.saturating_sub(1);
-        let Some(chunk) = chunks.get(number) else {
-            return Err((0, 0));
-        };
-        #[cfg(test)]
-        tests::count_search();
-        match chunk.entries.binary_search_by(|(k, _)| k.cmp(key)) {
-            Ok(at) => Ok((number, at)),
-            Err(at) => Err((number, at)),
-        }
+        self.0.as_ref().map_or(Err((0, 0)), |it| it.find(key))
     }
 }
 
@@ -268,8 +268,57 @@ impl<K: Clone, V: Clone> Chunk<K, V> {
 }
 
 impl<K: Clone + Ord, V: Clone> Filled<K, V> {
+    /// Most keys are at one end of the map or close behind the latest change, and need no search.
+    fn find(&self, key: &K) -> Result<Place, Place> {
+        let (Some(first), Some(last)) = (self.chunks.first(), self.chunks.last()) else {
+            return Err((0, 0));
+        };
+        match key.cmp(&first.first) {
+            Ordering::Less => return Err((0, 0)),
+            Ordering::Equal => return Ok((0, 0)),
+            Ordering::Greater => {}
+        }
+        let (number, at) = (self.chunks.len() - 1, last.entries.len() - 1);
+        match key.cmp(&last.entries[at].0) {
+            Ordering::Less => self.find_near(key).unwrap_or_else(|| self.search(key)),
+            Ordering::Equal => Ok((number, at)),
+            Ordering::Greater => Err((number, at + 1)),
+        }
+    }
+
+    fn find_near(&self, key: &K) -> Option<Result<Place, Place>> {
+        let (number, mut at) = self.cursor;
+        let entries = &*self.chunks.get(number)?.entries;
+        let end = (at + NEAR).min(entries.len() - 1);
+        if *key < entries.get(at)?.0 || *key > entries[end].0 {
+            return None;
+        }
+        loop {
+            match key.cmp(&entries[at].0) {
+                Ordering::Less => return Some(Err((number, at))),
+                Ordering::Equal => return Some(Ok((number, at))),
+                Ordering::Greater => at += 1,
+            }
+        }
+    }
+
+    /// The key is above the first one.
+    fn search(&self, key: &K) -> Result<Place, Place> {
+        #[cfg(test)]
+        tests::count_search();
+        let number = self.chunks.partition_point(|chunk| chunk.first <= *key) - 1;
+        match self.chunks[number]
+            .entries
+            .binary_search_by(|(k, _)| k.cmp(key))
+        {
+            Ok(at) => Ok((number, at)),
+            Err(at) => Err((number, at)),
+        }
+    }
+
     fn insert(&mut self, (number, at): Place, key: K, value: V) {
         self.len += 1;
+        self.cursor = (number, at);
         let is_last = number + 1 == self.chunks.len();
         // Keys mostly grow, so a full chunk at the end stays full.
         let chunk = self.chunks.get_mut(number);
@@ -337,7 +386,11 @@ fn make_room<K, V>(entries: &mut VecDeque<(K, V)>, growth: usize) {
 impl<K: Clone + Ord> ChunkSet<K> {
     /// Adds a key and returns whether it is new.
     pub(crate) fn add(&mut self, key: K) -> bool {
-        self.insert(key, ()).is_none()
+        let Err(place) = self.find(&key) else {
+            return false;
+        };
+        self.fill().insert(place, key, ());
+        true
     }
 }
 

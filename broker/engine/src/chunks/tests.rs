@@ -59,7 +59,9 @@ proptest! {
                 }
             }
             check(&chunks, &plain);
-            for key in [start, start + 1, 0, u16::MAX] {
+            let latest = start + (count - 1) * step;
+            let near = latest.saturating_sub(2)..latest + 12;
+            for key in near.chain([start, start + 1, 0, u16::MAX]) {
                 prop_assert_eq!(chunks.get(&key), plain.get(&key));
                 prop_assert!(chunks.from(key).eq(plain.range(key..)));
                 let after = plain.range(key..).filter(|(k, _)| **k > key);

@@ -101,6 +101,23 @@ impl LedgerIndex {
         }
     }
 
+    /// Does nothing if a lease changes only in what no index has, such as whether it was sent.
+    pub(super) fn replace(&mut self, offset: Offset, old: &Exception, new: &Exception) {
+        let indexed = |it: &Exception| match it.state {
+            DeliveryState::Leased(lease) => Some((
+                lease.deadline,
+                lease.weight,
+                it.is_suspect,
+                it.is_isolated(),
+            )),
+            DeliveryState::Returned | DeliveryState::Delayed { .. } | DeliveryState::Dying => None,
+        };
+        if indexed(old).is_none() || indexed(old) != indexed(new) {
+            self.take(offset, old);
+            self.add(offset, new);
+        }
+    }
+
     pub(super) fn take(&mut self, offset: Offset, exception: &Exception) {
         let suspect = u64::from(exception.is_suspect);
         self.suspects_all = self.suspects_all.saturating_sub(suspect);

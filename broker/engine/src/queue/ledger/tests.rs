@@ -90,3 +90,30 @@ fn a_message_of_an_ordered_backlog_costs_the_same_searches_at_ten_times_the_size
         assert!(each <= 1, "{each} searches for each of {messages} messages");
     }
 }
+
+#[test]
+fn consumers_that_settle_in_order_need_few_searches_however_many_leases_they_hold() {
+    const CONSUMERS: usize = 4;
+    for messages in [2_000, 20_000] {
+        let mut ledger = backlog(messages, 0);
+        let searched = searches(|| {
+            let held: Vec<Offset> = core::iter::from_fn(|| deliver(&mut ledger)).collect();
+            for consumer in (0..CONSUMERS).rev() {
+                let own = || held.iter().copied().skip(consumer).step_by(CONSUMERS);
+                for offset in own() {
+                    let mut exception = *ledger.exception(offset).unwrap();
+                    if let DeliveryState::Leased(lease) = &mut exception.state {
+                        lease.sent = Sent::Yes;
+                    }
+                    ledger.put(offset, exception);
+                }
+                own().for_each(|offset| ledger.discard(offset));
+            }
+        });
+        assert_eq!(ledger.unsettled(), 0);
+        assert!(
+            searched < u64::from(messages) / 1_000,
+            "{searched} searches for {messages} messages"
+        );
+    }
+}

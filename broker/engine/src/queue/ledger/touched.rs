@@ -44,13 +44,13 @@ impl Ledger {
     /// Sets the entry of a message.
     pub(crate) fn put(&mut self, offset: Offset, exception: Exception) {
         let old = self.exceptions.insert(offset, exception);
-        if let Some(old) = &old {
-            self.index.take(offset, old);
-            if old.is_parked && !exception.is_parked {
-                self.parked_notes.remove(&offset);
-            }
+        match &old {
+            Some(old) => self.index.replace(offset, old, &exception),
+            None => self.index.add(offset, &exception),
         }
-        self.index.add(offset, &exception);
+        if old.is_some_and(|old| old.is_parked) && !exception.is_parked {
+            self.parked_notes.remove(&offset);
+        }
         let held = old.is_some_and(|old| old.holds_key());
         match (held, exception.holds_key()) {
             (false, true) => self.occupy(offset),
