@@ -3,7 +3,9 @@
 use bytes::{Buf as _, BufMut as _, Bytes};
 
 use crate::error::BatchError;
-use crate::wire::{put_nullable, put_number, take_bytes, take_nullable, take_number};
+use crate::wire::{
+    nullable_bytes, number_bytes, put_nullable, put_number, take_bytes, take_nullable, take_number,
+};
 
 /// A record without its offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +35,15 @@ impl Record {
             value: take_nullable(&mut rest)?,
             headers: rest,
         })
+    }
+
+    /// Size of what `put` writes.
+    pub(crate) fn encoded_bytes(&self, base_timestamp: i64, offset_delta: i32) -> usize {
+        1 + number_bytes(self.timestamp.wrapping_sub(base_timestamp))
+            + number_bytes(offset_delta.into())
+            + nullable_bytes(self.key.as_ref().map(Bytes::len))
+            + nullable_bytes(self.value.as_ref().map(Bytes::len))
+            + self.headers.len()
     }
 
     /// Writes the record without the length before it.

@@ -2,7 +2,7 @@
 //! of -1 stands for null.
 
 use bytes::{Buf, BufMut as _, Bytes};
-use prost::encoding::{decode_varint, encode_varint};
+use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
 use crate::error::BatchError;
 
@@ -32,7 +32,22 @@ pub(crate) fn take_bytes(rest: &mut Bytes) -> Result<Bytes, BatchError> {
 }
 
 pub(crate) fn put_number(out: &mut Vec<u8>, number: i64) {
-    encode_varint(((number << 1) ^ (number >> 63)).cast_unsigned(), out);
+    encode_varint(zigzag(number), out);
+}
+
+/// Size of what `put_number` writes.
+pub(crate) fn number_bytes(number: i64) -> usize {
+    encoded_len_varint(zigzag(number))
+}
+
+/// Size of what `put_nullable` writes for a byte string of this length.
+pub(crate) fn nullable_bytes(length: Option<usize>) -> usize {
+    let number = length.map_or(-1, |length| i64::try_from(length).unwrap_or(i64::MAX));
+    number_bytes(number) + length.unwrap_or(0)
+}
+
+const fn zigzag(number: i64) -> u64 {
+    ((number << 1) ^ (number >> 63)).cast_unsigned()
 }
 
 pub(crate) fn put_length(out: &mut Vec<u8>, length: usize) {

@@ -8,7 +8,7 @@ use prost::Message as _;
 use crate::batch::{CHECKED_FROM, FORMAT, HEADER_BYTES, UNCOUNTED_BYTES};
 use crate::message;
 use crate::record::Record;
-use crate::wire::put_nullable;
+use crate::wire::{nullable_bytes, put_length};
 
 /// The attribute which says that `max_timestamp` is the time at which all records were stored.
 pub(crate) const APPEND_TIME: i16 = 1 << 3;
@@ -18,8 +18,6 @@ pub(crate) const APPEND_TIME: i16 = 1 << 3;
 pub struct BatchWriter {
     /// Room for the header, then the records.
     bytes: Vec<u8>,
-    /// The last record, before its length is known.
-    record: Vec<u8>,
     base_offset: Offset,
     base_timestamp: i64,
     max_timestamp: i64,
@@ -34,7 +32,6 @@ impl Default for BatchWriter {
     fn default() -> Self {
         Self {
             bytes: vec![0; HEADER_BYTES],
-            record: Vec::new(),
             base_offset: Offset::default(),
             base_timestamp: 0,
             max_timestamp: i64::MIN,
@@ -55,6 +52,11 @@ impl BatchWriter {
             attributes: APPEND_TIME,
             ..Self::default()
         }
+    }
+
+    /// Makes room for records of about this size, so that the batch is not copied while it grows.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.bytes.reserve_exact(bytes);
     }
 
     /// Adds an encoded message, whose offset is above all earlier ones. Returns false, and adds
@@ -87,14 +89,14 @@ impl BatchWriter {
         let Ok(offset_delta) = i32::try_from(self.base_offset.until(offset)) else {
             return false;
         };
-        self.record.clear();
-        record.put(&mut self.record, self.base_timestamp, offset_delta);
-        let before = self.bytes.len();
-        put_nullable(&mut self.bytes, Some(&self.record));
-        if self.bytes.len() > limit {
-            self.bytes.truncate(before);
+        let length = record.encoded_bytes(self.base_timestamp, offset_delta);
+        let end = self.bytes.len() + nullable_bytes(Some(length));
+        if end > limit {
             return false;
         }
+        put_length(&mut self.bytes, length);
+        record.put(&mut self.bytes, self.base_timestamp, offset_delta);
+        assert_eq!(self.bytes.len(), end, "the length of a record is wrong");
         self.max_timestamp = self.max_timestamp.max(record.timestamp);
         self.last_offset_delta = offset_delta;
         self.count += 1;

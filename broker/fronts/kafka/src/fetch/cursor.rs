@@ -17,6 +17,9 @@ use crate::call::Call;
 use crate::errors::read_error;
 use crate::slices::Slices;
 
+/// Estimate of the bytes by which a record is larger than its stored message.
+const RECORD_OVERHEAD_BYTES: usize = 16;
+
 /// The room for one read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Allowance {
@@ -154,6 +157,11 @@ impl PartitionCursor {
             true => BatchWriter::with_append_time(),
             false => BatchWriter::default(),
         };
+        let sizes = answer
+            .records
+            .iter()
+            .map(|it| it.message.len() + RECORD_OVERHEAD_BYTES);
+        writer.reserve(sizes.sum::<usize>().min(allowance.bytes));
         for (index, record) in answer.records.into_iter().enumerate() {
             let bytes_max = match allowance.is_first && index == 0 {
                 true => usize::MAX,
