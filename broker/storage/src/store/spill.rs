@@ -74,7 +74,8 @@ enum Target {
     /// The segment that logs with little to write share.
     Shared,
     Own(LogId),
-    /// The segment that logs share for their bodies in this journal file.
+    /// The segment for the current log's bodies in this journal file. Logs do not share one: its
+    /// space could be freed only by a rewrite, which takes more space until the journal file goes.
     Linked(u64),
 }
 
@@ -210,9 +211,12 @@ impl Store {
             };
             let Some(parts) = parts else {
                 current.written.extend(spill.end_run(&current));
-                let own = Target::Own(current.log.id);
+                let target = current.target;
                 spill.finish(current);
-                return spill.retire(own);
+                return match target {
+                    Target::Shared => Ok(()),
+                    Target::Own(_) | Target::Linked(_) => spill.retire(target),
+                };
             };
             for part in parts {
                 let bytes = part.frame_bytes();
@@ -223,6 +227,7 @@ impl Store {
                 let linked = part.origin.map(|origin| Target::Linked(origin.file));
                 if let Some(target) = linked.filter(|target| *target != current.target) {
                     current.written.extend(spill.end_run(&current));
+                    spill.retire(current.target)?;
                     current.target = target;
                 }
                 let writer = self.writer(spill, current.target)?;

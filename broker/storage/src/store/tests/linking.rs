@@ -307,7 +307,7 @@ fn a_steady_stream_is_written_once_and_can_be_read_after_a_restart() {
 }
 
 #[test]
-fn batches_of_many_frames_and_packed_ones_are_linked() {
+fn batches_of_many_frames_and_packed_ones_are_linked_and_go_with_their_log() {
     let disk = MemoryDisk::new();
     let options = JournalOptions {
         file_bytes: 1 << 20,
@@ -328,14 +328,22 @@ fn batches_of_many_frames_and_packed_ones_are_linked() {
 
     node.checkpoint_at(0, covered(2)).unwrap();
 
-    let [link] = &node.links(0)[..] else {
-        panic!("not one link");
-    };
-    assert!(disk.content(link).unwrap().len() < 1000);
+    let links = node.links(0);
+    assert_eq!(links.len(), 2);
+    for link in &links {
+        assert!(disk.content(link).unwrap().len() < 1000);
+    }
     assert_eq!(store.memory_bytes(), 0);
     node.check();
     let found = store.read_packed(other, first, EVERYTHING).unwrap();
     assert_eq!(found[0].bytes, packed);
+
+    store.discard_all(other);
+    node.checkpoint_at(0, covered(3)).unwrap();
+
+    assert_eq!(node.links(0).len(), 1);
+    assert_eq!(store.stats().rewritten_bytes, 0);
+    node.check();
 }
 
 #[test]
