@@ -113,7 +113,8 @@ impl Checkpointer {
     /// journal files of which little is linked.
     #[must_use]
     pub fn with_directory(mut self, dir: &DataDir, options: ReserveOptions) -> Self {
-        self.upkeep = Some((Reserve::new(dir, options), Unlinker::new(dir)));
+        let unlinker = Unlinker::new(dir, options.free_bytes_min);
+        self.upkeep = Some((Reserve::new(dir, options), unlinker));
         self
     }
 

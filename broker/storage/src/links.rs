@@ -32,6 +32,8 @@ use crate::store::{Store, files, linked};
 const FREE_FILES_MIN: u64 = 8;
 /// A retained file is thin if its segments have less than this share of its size.
 const LINKED_PERCENT_MIN: u64 = 66;
+/// The same while the disk is short of space, so that deleting a small topic helps, too.
+const SHORT_LINKED_PERCENT_MIN: u64 = 90;
 /// Time for which a thin file stays as it is, unless the disk is short of space. Retention often
 /// removes the rest of its segments meanwhile.
 const THIN_FOR: Duration = Duration::from_secs(60);
@@ -358,13 +360,19 @@ impl Links {
     }
 
     /// Of the thin files whose segments should be copied now, the one with the least to copy.
+    /// `free_bytes` is the space that is left for new messages.
     pub(crate) fn thinnest(&self, free_bytes: u64, now: Instant) -> Option<ThinFile> {
         let mut state = self.lock();
         let options = state.options;
+        let is_urgent = is_short(free_bytes, options);
+        let percent_min = match is_urgent {
+            true => SHORT_LINKED_PERCENT_MIN,
+            false => LINKED_PERCENT_MIN,
+        };
         let due = state.linked.iter_mut().filter_map(|(number, file)| {
-            let bytes = file.thin_bytes(options)?;
+            let bytes = file.thin_bytes(options.file_bytes / 100 * percent_min)?;
             let since = *file.thin_since.get_or_insert(now);
-            let is_due = since + THIN_FOR <= now || is_short(free_bytes, options);
+            let is_due = since + THIN_FOR <= now || is_urgent;
             let is_postponed = file.not_before.is_some_and(|at| now < at);
             (is_due && !is_postponed).then_some((bytes, *number))
         });
@@ -399,13 +407,13 @@ impl WrittenFile {
 }
 
 impl LinkedFile {
-    /// Size of the segments, if the file is retained and thin, and all of them can be copied.
-    fn thin_bytes(&self, options: JournalOptions) -> Option<u64> {
+    /// Size of the segments, if it is below `bytes_min`, the file is retained, and all of them can
+    /// be copied.
+    fn thin_bytes(&self, bytes_min: u64) -> Option<u64> {
         let sizes = self.segments.values();
         let sizes = sizes.map(|segment| Some(segment.as_ref()?.bytes));
         let bytes = sizes.sum::<Option<u64>>()?;
-        let is_thin = bytes < options.file_bytes / 100 * LINKED_PERCENT_MIN;
-        (self.is_retained && is_thin).then_some(bytes)
+        (self.is_retained && bytes < bytes_min).then_some(bytes)
     }
 }
 

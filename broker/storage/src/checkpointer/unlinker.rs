@@ -14,15 +14,18 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 pub(super) struct Unlinker {
     dir: DataDir,
+    /// With less free space, publishes are refused.
+    free_bytes_min: u64,
     /// The copy that is being written, and the number of its journal file.
     under_way: Option<(SegmentCopy, u64)>,
     look_at: Option<Instant>,
 }
 
 impl Unlinker {
-    pub(super) fn new(dir: &DataDir) -> Self {
+    pub(super) fn new(dir: &DataDir, free_bytes_min: u64) -> Self {
         Self {
             dir: dir.clone(),
+            free_bytes_min,
             under_way: None,
             look_at: None,
         }
@@ -62,8 +65,9 @@ impl Unlinker {
         }
         self.look_at = links.has_any().then(|| now + LOOK_EVERY);
         let free = self.look_at.and_then(|_| self.dir.free_bytes().ok());
-        let Some((free, thin)) = free.and_then(|free| Some((free, links.thinnest(free, now)?)))
-        else {
+        let thin =
+            free.and_then(|free| links.thinnest(free.saturating_sub(self.free_bytes_min), now));
+        let Some((free, thin)) = free.zip(thin) else {
             return Ok(Next::Wait(self.look_at));
         };
         if free < thin.linked_bytes {

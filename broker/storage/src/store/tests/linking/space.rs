@@ -63,6 +63,30 @@ fn a_full_disk_is_freed_at_once_with_the_reserve() {
 }
 
 #[test]
+fn a_full_disk_gets_the_space_of_files_that_would_stay_otherwise() {
+    let disk = MemoryDisk::new();
+    let mut node = Node::new(&disk);
+    for _ in 0..14 {
+        for place in [0, 0, 0, 0, 0, 0, 1] {
+            node.append(place, BATCH).unwrap();
+        }
+        node.checkpoint(0).unwrap();
+        node.checkpoint(1).unwrap();
+    }
+    // About three quarters of each file stay linked.
+    node.empty(1).unwrap();
+    node.pass(100);
+    assert_ne!(node.retained().len(), 0);
+    leave_free(&disk, &node, FILE_BYTES);
+
+    node.pass(10);
+
+    assert_eq!(node.retained().len(), 0);
+    assert!(node.dir.free_bytes().unwrap() > FILE_BYTES);
+    node.check();
+}
+
+#[test]
 fn nothing_is_linked_on_a_disk_that_is_nearly_full() {
     let disk = MemoryDisk::new();
     let mut node = streamed(&disk);
