@@ -128,6 +128,8 @@ pub(crate) struct Links {
     /// `body_bytes_min` of the options, to be read without the lock.
     body_bytes_min: AtomicU64,
     state: Mutex<LinksState>,
+    /// See `lock_names`. Locked before `state`.
+    names: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -179,6 +181,12 @@ impl Linkable {
 impl Links {
     fn lock(&self) -> MutexGuard<'_, LinksState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Held while a copy creates, renames or removes files, and while the files of a replica are
+    /// removed. A copy must leave nothing in a directory that the shard's next replica gets.
+    pub(crate) fn lock_names(&self) -> MutexGuard<'_, ()> {
+        self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Finds all linked segments, and removes the retained files that have none. Call it before the

@@ -311,6 +311,7 @@ impl DataDir {
 
     /// Removes the files of a shard.
     pub(super) fn clear(&self, shard: ShardId) -> Result<(), DiskFailure> {
+        let _names = self.links().lock_names();
         let directory = self.shard_path(shard);
         for directory in [directory.join("segments"), directory] {
             let names = match self.disk().list(&directory) {

@@ -62,11 +62,13 @@ impl SegmentCopy {
             return Ok(None);
         };
         let link_path = store.files.link_path(number, source);
+        let names = store.dir.links().lock_names();
         let from = LinkedSegment::open(&store.dir, &link_path, source);
         let from = from.map_err(CopyError::Postponed)?;
         let name = format!("{number:016}{DRAFT_SUFFIX}");
         let draft_path = store.files.directory().join(name);
         let to = envelope::create(&**store.dir.disk(), &draft_path)?;
+        drop(names);
         Ok(Some(Self {
             store,
             _pin: pin,
@@ -107,6 +109,7 @@ impl SegmentCopy {
         }
         let Store { dir, files, .. } = &*self.store;
         let (disk, directory) = (dir.disk(), files.directory());
+        let _names = dir.links().lock_names();
         disk.rename(&self.draft_path, &files.plain_path(self.number))
             .map_err(failed(Action::Rename, &self.draft_path))?;
         disk.sync_dir(directory)
@@ -120,6 +123,7 @@ impl SegmentCopy {
 
     /// Gives back the space that the copy has taken.
     pub(crate) fn abandon(self) {
+        let _names = self.store.dir.links().lock_names();
         // Best effort: the next start removes the file, too.
         drop(self.store.dir.disk().remove(&self.draft_path));
     }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::Crash;
+use crate::store::copy::{CopyError, SegmentCopy};
 
 fn streamed(disk: &MemoryDisk) -> Node {
     let mut node = Node::new(disk);
@@ -147,4 +148,22 @@ fn the_files_of_a_former_replica_take_their_journal_files_with_them() {
     node.dir.clear_retired(shard_at(1)).unwrap();
 
     assert_eq!(node.retained().len(), 0);
+}
+
+#[test]
+fn a_copy_leaves_no_file_to_the_next_replica() {
+    let node = streamed(&MemoryDisk::new());
+    let store = &node.stores[1];
+    let number = store.files.linked().pop_first().unwrap();
+    let begin = || SegmentCopy::begin(Arc::clone(store), number);
+    let mut copy = begin().unwrap().unwrap();
+    assert!(!copy.step().unwrap());
+
+    node.dir.retire(shard_at(1)).unwrap();
+    node.dir.clear_retired(shard_at(1)).unwrap();
+
+    assert!(matches!(copy.step(), Err(CopyError::Postponed(_))));
+    copy.abandon();
+    assert!(matches!(begin(), Err(CopyError::Postponed(_))));
+    assert_eq!(node.files(store.files.directory(), "").len(), 0);
 }
