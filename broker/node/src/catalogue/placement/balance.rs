@@ -16,7 +16,8 @@ use millrace_types::{NodeId, ShardId};
 use super::load::ShardLoads;
 use layout::{LeaderLayout, LeaderMove};
 
-/// A round has this part of the weight in a smoothed load.
+/// A round has this part of the weight in a smoothed load. Until there are that many, all rounds
+/// weigh the same, because the first may have seen a shard that had only just got its leader.
 const SMOOTHING_PARTS: u64 = 8;
 /// Rounds before each move.
 pub(super) const PATIENCE_ROUNDS: u32 = 6;
@@ -49,6 +50,8 @@ pub(crate) struct Balancer {
     leaders: BTreeMap<ShardId, NodeId>,
     latest: BTreeMap<ShardId, u64>,
     smoothed: BTreeMap<ShardId, u64>,
+    /// Number of rounds in each smoothed load, up to `SMOOTHING_PARTS`.
+    rounds: BTreeMap<ShardId, u64>,
     /// The revision of the roster, and the nodes that could lead, in the last round.
     circumstances: (u64, BTreeSet<NodeId>),
     /// Moves that help only together, the next one at the end.
@@ -68,6 +71,7 @@ impl Balancer {
             leaders: BTreeMap::new(),
             latest: BTreeMap::new(),
             smoothed: BTreeMap::new(),
+            rounds: BTreeMap::new(),
             circumstances: (0, BTreeSet::new()),
             moves: Vec::new(),
             has_begun: false,
@@ -132,8 +136,10 @@ impl Balancer {
                     continue;
                 }
                 self.latest.insert(*shard, load);
-                let smoothed = self.smoothed.entry(*shard).or_insert(load);
-                *smoothed = (*smoothed * (SMOOTHING_PARTS - 1) + load) / SMOOTHING_PARTS;
+                let rounds = self.rounds.entry(*shard).or_default();
+                *rounds = (*rounds + 1).min(SMOOTHING_PARTS);
+                let smoothed = self.smoothed.entry(*shard).or_default();
+                *smoothed = (*smoothed * (*rounds - 1) + load) / *rounds;
             }
         }
     }

@@ -231,6 +231,20 @@ fn a_new_leader_of_the_catalogue_leaves_leaders_where_load_has_put_them() {
 }
 
 #[test]
+fn a_first_report_that_lacks_the_work_of_a_node_moves_nothing() {
+    let mut cluster = Loaded::of(18, 3);
+    let (leaders, counts) = (cluster.leaders(), cluster.by_node(|_| 1));
+    // The load of the first node in percent of each other one's, round by round.
+    for percent in [0, 100, 100, 100, 100, 50, 100, 50] {
+        cluster.run(1, |shard| {
+            let leader = leaders[shard as usize - 1];
+            BUSY_LOAD * if leader == 1 { percent } else { 100 } / counts[&leader]
+        });
+    }
+    assert_eq!(cluster.leaders(), leaders);
+}
+
+#[test]
 fn a_node_that_restarts_gets_back_what_it_has_led() {
     let mut cluster = Loaded::of(18, 3);
     cluster.run(ROUNDS / 4, |_| BUSY_LOAD);
