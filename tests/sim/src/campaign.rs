@@ -153,6 +153,23 @@ pub fn replay(seed: u64) -> bool {
     }
 }
 
+/// Runs the scenario in which nine nodes have uneven loads. Prints their shares, and a violation.
+#[must_use]
+pub fn balance(seed: u64) -> Totals {
+    guard::install();
+    let report = world::balance::run(seed);
+    if let Some(Violation { invariant, what }) = &report.violation {
+        println!(
+            "VIOLATION seed {seed}: {invariant}: {what}\n  cargo xtask sim --balance {seed}\n  \
+             last events:\n    {}",
+            report.recent.join("\n    ")
+        );
+    }
+    let mut totals = Totals::default();
+    totals.add(&report);
+    totals
+}
+
 fn tell(seed: u64, violation: &Violation, full: bool) {
     let Violation { invariant, what } = violation;
     let head = format!("VIOLATION seed {seed}: {invariant}: {what}");

@@ -29,5 +29,4 @@ mod shrink;
 mod watch;
 mod world;
 
-pub use world::balance::{BalanceReport, NodeShares, balance};
 pub use world::{Report, run};

@@ -43,6 +43,9 @@ struct Arguments {
         requires = "mutants"
     )]
     only: Vec<String>,
+    /// Run nine nodes with uneven loads, and check that leaders move until the work is even
+    #[arg(long, value_name = "SEED", conflicts_with_all = ["seed", "seeds", "mutants"])]
+    balance: Option<u64>,
     /// Count what messages cost, and compare the counts with their budgets
     #[arg(long)]
     costs: bool,
@@ -61,6 +64,10 @@ fn main() -> ExitCode {
         told(costs::compare())
     } else if arguments.mutants {
         mutants(&arguments, jobs)
+    } else if let Some(seed) = arguments.balance {
+        let totals = campaign::balance(seed);
+        println!("{}", totals.line());
+        totals.violations == 0
     } else if let Some(seed) = arguments.seed {
         campaign::replay(seed)
     } else {

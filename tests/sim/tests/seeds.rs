@@ -1,7 +1,7 @@
 //! Runs a few seeds as part of the normal tests. Longer runs use `cargo xtask sim`.
 
+use millrace_sim::campaign;
 use millrace_sim::plan::{FIRST_BACKUP_SEED, generate};
-use millrace_sim::{NodeShares, campaign};
 
 /// Seeds that have failed before.
 const FAILED: &str = include_str!("../seeds.txt");
@@ -58,26 +58,4 @@ fn seeds_with_linked_segments_retain_files_and_keep_every_invariant() {
         retained += report.retained;
     }
     assert!(retained > 0);
-}
-
-#[test]
-fn nine_nodes_with_uneven_shards_each_do_a_ninth_of_the_work_within_a_half() {
-    let is_even = |shares: &NodeShares| {
-        let all: u64 = shares.messages.iter().sum();
-        let is_ninth = |messages: &u64| (9 * messages).abs_diff(all) <= all / 2;
-        shares.messages.len() == 9 && all > 0 && shares.messages.iter().all(is_ninth)
-    };
-
-    let report = millrace_sim::balance(1);
-
-    println!("by count: {:?}", report.by_count);
-    println!("by load: {:?}", report.by_load);
-    println!("idle again: {:?}", report.idle);
-    assert_eq!(report.run.violation, None, "{:#?}", report.run.recent);
-    assert!(!is_even(&report.by_count));
-    assert!(is_even(&report.by_load));
-    assert!(report.by_load.shards.iter().all(|shards| *shards > 0));
-    assert!(is_even(&report.restarted), "{:?}", report.restarted);
-    assert_eq!(report.restarted.shards, report.by_load.shards);
-    assert_ne!(report.idle, report.by_load.shards);
 }

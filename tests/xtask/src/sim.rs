@@ -42,6 +42,9 @@ pub(crate) struct Options {
     /// Only the known bugs with these names
     #[arg(long, value_name = "NAME,NAME", requires = "mutants")]
     only: Option<String>,
+    /// Run nine nodes with uneven loads, and check that leaders move until the work is even
+    #[arg(long, value_name = "SEED", conflicts_with_all = ["seed", "seeds", "mutants"])]
+    balance: Option<u64>,
 }
 
 impl Options {
@@ -64,6 +67,14 @@ impl Options {
         Self::of_seeds(FIRST_BACKUP_SEED + seeds.start..FIRST_BACKUP_SEED + seeds.end)
     }
 
+    /// Runs nine nodes with uneven loads.
+    pub(crate) fn of_balance(seed: u64) -> Self {
+        Self {
+            balance: Some(seed),
+            ..Self::default()
+        }
+    }
+
     /// Searches for all known bugs.
     pub(crate) fn of_known_bugs() -> Self {
         Self {
@@ -77,6 +88,7 @@ impl Options {
             ("--seeds", self.seeds),
             ("--from", self.from),
             ("--seed", self.seed),
+            ("--balance", self.balance),
         ];
         let flags = [
             ("--twice", self.twice),

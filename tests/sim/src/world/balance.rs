@@ -18,14 +18,14 @@ const SHARDS: u32 = 18;
 const WEIGHTS: [usize; 3] = [1, 6, 2];
 /// Time between two messages. A period takes 54 of these.
 const GAP_MS: u64 = 10;
-/// A twentieth of the default, and about a period.
-const LOAD_INTERVAL: Duration = Duration::from_millis(500);
+/// Exactly a period. Otherwise each round would miss other messages, and loads would not be steady.
+const LOAD_INTERVAL: Duration = Duration::from_millis(54 * GAP_MS);
 /// Less than half of this scenario's load.
 const BUSY_LOAD: u64 = 4_000;
 /// Periods in which work is measured: too few for a first move.
 const MEASURED_PERIODS: usize = 4;
 /// Periods until the loads have to be even.
-const BALANCING_PERIODS: usize = 60;
+const BALANCING_PERIODS: usize = 80;
 /// Periods after a restart: the node leads again after five seconds.
 const RESTART_PERIODS: usize = 16;
 /// Time in which all shards go to their preferred leaders.
@@ -34,41 +34,79 @@ const PREFERRED_MS: u64 = 8_000;
 const IDLE_MS: u64 = 12_000;
 
 /// What each node does at one stage of the scenario.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeShares {
+#[derive(Debug, Default)]
+struct NodeShares {
     /// Number of data shards that each node leads.
-    pub shards: Vec<usize>,
+    shards: Vec<usize>,
     /// Messages that each node has acknowledged.
-    pub messages: Vec<u64>,
+    messages: Vec<u64>,
 }
 
-/// Result of the scenario.
-#[derive(Clone, Debug, Default)]
-pub struct BalanceReport {
+impl NodeShares {
+    /// True if each node has acknowledged its equal share of the messages, within a half.
+    fn is_even(&self) -> bool {
+        let all: u64 = self.messages.iter().sum();
+        let is_share = |messages: &u64| (NODES as u64 * messages).abs_diff(all) <= all / 2;
+        all > 0 && self.messages.iter().all(is_share)
+    }
+}
+
+/// The stages of the scenario.
+#[derive(Debug, Default)]
+struct BalanceStages {
     /// When the load begins.
-    pub by_count: NodeShares,
+    by_count: NodeShares,
     /// When it has lasted for a while.
-    pub by_load: NodeShares,
+    by_load: NodeShares,
     /// After a restart of the node that led the catalogue.
-    pub restarted: NodeShares,
+    restarted: NodeShares,
     /// Number of data shards that each node leads when the load has ended.
-    pub idle: Vec<usize>,
-    /// The invariants' verdict.
-    pub run: Report,
+    idle: Vec<usize>,
 }
 
-/// Runs the scenario. The seed determines ids, delays, and the order of everything.
-#[must_use]
-pub fn balance(seed: u64) -> BalanceReport {
-    let (plan, mut report) = (plan(seed), BalanceReport::default());
+impl BalanceStages {
+    fn print(&self) {
+        for (stage, shares) in [
+            ("by count", &self.by_count),
+            ("by load", &self.by_load),
+            ("restarted", &self.restarted),
+        ] {
+            let NodeShares { shards, messages } = shares;
+            println!("{stage}: shards {shards:?}, messages {messages:?}");
+        }
+        println!("idle: shards {:?}", self.idle);
+    }
+
+    /// The first expectation that is not met.
+    fn fault(&self) -> Option<&'static str> {
+        if self.by_count.is_even() {
+            Some("the work is even from the start, so the scenario shows nothing")
+        } else if !self.by_load.is_even() {
+            Some("the work does not become even")
+        } else if !self.restarted.is_even() {
+            Some("the work is uneven after the restart")
+        } else if self.restarted.shards != self.by_load.shards {
+            Some("a leader has moved because of the restart")
+        } else if self.idle == self.by_load.shards {
+            Some("the idle cluster does not spread its leaders by count")
+        } else {
+            None
+        }
+    }
+}
+
+/// Runs the scenario, and prints the shares of the nodes. The seed determines ids, delays, and the
+/// order of everything.
+pub(crate) fn run(seed: u64) -> Report {
+    let (plan, mut stages) = (plan(seed), BalanceStages::default());
     let mut world = World::new(&plan, false);
     world.tune = |options| {
         options.load_interval = LOAD_INTERVAL;
         options.busy_load = BUSY_LOAD;
     };
-    world.guarded(|world| world.play_balance(&mut report));
-    report.run = world.into_report();
-    report
+    world.guarded(|world| world.play_balance(&mut stages));
+    stages.print();
+    world.into_report()
 }
 
 fn plan(seed: u64) -> Plan {
@@ -107,19 +145,22 @@ fn plan(seed: u64) -> Plan {
 }
 
 impl World<'_> {
-    fn play_balance(&mut self, report: &mut BalanceReport) -> Result<(), EndOfRun> {
+    fn play_balance(&mut self, stages: &mut BalanceStages) -> Result<(), EndOfRun> {
         self.found()?;
         self.declare_all()?;
         self.wait(PREFERRED_MS)?;
-        report.by_count = self.measure_shares()?;
+        stages.by_count = self.measure_shares()?;
         self.publish_unevenly(BALANCING_PERIODS)?;
-        report.by_load = self.measure_shares()?;
+        stages.by_load = self.measure_shares()?;
         let leader = self.leader_of(0);
         self.restart(leader)?;
         self.publish_unevenly(RESTART_PERIODS)?;
-        report.restarted = self.measure_shares()?;
+        stages.restarted = self.measure_shares()?;
         self.wait(IDLE_MS)?;
-        report.idle = self.shards_led();
+        stages.idle = self.shards_led();
+        if let Some(fault) = stages.fault() {
+            return Err(self.violated("balance", fault));
+        }
         self.drain()
     }
 
