@@ -130,6 +130,8 @@ export async function cluster(context: TestContext, isReachable: boolean): Promi
   for (const [place, { options }] of brokers.entries()) {
     options.push(`--peer-listen=${peers[place]}`, `--peer-advertise=${peers[place]}`);
     options.push(`--peers=${peers.join()}`, ...(isReachable ? [] : [nowhere]));
+    // With few shards, the leaders are in their places soon.
+    options.push("--shards=4");
   }
   await Promise.all(brokers.map((broker) => broker.start()));
   const metrics = await until(async () => {

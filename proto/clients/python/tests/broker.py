@@ -96,6 +96,8 @@ class Cluster:
                 f"--peer-listen=127.0.0.1:{port}",
                 f"--peer-advertise=127.0.0.1:{port}",
                 f"--peers={peers}",
+                # With few shards, the leaders are in their places soon.
+                "--shards=4",
             )
             for port in ports
         ]
