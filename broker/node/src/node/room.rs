@@ -62,7 +62,9 @@ impl Node {
     pub(crate) fn is_over_share(&self, resident_bytes: u64) -> bool {
         let all = self.options.memory_bytes_max / CHECKPOINT_MEMORY_PARTS;
         let shards = self.slots.used().count().saturating_sub(1).max(1) as u64;
-        resident_bytes >= all / shards && self.slots.resident_bytes() >= all
+        // Without the cache of blocks, which no checkpoint makes smaller.
+        let stores = self.slots.used().filter_map(Slot::store);
+        resident_bytes >= all / shards && stores.map(|it| it.memory_bytes()).sum::<u64>() >= all
     }
 
     /// Free disk space, as of a moment ago; 0 if the journal cannot get its next file.
