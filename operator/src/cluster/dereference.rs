@@ -160,7 +160,7 @@ mod tests {
         let pods = json!({ "metadata": {}, "items": [pod] });
         api.has("/api/v1/namespaces/shop/pods", pods);
         let settings = json!({ "metadata": {}, "data": { SHARDS_VARIABLE: "4" } });
-        api.has("/api/v1/namespaces/shop/configmaps/orders-config", settings);
+        api.has("/api/v1/namespaces/shop/configmaps/main-config", settings);
         let cluster: BrokerCluster = serde_json::from_value(cluster()).unwrap();
 
         let references = dereference(&api.client(), &cluster, "millrace:2").await;
