@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use millrace_engine::catalogue::Roster;
 use millrace_storage::{Action, BelongError, DataDir, Store};
-use millrace_types::{ErrorCode, LogIndex, NodeId, Refusal, ReplicaId, ShardId};
+use millrace_types::{ErrorCode, LogIndex, NodeId, Refusal, ReplicaId, STREAMS_LEVEL, ShardId};
 
 use super::Worker;
 use crate::catalogue::placement::standing::ShardStanding;
@@ -64,6 +64,12 @@ impl Worker {
             if is_own && (is_there() || self.node.disk.data_dir.replica(shard).is_some()) {
                 self.rehost_shard(shard, &roster, now);
             }
+        }
+        if roster.feature_level() >= STREAMS_LEVEL
+            && let Err(error) = self.node.disk.data_dir.bar_older_versions()
+        {
+            let what = "older versions would not refuse the data directory yet";
+            self.later(ShardId::METADATA, &error, what);
         }
     }
 

@@ -296,10 +296,28 @@ impl DataDir {
         }
         let (id, shards) = (asked.cluster.id.clone(), asked.cluster.shards);
         let belongs = Some(asked);
-        let next = Identity { node, belongs };
+        let next = Identity {
+            belongs,
+            ..*identity
+        };
         if !identity::makes_sense(&next) {
             return Err(BelongError::NoCluster { id, shards });
         }
+        self.replace(&mut identity, next)
+    }
+
+    /// Makes programs without feature level 4 refuse this directory. They would take what that
+    /// level writes for damage. Durable when it returns, and for good.
+    ///
+    /// # Errors
+    /// If a disk operation fails.
+    pub fn bar_older_versions(&self) -> Result<(), BelongError> {
+        let mut identity = self.lock();
+        if identity.bars_older {
+            return Ok(());
+        }
+        let mut next = identity.clone();
+        next.bars_older = true;
         self.replace(&mut identity, next)
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Decides whether the content is accepted: even with a valid checksum, it may be anything. Version
 //! 1 only had nodes that had founded a cluster alone, with random replica ids, and is read as such.
+//! Version 3 has the content of version 2. It keeps programs out that lack feature level 4.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,21 +17,37 @@ use crate::error::{Corruption, DiskFailure, OpenError};
 
 const IDENTITY: Kind = Kind {
     magic: *b"MRIDENT\0",
-    version: 2,
+    version: 3,
     // A cluster id, the addresses of some founders, and for each of at most 257 shards two numbers
     // and two more for each of five members.
     payload_bytes_max: 64 << 10,
 };
 
+/// The latest version that programs without feature level 4 read.
+const OLDER_VERSION: u32 = 2;
+
 /// Upper bound of the members with which a shard begins.
 const BORN_MEMBERS_MAX: usize = 5;
 
-/// Payload of the file, version 2.
+/// Payload of the file, versions 2 and 3.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Identity {
     pub(super) node: NodeId,
     /// `None` until the node has founded or joined a cluster.
     pub(super) belongs: Option<Belongs>,
+    /// Whether the file has version 3.
+    #[serde(skip)]
+    pub(super) bars_older: bool,
+}
+
+impl Identity {
+    fn kind(&self) -> Kind {
+        let older = Kind {
+            version: OLDER_VERSION,
+            ..IDENTITY
+        };
+        if self.bars_older { IDENTITY } else { older }
+    }
 }
 
 /// The cluster of a node, and the node's replicas.
@@ -92,7 +109,10 @@ pub(super) fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Identity>, Ope
     } else {
         postcard::from_bytes(&payload).ok()
     };
-    let identity = identity.filter(makes_sense);
+    let identity = identity.filter(makes_sense).map(|identity| Identity {
+        bars_older: version > OLDER_VERSION,
+        ..identity
+    });
     identity.map(Some).ok_or_else(|| OpenError::Corrupt {
         path: path.into(),
         at: 24,
@@ -102,7 +122,7 @@ pub(super) fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Identity>, Ope
 
 /// Replaces the file. Durable when it returns.
 pub(super) fn write(disk: &dyn Disk, path: &Path, identity: &Identity) -> Result<(), DiskFailure> {
-    envelope::replace(disk, path, IDENTITY, vec![encode(identity)])
+    envelope::replace(disk, path, identity.kind(), vec![encode(identity)])
 }
 
 fn encode(identity: &Identity) -> Bytes {
@@ -129,6 +149,7 @@ fn from_v1(v1: IdentityV1) -> Option<Identity> {
             cluster,
             replicas: replicas.map(|(shard, id)| (shard, held(id))).collect(),
         }),
+        bars_older: false,
     })
 }
 
@@ -161,9 +182,10 @@ pub(super) fn makes_sense(identity: &Identity) -> bool {
 /// The bytes of an identity file.
 #[cfg(test)]
 pub(crate) fn file_of(dir: &super::DataDir) -> Vec<u8> {
-    let payload = encode(&dir.identity());
+    let identity = dir.identity();
+    let payload = encode(&identity);
     [
-        envelope::header(IDENTITY, std::slice::from_ref(&payload)),
+        envelope::header(identity.kind(), std::slice::from_ref(&payload)),
         payload,
     ]
     .concat()

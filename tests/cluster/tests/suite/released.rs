@@ -136,6 +136,24 @@ async fn the_released_broker_starts_again_on_the_disk_of_this_one() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_released_broker_refuses_a_disk_of_the_newest_feature_level() -> Result<()> {
+    let mut node = Node::new(given::TOPOLOGY)?;
+    let broker = node.start().await?;
+    given::publish(&broker.client()?, QUEUE, "stays").await?;
+    broker.stop().await?;
+
+    node.set_binary(Some(released().await?.0));
+    let ended = node.must_not_start().await?;
+
+    assert_eq!(ended.code, Some(14), "{}", ended.log);
+    node.set_binary(None);
+    let broker = node.start().await?;
+    let taken = given::take(&broker.client()?, QUEUE).await?;
+    ensure!(taken.message.payload == "stays", "{taken:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn snapshots_go_from_each_version_to_the_other() -> Result<()> {
     let (released, level) = released().await?;
     let mut nodes = Nodes::new(3, given::TOPOLOGY, &OPTIONS).await?;
