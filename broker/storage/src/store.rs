@@ -79,6 +79,7 @@ pub struct Store {
     retired: AtomicBool,
     /// Whether new segments may have frames with gaps between their messages.
     is_spaced: AtomicBool,
+    has_discarded: AtomicBool,
     captures: Captures,
 }
 
@@ -196,7 +197,9 @@ impl Store {
     pub fn discard(&self, log: LogId, offsets: Range<Offset>) {
         self.before_change(log);
         if let Some(log) = self.log(log) {
-            let freed = log.lock().discard(offsets.start.get()..offsets.end.get());
+            let mut state = log.lock();
+            self.note_discard(&state);
+            let freed = state.discard(offsets.start.get()..offsets.end.get());
             self.memory_bytes.fetch_sub(freed, Ordering::Relaxed);
         }
     }
@@ -210,9 +213,24 @@ impl Store {
             logs.active.remove(&log)
         };
         if let Some(log) = removed {
-            let freed = log.lock().remove();
-            self.memory_bytes.fetch_sub(freed, Ordering::Relaxed);
+            let mut state = log.lock();
+            self.note_discard(&state);
+            self.memory_bytes
+                .fetch_sub(state.remove(), Ordering::Relaxed);
         }
+    }
+
+    fn note_discard(&self, of: &LogState) {
+        if !of.runs.is_empty() {
+            self.has_discarded.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// True if a log with bodies in segments has discarded messages since the last checkpoint
+    /// began, so that the next one may free space.
+    #[must_use]
+    pub fn has_discarded(&self) -> bool {
+        self.has_discarded.load(Ordering::Relaxed)
     }
 
     /// True if reading these messages needs no disk access. Discarded messages never need one.

@@ -14,6 +14,12 @@ use crate::worker::input::Input;
 /// Delay after a failed checkpoint, for example on a full disk. Disk space is freed slowly, and
 /// each attempt writes.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// Time after a discard until a shard that reaches no threshold makes a checkpoint to free the
+/// space. It is this much longer for each `FREE_STATE_BYTES` of state, which has to be written.
+const FREE_AFTER: Duration = Duration::from_secs(60);
+const FREE_STATE_BYTES: u64 = 16 << 20;
+/// A shard with fewer bytes in segments makes no such checkpoint.
+pub(crate) const FREE_DISK_BYTES_MIN: u64 = 4 << 20;
 
 /// Thresholds for a checkpoint. Reaching any of them is enough.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +41,8 @@ pub(crate) struct CheckpointPlan {
     /// Start of the running checkpoint, and `journal_bytes` at that time.
     running: Option<(Instant, u64)>,
     not_before: Option<Instant>,
+    /// When discarded messages were first seen in segments since the last checkpoint began.
+    discarded_at: Option<Instant>,
 }
 
 impl CheckpointPlan {
@@ -47,6 +55,7 @@ impl CheckpointPlan {
             journal_bytes,
             running: None,
             not_before: None,
+            discarded_at: None,
         }
     }
 
@@ -77,9 +86,17 @@ impl CheckpointPlan {
             && self.not_before.is_none_or(|not_before| not_before <= now)
     }
 
+    /// Notes that segments have discarded messages. Returns whether it is time to free their space.
+    pub(crate) fn saw_discarded(&mut self, state_bytes: u64, now: Instant) -> bool {
+        let since = *self.discarded_at.get_or_insert(now);
+        let periods = u32::try_from(1 + state_bytes / FREE_STATE_BYTES).unwrap_or(u32::MAX);
+        now.saturating_duration_since(since) >= FREE_AFTER * periods
+    }
+
     /// Notes that a checkpoint has begun.
     pub(crate) const fn started(&mut self, now: Instant) {
         self.running = Some((now, self.journal_bytes));
+        self.discarded_at = None;
     }
 
     /// Notes that a checkpoint has succeeded. Returns when it began.
@@ -212,6 +229,17 @@ mod tests {
         assert!(!plan.is_due(LogIndex::new(21), 0, now));
         plan.applied(30);
         assert!(plan.is_due(LogIndex::new(22), 0, now));
+    }
+
+    #[test]
+    fn discarded_messages_are_freed_after_a_minute_and_later_with_a_large_state() {
+        let now = Instant::now();
+        let mut plan = plan();
+        assert!(!plan.saw_discarded(0, now));
+        assert!(!plan.saw_discarded(FREE_STATE_BYTES, now + FREE_AFTER));
+        assert!(plan.saw_discarded(0, now + FREE_AFTER));
+        plan.started(now + FREE_AFTER);
+        assert!(!plan.saw_discarded(0, now + FREE_AFTER * 2));
     }
 
     #[test]

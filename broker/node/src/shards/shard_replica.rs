@@ -355,6 +355,13 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
 
     fn housekeeping(&mut self, now: Instant) {
         W::housekeeping(self, now);
+        let store = self.state.store();
+        if store.has_discarded()
+            && store.disk_bytes() >= checkpoint_plan::FREE_DISK_BYTES_MIN
+            && self.plan.saw_discarded(store.state_bytes(), now)
+        {
+            self.checkpoint(true, now);
+        }
     }
 
     fn on_cut(&mut self, cut: u64, step: CutStep, now: Instant) {

@@ -99,6 +99,7 @@ pub(super) fn open_listed(
         stats: Counters::default(),
         retired: AtomicBool::new(false),
         is_spaced: AtomicBool::new(false),
+        has_discarded: AtomicBool::new(false),
         captures: Captures::default(),
     });
     for listed in manifest.iter().flat_map(|manifest| &manifest.segments) {

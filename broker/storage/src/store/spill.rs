@@ -120,6 +120,7 @@ impl Store {
     /// Bodies appended before this call belong to the checkpoint, later ones do not. The worker
     /// calls it between two entries.
     pub(crate) fn cut(&self) -> Cut {
+        self.has_discarded.store(false, Ordering::Relaxed);
         Cut(self.epoch.fetch_add(1, Ordering::AcqRel))
     }
 

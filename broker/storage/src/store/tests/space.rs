@@ -49,6 +49,25 @@ fn fill(disk: &MemoryDisk, dir: &DataDir) {
 }
 
 #[test]
+fn a_store_knows_when_a_checkpoint_may_free_space() {
+    let dir = open_dir(&MemoryDisk::new());
+    let store = Store::open(&dir, SHARD, None).unwrap();
+    let checkpointer = steps(&dir);
+    append(&store, LOG, 0..1000);
+    store.discard(LOG, Offset::new(0)..Offset::new(10));
+    assert!(!store.has_discarded());
+    checkpoint(&checkpointer, &store, 1).unwrap();
+
+    store.discard(LOG, Offset::new(10)..Offset::new(20));
+    assert!(store.has_discarded());
+    checkpoint(&checkpointer, &store, 2).unwrap();
+    assert!(!store.has_discarded());
+
+    store.discard_all(LOG);
+    assert!(store.has_discarded());
+}
+
+#[test]
 fn a_full_disk_is_freed_by_settling() {
     let disk = MemoryDisk::new();
     let dir = open_dir(&disk);
