@@ -2,8 +2,9 @@
 //! keeps the complete snapshot until the replica installs it.
 //!
 //! At most one snapshot of a shard arrives at a time. Another one replaces it if it comes from the
-//! same sender, or if no chunk has arrived for long. The caller has checked that the members allow
-//! the sender to send one. Only one task at a time uses the files of a shard's next state.
+//! same sender or from the leader, or if no chunk has arrived for long. The caller has checked that
+//! the members allow the sender to send one. Only one task at a time uses the files of a shard's
+//! next state.
 
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
@@ -21,6 +22,7 @@ use super::prepared::Unfit;
 use super::{Prepared, Snapshots, Transfers};
 use crate::host;
 use crate::node::Node;
+use crate::peers::leaders::Led;
 
 /// Upper bound of the chunks that wait to be written: as many as a sender has under way. Further
 /// chunks are dropped, and sent again.
@@ -97,6 +99,7 @@ pub(crate) fn receive(node: &Arc<Node>, from: NodeId, shard: ShardId, chunk: Sna
         return answer(node, shard, peer, Next::Refused);
     }
     let now = node.host.now();
+    let leads = node.peers.leaders.get(shard) == Led::There(from);
     let mut transfers = node.peers.snapshots.lock();
     if let Some(incoming) = transfers.incoming.get_mut(&shard) {
         if incoming.peer == peer && incoming.total == chunk.total {
@@ -113,7 +116,7 @@ pub(crate) fn receive(node: &Arc<Node>, from: NodeId, shard: ShardId, chunk: Sna
         }
         let quiet = now.saturating_duration_since(incoming.heard) >= QUIET_MIN;
         let succeeds = incoming.peer.sender == peer.sender && incoming.peer.node == from;
-        if matches!(incoming.stage, InstallStage::Installing) || !(quiet || succeeds) {
+        if matches!(incoming.stage, InstallStage::Installing) || !(quiet || succeeds || leads) {
             drop(transfers);
             return answer(node, shard, peer, Next::Refused);
         }
