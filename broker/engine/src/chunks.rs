@@ -41,7 +41,7 @@ struct Filled<K, V> {
     chunks: Vec<Chunk<K, V>>,
     len: usize,
     /// The place of the latest change. Only a hint: other entries may have moved there.
-    cursor: Place,
+    cursor: EntryPlace,
 }
 
 #[derive(Clone)]
@@ -52,7 +52,7 @@ struct Chunk<K, V> {
 }
 
 /// The number of a chunk, and an index in it.
-type Place = (usize, usize);
+type EntryPlace = (usize, usize);
 
 /// An ordered set that is as cheap to copy.
 pub(crate) type ChunkSet<K> = Chunks<K, ()>;
@@ -219,12 +219,12 @@ impl<K: Clone + Ord, V: Clone> Chunks<K, V> {
         self.entry_mut(self.find_upto(key)?)
     }
 
-    fn entry(&self, (chunk, at): Place) -> Option<(&K, &V)> {
+    fn entry(&self, (chunk, at): EntryPlace) -> Option<(&K, &V)> {
         let (key, value) = self.chunks().get(chunk)?.entries.get(at)?;
         Some((key, value))
     }
 
-    fn entry_mut(&mut self, (chunk, at): Place) -> Option<(&K, &mut V)> {
+    fn entry_mut(&mut self, (chunk, at): EntryPlace) -> Option<(&K, &mut V)> {
         self.0.as_mut()?.cursor = (chunk, at);
         let (key, value) = self
             .chunks_mut()
@@ -234,13 +234,13 @@ impl<K: Clone + Ord, V: Clone> Chunks<K, V> {
         Some((key, value))
     }
 
-    fn entries_from(&self, (chunk, at): Place) -> impl Iterator<Item = (&K, &V)> {
+    fn entries_from(&self, (chunk, at): EntryPlace) -> impl Iterator<Item = (&K, &V)> {
         let chunks = self.chunks().get(chunk..).unwrap_or_default();
         let entries = chunks.iter().flat_map(|chunk| chunk.entries.iter());
         entries.skip(at).map(|(key, value)| (key, value))
     }
 
-    fn find_upto(&self, key: &K) -> Option<Place> {
+    fn find_upto(&self, key: &K) -> Option<EntryPlace> {
         match self.find(key) {
             Ok(place) => Some(place),
             Err((chunk, at)) => Some((chunk, at.checked_sub(1)?)),
@@ -248,7 +248,7 @@ impl<K: Clone + Ord, V: Clone> Chunks<K, V> {
     }
 
     /// The place of a key; as an error, where the key would be inserted.
-    fn find(&self, key: &K) -> Result<Place, Place> {
+    fn find(&self, key: &K) -> Result<EntryPlace, EntryPlace> {
         self.0.as_ref().map_or(Err((0, 0)), |it| it.find(key))
     }
 }
@@ -269,7 +269,7 @@ impl<K: Clone, V: Clone> Chunk<K, V> {
 
 impl<K: Clone + Ord, V: Clone> Filled<K, V> {
     /// Most keys are at one end of the map or close behind the latest change, and need no search.
-    fn find(&self, key: &K) -> Result<Place, Place> {
+    fn find(&self, key: &K) -> Result<EntryPlace, EntryPlace> {
         let (Some(first), Some(last)) = (self.chunks.first(), self.chunks.last()) else {
             return Err((0, 0));
         };
@@ -286,7 +286,7 @@ impl<K: Clone + Ord, V: Clone> Filled<K, V> {
         }
     }
 
-    fn find_near(&self, key: &K) -> Option<Result<Place, Place>> {
+    fn find_near(&self, key: &K) -> Option<Result<EntryPlace, EntryPlace>> {
         let (number, mut at) = self.cursor;
         let entries = &*self.chunks.get(number)?.entries;
         let end = (at + NEAR).min(entries.len() - 1);
@@ -303,7 +303,7 @@ impl<K: Clone + Ord, V: Clone> Filled<K, V> {
     }
 
     /// The key is above the first one.
-    fn search(&self, key: &K) -> Result<Place, Place> {
+    fn search(&self, key: &K) -> Result<EntryPlace, EntryPlace> {
         #[cfg(test)]
         tests::count_search();
         let number = self.chunks.partition_point(|chunk| chunk.first <= *key) - 1;
@@ -316,7 +316,7 @@ impl<K: Clone + Ord, V: Clone> Filled<K, V> {
         }
     }
 
-    fn insert(&mut self, (number, at): Place, key: K, value: V) {
+    fn insert(&mut self, (number, at): EntryPlace, key: K, value: V) {
         self.len += 1;
         self.cursor = (number, at);
         let is_last = number + 1 == self.chunks.len();

@@ -77,10 +77,7 @@ pub(crate) async fn apply(
             source,
         };
         match step {
-            Step::Record(record) => {
-                let written = write_record(ctx, cluster, &record, status).await;
-                written.map_err(api)?;
-            }
+            Step::Record(it) => write_record(ctx, cluster, &it, status).await.map_err(api)?,
             Step::CreateToken => {
                 let token = new_token()?;
                 create_token(client, desired, &token).await.map_err(api)?;
@@ -115,11 +112,7 @@ pub(crate) async fn apply(
             | Step::Resume
             | Step::SetShards(_) => {
                 let done = on_brokers(ctx, desired, observed, &step).await;
-                let record = done.map_err(|source| ApplyError::Broker {
-                    what: what.clone(),
-                    source,
-                })?;
-                if let Some(record) = record {
+                if let Some(record) = done.map_err(unanswered(&what))? {
                     let written = write_record(ctx, cluster, &record, status).await;
                     written.map_err(api)?;
                 }
@@ -134,6 +127,11 @@ pub(crate) async fn apply(
         ctx.metrics.wrote();
     }
     Ok(())
+}
+
+fn unanswered(what: &str) -> impl FnOnce(Unanswered) -> ApplyError + use<> {
+    let what = what.to_owned();
+    |source| ApplyError::Broker { what, source }
 }
 
 /// Writes a record to status.

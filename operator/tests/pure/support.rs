@@ -116,8 +116,7 @@ pub(crate) fn converged(desired: &Desired) -> Observed {
         image: Some(desired.image.name.clone()),
         ..Default::default()
     };
-    let hash = build::template_hash(desired);
-    let ordinals = 0..desired.replicas;
+    let (hash, ordinals) = (build::template_hash(desired), 0..desired.replicas);
     let brokers = ordinals
         .clone()
         .map(|ordinal| (desired.key.pod(ordinal), member(ordinal, id)));

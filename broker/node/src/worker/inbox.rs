@@ -5,6 +5,7 @@
 //! (`runner.rs`). At any time, one of the two is responsible for all inputs that wait.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -23,8 +24,20 @@ struct InboxState<T> {
     waiting: VecDeque<T>,
     closed: bool,
     duty: Duty,
-    /// Tells which inputs the task may take; `None` while there is no task.
-    is_light: Option<fn(&T) -> bool>,
+    task: Option<TaskTerms<T>>,
+}
+
+/// What the inbox knows of its task.
+struct TaskTerms<T> {
+    /// Tells which inputs the task may take.
+    is_light: fn(&T) -> bool,
+    now: Box<dyn Fn() -> Instant + Send>,
+}
+
+impl<T> fmt::Debug for TaskTerms<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("TaskTerms")
+    }
 }
 
 /// Which of the two takes the waiting inputs.
@@ -54,7 +67,7 @@ impl<T> Inbox<T> {
                 waiting: VecDeque::new(),
                 closed: false,
                 duty: Duty::Thread,
-                is_light: None,
+                task: None,
             }),
             filled: Signal::default(),
             task_called: Notify::new(),
@@ -69,19 +82,18 @@ impl<T> Inbox<T> {
             drop(input);
             return;
         }
-        let is_light = state.is_light.is_some_and(|is_light| is_light(&input));
+        let is_light = state.task.as_ref().is_some_and(|it| (it.is_light)(&input));
         state.waiting.push_back(input);
-        match state.duty {
+        match (state.duty, &state.task) {
             // The first input has rung already, and one wake-up takes them all.
-            Duty::Thread if state.waiting.len() > 1 => {}
-            Duty::Task(_) if is_light => {}
-            Duty::Open if is_light => {
-                // The real clock is right here: a simulation has no task.
-                state.duty = Duty::Task(Instant::now());
+            (Duty::Thread, _) if state.waiting.len() > 1 => {}
+            (Duty::Task(_), _) if is_light => {}
+            (Duty::Open, Some(task)) if is_light => {
+                state.duty = Duty::Task((task.now)());
                 drop(state);
                 self.task_called.notify_one();
             }
-            Duty::Thread | Duty::Task(_) | Duty::Open => self.call_thread(state),
+            _ => self.call_thread(state),
         }
     }
 
@@ -100,14 +112,19 @@ impl<T> Inbox<T> {
     /// Leaves light inputs to the task until the thread's next wait ends.
     pub(super) fn leave_to_task(&self) {
         let mut state = self.lock();
-        if state.waiting.is_empty() && state.is_light.is_some() {
+        if state.waiting.is_empty() && state.task.is_some() {
             state.duty = Duty::Open;
         }
     }
 
     /// Says that there is a task for the inputs for which `is_light` is true.
-    pub(super) fn register_task(&self, is_light: fn(&T) -> bool) -> InboxTask<'_, T> {
-        self.lock().is_light = Some(is_light);
+    pub(super) fn register_task(
+        &self,
+        is_light: fn(&T) -> bool,
+        now: impl Fn() -> Instant + Send + 'static,
+    ) -> InboxTask<'_, T> {
+        let now = Box::new(now);
+        self.lock().task = Some(TaskTerms { is_light, now });
         InboxTask(self)
     }
 
@@ -167,7 +184,7 @@ impl<T> InboxTask<'_, T> {
 impl<T> Drop for InboxTask<'_, T> {
     fn drop(&mut self) {
         let mut state = self.0.lock();
-        state.is_light = None;
+        state.task = None;
         self.0.call_thread(state);
     }
 }
@@ -201,7 +218,7 @@ mod tests {
     #[test]
     fn the_task_takes_light_inputs_until_a_heavy_one_comes() {
         let inbox = Inbox::new();
-        let task = inbox.register_task(|input| *input < 10);
+        let task = inbox.register_task(|input| *input < 10, Instant::now);
         inbox.leave_to_task();
         assert_eq!(task.called().now_or_never(), None);
 
@@ -224,7 +241,7 @@ mod tests {
     #[test]
     fn the_thread_gets_what_a_task_leaves_behind() {
         let inbox = Inbox::new();
-        let task = inbox.register_task(|_| true);
+        let task = inbox.register_task(|_| true, Instant::now);
         inbox.leave_to_task();
         inbox.send(1);
         assert!(!inbox.end_task_turn(AfterTurn::ThreadTakesOver));
@@ -245,7 +262,7 @@ mod tests {
     #[test]
     fn closing_ends_the_task() {
         let inbox = Inbox::<u32>::new();
-        let task = inbox.register_task(|_| true);
+        let task = inbox.register_task(|_| true, Instant::now);
         inbox.close();
         assert_eq!(task.called().now_or_never(), Some(false));
     }

@@ -104,7 +104,9 @@ impl Drop for Runner {
 
 impl SharedWorker {
     async fn run_task(self: Arc<Self>) {
-        let task = self.inbox.register_task(Input::is_light);
+        let host = Arc::clone(&self.host);
+        let now = move || host.now();
+        let task = self.inbox.register_task(Input::is_light, now);
         while task.called().await {
             while self.take_turn() {}
         }

@@ -39,7 +39,7 @@ pub(crate) fn answer(node: &Arc<Node>, from: NodeId, request: Bytes) -> BoxFutur
 
 impl Node {
     async fn answer(self: &Arc<Self>, from: NodeId, question: Question, body: Bytes) -> Bytes {
-        let room = |shard, queue, way| self.room_here(shard, queue, way);
+        let room = |shard, log, way| async move { encoded(self.room_here(shard, log, way).await) };
         match question {
             Question::Propose { shard, command } => {
                 encoded(self.take_order(shard, command, body).await)
@@ -63,10 +63,8 @@ impl Node {
             Question::Standing => encoded(Ok(self.standing_here().await)),
             Question::Loads => encoded(Ok(self.loads_here())),
             Question::HandOver { shard, to } => encoded(self.take_hand_over(shard, to).await),
-            Question::Room { shard, queue } => encoded(room(shard, queue, Way::DeadLetter).await),
-            Question::RoomForRedrive { shard, queue } => {
-                encoded(room(shard, queue, Way::Redrive).await)
-            }
+            Question::Room { shard, queue } => room(shard, queue, Way::DeadLetter).await,
+            Question::RoomForRedrive { shard, queue } => room(shard, queue, Way::Redrive).await,
             Question::Sends { shard, queue } => {
                 encoded(self.ask(shard, move |it| asking::sends(it, queue)).await)
             }
