@@ -397,7 +397,13 @@ impl NodeArgs {
 pub(crate) async fn set_shards(args: SetShardsArgs) -> Result<(), Failure> {
     let SetShardsArgs { shards, port } = args;
     let set = port.open()?.set_shards(shards).await;
-    set.map_err(|error| port.failed("cannot set the number of shards", &error))?;
+    set.map_err(|error| {
+        let doing = match error.is_unreachable() {
+            true => "the number of shards may be set or not, and it is safe to try again",
+            false => "cannot set the number of shards",
+        };
+        port.failed(doing, &error)
+    })?;
     tell::line(format_args!("the cluster has {shards} shards"));
     Ok(())
 }

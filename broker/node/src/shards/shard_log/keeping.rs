@@ -126,7 +126,10 @@ impl ShardLog {
     /// Passes on entries that were read for a follower; empty if they are gone.
     pub(crate) fn loaded(&mut self, from: LogIndex, entries: Vec<Entry>) {
         self.news = true;
-        if let Err(error) = self.replica.entries_loaded(from, entries) {
+        // The log may have released the entries while they were read.
+        if let Err(error) = self.replica.entries_loaded(from, entries)
+            && from > self.keeping.gone
+        {
             let shard = self.replica.shard();
             tracing::warn!(%shard, %error, "the journal has other entries than the log");
         }
