@@ -49,6 +49,12 @@ impl NodeShares {
         let is_share = |messages: &u64| (NODES as u64 * messages).abs_diff(all) <= all / 2;
         all > 0 && self.messages.iter().all(is_share)
     }
+
+    /// The least number of leaders that have moved.
+    fn moves_since(&self, before: &Self) -> usize {
+        let counts = self.shards.iter().zip(&before.shards);
+        counts.map(|(now, then)| now.saturating_sub(*then)).sum()
+    }
 }
 
 /// The stages of the scenario.
@@ -85,9 +91,10 @@ impl BalanceStages {
             Some("the work does not become even")
         } else if !self.restarted.is_even() {
             Some("the work is uneven after the restart")
-        } else if self.restarted.shards != self.by_load.shards {
-            Some("a leader has moved because of the restart")
-        } else if self.idle == self.by_load.shards {
+        } else if self.restarted.moves_since(&self.by_load) > 1 {
+            // Loads are estimated anew, so a node that was near the limit may give a shard away.
+            Some("the restart has spread the leaders anew")
+        } else if self.idle == self.restarted.shards {
             Some("the idle cluster does not spread its leaders by count")
         } else {
             None
