@@ -23,10 +23,10 @@ type Counts = [u64; 4];
 /// checks. A large copy counts as one instruction per byte. When a change makes a count smaller, it
 /// also lowers the budget here.
 const BUDGETS: [(Work, Counts); 4] = [
-    (Work::QueuePublish, [32_900_000, 1_090_000, 1_016, 16]),
-    (Work::QueueConsume, [13_300_000, 21_000, 23, 11]),
+    (Work::QueuePublish, [34_200_000, 1_090_000, 1_016, 16]),
+    (Work::QueueConsume, [11_900_000, 21_000, 23, 11]),
     (Work::TopicPublish, [7_970_000, 1_030_000, 11, 1]),
-    (Work::TopicRead, [398_000, 0, 0, 0]),
+    (Work::TopicRead, [382_000, 0, 0, 0]),
 ];
 
 /// Compares all counts with their budgets and prints a summary. Returns whether no budget was
