@@ -210,7 +210,6 @@ spec:
                 type: object
               config:
                 default:
-                  shards: 4
                   replication: 3
                   log: info
                 description: Settings of the broker itself.
@@ -241,16 +240,16 @@ spec:
                     - message: replication cannot be changed
                       rule: self == oldSelf
                   shards:
-                    default: 4
                     description: |-
-                      Number of data shards, among which queues and partitions are distributed. 2 to 256, default
-                      4. Cannot be changed.
+                      Number of data shards, among which queues and partitions are distributed. 2 to 256. Can be
+                      raised without a restart, but not lowered. Default: 18 for a new cluster; an existing or
+                      restored one keeps its number.
                     maximum: 256.0
                     minimum: 2.0
                     type: integer
                     x-kubernetes-validations:
-                    - message: shards cannot be changed
-                      rule: self == oldSelf
+                    - message: shards can be raised, but not lowered
+                      rule: self >= oldSelf
                 type: object
               image:
                 description: |-
@@ -304,7 +303,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                          as many as the memory of a broker allows, at least 4096.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -348,7 +347,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                          as many as the memory of a broker allows, at least 4096.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -439,7 +438,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                          as many as the memory of a broker allows, at least 4096.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -541,7 +540,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                          as many as the memory of a broker allows, at least 4096.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -591,7 +590,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                          as many as the memory of a broker allows, at least 4096.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -638,7 +637,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                          as many as the memory of a broker allows, at least 4096.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -677,7 +676,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                          as many as the memory of a broker allows, at least 4096.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -736,7 +735,7 @@ spec:
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
-                          4096, and for `amqp` and `mqtt` as many more as the memory of a broker allows.
+                          as many as the memory of a broker allows, at least 4096.
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
@@ -1579,8 +1578,9 @@ spec:
                   rule: "!has(self.limits.memory) || !has(self.requests.memory) || quantity(string(self.requests.memory)).compareTo(quantity(string(self.limits.memory))) <= 0"
               restore:
                 description: |-
-                  The backup that the cluster begins with; its shards count instead of `config.shards`. Has no
-                  effect on a cluster that was founded already. Default: the cluster begins empty.
+                  The backup that the cluster begins with; it brings its shards, and a higher `config.shards`
+                  adds more. Has no effect on a cluster that was founded already. Default: the cluster begins
+                  empty.
                 properties:
                   backup:
                     default: latest
@@ -3388,6 +3388,12 @@ spec:
                 description: Label selector of the pods, for the scale subresource.
                 maxLength: 512
                 type: string
+              shards:
+                description: |-
+                  Number of data shards in effect, without those for queues and topics with a replication of
+                  their own. Absent until brokers of version 0.3.0 or later have reported it.
+                format: int32
+                type: integer
               sharedSubscriptions:
                 description: |-
                   The backlog of the shared subscriptions of MQTT. Absent without `spec.listeners.mqtt`, and
