@@ -64,7 +64,7 @@ pub(crate) enum Area {
     Packages,
     /// Every kind of fault on real processes, with the ledger and a check of linearizability
     Faults,
-    /// The simulator, with 3000 further seeds, and 380 with devices
+    /// The simulator, with 3000 further seeds, 380 with devices, and nine nodes with uneven load
     Simulation,
     /// The simulators have to find each bug that is switched on for them
     KnownBugs,
@@ -133,14 +133,7 @@ impl Area {
                 report.run("manual", &needs, || nextest::run(house, Group::Manual));
             }
             Self::Faults => faults(house, report),
-            Self::Simulation => {
-                let seeds = sim::Options::of_seeds(200..3_400);
-                report.run("simulation", &[], || sim::run(house, &seeds));
-                let seeds = sim::Options::of_devices(20..400);
-                report.run("simulation of devices", &[], || sim::run(house, &seeds));
-                let seeds = sim::Options::of_backups(6..300);
-                report.run("simulation of backups", &[], || sim::run(house, &seeds));
-            }
+            Self::Simulation => simulation(house, report),
             Self::KnownBugs => {
                 let bugs = sim::Options::of_known_bugs();
                 report.run("known bugs", &[], || sim::run(house, &bugs));
@@ -166,6 +159,17 @@ fn kube_backup(house: &House, report: &mut Report) {
     let options = kube::Options::of_suite("backup");
     let needs = [&kube::NEEDS[..], &[Need::Minio]].concat();
     report.run("kubernetes backup", &needs, || kube::run(house, &options));
+}
+
+fn simulation(house: &House, report: &mut Report) {
+    let seeds = sim::Options::of_seeds(200..3_400);
+    report.run("simulation", &[], || sim::run(house, &seeds));
+    let seeds = sim::Options::of_devices(20..400);
+    report.run("simulation of devices", &[], || sim::run(house, &seeds));
+    let nine = sim::Options::of_balance(1);
+    report.run("simulation of nine nodes", &[], || sim::run(house, &nine));
+    let seeds = sim::Options::of_backups(6..300);
+    report.run("simulation of backups", &[], || sim::run(house, &seeds));
 }
 
 fn faults(house: &House, report: &mut Report) {

@@ -159,7 +159,6 @@ impl Part {
                 tally += sim::run(house, &sim::Options::of_seeds(0..200))?;
                 tally += sim::run(house, &sim::Options::of_devices(0..20))?;
                 tally += sim::run(house, &sim::Options::of_backups(0..6))?;
-                tally += sim::run(house, &sim::Options::of_balance(1))?;
                 Ok(tally)
             }
             Self::Costs => sim::costs(house),
