@@ -312,6 +312,12 @@ async fn a_node_that_stops_ends_long_polls_at_once() {
     node.declare(vec![queue("orders")]).await;
     let poll = json!({"QueueUrl": ORDERS, "WaitTimeSeconds": 20}).to_string();
     let mut socket = open(&node, &json_head("ReceiveMessage"), &poll).await;
+    // A node that stops resets the connections that it has not accepted yet.
+    eventually("the node has read the request", || async {
+        let metrics = node.get("/metrics").await.1;
+        metrics.contains(r#"millrace_requests_total{protocol="sqs"} 1"#)
+    })
+    .await;
     let idle = TcpStream::connect(node.running().addresses().listeners["sqs"])
         .await
         .unwrap();
