@@ -8,7 +8,7 @@ use super::actor::{Actor, BATCH};
 use super::driver::{Answer, Driver, Front};
 use super::fixture::{DELIVERIES_MAX, LIMIT, NAMESPACE, ORDERED, PLAIN, STRICT, run};
 use super::load::under_load;
-use crate::ledger::Outcome;
+use crate::ledger::{Copies, Outcome};
 use crate::wait::until;
 
 /// The smallest quota that brokers take.
@@ -139,13 +139,23 @@ pub async fn default_rights_admit_only_the_own_namespace<F: Front>() -> Result<(
 
         can_do_nothing(&mut foreign, F::HABITS.unauthorized).await?;
         can_do_nothing(&mut anonymous, F::HABITS.unauthenticated).await?;
+        // Further messages have to be copies of the member's: the ledger knows the refused ones.
         let stored = fixture.stored(STRICT).await?;
-        ensure!(stored == BATCH as u64, "{stored} messages are stored");
+        let is_right = match F::HABITS.plain_copies {
+            Copies::One => stored == BATCH as u64,
+            Copies::OneOrMore => stored >= BATCH as u64,
+        };
+        ensure!(is_right, "{stored} messages are stored");
         let backlog = member.driver.backlog(STRICT).await?;
-        ensure!(backlog == Ok(BATCH as u64), "the member sees {backlog:?}");
+        ensure!(backlog == Ok(stored), "the member sees {backlog:?}");
 
-        let batch = member.gather(BATCH).await?;
-        member.fail(&batch).await?;
+        let mut held = Vec::new();
+        while held.len() < BATCH {
+            held.extend(member.take().await?);
+        }
+        for batch in held.chunks(BATCH) {
+            member.fail(batch).await?;
+        }
         fixture.drain(&mut member).await?;
         fixture.judge().await.map(drop)
     })
