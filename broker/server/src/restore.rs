@@ -231,7 +231,7 @@ fn running(seat: &Seat) -> Result<Broker, Refusal> {
 async fn find(seat: &Seat, broker: &Broker, asking: &Asking) -> Found {
     let cluster = seat.cluster().map(|cluster| cluster.id).unwrap_or_default();
     let others = others(seat, broker);
-    let places = addresses(seat, &others);
+    let places = addresses(seat, broker);
     let asked = places.iter().map(|address| async {
         let copies = asking.copies(address, &cluster).await.ok()?;
         Some((address.clone(), copies))

@@ -227,14 +227,13 @@ pub(crate) async fn begin(
     loop {
         let claim = memory.change(move |own| own.claim(synced)).await?;
         memory.set_current(claim.next);
-        let others = others(seat, broker);
         let is_new = !claim.last.is_known() && synced == 0;
         let partners = partners(seat, broker);
         let next = if partners == 0 || is_new {
             // No other node can have a record of this disk.
             VouchStep::Begin
         } else {
-            let answers = ask(seat, &others, asking, &claim).await;
+            let answers = ask(seat, broker, asking, &claim).await;
             verdict::next(seat.node(), partners, &answers)
         };
         let why = match next {
@@ -285,8 +284,7 @@ pub(crate) async fn end(seat: &Seat, broker: &Broker, asking: &Asking) {
         synced,
         is_renewed: false,
     };
-    let others = others(seat, broker);
-    let _late = timeout(GOODBYE_WITHIN, ask(seat, &others, asking, &claim)).await;
+    let _late = timeout(GOODBYE_WITHIN, ask(seat, broker, asking, &claim)).await;
     if let Err(failure) = memory.save().await {
         warn!(
             error = crate::report(&failure),
@@ -314,12 +312,19 @@ async fn give_up(
     Ok(())
 }
 
-/// Ids and peer addresses of the other nodes. They are from the catalogue, or from the founding
-/// record while the catalogue is empty.
+/// Ids and last known peer addresses of the other nodes.
 pub(crate) fn others(seat: &Seat, broker: &Broker) -> BTreeMap<NodeId, String> {
+    let mut others = known_nodes(seat, broker);
+    others.remove(&seat.node());
+    others
+}
+
+/// Ids and peer addresses of all nodes, including this one. They are from the catalogue, or from
+/// the founding record while the catalogue is empty.
+fn known_nodes(seat: &Seat, broker: &Broker) -> BTreeMap<NodeId, String> {
     let view = broker.catalogue().borrow().clone();
     let roster = view.roster();
-    let mut others: BTreeMap<NodeId, String> = if roster.is_founded() {
+    if roster.is_founded() {
         let nodes = roster.nodes();
         nodes
             .map(|(node, known)| (node, known.facts.peer_address.clone()))
@@ -328,9 +333,7 @@ pub(crate) fn others(seat: &Seat, broker: &Broker) -> BTreeMap<NodeId, String> {
         let founding = seat.cluster().and_then(|cluster| cluster.founding);
         let founders = founding.iter().flat_map(Founding::founders);
         founders.map(|it| (it.node, it.peer.clone())).collect()
-    };
-    others.remove(&seat.node());
-    others
+    }
 }
 
 /// Number of other nodes that have replicas. Nodes that were lost for good have none.
@@ -347,23 +350,20 @@ fn partners(seat: &Seat, broker: &Broker) -> usize {
     nodes.iter().filter(|node| **node != seat.node()).count()
 }
 
-/// The configured addresses and the last known ones of the other nodes.
-pub(crate) fn addresses(seat: &Seat, others: &BTreeMap<NodeId, String>) -> BTreeSet<String> {
+/// The configured addresses and the last known ones of all nodes. This node's last address counts,
+/// too: after two nodes have exchanged their disks, the other one is there.
+pub(crate) fn addresses(seat: &Seat, broker: &Broker) -> BTreeSet<String> {
     let (Way::Found(listed) | Way::Join(listed)) = &seat.settings().way;
-    let mut addresses: BTreeSet<String> = listed.iter().chain(others.values()).cloned().collect();
+    let known = known_nodes(seat, broker).into_values();
+    let mut addresses: BTreeSet<String> = listed.iter().cloned().chain(known).collect();
     addresses.remove("");
     addresses
 }
 
-/// Asks all nodes at these addresses. One of them may be this node itself, on another disk.
-async fn ask(
-    seat: &Seat,
-    others: &BTreeMap<NodeId, String>,
-    asking: &Asking,
-    claim: &Claim,
-) -> Vec<VouchAnswer> {
+/// Asks the nodes at all known addresses. One of them may be this node itself, on another disk.
+async fn ask(seat: &Seat, broker: &Broker, asking: &Asking, claim: &Claim) -> Vec<VouchAnswer> {
     let cluster = seat.cluster().map(|cluster| cluster.id).unwrap_or_default();
-    let addresses = addresses(seat, others);
+    let addresses = addresses(seat, broker);
     let asked = addresses
         .iter()
         .map(|address| asking.vouch(address, (seat.node(), &cluster), claim));

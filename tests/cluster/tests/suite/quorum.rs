@@ -219,3 +219,21 @@ async fn a_followers_full_disk_stops_publishing_only_and_no_node() -> Result<()>
     nodes.all_run()?;
     nodes.stop_all().await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_nodes_with_exchanged_disks_find_each_other_at_their_former_addresses() -> Result<()> {
+    let mut nodes = three(|_| Ok(())).await?;
+    nodes.stop_all().await?;
+    nodes.swap(1, 2)?;
+    // Neither of the two is told where the other one is, and the third node stays down.
+    let absent = nodes.wires().address(0);
+    for node in [1, 2] {
+        let peers = format!("{absent},{}", nodes.wires().address(node));
+        nodes.disk(node).set(["--peers", &peers]);
+    }
+
+    nodes.start_some(&[1, 2]).await?;
+
+    given::publish(&nodes.client(1)?, QUEUE, "arrives").await?;
+    nodes.stop_all().await
+}
