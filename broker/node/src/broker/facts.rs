@@ -398,6 +398,9 @@ pub struct ShardFacts {
     pub segment_bytes: u64,
     /// Number of connected consumers.
     pub sessions: u64,
+    /// Estimated processor time for the commands that this node has led and the reads that it has
+    /// served, since its start. Leaders are balanced by the rate of this figure.
+    pub work: Duration,
     /// How much of the log the replica has. When a majority is lost, it shows which replica is the
     /// best one to recover from. Also known for outdated replicas.
     pub reached: Reached,

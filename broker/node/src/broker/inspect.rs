@@ -4,6 +4,7 @@ mod series;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join_all;
 use millrace_engine::outcome::{QueueStats, SessionView};
@@ -458,6 +459,8 @@ impl Broker {
         }
         for (shard, facts) in &mut shards {
             facts.is_led = self.node.led(*shard) != Led::Nobody;
+            let slot = self.node.slots.find(*shard);
+            facts.work = Duration::from_micros(slot.map_or(0, |slot| slot.work.get()));
         }
         (shards, waiting)
     }

@@ -396,6 +396,7 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
             resident_bytes: store.pinned_bytes(),
             segment_bytes: store.disk_bytes(),
             sessions: self.work.sessions(),
+            work: Duration::ZERO, // is filled in from the shard's slot, which outlasts a replica
         }
     }
 }

@@ -192,7 +192,7 @@ pub(super) const NODE: [Metric<Stats>; 28] = [
 ];
 
 /// Metrics of each shard, labelled `shard`.
-pub(super) const SHARD: [Metric<ShardFacts>; 12] = [
+pub(super) const SHARD: [Metric<ShardFacts>; 13] = [
     gauge(
         "shard_serving",
         "1 while this node's replica is sound and knows a leader of the shard, 0 otherwise",
@@ -250,6 +250,11 @@ pub(super) const SHARD: [Metric<ShardFacts>; 12] = [
         "shard_sessions",
         "Consumers that are connected to the shard's queues here",
         |s| count(s.sessions),
+    ),
+    counter(
+        "shard_work_seconds",
+        "Estimated processor time for the shard's commands that this node has led, and for reads",
+        |s| Some(s.work.as_secs_f64()),
     ),
 ];
 

@@ -401,3 +401,35 @@ async fn calls_are_refused_while_draining() {
     drop(sender);
     within(stopping).await.unwrap();
 }
+
+/// The values of `millrace_shard_work_seconds_total` for the two data shards.
+async fn work_seconds(node: &Node) -> [f64; 2] {
+    let metrics = node.get("/metrics").await.1;
+    [1, 2].map(|shard| {
+        let series = format!("millrace_shard_work_seconds_total{{shard=\"{shard}\"}} ");
+        let value = metrics.lines().find_map(|it| it.strip_prefix(&series));
+        value.expect("each shard has a series").parse().unwrap()
+    })
+}
+
+#[tokio::test]
+async fn the_metrics_show_which_shard_has_the_work() {
+    let mut node = Node::declaring(vec![topic("t", 1)]).await;
+    let address = "topic/test/t";
+    let describe = v1::DescribeRequest {
+        address: address.to_owned(),
+    };
+    let described = node.admin().await.describe(describe).await.unwrap();
+    let busy = usize::from(described.into_inner().partitions[0].shard == 2);
+    let before = work_seconds(&node).await;
+
+    for _ in 0..50 {
+        node.publish(address, vec![message("a")]).await;
+    }
+
+    let after = work_seconds(&node).await;
+    let grown = [after[0] - before[0], after[1] - before[1]];
+    assert!(grown[busy] > grown[1 - busy], "{grown:?}");
+    assert!(grown[busy] < 1.0, "the unit is not seconds: {grown:?}");
+    node.stop().await;
+}
