@@ -4,6 +4,7 @@ pub(crate) mod bindings;
 mod compaction;
 mod consumers;
 mod exchange;
+mod placement;
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use millrace_proto::v1::{
     Activity, DeletionPolicy, DescribeResponse, Durability, QueueCondition, QueueLimits, QueueSpec,
     TopicSpec,
 };
+use placement::Placement;
 use serde_json::{Value, json};
 
 use crate::connection::Connection;
@@ -45,16 +47,18 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let described = client.admin().describe(&address.to_string()).await;
     let described = described.map_err(|error| Failure::call(&address, client.url(), &error))?;
     let readers = groups::of_topic(&client, &address).await;
+    let placement = Placement::of(&client, &address).await;
     match args.output {
         ListFormat::Json => {
             let mut json = value(&described);
+            placement.add_json(&mut json, &described);
             if !readers.is_empty() {
                 json["groups"] = readers.iter().map(groups::summary_json).collect();
             }
             output::text(&format!("{json:#}"))
         }
         ListFormat::Table => {
-            let mut fields = FieldTable(text(&described));
+            let mut fields = FieldTable(text(&described, &placement));
             fields.section("Consumer groups", &groups::groups_table(&readers));
             output::text(&fields.0)
         }
@@ -91,7 +95,7 @@ impl FieldTable {
     }
 }
 
-fn text(described: &DescribeResponse) -> String {
+fn text(described: &DescribeResponse, placement: &Placement) -> String {
     let mut fields = FieldTable(String::new());
     if let Some(summary) = &described.summary {
         fields.add("Address", &summary.address);
@@ -120,7 +124,8 @@ fn text(described: &DescribeResponse) -> String {
         }
         None => fields.add("Declared", "<no resource of its own>"),
     }
-    parts(&mut fields, described);
+    placement.add_fields(&mut fields);
+    parts(&mut fields, described, placement);
     let warnings = described.warnings.iter();
     let warnings = warnings.map(|warning| format!("{}: {}\n", warning.reason, warning.message));
     fields.section("Warnings", &warnings.collect::<String>());
@@ -368,7 +373,7 @@ fn deletion(
     fields.add("Deletion policy", text);
 }
 
-fn parts(fields: &mut FieldTable, described: &DescribeResponse) {
+fn parts(fields: &mut FieldTable, described: &DescribeResponse, placement: &Placement) {
     bindings::add(fields, described);
     exchange::bindings(fields, described);
     compaction::removed(fields, described);
@@ -380,11 +385,12 @@ fn parts(fields: &mut FieldTable, described: &DescribeResponse) {
             format!("{}..{}", offsets.first, offsets.end),
             bytes(partition.bytes),
             age(partition.oldest),
+            placement.leader_text(partition.shard).to_owned(),
         ]
     });
     let rows = rows.collect::<Vec<_>>();
     if !rows.is_empty() {
-        let head = ["PARTITION", "SHARD", "OFFSETS", "BYTES", "OLDEST"];
+        let head = ["PARTITION", "SHARD", "OFFSETS", "BYTES", "OLDEST", "LEADER"];
         fields.section("Partitions", &table(&head, &rows));
     }
     let rows = described.bindings.iter().map(|binding| {

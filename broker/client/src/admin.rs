@@ -6,8 +6,8 @@ use std::time::Duration;
 use millrace_proto::v1::{
     BindRequest, BindResponse, ChangeTopicRequest, DeclareRequest, DeclareResponse, DeleteRequest,
     DescribeRequest, DescribeResponse, GroupSummary, ListGroupsRequest, ListRequest, ListResponse,
-    LocateRequest, NamespaceQuotas, QuotasRequest, RouteRequest, RouteResponse, Summary,
-    TrimRequest, list_request::Kind,
+    LocateRequest, NamespaceQuotas, QuotasRequest, RouteRequest, RouteResponse, RoutingRequest,
+    ShardLeader, Summary, TrimRequest, list_request::Kind,
 };
 
 use tonic::Request;
@@ -137,6 +137,37 @@ impl Admin {
         };
         let answer = self.client.call(None, Duration::ZERO, ask).await?;
         Ok(answer.located.iter().any(|it| it.refused.is_none()))
+    }
+
+    /// The shard of a queue, or the shards of a topic in the order of its partitions.
+    ///
+    /// # Errors
+    /// When the queue or topic does not exist, or no server can be reached.
+    pub async fn shards_of(&self, address: &str) -> Result<Vec<u32>, Error> {
+        let ask = |route: Route| {
+            let addresses = vec![address.to_owned()];
+            let request = self.request(LocateRequest { addresses });
+            async move { route.routing().locate(request).await }
+        };
+        let answer = self.client.call(None, Duration::ZERO, ask).await?;
+        let located = answer.located.into_iter().next().unwrap_or_default();
+        match located.refused {
+            Some(refusal) => Err(Error::from(refusal)),
+            None => Ok(located.shards),
+        }
+    }
+
+    /// The leaders that the server knows. A shard without one is left out.
+    ///
+    /// # Errors
+    /// When no server can be reached, or the server refuses the call.
+    pub async fn leaders(&self) -> Result<Vec<ShardLeader>, Error> {
+        let ask = |route: Route| {
+            let request = self.request(RoutingRequest {});
+            async move { route.routing().metadata(request).await }
+        };
+        let answer = self.client.call(None, Duration::ZERO, ask).await?;
+        Ok(answer.leaders)
     }
 
     /// Returns the declaration and the current state of a queue or topic.

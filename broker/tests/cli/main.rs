@@ -7,6 +7,7 @@
 mod access;
 mod consume;
 mod declare;
+mod describe;
 mod groups;
 mod import;
 mod live;
