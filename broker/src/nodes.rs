@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use millrace_client::{Control, Error};
+use millrace_client::{Code, Control, Error};
 use millrace_proto::v1::{
     Blocker, MoveReplicaRequest, Node, NodeAddress, NodeHosting, Shard, ShardMember,
     TransferLeaderRequest,
@@ -396,7 +396,16 @@ impl NodeArgs {
 /// Runs `millrace set-shards`.
 pub(crate) async fn set_shards(args: SetShardsArgs) -> Result<(), Failure> {
     let SetShardsArgs { shards, port } = args;
-    let set = port.open()?.set_shards(shards).await;
+    let control = port.open()?;
+    let set = control.set_shards(shards).await;
+    // A wrong port gives the same code, but only a control port lists the nodes.
+    let is_unknown = matches!(&set, Err(error) if error.code == Code::Unimplemented);
+    if is_unknown && control.nodes().await.is_ok() {
+        return Err(Failure::failed(
+            "the broker is too old to set the number of shards, and nothing was changed; \
+             upgrade all brokers to 0.3.0 or later",
+        ));
+    }
     set.map_err(|error| {
         let doing = match error.is_unreachable() {
             true => "the number of shards may be set or not, and it is safe to try again",

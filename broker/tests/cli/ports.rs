@@ -42,4 +42,6 @@ fn a_verb_at_the_wrong_port_is_told_the_right_one() {
     refused(&mut list, 1, &["client port", &number(&clients)]);
     let mut nodes = millrace(&["nodes", "--control", &clients]);
     refused(&mut nodes, 1, &["control port", &number(&control)]);
+    let mut set_shards = millrace(&["set-shards", "24", "--control", &clients]);
+    refused(&mut set_shards, 1, &["control port", &number(&control)]);
 }

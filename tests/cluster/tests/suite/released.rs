@@ -11,6 +11,7 @@ use millrace_cluster_tests::versions::{self, PATTERNS_LEVEL};
 use millrace_test_kit::broker::Node;
 use millrace_test_kit::nodes::Nodes;
 use millrace_test_kit::numbered::Book;
+use millrace_test_kit::program;
 use tokio::time::timeout;
 
 use crate::given::{self, SOON};
@@ -27,6 +28,8 @@ const MESSAGE_BYTES: usize = 10_000;
 /// disk needs a snapshot.
 const OPTIONS: [[&str; 2]; 2] = [["--journal-file-size", "1Mi"], ["--memory-limit", "16Mi"]];
 const RECEIVED: &str = "millrace_snapshots_received_total";
+/// The feature level that brings `set-shards`.
+const SET_SHARDS_LEVEL: u32 = 4;
 
 /// The released binary and its feature level.
 async fn released() -> Result<(PathBuf, u32)> {
@@ -197,5 +200,25 @@ async fn lead(nodes: &Nodes, node: usize) -> Result<()> {
             nodes.transfer(leader, queue).await?;
         }
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn set_shards_says_that_the_released_broker_is_too_old() -> Result<()> {
+    let (released, level) = released().await?;
+    if level >= SET_SHARDS_LEVEL {
+        return Ok(());
+    }
+    let mut node = Node::new(given::TOPOLOGY)?;
+    node.set_binary(Some(released));
+    let broker = node.start().await?;
+    let control = broker.addresses().control;
+
+    let line = format!("set-shards 24 --control http://{control}");
+    let said = program::run(program::command(&line)?, "").await?;
+
+    assert_eq!(said.code, Some(1), "{said:?}");
+    given::assert_has(&said.stderr, "the broker is too old");
+    given::assert_has(&said.stderr, "nothing was changed");
     Ok(())
 }
