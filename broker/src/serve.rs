@@ -31,6 +31,9 @@ use crate::{cli, tell};
 
 /// How long a node stays after an order to restart, so that its reply to the order can leave.
 const REPLY_TIME: Duration = Duration::from_secs(1);
+/// A lower `--memory-limit` gets a warning: the share for arriving publishes is then below 1 MiB.
+/// The node starts all the same, so that existing configurations keep working.
+const MEMORY_BYTES_ADVISED_MIN: u64 = 8 << 20;
 
 /// Text at the end of `millrace serve --help`, because supervisors depend on the exit codes.
 const EXIT_CODES: &str = "\
@@ -218,6 +221,15 @@ pub(crate) fn run(args: Args) -> ExitCode {
         }
     };
     descriptors::raise();
+    if let Some(limit_bytes) = args.memory_limit
+        && limit_bytes < MEMORY_BYTES_ADVISED_MIN
+    {
+        tracing::warn!(
+            limit_bytes,
+            advised_bytes_min = MEMORY_BYTES_ADVISED_MIN,
+            "--memory-limit is too low for the broker to work well"
+        );
+    }
     let is_dry_run = args.restoring.dry_run;
     let settings = Settings::open(args.settings_dir.clone(), log);
     let mut config = Config {

@@ -99,6 +99,22 @@ fn a_second_signal_ends_the_drain_at_once() {
 }
 
 #[test]
+fn a_memory_limit_below_8_mib_is_warned_of_and_the_node_starts() {
+    for (limit, warnings) in [("8191Ki", 1), ("8Mi", 0)] {
+        let mut node = Node::new(TOPOLOGY);
+        node.disk.set(["--memory-limit", limit]);
+        node.start();
+        node.publish_lines("a\n");
+        node.signal(Signal::TERM);
+        let (code, log) = node.ended();
+        assert_eq!(code, Some(0), "{log}");
+        let lines = log.lines().filter(|line| line.contains("WARN"));
+        let lines = lines.filter(|line| line.contains("--memory-limit is too low"));
+        assert_eq!(lines.count(), warnings, "{limit}: {log}");
+    }
+}
+
+#[test]
 fn a_port_in_use_is_named() {
     let mut node = Node::new("");
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
