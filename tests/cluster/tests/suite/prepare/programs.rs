@@ -34,10 +34,15 @@ async fn python_programs_pass_ruff_and_mypy() -> Result<()> {
     ] {
         lint(&python, linter, &files).await?;
     }
-    // One by one, because mypy refuses two programs of the same name.
-    let mypy = "-m mypy --strict --ignore-missing-imports --cache-dir=/dev/null";
-    for file in files.chunks(1) {
-        lint(&python, mypy, file).await?;
+    // One by one, because mypy refuses two programs of the same name. Without a cache, each run
+    // would analyse the standard library again, which takes seconds.
+    let analysed = tempfile::tempdir()?;
+    for file in files {
+        let mut mypy = Command::new(&python);
+        mypy.current_dir(cache::source(""));
+        mypy.args("-m mypy --strict --ignore-missing-imports --cache-dir".split(' '));
+        mypy.arg(analysed.path()).arg(file);
+        program::succeed(mypy).await?;
     }
     Ok(())
 }
