@@ -40,6 +40,13 @@ impl<'a> Machine<'a> {
         Self { house }
     }
 
+    /// True if nothing of the need is missing. Unlike [`Machine::lack`], it installs nothing.
+    pub(crate) fn has(&self, need: Need) -> bool {
+        let recipe = need.recipe();
+        let is_offered = |check: &str| self.is_root() && self.holds(check);
+        self.holds(recipe.has_programs) && recipe.has_kernel.is_none_or(is_offered)
+    }
+
     /// Installs the programs of a need unless they are there, and returns what is still missing.
     pub(crate) fn lack(&self, need: Need) -> Option<Lack> {
         self.lack_of(need.recipe())

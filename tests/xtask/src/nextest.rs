@@ -180,6 +180,10 @@ pub(crate) fn run_with(
 fn leave_out(house: &House, group: Group, filter: &mut String) -> Result<Tally> {
     let mut tally = Tally::default();
     for (need, pattern) in NEEDS {
+        // Listing the tests takes cargo two seconds.
+        if Machine::of(house).has(need) {
+            continue;
+        }
         let needing = format!("(binary(suite) & test(/{pattern}/))");
         let mut list = command(house, group, "list", &format!("{filter} & {needing}"));
         let names = output(list.args(["--message-format=oneline", "--test", "suite"]))?;
