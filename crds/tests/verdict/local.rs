@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use millrace_crds::{DEFAULT_NAMESPACE, Report, check, load};
+use millrace_crds::{DEFAULT_NAMESPACE, Report, check, compiled, load};
 
 use crate::corpus::{Case, UNREADABLE, cases, examples};
 
@@ -44,7 +44,7 @@ fn the_corpus_is_large_enough_to_mean_something() {
 #[test]
 fn every_valid_document_compiles() {
     for case in cases().iter().filter(|case| case.errors.is_empty()) {
-        if let Err(report) = load(&case.yaml) {
+        if let Err(report) = compiled(case.report()) {
             panic!("{}: {report}", case.name);
         }
     }
@@ -98,8 +98,8 @@ fn every_example_is_accepted_without_a_warning_and_compiles() {
         assert!(report.is_accepted(), "{name}:\n{report}");
         assert_eq!(report.warnings, [], "{name}");
         let objects = load(text).unwrap();
-        let compiled: Vec<&str> = objects.iter().map(|o| o.address.as_str()).collect();
-        assert_eq!(compiled, addresses, "{name}");
+        let found: Vec<&str> = objects.iter().map(|o| o.address.as_str()).collect();
+        assert_eq!(found, addresses, "{name}");
     }
 }
 
