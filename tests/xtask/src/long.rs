@@ -64,7 +64,7 @@ pub(crate) enum Area {
     Packages,
     /// Every kind of fault on real processes, with the ledger and a check of linearizability
     Faults,
-    /// The simulator, with 3000 further seeds, 380 with devices, and nine nodes with uneven load
+    /// The simulator, with thousands of further seeds, and nine nodes with uneven load
     Simulation,
     /// The simulators have to find each bug that is switched on for them
     KnownBugs,
@@ -162,13 +162,13 @@ fn kube_backup(house: &House, report: &mut Report) {
 }
 
 fn simulation(house: &House, report: &mut Report) {
-    let seeds = sim::Options::of_seeds(200..3_400);
+    let seeds = sim::Options::of_seeds(50..3_400);
     report.run("simulation", &[], || sim::run(house, &seeds));
-    let seeds = sim::Options::of_devices(20..400);
+    let seeds = sim::Options::of_devices(8..400);
     report.run("simulation of devices", &[], || sim::run(house, &seeds));
     let nine = sim::Options::of_balance(1);
     report.run("simulation of nine nodes", &[], || sim::run(house, &nine));
-    let seeds = sim::Options::of_backups(6..300);
+    let seeds = sim::Options::of_backups(3..300);
     report.run("simulation of backups", &[], || sim::run(house, &seeds));
 }
 

@@ -156,9 +156,9 @@ impl Part {
             }
             Self::Simulation => {
                 let mut tally = nextest::run(house, Group::Simulator)?;
-                tally += sim::run(house, &sim::Options::of_seeds(0..200))?;
-                tally += sim::run(house, &sim::Options::of_devices(0..20))?;
-                tally += sim::run(house, &sim::Options::of_backups(0..6))?;
+                tally += sim::run(house, &sim::Options::of_seeds(0..50))?;
+                tally += sim::run(house, &sim::Options::of_devices(0..8))?;
+                tally += sim::run(house, &sim::Options::of_backups(0..3))?;
                 Ok(tally)
             }
             Self::Costs => sim::costs(house),
