@@ -64,6 +64,8 @@ pub(crate) enum Area {
     Packages,
     /// Every kind of fault on real processes, with the ledger and a check of linearizability
     Faults,
+    /// Slow property tests with all their cases, and tests in process of a large fixed size
+    Properties,
     /// The simulator, with thousands of further seeds, and nine nodes with uneven load
     Simulation,
     /// The simulators have to find each bug that is switched on for them
@@ -133,6 +135,7 @@ impl Area {
                 report.run("manual", &needs, || nextest::run(house, Group::Manual));
             }
             Self::Faults => faults(house, report),
+            Self::Properties => properties(house, report),
             Self::Simulation => simulation(house, report),
             Self::KnownBugs => {
                 let bugs = sim::Options::of_known_bugs();
@@ -159,6 +162,11 @@ fn kube_backup(house: &House, report: &mut Report) {
     let options = kube::Options::of_suite("backup");
     let needs = [&kube::NEEDS[..], &[Need::Minio]].concat();
     report.run("kubernetes backup", &needs, || kube::run(house, &options));
+}
+
+fn properties(house: &House, report: &mut Report) {
+    report.run("properties", &[], || nextest::run(house, Group::Properties));
+    report.run("exhaustive", &[], || nextest::run(house, Group::Exhaustive));
 }
 
 fn simulation(house: &House, report: &mut Report) {

@@ -26,6 +26,7 @@ mod rabbitmq;
 mod released;
 mod report;
 mod sim;
+mod slow;
 mod suite;
 mod tally;
 mod verify;

@@ -8,6 +8,7 @@ use anyhow::Result;
 use crate::house::{House, output};
 use crate::machine::Machine;
 use crate::needs::Need;
+use crate::slow;
 use crate::tally::Tally;
 
 /// Tests that run together.
@@ -41,6 +42,10 @@ pub(crate) enum Group {
     Clients,
     /// Other tests that start broker processes.
     Processes,
+    /// Slow tests in process that can try fewer cases.
+    Properties,
+    /// Slow tests in process that have a fixed size.
+    Exhaustive,
     /// All other tests.
     Crates,
 }
@@ -82,6 +87,8 @@ const GROUPS: &[(Group, &str)] = &[
         Group::Processes,
         "kind(test) & package(/^millrace(-cluster-tests)?$/)",
     ),
+    (Group::Properties, slow::PROPERTIES),
+    (Group::Exhaustive, slow::EXHAUSTIVE),
     (Group::Crates, "all()"),
 ];
 
@@ -124,6 +131,14 @@ impl Group {
         unreachable!("{self:?} has a filter")
     }
 
+    /// True if no test of the group is in the process suite, so that none has needs.
+    fn is_in_process(self) -> bool {
+        matches!(
+            self,
+            Self::Simulator | Self::Properties | Self::Exhaustive | Self::Crates
+        )
+    }
+
     /// Number of tests that run at the same time.
     fn threads(self) -> &'static str {
         match self {
@@ -158,7 +173,7 @@ pub(crate) fn run_with(
     machine.require(Need::Nextest)?;
     let mut filter = format!("{} & ({only})", group.filter());
     let mut tally = Tally::default();
-    if !matches!(group, Group::Simulator | Group::Crates) {
+    if !group.is_in_process() {
         tally += leave_out(house, group, &mut filter)?;
     }
     let mut tests = command(house, group, "run", &filter);

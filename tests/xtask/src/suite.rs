@@ -15,7 +15,7 @@ use crate::nextest::{self, Group};
 use crate::passed::Passed;
 use crate::report::Report;
 use crate::tally::Tally;
-use crate::{compile, kube, processes, sim, verify};
+use crate::{compile, kube, processes, sim, slow, verify};
 
 /// The suite that runs on Kubernetes.
 const STORY: &str = "short";
@@ -162,11 +162,7 @@ impl Part {
                 Ok(tally)
             }
             Self::Costs => sim::costs(house),
-            Self::Crates => {
-                let filter = |check: &Check| format!("package(={})", check.name);
-                let packages: Vec<String> = checks.iter().map(filter).collect();
-                nextest::run_with(house, Group::Crates, &packages.join(" | "), |_| {})
-            }
+            Self::Crates => crates(house, checks),
             Self::Processes => nextest::run(house, Group::Processes),
             Self::Crashes => {
                 let mut tally = processes::run(house, &processes::Options::of_one_node(5))?;
@@ -178,4 +174,18 @@ impl Part {
             Self::Kubernetes => kube::run(house, &kube::Options::of_suite(STORY)),
         }
     }
+}
+
+/// Runs the tests in process of these packages, and the slow property tests with few cases.
+fn crates(house: &House, packages: &[Check]) -> Result<Tally> {
+    let filter = |check: &Check| format!("package(={})", check.name);
+    let filters: Vec<String> = packages.iter().map(filter).collect();
+    let only = filters.join(" | ");
+    let mut tally = nextest::run_with(house, Group::Crates, &only, |_| {})?;
+    tally += nextest::run_with(house, Group::Properties, &only, |tests| {
+        slow::shorten(tests);
+        // Most packages have no slow property test.
+        tests.arg("--no-tests=pass");
+    })?;
+    Ok(tally)
 }

@@ -1,0 +1,57 @@
+//! The tests in process that take the processor for seconds in an unoptimised build, as filters of
+//! nextest. The long area `properties` runs all of them in full. A test that is renamed drops out
+//! of these lists, and runs in full for every change.
+
+use std::process::Command;
+
+/// Tests whose number of cases [`shorten`] can set.
+pub(crate) const PROPERTIES: &str = "\
+    package(millrace-engine) & ( \
+        test(::a_damaged_snapshot_is_refused_or_works) \
+        | test(::a_partition_does_what_a_list_does) \
+        | test(::a_queue_does_what_the_napkin_says) \
+        | test(::chunks_do_what_a_tree_does_) \
+        | test(::ids_are_known_for_their_window_and_no_longer) \
+        | test(::no_decoded_entry_makes_a_shard_panic) \
+        | test(::sessions_follow_the_rules_of_mqtt) \
+        | test(::what_is_due_happens_alike_in_a_tick_) \
+        | test(::what_is_neither_wanted_nor_there_) \
+        | test(::what_shards_are_told_step_by_step_)) \
+    | package(millrace-node) & test(::everything_comes_to_be_where_it_belongs) \
+    | package(millrace-replica) & ( \
+        test(::no_acknowledged_entry_is_lost_and_all_replicas_agree) \
+        | test(::no_message_panics)) \
+    | package(millrace-storage) & ( \
+        test(::a_crash_anywhere_loses_nothing_and_brings_nothing_back) \
+        | test(::what_is_acknowledged_comes_back_and_nothing_is_invented))";
+
+/// Tests of a fixed size: they fill something to its limit, or try every byte, operation or pair of
+/// settings.
+pub(crate) const EXHAUSTIVE: &str = "\
+    package(millrace-crds) & test(::the_time_of_a_check_grows_no_faster_) \
+    | package(millrace-engine) & ( \
+        test(/^reference::(copies|dead_letters|redriven_messages)_follow_the_rules/) \
+        | test(::ids_beyond_their_limit_are_refused_) \
+        | test(::objects_of_a_cluster_are_limited_) \
+        | test(::ten_thousand_bindings_are_made_one_by_one_)) \
+    | package(millrace-node) & ( \
+        test(::clients_that_do_not_read_stay_within_a_budget_) \
+        | test(::ten_thousand_sessions_return_from_a_dead_node_)) \
+    | package(millrace-server) & ( \
+        test(::one_cluster_comes_to_be_whoever_dies_) \
+        | test(::pages_have_room_in_an_answer_) \
+        | test(::thousands_of_declarations_) \
+        | test(::thousands_of_forwarded_consumers_) \
+        | test(::what_differs_is_cut_where_a_delta_would_have_too_many_)) \
+    | package(millrace-storage) & ( \
+        test(::a_tail_torn_at_any_byte_) \
+        | test(linking::crashes::a_kill_at_any_operation_) \
+        | test(linking::crashes::a_loss_of_all_unsynced_data_) \
+        | test(snapshot::tests::crashes::one_that_has_a_state))";
+
+/// Makes the tests of [`PROPERTIES`] try only their first cases.
+pub(crate) fn shorten(tests: &mut Command) {
+    // The macro `proptest!` prefers this variable to the number in a test's configuration.
+    tests.env("PROPTEST_CASES", "24");
+    tests.env("MILLRACE_REPLICA_SEEDS", "0..20");
+}
