@@ -1,7 +1,9 @@
 //! Runs the tests of the workspace with cargo-nextest, each in a process of its own. Every test
 //! belongs to exactly one group, and every group to a part of `test` or `test --long`.
 
+use std::num::NonZero;
 use std::process::Command;
+use std::thread;
 
 use anyhow::Result;
 
@@ -140,12 +142,15 @@ impl Group {
     }
 
     /// Number of tests that run at the same time.
-    fn threads(self) -> &'static str {
+    fn threads(self) -> usize {
+        let cores = thread::available_parallelism().map_or(1, NonZero::get);
         match self {
             // These install what they need, or start several unoptimised brokers under load.
-            Self::Released | Self::SqsClients | Self::KafkaClients | Self::Benchmarks => "1",
-            Self::Page | Self::MqttClients | Self::Backup => "1",
-            _ => "num-cpus",
+            Self::Released | Self::SqsClients | Self::KafkaClients | Self::Benchmarks => 1,
+            Self::Page | Self::MqttClients | Self::Backup => 1,
+            // Many of these wait, for timers or for registries.
+            Self::Crates | Self::Languages => cores + cores / 2,
+            _ => cores,
         }
     }
 }
@@ -177,7 +182,8 @@ pub(crate) fn run_with(
         tally += leave_out(house, group, &mut filter)?;
     }
     let mut tests = command(house, group, "run", &filter);
-    tests.args(["--test-threads", group.threads(), "--no-output-indent"]);
+    let threads = group.threads().to_string();
+    tests.args(["--test-threads", threads.as_str(), "--no-output-indent"]);
     tests.args(["--retries=0", "--color=never", "--show-progress=none"]);
     if group == Group::Crates {
         // Two thousand lines would hide the failures.
