@@ -1,11 +1,12 @@
 //! Runs the tests of the workspace with cargo-nextest, each in a process of its own. Every test
 //! belongs to exactly one group, and every group to a part of `test` or `test --long`.
 
+use std::fs;
 use std::num::NonZero;
 use std::process::Command;
 use std::thread;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
 use crate::house::{House, output};
 use crate::machine::Machine;
@@ -194,7 +195,19 @@ pub(crate) fn run_with(
     }
     adjust(&mut tests);
     tally += Tally::count(&mut tests)?;
+    keep_times(house, group)?;
     Ok(tally)
+}
+
+/// Names nextest's JUnit file after the group, because the next run would overwrite it.
+fn keep_times(house: &House, group: Group) -> Result<()> {
+    let written = house.root().join("target/nextest/default/junit.xml");
+    // There is none if the tests did not compile.
+    if !written.exists() {
+        return Ok(());
+    }
+    let kept = written.with_file_name(format!("{group:?}.xml").to_lowercase());
+    fs::rename(&written, &kept).with_context(|| format!("cannot write {}", kept.display()))
 }
 
 /// Installs what the selected tests need, and takes those out of `filter` that cannot run.
