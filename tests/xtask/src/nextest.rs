@@ -21,7 +21,7 @@ pub(crate) enum Group {
     Simulator,
     /// Tests that start a released broker.
     Released,
-    /// Clients of SQS other than today's boto3.
+    /// Clients of SQS other than today's boto3, and the login of a pod.
     SqsClients,
     /// Clients and tools of Kafka, beyond the scenarios of all fronts.
     KafkaClients,
@@ -29,7 +29,7 @@ pub(crate) enum Group {
     Page,
     /// Alerts and the dashboard with a running Prometheus.
     Monitoring,
-    /// Backups and restores with MinIO, under load and faults.
+    /// Backups and restores with MinIO, under load and faults, and of a cluster that has grown.
     Backup,
     /// The `console` blocks of the README and the guides.
     Manual,
@@ -39,7 +39,7 @@ pub(crate) enum Group {
     Languages,
     /// The scenarios with clients of RabbitMQ other than pika.
     RabbitmqClients,
-    /// The scenarios with clients of MQTT other than paho-mqtt.
+    /// The scenarios with clients of MQTT other than paho-mqtt, and that of lasting sessions.
     MqttClients,
     /// The client libraries' own tests, and their conformance.
     Clients,
@@ -57,7 +57,10 @@ pub(crate) enum Group {
 const GROUPS: &[(Group, &str)] = &[
     (Group::Simulator, "package(millrace-sim)"),
     (Group::Released, "binary(suite) & test(/^released::/)"),
-    (Group::SqsClients, "binary(suite) & test(/^sqs_clients::/)"),
+    (
+        Group::SqsClients,
+        "binary(suite) & test(/^sqs_clients::|^sqs::a_pod_logs_in_/)",
+    ),
     (
         Group::KafkaClients,
         "binary(suite) & test(/^kafka_clients::/)",
@@ -71,7 +74,10 @@ const GROUPS: &[(Group, &str)] = &[
         Group::Benchmarks,
         "kind(test) & package(millrace-bench) | test(/::ten_thousand_bound_queues_/)",
     ),
-    (Group::Backup, "binary(suite) & test(/^backup::long::/)"),
+    (
+        Group::Backup,
+        "binary(suite) & test(/^backup::(long::|grown::a_busy_cluster_)/)",
+    ),
     (Group::Manual, "binary(suite) & test(/^manual::/)"),
     (Group::Languages, "binary(suite) & test(/^prepare::/)"),
     (
@@ -84,7 +90,7 @@ const GROUPS: &[(Group, &str)] = &[
     ),
     (
         Group::MqttClients,
-        "binary(suite) & test(/^mqtt_clients::/)",
+        "binary(suite) & test(/^mqtt_clients::|^fronts::mqtt::a_lasting_session_/)",
     ),
     (
         Group::Processes,
