@@ -35,7 +35,8 @@ pub(crate) const EXHAUSTIVE: &str = "\
         | test(::objects_of_a_cluster_are_limited_) \
         | test(::ten_thousand_bindings_are_made_one_by_one_)) \
     | package(millrace-node) & ( \
-        test(::clients_that_do_not_read_stay_within_a_budget_) \
+        test(::a_receiver_that_crashes_anywhere_) \
+        | test(::clients_that_do_not_read_stay_within_a_budget_) \
         | test(::ten_thousand_sessions_return_from_a_dead_node_)) \
     | package(millrace-server) & ( \
         test(::one_cluster_comes_to_be_whoever_dies_) \
