@@ -155,8 +155,8 @@ impl Group {
             // These install what they need, or start several unoptimised brokers under load.
             Self::Released | Self::SqsClients | Self::KafkaClients | Self::Benchmarks => 1,
             Self::Page | Self::MqttClients | Self::Backup => 1,
-            // Many of these wait, for timers or for registries.
-            Self::Crates | Self::Languages => cores + cores / 2,
+            // Many of these wait for registries, and none depends on time.
+            Self::Languages => cores + cores / 2,
             _ => cores,
         }
     }
