@@ -83,6 +83,16 @@ fn a_thousand_bound_queues_cost_the_reads_and_commands_of_ten() {
     assert_no_dearer_than_ten(1_000);
 }
 
+#[test]
+fn the_queues_of_all_shards_lengthen_the_pause_between_two_advances() {
+    // The messages take a second. A thousand queues make pauses of 100 ms, in each of two shards.
+    let (appends, transfers, advances) = (50, 50, 2 * 12);
+
+    let (_, commands) = work(1_000);
+
+    assert!(commands <= appends + transfers + advances, "{commands}");
+}
+
 /// Takes long in a debug build, so it runs in `test --long benchmarks`.
 #[test]
 fn ten_thousand_bound_queues_cost_the_reads_and_commands_of_ten() {

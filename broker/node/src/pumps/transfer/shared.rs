@@ -27,7 +27,8 @@ use crate::node::Node;
 /// A new scan begins at most so many offsets before the furthest cursor. Queues that are further
 /// behind catch up alone, so that they do not hold up the others.
 const REPLAY_MAX: u64 = 100_000;
-/// An `Advance` visits every bound queue, so the pause between two grows by this much for each.
+/// An `Advance` visits every bound queue of its shard, so the pause between two grows by this much
+/// for each. The queues of all shards of the node count, or more shards would mean more visits.
 const PAUSE_PER_QUEUE: Duration = Duration::from_micros(100);
 /// Lower bound of that pause.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -329,8 +330,8 @@ impl<'a> SharedStep<'a> {
             let pending = self.node.start(shard, command, Bytes::new());
             pending.answer().await.ok()?;
         }
-        let queues = u32::try_from(cursors.len()).unwrap_or(u32::MAX);
-        let pause = PAUSE_PER_QUEUE.saturating_mul(queues);
+        let queues = self.node.catalogue.logs.bound_len(partition);
+        let pause = PAUSE_PER_QUEUE.saturating_mul(u32::try_from(queues).unwrap_or(u32::MAX));
         {
             let mut state = self.state.lock();
             state.advance_at = self.node.host.now() + pause.clamp(PAUSE_MIN, PAUSE_MAX);
