@@ -52,7 +52,9 @@ fn is_read(
     };
     // An earlier attempt may have been stored before.
     let is_new = batch.asked > beginning.events && batch.attempts <= 1;
-    if is_new && stored.start < beginning.next {
+    // Log ids go on from the time in milliseconds. A topic that is declared later begins at 0.
+    let has_lost_offsets = batch.log.get() < beginning.next / 1000;
+    if is_new && has_lost_offsets && stored.start < beginning.next {
         return Err(format!(
             "after a new beginning, log {} goes on at {} and not at {}",
             batch.log, stored.start, beginning.next
