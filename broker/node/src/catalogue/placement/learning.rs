@@ -96,13 +96,18 @@ async fn learn(weak: Weak<Node>) {
 /// The latest roster that another node answers with, if it is later than the one known here.
 async fn ask(node: &Arc<Node>) -> Option<Roster> {
     let known = node.roster().revision();
-    let others: Vec<NodeId> = match node.led(ShardId::METADATA) {
+    match node.led(ShardId::METADATA) {
         // This node leads the metadata shard, so it has the latest roster.
         Led::Here if node.hosts(ShardId::METADATA) => return None,
-        Led::There(leader) if node.hosts(ShardId::METADATA) => vec![leader],
-        Led::Here | Led::There(_) | Led::Nobody => others(node).into_iter().collect(),
-    };
-    let asked = others.into_iter().map(|it| node.roster_of(it, known));
+        Led::There(leader) if node.hosts(ShardId::METADATA) => {
+            // A removed replica hears of no new leader, and its last one may be gone for good.
+            if let Ok(answer) = node.roster_of(leader, known).await {
+                return answer.filter(|roster| roster.check().is_ok());
+            }
+        }
+        Led::Here | Led::There(_) | Led::Nobody => {}
+    }
+    let asked = others(node).into_iter().map(|it| node.roster_of(it, known));
     let answers = join_all(asked).await;
     let rosters = answers.into_iter().filter_map(Result::ok).flatten();
     let sound = rosters.filter(|roster| roster.check().is_ok());
