@@ -53,6 +53,10 @@ impl Client {
                 return;
             }
             own.asked = Some(self.place.node);
+            if matches!(change, Change::DeleteAll) {
+                // The messages may be gone also if no answer comes.
+                own.messages = 0;
+            }
         }
         let client = self.clone();
         self.run(async move {

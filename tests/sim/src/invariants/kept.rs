@@ -101,7 +101,8 @@ fn first_younger(facts: &Facts, read: &Read, age_ms: u64, end: u64) -> u64 {
         let batch = facts.messages.get(number);
         let batch = batch.map(|(_, batch)| &facts.batches[*batch]);
         batch.is_some_and(|batch| {
-            facts.wall_max_ms < batch.sent_wall.saturating_add(age_ms)
+            // A node that has not followed a jump backwards is ahead of its machine's clock.
+            !facts.may_be_as_old(batch, age_ms)
                 || !facts.may_have_jumped() && facts.age_ms_max(batch) < age_ms
         })
     });
