@@ -166,3 +166,40 @@ fn a_cordoned_node_loses_its_replicas_and_an_open_one_gets_some_again() {
         },
     );
 }
+
+#[test]
+fn a_node_learns_of_its_removal_also_if_its_last_leader_is_gone() {
+    live(
+        131,
+        |_| {},
+        |cluster| async move {
+            let shard = ShardId::METADATA;
+            four(&cluster).await;
+            // A learner starts no election, so it never doubts its leader.
+            let (voters, learners) = split(&cluster, shard);
+            let (learner, id) = (learners[0], cluster.id(learners[0]));
+            cluster.follows(learner, shard).await;
+            let since = cluster.host.elapsed();
+            cluster.isolate(learner);
+            let Led::There(last) = cluster.broker(learner).node.led(shard) else {
+                panic!("it follows a leader");
+            };
+            let (gone, others): (Vec<usize>, Vec<usize>) =
+                voters.iter().partition(|node| cluster.id(**node) == last);
+            let through = cluster.broker(others[0]);
+            through.cordon_node(id).await.unwrap();
+            let is_member = || {
+                let roster = through.node.roster();
+                roster.shard(shard).unwrap().nodes().any(|it| it == id)
+            };
+            while is_member() {
+                cluster.wait_long(since, "it is removed").await;
+            }
+
+            cluster.kill(gone[0]);
+            cluster.join(learner);
+
+            cluster.is_let_go(learner, shard).await;
+        },
+    );
+}
