@@ -115,6 +115,9 @@ impl SharedConsumer {
 
     /// As `next`, for a caller that polls many sources.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<SharedDelivery, Refusal>> {
+        if let Some(refusal) = &self.ended {
+            return Poll::Ready(Err(refusal.clone()));
+        }
         self.deliveries.poll_recv(cx).map(|next| self.note(next))
     }
 
@@ -124,7 +127,8 @@ impl SharedConsumer {
     /// As `next`.
     pub fn try_next(&mut self) -> Result<Option<SharedDelivery>, Refusal> {
         match self.deliveries.try_recv() {
-            Err(TryRecvError::Empty) => Ok(None),
+            // The task may still hold the channel after it has said why the member ended.
+            Err(TryRecvError::Empty) if self.ended.is_none() => Ok(None),
             next => self.note(next.ok()).map(Some),
         }
     }
