@@ -34,7 +34,7 @@ pub(crate) use rounded::Figures;
 pub(crate) use rounded::bytes as rounded_bytes;
 pub(crate) use samples::Samples;
 
-use crate::context::{Context, Guarded};
+use crate::context::{Context, Guarded, aims_at};
 use crate::names::ClusterKey;
 use crate::owner::is_foreign;
 use crate::resource::HasStanding;
@@ -122,7 +122,7 @@ pub(crate) async fn reconcile(
             ctx.samples.without_verdicts(&key)
         }
     };
-    let shown = shown(&ctx);
+    let shown = shown(&ctx, &key);
     let shown = |address: &str| shown.get(address).cloned();
     let allow = |wanted| ctx.allowance.take(wanted, now);
     let due = ctx.samples.look(&key, now, told, shown, allow);
@@ -131,18 +131,26 @@ pub(crate) async fn reconcile(
     Ok(Action::requeue(EVERY))
 }
 
-/// The findings in the status of all resources, by address.
-fn shown(ctx: &Context) -> BTreeMap<String, Findings> {
+/// The findings in the status of a cluster's resources, by address. A resource of another cluster
+/// can have the same address.
+fn shown(ctx: &Context, key: &ClusterKey) -> BTreeMap<String, Findings> {
     let queues = ctx.stores.queues.state();
     let topics = ctx.stores.topics.state();
-    let queues = queues.iter().filter_map(|queue| findings_of(queue));
-    let topics = topics.iter().filter_map(|topic| findings_of(topic));
+    let queues = queues.iter().filter_map(|queue| findings_of(queue, key));
+    let topics = topics.iter().filter_map(|topic| findings_of(topic, key));
     queues.chain(topics).collect()
 }
 
-fn findings_of<K: HasStanding>(resource: &Guarded<K>) -> Option<(String, Findings)> {
+/// Address and findings of a resource; `None` if it belongs to another cluster.
+fn findings_of<K: HasStanding>(
+    resource: &Guarded<K>,
+    key: &ClusterKey,
+) -> Option<(String, Findings)> {
     let readable = resource.0.as_ref().ok()?;
-    Some((address_of(resource), readable.findings()))
+    let named = readable.cluster_ref().map(|named| named.name.as_str());
+    let name = named.or_else(|| readable.cluster_found());
+    let is_here = aims_at(resource, &key.namespace) && name.is_none_or(|name| name == key.name);
+    is_here.then(|| (address_of(resource), readable.findings()))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use millrace_proto::v1::{
     DescribeRequest, DescribeResponse, ListRequest, ListResponse, QueueStats, QuotasRequest,
     QuotasResponse, Summary,
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
@@ -203,4 +203,28 @@ async fn a_broker_that_does_not_tell_changes_nothing() {
     assert_eq!(look(&ctx).await, Action::requeue(EVERY));
 
     assert_eq!(ctx.samples.of(&key, "queue/shop/orders"), None);
+}
+
+#[tokio::test]
+async fn queues_with_one_name_in_several_clusters_are_each_compared_with_their_own_status() {
+    let twins = [
+        ("shop", "main", Value::Null),
+        ("shop", "green", json!({ "name": "green" })),
+        ("ops", "main", json!({ "name": "main", "namespace": "ops" })),
+    ];
+    let queues = twins.iter().map(|(namespace, name, cluster_ref)| {
+        let mut twin = queue(&format!("orders-{namespace}-{name}"));
+        twin["spec"] = json!({ "name": "orders", "clusterRef": cluster_ref });
+        twin["status"] = json!({
+            "cluster": name, "verdict": { "evidence": format!("of {namespace}/{name}") },
+        });
+        twin
+    });
+    let (ctx, _listeners) = context(&Api::default(), 1, &queues.collect::<Vec<_>>());
+
+    for (namespace, name, _) in twins {
+        let shown = shown(&ctx, &ClusterKey::new(namespace, name));
+        let evidence = &shown["queue/shop/orders"].verdict.evidence;
+        assert_eq!(evidence, &Some(format!("of {namespace}/{name}")));
+    }
 }
