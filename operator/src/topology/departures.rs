@@ -145,9 +145,14 @@ impl Departures {
         ledger.judge(gone, held, word, now)
     }
 
-    /// Time until the next reconciliation has to follow; `None` if no deletion is pending.
+    /// Time until the next reconciliation has to follow; `None` if no deletion is pending. A time
+    /// that has come counts once: the next reconciliation may find no deletion to judge, or no
+    /// broker to ask.
     pub(crate) fn due(&self, key: &ClusterKey, now: Instant) -> Option<Duration> {
-        let due = self.ledgers().get(key)?.due?;
+        let mut ledgers = self.ledgers();
+        let ledger = ledgers.get_mut(key)?;
+        let due = ledger.due?;
+        ledger.due = (now < due).then_some(due);
         Some(due.saturating_duration_since(now))
     }
 
@@ -335,6 +340,19 @@ mod tests {
             departures.is_lull(&other, &gone(0..second + 1), now)
         };
         assert_eq!((0..20).find(|second| look(*second)), Some(15));
+    }
+
+    #[test]
+    fn a_queue_that_is_made_again_during_the_pause_causes_one_more_reconciliation() {
+        let (departures, start) = (Departures::default(), Instant::now());
+        assert!(!departures.is_lull(&key(), &gone(0..1), start));
+        assert!(departures.is_lull(&key(), &[], start + seconds(1)));
+
+        let due = |after| departures.due(&key(), start + seconds(after));
+
+        assert_eq!(due(1), Some(seconds(2)));
+        assert_eq!(due(3), Some(Duration::ZERO));
+        assert_eq!(due(3), None);
     }
 
     #[test]
