@@ -99,12 +99,16 @@ fn users(ctx: &Context, cluster: &BrokerCluster, key: &ClusterKey) -> Option<BTr
     })
 }
 
-/// The namespaces with resources for a cluster in the namespace of this one.
+/// The namespaces with resources whose reference names this cluster.
 fn homes<K>(resources: &Store<Guarded<K>>, key: &ClusterKey) -> BTreeSet<String>
 where
     K: Declares + Resource<DynamicType = ()> + Clone + 'static,
 {
-    let resources = resources.state_filter(|it| aims_at(it, &key.namespace));
+    let is_for_cluster = |it: &Guarded<K>| {
+        let named = it.0.as_ref().ok().and_then(K::cluster_ref);
+        named.is_some_and(|named| named.name == key.name) && aims_at(it, &key.namespace)
+    };
+    let resources = resources.state_filter(is_for_cluster);
     resources.iter().filter_map(|it| it.namespace()).collect()
 }
 
@@ -210,5 +214,20 @@ mod tests {
         assert_eq!(written(amqp).await, ["full", "new", "outdated"]);
         let mqtt = json!({ "mqtt": { "port": 1883 } });
         assert_eq!(written(mqtt).await, ["full", "new", "outdated"]);
+    }
+
+    #[tokio::test]
+    async fn a_queue_makes_its_namespace_a_user_only_of_the_cluster_that_it_names() {
+        let queues = [("billing", "blue"), ("search", "green")].map(|(home, cluster)| {
+            let mut queue = fakes::queue("orders");
+            queue["metadata"]["namespace"] = json!(home);
+            queue["spec"] = json!({ "clusterRef": { "namespace": "infra", "name": cluster } });
+            queue
+        });
+        let (ctx, _listeners) = fakes::context(&fakes::Api::default(), 1, &queues);
+
+        let users = homes(&ctx.stores.queues, &ClusterKey::new("infra", "blue"));
+
+        assert_eq!(Vec::from_iter(users), ["billing"]);
     }
 }
