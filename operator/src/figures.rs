@@ -132,25 +132,38 @@ pub(crate) async fn reconcile(
 }
 
 /// The findings in the status of a cluster's resources, by address. A resource of another cluster
-/// can have the same address.
+/// can have the same address. So can one that no cluster has taken, or a duplicate: among these,
+/// the resource counts that the brokers have made the queue or topic from.
 fn shown(ctx: &Context, key: &ClusterKey) -> BTreeMap<String, Findings> {
     let queues = ctx.stores.queues.state();
     let topics = ctx.stores.topics.state();
     let queues = queues.iter().filter_map(|queue| findings_of(queue, key));
     let topics = topics.iter().filter_map(|topic| findings_of(topic, key));
-    queues.chain(topics).collect()
+    let report = ctx.reports.of(key);
+    let answer = report.as_deref().and_then(|report| report.answer());
+    let mut shown = BTreeMap::new();
+    for (address, uid, findings) in queues.chain(topics) {
+        let held = answer.and_then(|answer| answer.objects.get(&address));
+        if held.is_some_and(|held| held.uid == uid) || !shown.contains_key(&address) {
+            shown.insert(address, findings);
+        }
+    }
+    shown
 }
 
-/// Address and findings of a resource; `None` if it belongs to another cluster.
+/// Address, uid and findings of a resource; `None` if it belongs to another cluster.
 fn findings_of<K: HasStanding>(
     resource: &Guarded<K>,
     key: &ClusterKey,
-) -> Option<(String, Findings)> {
+) -> Option<(String, String, Findings)> {
     let readable = resource.0.as_ref().ok()?;
     let named = readable.cluster_ref().map(|named| named.name.as_str());
     let name = named.or_else(|| readable.cluster_found());
     let is_here = aims_at(resource, &key.namespace) && name.is_none_or(|name| name == key.name);
-    is_here.then(|| (address_of(resource), readable.findings()))
+    is_here.then(|| {
+        let uid = readable.meta().uid.clone().unwrap_or_default();
+        (address_of(resource), uid, readable.findings())
+    })
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status};
 use super::*;
 use crate::bells::Listeners;
 use crate::fakes::{Api, context, queue};
-use crate::topology::report::{BrokerContact, BrokerTopology, Report};
+use crate::topology::report::{BrokerContact, BrokerTopology, ObjectOnBroker, Report};
 
 const QUEUES: &str = "/apis/millrace.dev/v1alpha1/namespaces/shop/queues";
 
@@ -227,4 +227,39 @@ async fn queues_with_one_name_in_several_clusters_are_each_compared_with_their_o
         let evidence = &shown["queue/shop/orders"].verdict.evidence;
         assert_eq!(evidence, &Some(format!("of {namespace}/{name}")));
     }
+}
+
+#[tokio::test]
+async fn a_queue_that_no_cluster_has_taken_does_not_stand_in_for_one_of_the_same_name() {
+    // Many, because the cache has no fixed order.
+    let mut queues: Vec<Value> = (0..200).map(|n| queue(&format!("orders-{n}"))).collect();
+    for twin in &mut queues {
+        twin["spec"] = json!({ "name": "orders" });
+    }
+    queues[0]["spec"]["clusterRef"] = json!({ "name": "main" });
+    queues[0]["status"] = json!({ "cluster": "main", "verdict": { "evidence": "its own" } });
+    let (ctx, _listeners) = context(&Api::default(), 1, &queues);
+    let held = ObjectOnBroker {
+        uid: "uid-orders-0".to_owned(),
+        generation: 1,
+        applied: true,
+        orphaned: false,
+        expires_at: None,
+        problems: Vec::new(),
+        adopted: false,
+    };
+    let report = Report {
+        broker: BrokerContact::Answered(BrokerTopology {
+            objects: [("queue/shop/orders".to_owned(), held)].into(),
+            ..BrokerTopology::default()
+        }),
+        ..Report::unavailable("", String::new())
+    };
+    let key = ClusterKey::new("shop", "main");
+    ctx.reports.put(key.clone(), Arc::new(report));
+
+    let shown = shown(&ctx, &key);
+
+    let evidence = &shown["queue/shop/orders"].verdict.evidence;
+    assert_eq!(evidence.as_deref(), Some("its own"));
 }
