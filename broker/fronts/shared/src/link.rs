@@ -184,6 +184,13 @@ impl Link {
         self.account()?.buffered.charge(bytes)
     }
 
+    /// True if this connection is not read, because its client has not logged in and others have
+    /// filled the share for such clients. It is closed after some seconds of that.
+    #[must_use]
+    pub fn waits_for_unauthenticated_memory(&self) -> bool {
+        self.is_unauthenticated() && self.account().is_some_and(|it| it.buffered.is_shut_out())
+    }
+
     /// The replies that this client has not read; `None` at a port that is not for clients.
     #[must_use]
     pub fn unread(&self) -> Option<&Arc<Unread>> {

@@ -23,7 +23,7 @@ use crate::login;
 use crate::names::{QueueName, encode, name_of};
 use crate::request::Body;
 use crate::server::{Front, Origin};
-use crate::signature::{Presigned, Signature};
+use crate::signature::{Payload, Presigned, Signature};
 
 /// How long a request waits for the leader of its queue. SDKs try only three times, which may all
 /// be before the end of an election. Together with the longest poll, this is less than the 30 s
@@ -104,7 +104,7 @@ async fn run(
         let answer = login::answer(&front, &origin, input.read()?).await?;
         return Ok((action, answer.into()));
     }
-    let call = Call::new(front, origin, &head, &body).await?;
+    let call = Call::new(front, origin, &head, request.payload()).await?;
     request.count(&call.link).await?;
     let body = match head.uri.query().filter(|_| head.method == Method::GET) {
         Some(query) => Bytes::copy_from_slice(query.as_bytes()),
@@ -121,7 +121,7 @@ impl Call {
         front: Front,
         origin: Origin,
         head: &request::Parts,
-        body: &[u8],
+        body: Payload<'_>,
     ) -> Result<Self, Fault> {
         let presigned = Presigned::of(&head.uri);
         let signature = Signature::of(&head.headers).or_else(|| presigned.as_ref()?.signature());

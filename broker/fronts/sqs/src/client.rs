@@ -9,7 +9,7 @@ use millrace_cluster::{Caller, Mode, QueueSearch, SigningSecret};
 use crate::fault::{Fault, Shape};
 use crate::login;
 use crate::server::{Front, Origin};
-use crate::signature::Signature;
+use crate::signature::{Payload, Signature};
 
 /// The client that sends a request.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl Client {
     pub(crate) async fn of(
         front: &Front,
         origin: &Origin,
-        request: (&request::Parts, &[u8]),
+        request: (&request::Parts, Payload<'_>),
         signature: Option<&Signature<'_>>,
     ) -> Result<Self, Fault> {
         let mode = front.cluster.access().mode();
@@ -92,7 +92,7 @@ impl Client {
         front: &Front,
         origin: &Origin,
         token: &str,
-        request: (&request::Parts, &[u8]),
+        request: (&request::Parts, Payload<'_>),
         signature: Option<&Signature<'_>>,
     ) -> Result<Self, Fault> {
         let signature = signature.ok_or_else(unsigned)?;
@@ -108,7 +108,7 @@ impl Client {
     async fn of_key(
         front: &Front,
         origin: &Origin,
-        request: (&request::Parts, &[u8]),
+        request: (&request::Parts, Payload<'_>),
         signature: Option<&Signature<'_>>,
     ) -> Result<Self, Fault> {
         let signature = signature.ok_or_else(unsigned)?;

@@ -26,6 +26,14 @@ const DATE: &str = "x-amz-date";
 /// Upper bound for the difference between the clocks of client and broker.
 const SKEW_MAX: Duration = Duration::from_secs(15 * 60);
 
+/// The body of a request, as far as a signature needs it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Payload<'a> {
+    Bytes(&'a [u8]),
+    /// The SHA-256 of a body that was not kept.
+    Hash([u8; 32]),
+}
+
 /// The signature of a request, from its `Authorization` header or its URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Signature<'a> {
@@ -81,7 +89,7 @@ impl<'a> Signature<'a> {
     pub(crate) fn verify(
         &self,
         secret: &str,
-        request: (&request::Parts, &[u8]),
+        request: (&request::Parts, Payload<'_>),
         now: SystemTime,
     ) -> Result<(), Fault> {
         let key = mac(format!("AWS4{secret}").as_bytes(), self.date.as_bytes());
@@ -96,7 +104,7 @@ impl<'a> Signature<'a> {
     pub(crate) fn verify_by_day(
         &self,
         days: &[DayKey],
-        (head, body): (&request::Parts, &[u8]),
+        (head, body): (&request::Parts, Payload<'_>),
         now: SystemTime,
     ) -> Result<(), Fault> {
         let wrong = |text: &str| Err(Fault::new(Shape::SignatureDoesNotMatch, text));
@@ -154,7 +162,7 @@ impl<'a> Signature<'a> {
     }
 
     /// The canonical request, which is what client and broker sign.
-    fn canonical(&self, head: &request::Parts, body: &[u8]) -> String {
+    fn canonical(&self, head: &request::Parts, body: Payload<'_>) -> String {
         let path = escape(head.uri.path());
         let fields = presigned::fields(&head.uri).filter(|(name, _)| name != presigned::SIGNATURE);
         let mut query: Vec<_> = fields
@@ -172,7 +180,10 @@ impl<'a> Signature<'a> {
             let values: Vec<String> = values.collect();
             text.push_str(&format!("{name}:{}\n", values.join(",")));
         }
-        let body = hex(&Sha256::digest(body));
+        let body = match body {
+            Payload::Bytes(bytes) => hex(&Sha256::digest(bytes)),
+            Payload::Hash(hash) => hex(&hash),
+        };
         text.push_str(&format!("\n{}\n{body}", self.signed));
         text
     }

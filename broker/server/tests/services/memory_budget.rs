@@ -1,17 +1,21 @@
 //! Tests that all fronts keep to one memory budget, in which clients without a login have a small
 //! share of their own.
 
+use std::time::SystemTime;
+
 use futures::future::join_all;
+use hmac::{Hmac, Mac as _};
 use millrace_proto::v1;
 use serde_json::json;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use sha2::{Digest as _, Sha256};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tonic::Code;
 
 use crate::access::using;
 use crate::listeners::{USERS, dropped, metric, with_plain_lines};
 use crate::other_protocol::Client;
-use crate::sqs::{ORDERS, call, listening};
+use crate::sqs::{ORDERS, call, json_head, listening};
 use crate::strangers::HTTP_2;
 use crate::support::*;
 
@@ -202,4 +206,80 @@ async fn clients_without_a_login_that_fill_their_share_delay_no_known_client_and
             && taken(&node, "unauthenticated").await == 0.0
     })
     .await;
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes
+        .iter()
+        .fold(String::new(), |text, byte| format!("{text}{byte:02x}"))
+}
+
+/// A `SendMessage` that is signed with the access key `ann-key` and this secret.
+fn signed_send(secret: &str, body: &str) -> String {
+    let now = prost_types::Timestamp::from(SystemTime::now()).to_string();
+    let time = format!("{}Z", now[..19].replace(['-', ':'], ""));
+    let scope = format!("{}/here/sqs/aws4_request", &time[..8]);
+    let hash = |text: &str| hex(&Sha256::digest(text));
+    let headers = format!("host:x\nx-amz-date:{time}\n\nhost;x-amz-date");
+    let canonical = hash(&format!("POST\n/\n\n{headers}\n{}", hash(body)));
+    let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{canonical}");
+    let parts = scope.split('/').chain([text.as_str()]);
+    let signature = parts.fold(format!("AWS4{secret}").into_bytes(), |key, part| {
+        let mac = Hmac::<Sha256>::new_from_slice(&key).unwrap();
+        mac.chain_update(part).finalize().into_bytes().to_vec()
+    });
+    format!(
+        "{}\r\nhost: x\r\nx-amz-date: {time}\r\ncontent-length: {}\r\n\
+         authorization: AWS4-HMAC-SHA256 Credential=ann-key/{scope}, \
+         SignedHeaders=host;x-amz-date, Signature={}\r\n\r\n{body}",
+        json_head("SendMessage"),
+        body.len(),
+        hex(&signature),
+    )
+}
+
+/// Sends a request, and returns the body of its answer. The connection stays open.
+async fn exchange(socket: &mut BufReader<TcpStream>, request: &str) -> String {
+    within(socket.write_all(request.as_bytes())).await.unwrap();
+    let mut length = 0;
+    loop {
+        let mut line = String::new();
+        assert!(within(socket.read_line(&mut line)).await.unwrap() > 0);
+        if let Some(value) = line.strip_prefix("content-length:") {
+            length = value.trim().parse().unwrap();
+        } else if line == "\r\n" {
+            break;
+        }
+    }
+    let mut body = vec![0; length];
+    within(socket.read_exact(&mut body)).await.unwrap();
+    String::from_utf8(body).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_first_request_of_sqs_logs_in_although_strangers_fill_their_share() {
+    let node = node().await;
+    node.has_every_feature().await;
+    let users = "users: [{name: ann, accessKey: {id: ann-key, secret: of-ann}}]\nmanagers: [ann]";
+    using(&node, users);
+    let body = json!({ "QueueUrl": ORDERS, "MessageBody": "x".repeat(200_000) }).to_string();
+    let (right, wrong) = (signed_send("of-ann", &body), signed_send("guessed", &body));
+    let address = node.running().addresses().listeners["sqs"];
+    let mut ann = BufReader::new(TcpStream::connect(address).await.unwrap());
+    let mut other = BufReader::new(TcpStream::connect(address).await.unwrap());
+    let mut stranger = Client::of(&node).await;
+    stranger.say("BLOB 8000000").await;
+    let blob = vec![0; 3 << 20];
+    within(stranger.commands.write_all(&blob)).await.unwrap();
+    eventually("the share is full", || async {
+        taken(&node, "unauthenticated").await > 2.5 * MIB
+    })
+    .await;
+
+    let (first, guessed) = tokio::join!(exchange(&mut ann, &right), exchange(&mut other, &wrong));
+    let second = exchange(&mut ann, &right).await;
+
+    assert!(guessed.contains("SignatureDoesNotMatch"), "{guessed}");
+    assert!(first.contains("has logged in now"), "{first}");
+    assert!(second.contains("MessageId"), "{second}");
 }

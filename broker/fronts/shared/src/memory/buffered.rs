@@ -23,7 +23,7 @@ const ALLOWANCE_BYTES: u64 = 128 << 10;
 const UNAUTHENTICATED_ALLOWANCE_BYTES: u64 = 32 << 10;
 /// Interval at which a connection above its allowance looks at the share again.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Time for which a client without a login may hold a part of a full share.
+/// Time for which a client without a login may hold a part of a full share, or wait for one.
 const UNAUTHENTICATED_HOLD_MAX: Duration = Duration::from_secs(5);
 /// Time that a multiplexed connection without a login waits for a full share. Its calls show their
 /// credentials before their bodies, so it has had its chance by then.
@@ -64,7 +64,7 @@ pub(crate) struct Throttle {
     waiting_since: Option<Instant>,
 }
 
-/// A client without a login has held memory for too long that others wait for.
+/// A client without a login has held memory for too long while its share is full.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Evicted;
 
@@ -117,6 +117,14 @@ impl Buffered {
     pub(crate) fn is_crowding(&self) -> bool {
         let limit = self.transport.share().limit();
         self.bytes.load(Relaxed) > ALLOWANCE_BYTES && self.transport.of_others() > limit / 2
+    }
+
+    /// True if this connection is above the allowance before a login, and others have filled the
+    /// share for that.
+    pub(crate) fn is_shut_out(&self) -> bool {
+        let limit = self.unauthenticated.share().limit();
+        self.bytes.load(Relaxed) > UNAUTHENTICATED_ALLOWANCE_BYTES
+            && self.unauthenticated.of_others() > limit
     }
 
     /// Forgets the bytes that no stream can hold any more: the framing of a multiplexed connection,
@@ -192,14 +200,15 @@ impl Throttle {
         }
         if is_admitted || !is_unauthenticated {
             self.waiting_since = None;
-        } else if buffered.stream_bytes_max.get().is_some()
-            && self
-                .waiting_since
-                .get_or_insert_with(Instant::now)
-                .elapsed()
-                >= MULTIPLEXED_WAIT_MAX
-        {
-            return Poll::Ready(Err(Evicted));
+        } else {
+            let wait_max = match buffered.stream_bytes_max.get() {
+                Some(_) => MULTIPLEXED_WAIT_MAX,
+                None => UNAUTHENTICATED_HOLD_MAX,
+            };
+            let since = *self.waiting_since.get_or_insert_with(Instant::now);
+            if since.elapsed() >= wait_max {
+                return Poll::Ready(Err(Evicted));
+            }
         }
         match is_admitted {
             true => Poll::Ready(Ok(())),
@@ -312,6 +321,17 @@ mod tests {
         assert!(hog.read(), "nobody lacks memory");
         hog.buffered.add(3 << 20);
         assert_eq!(hog.admission(), Poll::Ready(Err(Evicted)));
+    }
+
+    #[tokio::test]
+    async fn a_client_without_a_login_waits_for_a_full_share_only_for_a_while() {
+        let budget = budget();
+        let (mut hog, mut late) = (Client::unknown(&budget), Client::unknown(&budget));
+        assert!((0..48).all(|_| hog.read()));
+        assert!(late.read() && !late.read());
+        assert!(late.buffered.is_shut_out() && !hog.buffered.is_shut_out());
+        late.throttle.waiting_since = Some(Instant::now() - UNAUTHENTICATED_HOLD_MAX);
+        assert_eq!(late.admission(), Poll::Ready(Err(Evicted)));
     }
 
     #[tokio::test]

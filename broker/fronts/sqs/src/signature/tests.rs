@@ -62,7 +62,7 @@ fn head(path: &str, headers: &[(&str, &str)]) -> request::Parts {
 fn verify(head: &request::Parts, body: &str, secret: &str, at: &str) -> Result<(), Shape> {
     let signature = Signature::of(&head.headers).unwrap();
     let now = instant(at).unwrap();
-    let verified = signature.verify(secret, (head, body.as_bytes()), now);
+    let verified = signature.verify(secret, (head, Payload::Bytes(body.as_bytes())), now);
     verified.map_err(|fault| fault.shape)
 }
 
@@ -154,7 +154,9 @@ fn the_key_of_a_day_verifies_the_signatures_of_that_day_only() {
         }
     };
     let now = instant("20261221T130000Z").unwrap();
-    let verify = |days: &[DayKey]| signature.verify_by_day(days, (&signed, body.as_bytes()), now);
+    let verify = |days: &[DayKey]| {
+        signature.verify_by_day(days, (&signed, Payload::Bytes(body.as_bytes())), now)
+    };
 
     verify(&[day("newer", "20261221"), day(SECRET, "20261221")]).unwrap();
     verify(&[day("newer", "20261221")]).unwrap_err();
@@ -177,7 +179,7 @@ fn a_presigned_url_is_valid_as_it_is_and_until_it_expires() {
         let presigned = Presigned::of(&head.uri).unwrap();
         let signature = presigned.signature().unwrap();
         assert_eq!(signature.token, Some("to/ken"));
-        let verified = signature.verify(SECRET, (&head, b""), instant(at).unwrap());
+        let verified = signature.verify(SECRET, (&head, Payload::Bytes(b"")), instant(at).unwrap());
         verified.map_err(|fault| fault.shape)
     };
     let last = "20261221T135715Z";
