@@ -7,7 +7,7 @@ use millrace_client::{Client, Code, Error};
 use millrace_types::Address;
 use tokio::time::{Instant, sleep};
 
-use crate::exit::Failure;
+use crate::exit::{Failure, connection_hint};
 use crate::target::Target;
 use crate::tell;
 
@@ -40,8 +40,9 @@ impl<'a> Patience<'a> {
         if !self.told {
             self.told = true;
             let (server, reason, timeout) = (self.client.url(), &error.message, self.timeout);
+            let hint = connection_hint(server, reason);
             tell::line(format_args!(
-                "waiting up to {timeout:?} for {server}: {reason}"
+                "waiting up to {timeout:?} for {server}: {reason}{hint}"
             ));
         }
         sleep(PAUSE).await;

@@ -111,11 +111,7 @@ impl Failure {
     pub fn call(doing: impl Display, server: &str, error: &Error) -> Self {
         if error.is_unreachable() {
             let message = &error.message;
-            // The client's error says what is missing. Add the option that provides it.
-            let hint = match message.contains("TLS authorities") {
-                true => "; --tls-authorities FILE names them",
-                false => "",
-            };
+            let hint = connection_hint(server, message);
             return Self {
                 code: UNREACHABLE,
                 text: format!("{doing}: {server} cannot be reached: {message}{hint}"),
@@ -162,6 +158,20 @@ impl Failure {
     }
 }
 
+/// What the user can change after a connection to `server` has failed with `message`, or nothing.
+pub(crate) fn connection_hint(server: &str, message: &str) -> &'static str {
+    // A port that requires TLS accepts the connection and closes it. The transport then reports one
+    // of these texts, depending on whether it has sent the request.
+    let was_closed = matches!(message, "transport error" | "operation was canceled");
+    if message.contains("TLS authorities") {
+        "; --tls-authorities FILE names them"
+    } else if was_closed && server.contains("http://") {
+        "; the connection was closed: if the port requires TLS, use https://"
+    } else {
+        ""
+    }
+}
+
 /// The likely cause of an error without a text: another program, or another port of the broker, has
 /// answered.
 fn hint(code: Code) -> &'static str {
@@ -177,5 +187,28 @@ fn hint(code: Code) -> &'static str {
 impl Display for Failure {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn https_is_suggested_only_for_a_closed_connection_without_tls() {
+        let refused = "nobody answers: Connection refused (os error 111)";
+        for (server, message, is_suggested) in [
+            ("http://broker", "transport error", true),
+            ("http://broker", "operation was canceled", true),
+            ("https://broker", "transport error", false),
+            ("http://broker", refused, false),
+        ] {
+            let hint = connection_hint(server, message);
+            assert_eq!(
+                hint.contains("https://"),
+                is_suggested,
+                "{server}: {message}"
+            );
+        }
     }
 }

@@ -33,6 +33,22 @@ fn a_certificate_that_is_not_trusted_is_named_with_the_way_out() {
 }
 
 #[test]
+fn http_at_a_port_that_requires_tls_is_told_to_use_https() {
+    let mut node = Node::new(TOPOLOGY);
+    let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let (certificate, key) = (node.path("own.pem"), node.path("own"));
+    std::fs::write(&certificate, made.cert.pem()).unwrap();
+    std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
+    node.disk.set(["--tls-certificate", &certificate]);
+    node.disk.set(["--tls-key", &key]);
+    node.disk.set(["--grpc-tls", "required"]);
+    node.start();
+
+    let mut list = millrace(&["list", "--server", &node.server()]);
+    refused(&mut list, 3, &["requires TLS", "https://"]);
+}
+
+#[test]
 fn a_verb_at_the_wrong_port_is_told_the_right_one() {
     let node = Node::serving(TOPOLOGY);
     let control = format!("http://{}", node.broker().addresses().control);
