@@ -6,8 +6,11 @@
 //! An input that violates a promise is minimised and always added.
 
 use std::fs;
+use std::num::NonZero;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread;
 
 use anyhow::{Context as _, Result, bail, ensure};
 
@@ -94,21 +97,35 @@ pub(crate) fn run(house: &House, options: &Options) -> Result<()> {
     }
 }
 
-/// Runs every target for `seconds`, and counts each as a check. Only an input that violates a
-/// promise is added to the committed corpus.
+/// Runs every target for `seconds`, one on each core at a time, and counts each as a check. Only an
+/// input that violates a promise is added to the committed corpus.
 ///
 /// # Errors
 /// When something does not build.
 pub(crate) fn check_all(house: &House, seconds: u32) -> Result<Tally> {
     let program = build(house)?;
-    let mut tally = Tally::default();
+    let mut places = Vec::new();
     for (target, bytes_max) in targets(&program)? {
-        let place = Place::new(house, target, bytes_max)?;
-        let result = fuzz(house, &program, &place, seconds).and_then(|broken| {
-            ensure!(broken.is_empty(), "broken by {broken:?}");
-            Ok(())
+        places.push(Place::new(house, target, bytes_max)?);
+    }
+    let check = |place: &Place| -> Result<()> {
+        let broken = fuzz(house, &program, place, seconds)?;
+        ensure!(broken.is_empty(), "broken by {broken:?}");
+        Ok(())
+    };
+    let cores = thread::available_parallelism().map_or(1, NonZero::get);
+    let mut tally = Tally::default();
+    for together in places.chunks(cores) {
+        thread::scope(|scope| {
+            let mut runs = Vec::new();
+            for place in together {
+                runs.push((place, scope.spawn(move || check(place))));
+            }
+            for (place, run) in runs {
+                let result = run.join().unwrap_or_else(|panic| resume_unwind(panic));
+                tally += Tally::check(&place.target, result);
+            }
         });
-        tally += Tally::check(&place.target, result);
     }
     Ok(tally)
 }
