@@ -137,6 +137,7 @@
 
 - name: lone-broker-stopped
   about: A lone broker stands still for 20 s. Clients go on soon after that, with the messages in hand.
+  mostlyWaits: true
   steps:
   - work: {address: queue/default/work, concurrency: 4}
   - publish: {address: queue/default/work, messages: 500, perSecond: 100}
@@ -186,6 +187,7 @@
 
 - name: deadly-message
   about: A message that kills each process that takes it becomes a dead letter, and the others are handled.
+  mostlyWaits: true
   steps:
   - work: {address: queue/default/work, revive: true}
   - publish: {driver: two, address: queue/default/work, messages: 1, actions: [Kill]}

@@ -1,10 +1,11 @@
 //! Runs the conformance suite for clients and prints a table: `cargo xtask clients`.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Parser, ValueEnum as _};
-use millrace_cluster_tests::conformance::language::Language;
+use millrace_cluster_tests::conformance::language::{Language, Program};
 use millrace_cluster_tests::conformance::scenario::{self, Scenario};
 use millrace_cluster_tests::conformance::{self, ScenarioResult};
 
@@ -65,7 +66,27 @@ async fn main() -> Result<ExitCode> {
     Ok(ExitCode::from(u8::from(failed > 0)))
 }
 
-/// Runs all scenarios for one client.
+/// Runs scenarios one after the other, and prints failures at once. Returns the results by the
+/// index of their scenario.
+async fn in_turn(
+    language: Language,
+    program: &Program,
+    scenarios: Vec<(usize, &Scenario)>,
+) -> BTreeMap<usize, ScenarioResult> {
+    let mut results = BTreeMap::new();
+    for (place, scenario) in scenarios {
+        let result = conformance::run(scenario, language, program).await;
+        if let ScenarioResult::Failed(error) = &result {
+            let name = &scenario.name;
+            println!("FAILED {language} {name}: {error:#}");
+            println!("again: cargo xtask clients --language {language} --scenario {name}");
+        }
+        results.insert(place, result);
+    }
+    results
+}
+
+/// Runs all scenarios for one client. Those that mostly wait run beside the others.
 async fn column(
     language: Language,
     scenarios: &[Scenario],
@@ -73,17 +94,22 @@ async fn column(
     totals: &mut Totals,
 ) -> Result<Column> {
     let program = language.program().await?;
+    let all = scenarios.iter().enumerate();
+    let (waiting, busy): (Vec<_>, Vec<_>) = all.partition(|(_, one)| one.mostly_waits);
+    let (mut results, beside) = tokio::join!(
+        in_turn(language, &program, busy),
+        in_turn(language, &program, waiting),
+    );
+    results.extend(beside);
     let mut cells = Vec::new();
-    for scenario in scenarios {
+    for (scenario, result) in scenarios.iter().zip(results.into_values()) {
         let name = &scenario.name;
-        let cell = match conformance::run(scenario, language, &program).await {
+        let cell = match result {
             ScenarioResult::Passed(took) => {
                 totals.passed += 1;
                 format!("{:.1} s", took.as_secs_f32())
             }
-            ScenarioResult::Failed(error) => {
-                println!("FAILED {language} {name}: {error:#}");
-                println!("again: cargo xtask clients --language {language} --scenario {name}");
+            ScenarioResult::Failed(_) => {
                 totals.failed += 1;
                 "FAILED".to_owned()
             }

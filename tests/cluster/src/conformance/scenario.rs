@@ -35,6 +35,9 @@ pub struct Scenario {
     /// Clients with which the scenario runs on each change of the repository.
     #[serde(default)]
     pub every_change: Vec<Language>,
+    /// Whether it spends nearly all its time waiting, and so can run beside the other scenarios.
+    #[serde(default)]
+    pub mostly_waits: bool,
     /// Clients that cannot run it, each with the reason.
     #[serde(default)]
     pub except: BTreeMap<Language, String>,
