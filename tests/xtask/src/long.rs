@@ -26,8 +26,10 @@ pub(crate) enum Area {
     KubeMain,
     /// Kubernetes: pods and machines that fail, upgrades, drains and scaling, under load
     KubeFaults,
-    /// Kubernetes: an operator that crashes, deletions while it is away, 200 clusters
+    /// Kubernetes: deletions while the operator is away, and 200 clusters
     KubeOperator,
+    /// Kubernetes: an operator that crashes, is refused or gets no answer at each of its writes
+    KubeCrash,
     /// Kubernetes: volumes that are full, grow, or come back from a copy
     KubeStorage,
     /// Kubernetes: backups to MinIO, and the restore of a deleted namespace
@@ -89,7 +91,8 @@ impl Area {
         match self {
             Self::KubeMain => kube_suites(house, report, &["main"]),
             Self::KubeFaults => kube_suites(house, report, &["replicas", "lifecycle"]),
-            Self::KubeOperator => kube_suites(house, report, &["deletion", "crash", "scale"]),
+            Self::KubeOperator => kube_suites(house, report, &["deletion", "scale"]),
+            Self::KubeCrash => kube_suites(house, report, &["crash"]),
             Self::KubeStorage => kube_suites(house, report, &["storage", "restore"]),
             Self::KubeBackup => kube_backup(house, report),
             Self::KubeInstall => {
