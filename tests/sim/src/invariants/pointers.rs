@@ -1,8 +1,9 @@
 //! The positions of a shard have a fixed order: the checkpoint covers only applied entries, only
 //! committed and synced entries are applied, and no position is beyond the end of the log.
 //! Checkpoint, applied position and term never move backwards, even after a crash, because they
-//! were synced. In a cluster, there are two exceptions: a replica that has just started may not
-//! know yet which entries are committed, and applies them again; and a new replica in the place of
+//! were synced. In a cluster, there are three exceptions: a replica that has just started may not
+//! know yet which entries are committed, and applies them again; it may have lost a term that it
+//! had only heard of, since its vote still waited for the disk; and a new replica in the place of
 //! an old one starts from the beginning.
 
 use std::collections::BTreeMap;
@@ -26,7 +27,7 @@ impl Invariant for Pointers {
     fn check(&mut self, facts: &Facts, event: &Event) -> Result<(), String> {
         if let (Event::Stopped { node, .. }, true) = (event, facts.is_cluster) {
             let replicas = self.last.iter_mut().filter(|((at, _), _)| at == node);
-            replicas.for_each(|(_, (_, figures))| figures.applied = 0);
+            replicas.for_each(|(_, (_, figures))| (figures.applied, figures.term) = (0, 0));
         }
         let Event::Figures {
             node,
