@@ -1,5 +1,8 @@
 //! Runs a few seeds as part of the normal tests. Longer runs use `cargo xtask sim`.
 
+use std::num::NonZero;
+use std::thread;
+
 use millrace_sim::campaign;
 use millrace_sim::plan::{FIRST_BACKUP_SEED, generate};
 
@@ -13,10 +16,17 @@ fn failed() -> impl Iterator<Item = u64> {
 
 #[test]
 fn a_seed_that_once_failed_does_not_fail_again() {
-    for seed in failed() {
-        let report = campaign::one(seed, false);
-        assert_eq!(report.violation, None, "cargo xtask sim --seed {seed}");
-    }
+    let jobs = thread::available_parallelism().map_or(1, NonZero::get);
+    thread::scope(|scope| {
+        for job in 0..jobs {
+            scope.spawn(move || {
+                for seed in failed().skip(job).step_by(jobs) {
+                    let report = campaign::one(seed, false);
+                    assert_eq!(report.violation, None, "cargo xtask sim --seed {seed}");
+                }
+            });
+        }
+    });
 }
 
 #[test]
