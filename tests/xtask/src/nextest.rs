@@ -53,17 +53,18 @@ pub(crate) enum Group {
     Crates,
 }
 
-/// A test belongs to the first group whose filter selects it, so that none is forgotten.
+/// A test belongs to the first group whose filter selects it, so that none is forgotten. The rolling
+/// restart is the longest scenario: for every front but gRPC it is in the group of its other clients.
 const GROUPS: &[(Group, &str)] = &[
     (Group::Simulator, "package(millrace-sim)"),
     (Group::Released, "binary(suite) & test(/^released::/)"),
     (
         Group::SqsClients,
-        "binary(suite) & test(/^sqs_clients::|^sqs::a_pod_logs_in_/)",
+        "binary(suite) & test(/^sqs_clients::|^sqs::a_pod_logs_in_|^fronts::sqs::a_rolling_/)",
     ),
     (
         Group::KafkaClients,
-        "binary(suite) & test(/^kafka_clients::/)",
+        "binary(suite) & test(/^kafka_clients::|^fronts::kafka::a_rolling_/)",
     ),
     (Group::Page, "binary(suite) & test(/^page::long::/)"),
     (
@@ -86,11 +87,11 @@ const GROUPS: &[(Group, &str)] = &[
     ),
     (
         Group::RabbitmqClients,
-        "binary(suite) & test(/^rabbitmq_clients::/)",
+        "binary(suite) & test(/^rabbitmq_clients::|^fronts::amqp::a_rolling_/)",
     ),
     (
         Group::MqttClients,
-        "binary(suite) & test(/^mqtt_clients::|^fronts::mqtt::a_lasting_session_/)",
+        "binary(suite) & test(/^mqtt_clients::|^fronts::mqtt::a_(lasting_session|rolling)_/)",
     ),
     (
         Group::Processes,
@@ -155,8 +156,9 @@ impl Group {
             // These install what they need, or start several unoptimised brokers under load.
             Self::Released | Self::SqsClients | Self::KafkaClients | Self::Benchmarks => 1,
             Self::Page | Self::MqttClients | Self::Backup => 1,
-            // Many of these wait for registries, and none depends on time.
-            Self::Languages => cores + cores / 2,
+            // These leave their core idle for much of the time: they wait for registries, or for
+            // the timers of a broker in their process.
+            Self::Languages | Self::Crates => cores + cores / 2,
             _ => cores,
         }
     }
