@@ -19,6 +19,7 @@ users:
 rights:
 - {users: [ann, bob], verbs: [publish], queues: ['test/*']}
 ";
+const WRONG: &str = "ERR UNAUTHENTICATED: the name or the password is wrong";
 
 async fn node() -> Node {
     let node = Node::with(with_plain_lines).await;
@@ -38,7 +39,6 @@ async fn publish(client: &mut Client) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_login_gives_the_rights_of_its_user_until_the_credential_is_gone() {
     let node = node().await;
-    const WRONG: &str = "ERR UNAUTHENTICATED: the name or the password is wrong";
     for (login, greeting, published) in [
         ("ann of-ann", "OK ann", "OK"),
         ("BOB of-bob", "OK bob", "OK"),
@@ -59,6 +59,31 @@ async fn a_login_gives_the_rights_of_its_user_until_the_credential_is_gone() {
             "{login}: {answer}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_control_token_is_a_password_for_any_name_until_it_is_replaced() {
+    const CONTROL: &str = "OK system:millrace:control";
+    let token = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(token.path(), "control").unwrap();
+    let node = Node::with(|config| {
+        with_plain_lines(config);
+        config.control_token_file = Some(token.path().to_owned());
+    })
+    .await;
+    using(&node, USERS);
+    let mut client = Client::of(&node).await;
+    assert_eq!(ask(&mut client, "LOGIN anything contro").await, WRONG);
+    assert_eq!(ask(&mut client, "LOGIN control wrong").await, WRONG);
+    assert_eq!(ask(&mut client, "LOGIN anything control").await, CONTROL);
+    assert_eq!(ask(&mut client, "LOGIN ann control").await, CONTROL);
+
+    std::fs::write(token.path(), "replacement").unwrap();
+
+    // A token that does not match makes the node read the file at once.
+    let mut client = Client::of(&node).await;
+    assert_eq!(ask(&mut client, "LOGIN ann replacement").await, CONTROL);
+    assert_eq!(ask(&mut client, "LOGIN ann control").await, WRONG);
 }
 
 #[tokio::test(flavor = "multi_thread")]
