@@ -6,6 +6,8 @@ mod queue;
 use std::fmt::Display;
 use std::time::Duration;
 
+use millrace_types::ErrorCode;
+
 use crate::fault::{Code, Fault};
 use crate::wire::{Table, Value};
 
@@ -108,6 +110,7 @@ pub(crate) fn inequivalent(name: &str, object: &str, [received, current]: [&str;
     Fault::precondition(format!(
         "inequivalent arg '{name}' for {object}: received {received} but current is {current}"
     ))
+    .because(ErrorCode::DeclaredDifferently)
 }
 
 pub(crate) fn quoted(value: impl Display) -> String {

@@ -135,6 +135,7 @@ impl Channel {
             Some(Ok(())) => {}
             Some(Err(fault)) if !fault.ends_connection() => {
                 debug!(reason = ?fault.to_string(), "closing an AMQP channel");
+                fault.count(&self.client.link);
                 self.reply(Reply::CloseChannel(&fault));
                 // The client may have sent more before it learns of the fault.
                 while let Some(command) = self.inbox.recv().await {

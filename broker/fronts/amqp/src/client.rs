@@ -164,10 +164,8 @@ impl Client {
         Fault::new(Code::ResourceLocked, text)
     }
 
-    /// Counts and translates the refusal of a call about a queue or exchange. The refusal may name
-    /// another one.
+    /// Translates the refusal of a call about a queue or exchange. It may name another one.
     pub(crate) fn refused(&self, about: &Address, refusal: &Refusal) -> Fault {
-        self.link.count_refusals(refusal.code, 1);
         let detail = |key: &str| refusal.metadata.get(key).map(String::as_str);
         let named: Option<Address> = detail("address").and_then(|text| text.parse().ok());
         let address = named.as_ref().unwrap_or(about);
@@ -185,9 +183,9 @@ impl Client {
                 _ => (Code::PreconditionFailed, format!("{object} in use")),
             },
             ErrorCode::NotEmpty => (Code::PreconditionFailed, format!("{object} not empty")),
-            _ => return general_fault(refusal),
+            _ => return general_fault(refusal).because(refusal.code),
         };
-        Fault::new(code, text)
+        Fault::new(code, text).because(refusal.code)
     }
 }
 
@@ -228,7 +226,7 @@ pub(crate) fn general_fault(refusal: &Refusal) -> Fault {
         | ErrorCode::SessionExpired => Code::ConnectionForced,
         _ => Code::PreconditionFailed,
     };
-    Fault::new(code, refusal.message.clone())
+    Fault::new(code, refusal.message.clone()).because(refusal.code)
 }
 
 fn bad_name(kind: &str, name: &str) -> Fault {

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use millrace_cluster::{Lapse, Login, QueueOwner};
 use millrace_front::{Connection, ListenerSettings};
+use millrace_types::ErrorCode;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -69,7 +70,7 @@ pub(crate) async fn serve(
         let greeting = Greeting {
             front,
             settings,
-            link,
+            link: link.clone(),
             outbox: Arc::clone(&outbox),
             lost: lost.clone(),
         };
@@ -78,6 +79,9 @@ pub(crate) async fn serve(
             Ok(welcome) => converse(welcome, &mut source).await,
             Err(ending) => ending,
         };
+        if let Ending::Failed(fault) = &ending {
+            fault.count(&link);
+        }
         outbox.seal(match &ending {
             Ending::Closed => Some(Reply::CloseOk),
             Ending::Failed(fault) => Some(Reply::Close(fault)),
@@ -210,13 +214,13 @@ async fn update_secret(
     let logged_in = client.cluster.login(client.link.caller(), login).await;
     let logged_in = logged_in.map_err(|refusal| match refusal.code.is_retryable() {
         true => general_fault(&refusal),
-        false => refused(&refusal.message),
+        false => refused(&refusal.message).because(refusal.code),
     })?;
     if logged_in
         .principal
         .is_some_and(|it| it.user() != client.terms.user)
     {
-        return Err(refused("it belongs to another user"));
+        return Err(refused("it belongs to another user").because(ErrorCode::Unauthenticated));
     }
     let caller = patient(logged_in.caller, owner);
     client.publisher.renew(&caller);

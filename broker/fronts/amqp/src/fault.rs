@@ -3,6 +3,9 @@
 
 use std::fmt;
 
+use millrace_front::Link;
+use millrace_types::ErrorCode;
+
 use crate::wire::{Malformed, MethodId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,12 +26,29 @@ pub(crate) enum Code {
     InternalError = 541,
 }
 
+impl Code {
+    /// The reason in metrics, unless a fault has a more exact one.
+    const fn reason(self) -> Option<ErrorCode> {
+        Some(match self {
+            Self::ConnectionForced => return None,
+            Self::AccessRefused => ErrorCode::NotAllowed,
+            Self::NotFound => ErrorCode::NoSuchQueue,
+            Self::ResourceLocked => ErrorCode::InUse,
+            Self::ResourceError => ErrorCode::Overloaded,
+            Self::InternalError => ErrorCode::Internal,
+            _ => ErrorCode::InvalidArgument,
+        })
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
     pub(crate) code: Code,
     text: String,
     /// The method that has failed.
     pub(crate) method: MethodId,
+    /// The reason in metrics; `None` if the fault refuses nothing, or is counted already.
+    reason: Option<ErrorCode>,
 }
 
 impl Fault {
@@ -37,6 +57,7 @@ impl Fault {
             code,
             text: text.into(),
             method: MethodId::default(),
+            reason: code.reason(),
         }
     }
 
@@ -56,6 +77,25 @@ impl Fault {
             self.method = method;
         }
         self
+    }
+
+    /// Sets a more exact reason than that of the code.
+    pub(crate) fn because(mut self, reason: ErrorCode) -> Self {
+        self.reason = Some(reason);
+        self
+    }
+
+    /// Marks a fault that refuses nothing, or whose refusal is counted already.
+    pub(crate) fn uncounted(mut self) -> Self {
+        self.reason = None;
+        self
+    }
+
+    /// Counts the refusal. Called where the client is told of the fault.
+    pub(crate) fn count(&self, link: &Link) {
+        if let Some(reason) = self.reason {
+            link.count_refusals(reason, 1);
+        }
     }
 
     /// True if the whole connection is closed, and not only the channel.

@@ -119,6 +119,11 @@ impl Call {
         topic_error(refusal).code()
     }
 
+    /// Counts a request, or an entry of one, that asks for something that Millrace does not have.
+    pub(crate) fn count_unsupported(&self, text: &str) {
+        self.count(&Refusal::new(ErrorCode::InvalidArgument, text));
+    }
+
     /// Counts and logs a refusal. Most responses have no field for its text.
     pub(crate) fn count(&self, refusal: &Refusal) {
         let (client, reason) = (self.client_id.as_str(), refusal.to_string());

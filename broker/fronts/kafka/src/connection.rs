@@ -14,6 +14,7 @@ use futures::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::StrBytes;
 use millrace_front::{Connection, Link, ListenerSettings, Purpose, Reservation, Services};
+use millrace_types::ErrorCode;
 use tokio::io::{
     AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, ReadHalf, WriteHalf,
 };
@@ -98,7 +99,13 @@ pub(crate) async fn serve(
     };
     let (queue, queued) = mpsc::channel(IN_FLIGHT_MAX as usize);
     // Whatever ends the reading, the requests before it are answered.
-    let reading = async { Ok::<_, io::Error>(requests.read_all(queue).await) };
+    let reading = async {
+        let read = requests.read_all(queue).await;
+        if read.as_ref().is_err_and(is_bad_request) {
+            link.count_refusals(ErrorCode::InvalidArgument, 1);
+        }
+        Ok::<_, io::Error>(read)
+    };
     let (read, ()) = tokio::try_join!(reading, write_all(&mut write, &link, queued))?;
     let linger = async {
         write.shutdown().await?;
@@ -207,7 +214,7 @@ impl Requests {
         let response = match api.handler {
             Handler::ApiVersions => ready(apis::versions(api, id, version)?),
             Handler::SaslHandshake => {
-                let response = self.session.handshake(version, body)?;
+                let response = self.session.handshake(link, version, body)?;
                 ready(frame::encode(id, version, &response)?)
             }
             Handler::SaslAuthenticate => {
@@ -293,6 +300,14 @@ impl Head {
             length,
         }))
     }
+}
+
+/// True if a request is malformed, too large or not served. Only a closed connection refuses it.
+fn is_bad_request(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::InvalidData | io::ErrorKind::Unsupported
+    )
 }
 
 fn ready(response: impl Into<Slices>) -> Response {

@@ -81,6 +81,7 @@ pub(crate) async fn describe_cluster(
     let response = DescribeClusterResponse::default();
     let _include_authorized_operations = body.bool()?;
     if call.version >= 1 && body.i8()? != BROKERS {
+        call.count_unsupported("Millrace has no endpoints of controllers");
         return Ok(response.with_error_code(ResponseError::MismatchedEndpointType.code()));
     }
     let broker = |entry: &BrokerEntry| {
@@ -173,8 +174,9 @@ async fn by_name(call: &Call, name: &str, may_create: bool) -> Result<Layout, Re
                 ErrorCode::NotAllowed | ErrorCode::LimitReached
             ) =>
         {
-            call.count(&refusal);
-            Err(missing)
+            // The client learns that the topic is missing, and the log says why it stays so.
+            let message = refusal.to_string();
+            Err(Refusal { message, ..missing })
         }
         // Another client may have created the topic meanwhile, with other settings.
         Err(refusal) if refusal.code != ErrorCode::DeclaredDifferently => Err(refusal),
@@ -219,6 +221,8 @@ fn refused(call: &Call, name: TopicName, refusal: &Refusal) -> MetadataResponseT
 }
 
 fn unknown_id(call: &Call, id: Uuid) -> MetadataResponseTopic {
+    let text = format!("no topic has the id {id}");
+    call.count(&Refusal::new(ErrorCode::NoSuchTopic, text));
     MetadataResponseTopic::default()
         .with_name((call.version < 12).then(TopicName::default))
         .with_topic_id(id)

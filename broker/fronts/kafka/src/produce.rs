@@ -184,11 +184,14 @@ pub(crate) async fn init_producer_id(
         (None, Ok(bits)) => {
             return Ok(response.with_producer_id(ProducerId((bits >> 1).cast_signed())));
         }
-        (None, Err(_)) => ResponseError::CoordinatorNotAvailable,
+        (None, Err(error)) => {
+            call.count(&Refusal::new(ErrorCode::Internal, error.to_string()));
+            ResponseError::CoordinatorNotAvailable
+        }
         // Clients stop at once after this code.
         (Some(_), _) => {
             let text = "a producer has a transactional id, and this broker has no transactions";
-            call.count(&Refusal::new(ErrorCode::InvalidArgument, text));
+            call.count_unsupported(text);
             ResponseError::TransactionalIdAuthorizationFailed
         }
     };

@@ -106,6 +106,7 @@ impl Session {
     /// Checks that the connection may make requests other than ApiVersions and SASL.
     pub(crate) async fn admit(&mut self, cluster: &Cluster, link: &Link) -> Result<(), Refusal> {
         if !matches!(self.exchange, Exchange::None) {
+            link.count_refusals(ErrorCode::Unauthenticated, 1);
             return Err(unauthenticated("a request came in the middle of a login"));
         }
         if self.identity.is_none() {
@@ -125,6 +126,7 @@ impl Session {
 
     pub(crate) fn handshake(
         &mut self,
+        link: &Link,
         version: i16,
         body: &mut Reader,
     ) -> Result<SaslHandshakeResponse, Malformed> {
@@ -138,6 +140,9 @@ impl Session {
             ),
             _ => (Exchange::Failed, ResponseError::IllegalSaslState.code()),
         };
+        if error != 0 {
+            link.count_refusals(ErrorCode::Unauthenticated, 1);
+        }
         (self.exchange, self.is_bare) = (exchange, version == 0);
         let names = MECHANISMS.iter().map(|it| StrBytes::from_static_str(it.0));
         Ok(SaslHandshakeResponse::default()

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_cluster::Farewell;
-use millrace_front::Connection;
+use millrace_front::{Connection, Link};
 
 use crate::fault::Fault;
 use crate::server::Port;
@@ -56,5 +56,12 @@ pub(crate) fn serve(
         let ending = conversation.run().await;
         Box::pin(conversation.finish(ending)).await;
         Ok(())
+    }
+}
+
+/// Counts the refusal of a fault. Called where the client is told of it.
+fn count_refusal(link: &Link, fault: &Fault) {
+    if let Some(reason) = fault.counts_as {
+        link.count_refusals(reason, 1);
     }
 }

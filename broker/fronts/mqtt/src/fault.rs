@@ -12,22 +12,49 @@ pub(crate) struct Fault {
     pub(crate) reason: ReasonCode,
     /// The Reason String.
     pub(crate) text: String,
+    /// The reason in metrics; `None` if the fault refuses nothing, or is counted already.
+    pub(crate) counts_as: Option<ErrorCode>,
 }
 
 impl Fault {
     pub(crate) fn new(reason: ReasonCode, text: impl Into<String>) -> Self {
         let text = text.into();
-        Self { reason, text }
+        let counts_as = match reason {
+            ReasonCode::AdministrativeAction | ReasonCode::KeepAliveTimeout => None,
+            ReasonCode::BadAuthenticationMethod => Some(ErrorCode::Unauthenticated),
+            ReasonCode::PacketTooLarge => Some(ErrorCode::MessageTooLarge),
+            ReasonCode::ReceiveMaximumExceeded => Some(ErrorCode::LimitReached),
+            _ => Some(ErrorCode::InvalidArgument),
+        };
+        Self {
+            reason,
+            text,
+            counts_as,
+        }
     }
 
     pub(crate) fn protocol(text: &str) -> Self {
         Self::new(ReasonCode::ProtocolError, text)
     }
+
+    /// Marks a fault that refuses nothing, or whose refusal is counted already.
+    pub(crate) fn uncounted(mut self) -> Self {
+        self.counts_as = None;
+        self
+    }
 }
 
 impl From<Refusal> for Fault {
     fn from(refusal: Refusal) -> Self {
-        Self::new(reason_of(&refusal), refusal.message)
+        let is_routine = matches!(
+            refusal.code,
+            ErrorCode::Draining | ErrorCode::SessionTakenOver
+        );
+        Self {
+            reason: reason_of(&refusal),
+            counts_as: (!is_routine).then_some(refusal.code),
+            text: refusal.message,
+        }
     }
 }
 
@@ -49,9 +76,9 @@ impl From<SessionEnd> for Fault {
                 ReasonCode::ServerBusy,
                 "the broker has lost contact with its cluster; connect again",
             ),
-            SessionEnd::Refused(refusal) => return refusal.into(),
+            SessionEnd::Refused(refusal) => return Self::from(refusal).uncounted(),
         };
-        Self::new(reason, text)
+        Self::new(reason, text).uncounted()
     }
 }
 
@@ -123,7 +150,11 @@ pub(crate) fn of_connect(refusal: Refusal) -> Fault {
         }
         (_, reason) => reason,
     };
-    Fault::new(reason, refusal.message)
+    Fault {
+        reason,
+        counts_as: Some(refusal.code),
+        text: refusal.message,
+    }
 }
 
 #[cfg(test)]

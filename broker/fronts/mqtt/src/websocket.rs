@@ -18,6 +18,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use millrace_front::{Connection, Link};
+use millrace_types::ErrorCode;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
 use self::stream::Framing;
@@ -52,11 +53,11 @@ impl Transport {
         // Boxed, so that the tasks of plain connections do not have its size.
         let upgraded = Box::pin(handshake::upgrade(&mut connection, origins)).await;
         connection.link().consumed_all();
-        if let Err(error) = &upgraded
-            && error.kind() == io::ErrorKind::PermissionDenied
-        {
-            let code = millrace_types::ErrorCode::Forbidden;
-            connection.link().count_refusals(code, 1);
+        let link = connection.link();
+        match upgraded.as_ref().map_err(io::Error::kind) {
+            Err(io::ErrorKind::PermissionDenied) => link.count_refusals(ErrorCode::Forbidden, 1),
+            Err(io::ErrorKind::InvalidData) => link.count_refusals(ErrorCode::InvalidArgument, 1),
+            _ => {}
         }
         upgraded.map(|()| Self {
             connection,

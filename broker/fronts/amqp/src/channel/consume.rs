@@ -7,7 +7,7 @@ use millrace_cluster::{
     ANSWER_BYTES_MAX, ConsumerOptions, Credit, FailurePolicy, OpenConsumer, Receive,
     SETTLE_TAGS_MAX, Window,
 };
-use millrace_types::TEXT_BYTES_MAX;
+use millrace_types::{ErrorCode, TEXT_BYTES_MAX};
 use tokio::sync::oneshot;
 
 use super::holder::{Delivery, HolderId, Notice, Order, settlement};
@@ -67,7 +67,7 @@ impl Channel {
         }
         if self.holders.count() >= CONSUMERS_MAX {
             let text = format!("reached maximum ({CONSUMERS_MAX}) of consumers per channel");
-            return Err(Fault::new(Code::NotAllowed, text));
+            return Err(Fault::new(Code::NotAllowed, text).because(ErrorCode::LimitReached));
         }
         let tag = consume.tag.clone();
         let id = match consume.queue.as_str() {
@@ -215,7 +215,7 @@ impl Channel {
             // The client would wait for ever otherwise.
             Some((tag, _)) => {
                 let text = format!("the queue of consumer '{tag}' was deleted");
-                return Err(Fault::new(Code::NotFound, text));
+                return Err(Fault::new(Code::NotFound, text).uncounted());
             }
             None => {}
         }

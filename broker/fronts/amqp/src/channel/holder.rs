@@ -156,7 +156,10 @@ impl Holders {
         if multiple && tag == 0 {
             return Ok(std::mem::take(unacked));
         }
-        let unknown = || Fault::precondition(format!("unknown delivery tag {tag}"));
+        let unknown = || {
+            Fault::precondition(format!("unknown delivery tag {tag}"))
+                .because(ErrorCode::InvalidTag)
+        };
         let named = unacked.remove(&tag).ok_or_else(unknown)?;
         let mut taken = BTreeMap::new();
         if multiple {

@@ -259,6 +259,8 @@ impl Publishes {
                 | ErrorCode::Paused
                 | ErrorCode::LimitReached
         );
+        // Each message counts, also if the channel stays open or is closing already.
+        self.client.link.count_refusals(refusal.code, 1);
         let fault = match outgoing.target.address() {
             Some(address) => self.client.refused(address, refusal),
             None => general_fault(refusal),
@@ -271,9 +273,10 @@ impl Publishes {
             }
             PublishMode::Unconfirmed if is_dropped => Ok(()),
             PublishMode::Transactions if is_dropped => {
-                Err(Fault::precondition("partial tx completion").of(MethodId(90, 20)))
+                let partial = Fault::precondition("partial tx completion");
+                Err(partial.of(MethodId(90, 20)).uncounted())
             }
-            _ => Err(fault),
+            _ => Err(fault.uncounted()),
         }
     }
 

@@ -70,7 +70,7 @@ impl Channel {
             if found.is_ok_and(|found| found.address != queue) {
                 let object = self.client.describe(&queue);
                 let text = format!("Cannot delete protected {object}: it goes with its queue");
-                return Err(Fault::new(Code::ResourceLocked, text));
+                return Err(Fault::new(Code::ResourceLocked, text).because(ErrorCode::NotAllowed));
             }
         }
         let (client, caller) = (&self.client, self.client.caller());
@@ -84,7 +84,7 @@ impl Channel {
         };
         if delete.if_unused && counts.consumers > 0 {
             let text = format!("{} in use", client.describe(&queue));
-            return Err(Fault::precondition(text));
+            return Err(Fault::precondition(text).because(ErrorCode::InUse));
         }
         let deletion = match delete.if_empty {
             true => Deletion::IfEmpty,
@@ -205,5 +205,5 @@ pub(super) fn not_removed(
     }
     let (object, why) = (client.describe(address), &refusal.message);
     let text = format!("Cannot delete protected {part}{object}: {why}");
-    Fault::new(Code::ResourceLocked, text)
+    Fault::new(Code::ResourceLocked, text).because(refusal.code)
 }

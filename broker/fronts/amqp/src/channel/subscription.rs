@@ -147,11 +147,14 @@ impl Subscription {
         };
         match self.wishes.ack_timeout.filter(is_over) {
             None => Ok(()),
-            Some(limit) => Err(Notice::Failed(Fault::precondition(format!(
-                "delivery acknowledgement on channel {} timed out. Timeout value used: {} ms",
-                outlet.channel,
-                limit.as_millis()
-            )))),
+            Some(limit) => {
+                let text = format!(
+                    "delivery acknowledgement on channel {} timed out. Timeout value used: {} ms",
+                    outlet.channel,
+                    limit.as_millis()
+                );
+                Err(Notice::Failed(Fault::precondition(text).uncounted()))
+            }
         }
     }
 

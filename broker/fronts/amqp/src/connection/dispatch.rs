@@ -190,11 +190,9 @@ impl Dispatcher {
             let text = format!(
                 "message size {bytes} is larger than configured max size {MESSAGE_BYTES_MAX}"
             );
-            self.client
-                .link
-                .count_refusals(ErrorCode::MessageTooLarge, 1);
             let place = self.place(&self.methods, METHOD_WINDOW_BYTES, 0).await;
             let fault = Fault::precondition(text).of(MethodId::PUBLISH);
+            let fault = fault.because(ErrorCode::MessageTooLarge);
             self.send(number, Command::Refuse(fault, place));
             self.partial.insert(number, Partial::Skipped(bytes));
             return Ok(());
@@ -269,7 +267,6 @@ impl Dispatcher {
                     .values()
                     .any(|it| matches!(it, Partial::Body(_)));
             if holds_some && since.elapsed() >= SELF_WAIT_MAX {
-                client.link.count_refusals(ErrorCode::Overloaded, 1);
                 let text = "there is no memory for more incomplete or uncommitted messages";
                 return Err(Fault::new(Code::ResourceError, text).of(MethodId::PUBLISH));
             }

@@ -180,14 +180,14 @@ impl Greeting {
         };
         self.link.count_refusals(refusal.code, 1);
         if refusal.code.is_retryable() {
-            return Err(general_fault(&refusal).into());
+            return Err(general_fault(&refusal).uncounted().into());
         }
         if !habits.takes_failure_close {
             return Err(Ending::Lost);
         }
         let why = refusal.message;
         let text = format!("Login was refused using authentication mechanism {mechanism}: {why}");
-        Err(Fault::new(Code::AccessRefused, text).into())
+        Err(Fault::new(Code::AccessRefused, text).uncounted().into())
     }
 
     /// Names the client in the table of connections.

@@ -12,6 +12,7 @@ use crate::reader::{Malformed, Reader};
 
 const REASON: &str = "Millrace has no ACLs: rights are Kubernetes' roles, or in the access file";
 
+/// Counts no refusal: tools ask at intervals to learn whether there are ACLs.
 pub(crate) async fn describe_acls(
     _call: &Call,
     body: &mut Reader,
@@ -23,24 +24,30 @@ pub(crate) async fn describe_acls(
 }
 
 pub(crate) async fn create_acls(
-    _call: &Call,
+    call: &Call,
     body: &mut Reader,
 ) -> Result<CreateAclsResponse, Malformed> {
     let refused = AclCreationResult::default()
         .with_error_code(ResponseError::SecurityDisabled.code())
         .with_error_message(Some(StrBytes::from_static_str(REASON)));
     let results = vec![refused; body.array(skip_rule)?.len()];
+    for _ in &results {
+        call.count_unsupported(REASON);
+    }
     Ok(CreateAclsResponse::default().with_results(results))
 }
 
 pub(crate) async fn delete_acls(
-    _call: &Call,
+    call: &Call,
     body: &mut Reader,
 ) -> Result<DeleteAclsResponse, Malformed> {
     let refused = DeleteAclsFilterResult::default()
         .with_error_code(ResponseError::SecurityDisabled.code())
         .with_error_message(Some(StrBytes::from_static_str(REASON)));
     let results = vec![refused; body.array(skip_rule)?.len()];
+    for _ in &results {
+        call.count_unsupported(REASON);
+    }
     Ok(DeleteAclsResponse::default().with_filter_results(results))
 }
 

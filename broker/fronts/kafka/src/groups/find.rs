@@ -36,14 +36,12 @@ pub(crate) async fn find_coordinator(
         let coordinator = match kind {
             GROUP => of_group(call, &brokers, &key).await,
             // After this code, and no other, clients stop at once instead of trying for ever.
-            TRANSACTION => none(
-                ResponseError::TransactionalIdAuthorizationFailed.code(),
-                Some(StrBytes::from_static_str(NO_TRANSACTIONS)),
+            TRANSACTION => unsupported(
+                call,
+                ResponseError::TransactionalIdAuthorizationFailed,
+                NO_TRANSACTIONS,
             ),
-            _ => none(
-                ResponseError::InvalidRequest.code(),
-                Some(StrBytes::from_static_str(NO_OTHER_KINDS)),
-            ),
+            _ => unsupported(call, ResponseError::InvalidRequest, NO_OTHER_KINDS),
         };
         found.push(coordinator.with_key(key));
     }
@@ -82,6 +80,11 @@ async fn leader(
         let text = format!("{group} has no coordinator at the moment");
         Refusal::new(ErrorCode::ShardUnavailable, text)
     })
+}
+
+fn unsupported(call: &Call, error: ResponseError, why: &'static str) -> Coordinator {
+    call.count_unsupported(why);
+    none(error.code(), Some(StrBytes::from_static_str(why)))
 }
 
 fn none(code: i16, text: Option<StrBytes>) -> Coordinator {

@@ -20,6 +20,6 @@ impl Client {
     /// Counts and translates a refusal.
     pub(super) fn refused(&self, refusal: Refusal) -> Fault {
         self.link.count_refusals(refusal.code, 1);
-        refusal.into()
+        Fault::from(refusal).uncounted()
     }
 }

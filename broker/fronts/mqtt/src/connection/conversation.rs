@@ -11,7 +11,6 @@ use millrace_cluster::{ClientEvent, ClientSession, Farewell, Lapse, Want, draini
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::Ending;
 use super::client::Client;
 use super::deliveries::{Awaited, Deliveries, Source};
 use super::handshake::{PACKET_BYTES_MAX, Welcome};
@@ -21,6 +20,7 @@ use super::requests::{IdStore, Requests, SessionCall};
 use super::retained::Retained;
 use super::socket::Socket;
 use super::subscriptions::Subscriptions;
+use super::{Ending, count_refusal};
 use crate::fault::Fault;
 use crate::packet::{Ack, Diagnostics, Disconnect, Packet, ReasonCode, Version};
 
@@ -114,7 +114,7 @@ impl Conversation {
                     return Poll::Ready(Err(ending));
                 }
                 if let Poll::Ready(refusal) = lapsed.as_mut().poll(context) {
-                    return Poll::Ready(Err(refusal.into()));
+                    return Poll::Ready(Err(Fault::from(refusal).uncounted().into()));
                 }
                 let turn = self.traffic.advance(context)?;
                 // The session must not hand out a message for which there is no room any more.
@@ -315,7 +315,9 @@ impl Conversation {
             timeout(FINISH_MAX, members.leave()).await.ok();
         }
         drop(members);
-        if let Some(Fault { reason, text }) = fault {
+        if let Some(fault) = fault {
+            count_refusal(socket.link(), &fault);
+            let Fault { reason, text, .. } = fault;
             debug!(?reason, ?text, "closing an MQTT connection");
             if socket.output.dialect.version == Version::V5 {
                 socket.output.reply(Packet::Disconnect(Disconnect {

@@ -16,6 +16,7 @@ use tracing::debug;
 use super::aliases::{ALIASES_MAX, OutboundAliases};
 use super::client::Client;
 use super::conversation::Conversation;
+use super::count_refusal;
 use super::deliveries::Deliveries;
 use super::output::Dialect;
 use super::replies::RECEIVE_MAX;
@@ -77,7 +78,9 @@ pub(super) async fn open(
             version.map(|_| malformed.into())
         }
     };
-    if let Some(Fault { reason, text }) = fault {
+    if let Some(fault) = fault {
+        count_refusal(socket.link(), &fault);
+        let Fault { reason, text, .. } = fault;
         debug!(?reason, ?text, "refusing an MQTT connection");
         socket.output.reply(Packet::ConnAck(Box::new(ConnAck {
             reason,
@@ -124,14 +127,11 @@ async fn accept(port: &Port, socket: &mut Socket, connect: Connect) -> Result<We
         // old CONNECT would end that connection, and could discard the session.
         () = socket.abandoned() => {
             let text = "the client has closed the connection before CONNACK";
-            return Err(Fault::new(ReasonCode::UnspecifiedError, text));
+            return Err(Fault::new(ReasonCode::UnspecifiedError, text).uncounted());
         }
-        joined = join(port, link.clone(), connect) => joined,
+        joined = join(port, link, connect) => joined,
     };
-    let welcome = joined.map_err(|refusal| {
-        link.count_refusals(refusal.code, 1);
-        fault::of_connect(refusal)
-    })?;
+    let welcome = joined.map_err(fault::of_connect)?;
     socket.release_read_bytes();
     let granted = welcome.session.expiry();
     let granted_s = granted.as_secs().try_into().unwrap_or(u32::MAX);

@@ -93,7 +93,10 @@ impl Replies {
                 break;
             };
             self.pending.pop_front();
-            let replied = self.reply(ticket, result, link, out);
+            // `reply` counts each refusal, also one that leaves the connection open.
+            let replied = self
+                .reply(ticket, result, link, out)
+                .map_err(Fault::uncounted);
             replied.inspect_err(|_| self.pending.clear())?;
         }
         Ok(())

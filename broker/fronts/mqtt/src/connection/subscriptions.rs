@@ -8,6 +8,7 @@ use millrace_cluster::{ClientSession, SharedTarget};
 use millrace_types::{ErrorCode, Qos, Refusal, SubjectSubscription};
 
 use super::client::Client;
+use super::count_refusal;
 use super::members::Members;
 use super::retained::Retained;
 use crate::fault::{Fault, lasting_reason};
@@ -70,7 +71,7 @@ impl Subscriptions<'_> {
                 (Err(refusal), _) => outcomes[at] = self.refused(refusal)?,
             }
         }
-        Ok(reply(request.packet_id, outcomes))
+        Ok(reply(self.client, request.packet_id, outcomes))
     }
 
     /// Older versions cannot be told of a failure, so any refusal ends the connection.
@@ -103,7 +104,7 @@ impl Subscriptions<'_> {
         {
             outcomes[at] = existed(result);
         }
-        Ok(reply(request.packet_id, outcomes))
+        Ok(reply(self.client, request.packet_id, outcomes))
     }
 
     /// Joins the queues of a resumed session again. A refusal ends the connection. A queue that is
@@ -171,8 +172,11 @@ impl Subscriptions<'_> {
     }
 }
 
-/// The first failure gives the Reason String.
-fn reply(packet_id: u16, outcomes: Vec<Outcome>) -> SubAck {
+/// Counts the failures. The first one gives the Reason String.
+fn reply(client: &Client, packet_id: u16, outcomes: Vec<Outcome>) -> SubAck {
+    for fault in outcomes.iter().filter_map(|it| it.as_ref().err()) {
+        count_refusal(&client.link, fault);
+    }
     let reason = |outcome: &Outcome| outcome.as_ref().map_or_else(|it| it.reason, |it| *it);
     let reasons = outcomes.iter().map(reason).collect();
     let fault = outcomes.into_iter().find_map(Result::err);
