@@ -14,6 +14,7 @@ use tokio::io::AsyncReadExt as _;
 
 use crate::access::using;
 use crate::elsewhere::{declared, founders};
+use crate::listeners::refusals;
 use crate::support::*;
 use wire::*;
 
@@ -282,4 +283,28 @@ async fn publishes_and_deliveries_are_metered() {
         crate::listeners::metered(&node, "amqp").await == [2.0, 1.0]
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refusals_of_the_front_and_of_the_cluster_count_once() {
+    let (node, address) = node().await;
+    let consume = |name: &str| {
+        method(
+            (60, 20),
+            &[&[0, 0], &short(name), &short("a"), &[0], NO_TABLE],
+        )
+    };
+    let delete_default_exchange = method((40, 20), &[&[0; 4]]);
+    for (bytes, code) in [(consume("missing"), 404), (delete_default_exchange, 403)] {
+        let mut wire = guest(address).await;
+        wire.send(&bytes).await;
+        assert_eq!(wire.code((20, 40)).await, code);
+    }
+    let mut wire = guest(address).await;
+    wire.send(&consume("orders").repeat(2)).await;
+    wire.expect((60, 21)).await;
+    assert_eq!(wire.code(CLOSE).await, 530);
+
+    let counted = ["INVALID_ARGUMENT 1", "NOT_ALLOWED 1", "NO_SUCH_QUEUE 1"];
+    assert_eq!(refusals(&node, "amqp").await, counted);
 }

@@ -41,6 +41,20 @@ pub(crate) async fn metric(node: &Node, series: &str) -> f64 {
     value.parse().unwrap()
 }
 
+/// The reasons for which clients of a protocol were refused, each with its count, in sorted order.
+pub(crate) async fn refusals(node: &Node, protocol: &str) -> Vec<String> {
+    let metrics = node.get("/metrics").await.1;
+    let series = format!(r#"millrace_protocol_refusals_total{{protocol="{protocol}",reason=""#);
+    let counted = metrics.lines().filter_map(|line| {
+        let (reason, count) = line.strip_prefix(&series)?.split_once("\"} ")?;
+        let count: f64 = count.parse().unwrap();
+        (count > 0.0).then(|| format!("{reason} {count}"))
+    });
+    let mut counted: Vec<String> = counted.collect();
+    counted.sort();
+    counted
+}
+
 /// The numbers of messages that the clients of a protocol have published and got.
 pub(crate) async fn metered(node: &Node, protocol: &str) -> [f64; 2] {
     let series = |way| format!(r#"protocol_{way}_messages_total{{protocol="{protocol}"}}"#);

@@ -20,6 +20,7 @@ use millrace_server::config::ClientQuotas;
 
 use super::wire::{Wire, batch, name, values};
 use super::{connect, listening};
+use crate::listeners::refusals;
 use crate::support::{Node, keyed, queue, topic};
 
 /// A node on which clients may have five topics, beside the topic `owned` and the queue `jobs`.
@@ -230,4 +231,18 @@ async fn the_partitions_of_a_namespace_are_bounded_by_its_quota() {
     let deletion = DeleteTopicsRequest::default().with_topic_names(vec![name("b")]);
     assert_eq!(wire.call(5, &deletion).await.responses[0].error_code, 0);
     assert_eq!(create(&mut wire, new_topic("c", &[])).await.error_code, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refusals_of_the_front_and_of_the_cluster_count_once() {
+    let (node, mut wire) = open().await;
+    let create = CreateAclsRequest::default().with_creations(vec![Default::default(); 2]);
+    wire.call(3, &create).await;
+    wire.call(3, &DescribeAclsRequest::default()).await;
+    assert_eq!(wire.produce("missing", 0, batch(&["a"])).await.0, 3);
+    wire.send_frame(&[]).await;
+    assert_eq!(wire.frame().await, None);
+
+    let counted = ["INVALID_ARGUMENT 3", "NO_SUCH_TOPIC 1"];
+    assert_eq!(refusals(&node, "kafka").await, counted);
 }

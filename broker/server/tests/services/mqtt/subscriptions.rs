@@ -8,6 +8,7 @@ use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode};
 
 use super::*;
+use crate::listeners::refusals;
 
 fn retained(topic: &str, payload: &str) -> Publish {
     Publish {
@@ -207,4 +208,20 @@ async fn a_resumed_session_has_its_shared_subscription_and_the_backlog() {
         (&*got.payload, got.subscription_ids),
         (&b"missed"[..], vec![7])
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refusals_of_the_front_and_of_the_cluster_count_once() {
+    let (node, address) = node().await;
+    let replaced = Device::connect(address, clean("a")).await;
+    let mut device = Device::connect(address, clean("a")).await;
+    assert_eq!(replaced.disconnected().await, ReasonCode::SessionTakenOver);
+
+    let asked = ["a/#/b", "$queue/missing"].map(|it| SubscribeFilter::new(it, AtLeastOnce));
+    device.subscribe_to(asked.into(), None).await;
+    device.send([Packet::Connect(Box::new(clean("a")))]).await;
+    assert_eq!(device.disconnected().await, ReasonCode::ProtocolError);
+
+    let counted = ["INVALID_ARGUMENT 2", "NO_SUCH_QUEUE 1"];
+    assert_eq!(refusals(&node, "mqtt").await, counted);
 }
