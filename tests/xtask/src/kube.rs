@@ -1,7 +1,7 @@
 //! Runs the Kubernetes tests (`tests/kube`): builds the binaries and the image, and starts the
 //! suite with the given cluster, or with the project's own test cluster.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -28,6 +28,9 @@ pub(crate) const NEEDS: [Need; 3] = [Need::Namespaces, Need::Apt, Need::Go];
 
 /// Suites that use no nodes, and therefore no image.
 const NODELESS: [&str; 3] = ["deletion", "crash", "scale"];
+
+/// Suites with a case that upgrades to [`NEXT_IMAGE`].
+const UPGRADING: [&str; 2] = ["main", "lifecycle"];
 
 /// Options of `cargo xtask kube`.
 #[derive(Default, clap::Args)]
@@ -245,38 +248,95 @@ fn add_images(house: &House, name: &str, suite: &mut Command) -> Result<()> {
         house.build_release("millrace", &[])?;
         broker = house.release_binary("millrace");
     }
-    let (image, next) = pack(house, &broker)?;
-    suite.args(["--image", IMAGE, "--next-image", NEXT_IMAGE]);
-    suite.arg("--image-archive").arg(image);
-    suite.arg("--next-image-archive").arg(next);
+    let image = Image::of(house, broker)?;
+    suite.args(["--image", IMAGE, "--image-archive"]);
+    suite.arg(image.archive(house, IMAGE, "millrace.tar")?);
+    if UPGRADING.contains(&name) {
+        suite.args(["--next-image", NEXT_IMAGE, "--next-image-archive"]);
+        suite.arg(image.archive(house, NEXT_IMAGE, "millrace-next.tar")?);
+    }
     Ok(())
 }
 
-/// Packs both binaries like the last stage of the Dockerfile, but without Docker. Creates two
-/// archives, one for each tag.
-fn pack(house: &House, broker: &Path) -> Result<(PathBuf, PathBuf)> {
-    let place = house.cache().join("image");
-    fs::create_dir_all(&place).with_context(|| format!("cannot make {}", place.display()))?;
-    let mut files = Vec::new();
-    let operator = house.binary("millrace-operator");
-    for (name, binary) in [("millrace", broker), ("millrace-operator", &operator)] {
-        let stripped = strip(binary, &place.join(name))?;
-        files.push(format!("{}=/{name}", stripped.display()));
+/// Both binaries, packed like the last stage of the Dockerfile, but without Docker.
+struct Image {
+    /// Directory of the archives. It is beside the broker, so clones and profiles do not share it.
+    place: PathBuf,
+    /// Each binary with its name in the image.
+    binaries: [(&'static str, PathBuf); 2],
+    mkimage: PathBuf,
+    dockerfile: String,
+}
+
+impl Image {
+    fn of(house: &House, broker: PathBuf) -> Result<Self> {
+        let operator = house.binary("millrace-operator");
+        Ok(Self {
+            place: broker.with_file_name("millrace-images"),
+            binaries: [("millrace", broker), ("millrace-operator", operator)],
+            mkimage: house.root().join("tests/kube/testbed/mkimage"),
+            dockerfile: fs::read_to_string(house.root().join("Dockerfile"))?,
+        })
     }
-    let dockerfile = fs::read_to_string(house.root().join("Dockerfile"))?;
-    let settings = settings(&dockerfile);
-    let archive = |name: &str, image: &str| -> Result<PathBuf> {
-        let archive = place.join(name);
-        let mut command = house.command(house.root().join("tests/kube/testbed/mkimage"));
-        command.args(&settings).arg(&archive);
-        command.args([image, "/millrace"]).args(&files);
-        succeed(&mut command)?;
+
+    /// Path of the archive with this tag. It is packed unless its inputs are unchanged.
+    fn archive(&self, house: &House, tag: &str, file_name: &str) -> Result<PathBuf> {
+        let place = &self.place;
+        fs::create_dir_all(place).with_context(|| format!("cannot make {}", place.display()))?;
+        let lock = File::create(place.join("lock"))?;
+        lock.lock().context("cannot lock the images")?;
+        let archive = place.join(file_name);
+        let record = archive.with_extension("inputs");
+        let inputs = self.inputs(tag)?;
+        if archive.exists() && fs::read_to_string(&record).is_ok_and(|known| known == inputs) {
+            return Ok(archive);
+        }
+        // The record goes first and returns last, so an interrupted run leaves none.
+        if record.exists() {
+            fs::remove_file(&record)?;
+        }
+        self.pack(house, tag, &archive)
+            .with_context(|| format!("cannot pack {}", archive.display()))?;
+        fs::write(&record, inputs)?;
         Ok(archive)
-    };
-    Ok((
-        archive("millrace.tar", IMAGE)?,
-        archive("millrace-next.tar", NEXT_IMAGE)?,
-    ))
+    }
+
+    /// Describes everything that an archive is made from. Files count as changed when their size
+    /// or time of modification differs.
+    fn inputs(&self, tag: &str) -> Result<String> {
+        let mut lines = vec![tag.to_owned(), settings(&self.dockerfile).join(" ")];
+        let binaries = self.binaries.iter().map(|(_, binary)| binary);
+        for file in binaries.chain([&self.mkimage]) {
+            let shown = file.display();
+            let metadata = fs::metadata(file).with_context(|| format!("{shown} is missing"))?;
+            let (bytes, modified) = (metadata.len(), metadata.modified()?);
+            lines.push(format!("{shown} {bytes} {modified:?}"));
+        }
+        Ok(lines.join("\n"))
+    }
+
+    /// Replaces the archive in one step, because another run may be reading it.
+    fn pack(&self, house: &House, tag: &str, archive: &Path) -> Result<()> {
+        let parts = self.place.join("parts");
+        if parts.exists() {
+            fs::remove_dir_all(&parts)?;
+        }
+        // Programs that outlive an interrupted run write to another path.
+        let own = parts.join(std::process::id().to_string());
+        fs::create_dir_all(&own)?;
+        let packed = own.join("image.tar");
+        let mut command = house.command(&self.mkimage);
+        command.args(settings(&self.dockerfile)).arg(&packed);
+        command.args([tag, "/millrace"]);
+        for (name, binary) in &self.binaries {
+            let stripped = strip(binary, &own.join(name))?;
+            command.arg(format!("{}=/{name}", stripped.display()));
+        }
+        succeed(&mut command)?;
+        File::open(&packed)?.sync_all()?;
+        fs::rename(&packed, archive)?;
+        Ok(fs::remove_dir_all(&parts)?)
+    }
 }
 
 /// User and environment variables of a Dockerfile's last stage, as options of `mkimage`.
