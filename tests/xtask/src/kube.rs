@@ -220,7 +220,7 @@ fn suite_command(house: &House, options: &Options) -> Result<Command> {
     }
     // Only one case runs this test program, and it takes long to build.
     let only = options.only.as_deref();
-    let may_run_it = has_nodes && !["keda", "backup"].contains(&options.suite.as_str());
+    let may_run_it = has_nodes && !["short", "keda", "backup"].contains(&options.suite.as_str());
     if may_run_it && only.is_none_or(|only| only.contains("verdict")) {
         suite.arg("--verdict").arg(test_program(house, "verdict")?);
     }
