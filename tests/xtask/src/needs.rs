@@ -118,7 +118,7 @@ static RECIPES: [Recipe; 21] = [
         "Node.js 20.19 or newer with npm",
         r"command -v npm && node --version | grep -E '^v(20\.(19|2[0-9])|2[2-9]|[3-9][0-9])\.'",
     )
-    .from(&[Conda("nodejs=22"), Debian("nodejs npm")]),
+    .from(&[Conda("nodejs=22.22.3"), Debian("nodejs npm")]),
     Recipe::programs(
         Need::Postgresql,
         "Debian's PostgreSQL",
