@@ -20,6 +20,8 @@ test("the worker in the README works from the package", WITH_BROKER, async (cont
   const flags = ["--ignore-scripts", "--prefer-offline", "--no-audit", "--silent"];
   const packed = run("npm", "pack", HERE, ...flags).trim();
   writeFileSync(join(place, "package.json"), "{}");
+  // npm takes the versions from the lock file, and drops what the package does not ask for.
+  writeFileSync(join(place, "package-lock.json"), readFileSync(join(HERE, "package-lock.json")));
   run("npm", "install", packed, ...flags);
   const isSame = `import("millrace-client").then(({ Reject }) => {
     process.exitCode = Reject === require("millrace-client").Reject ? 0 : 1;

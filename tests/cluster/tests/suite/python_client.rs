@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Context as _, Result};
+use millrace_cluster_tests::cache;
 use millrace_cluster_tests::python::{self, Environment};
 use millrace_test_kit::program;
 
@@ -26,7 +27,9 @@ async fn the_python_client_is_installed_from_git_and_does_the_tasks() -> Result<
     let url = format!("git+{REPOSITORY_URL}.git#subdirectory=proto/clients/python");
     program::succeed(pip(&format!("wheel --no-deps --wheel-dir wheels {url}"))).await?;
     let wheel = fs::read_dir(repository.file("wheels"))?.next();
-    let mut install = pip("install --no-compile --target packages");
+    let mut install = pip("install --no-compile --target packages --constraint");
+    let versions = "tests/cluster/python/requirements/default.txt";
+    install.arg(cache::source(versions));
     install.arg(wheel.context("pip has built no wheel")??.path());
     program::succeed(install).await?;
 
