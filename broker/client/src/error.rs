@@ -161,6 +161,11 @@ impl From<Status> for Error {
         if let Some(cause) = connecting::cause(status.source()) {
             return Self::local(Self::UNREACHABLE, Code::Unavailable, Applied::No, cause);
         }
+        // Only a failure of the transport has a source. tonic reports most of those of HTTP/2 as
+        // `Internal`, also for a call that crosses the GOAWAY of a broker that stops.
+        if status.code() == Code::Internal && status.source().is_some() {
+            return Self::connection_lost();
+        }
         let (reason, applied) = match status.code() {
             Code::Unavailable | Code::Cancelled | Code::Unknown | Code::DeadlineExceeded => {
                 (Self::CONNECTION_LOST.to_owned(), Applied::Unknown)
@@ -226,6 +231,9 @@ fn upper_snake(camel: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
     use super::*;
 
     fn refusal() -> v1::Error {
@@ -274,6 +282,41 @@ mod tests {
         let error = Error::from(Status::unavailable("broken pipe"));
         assert_eq!(error.applied, Applied::Unknown);
         assert!(error.is_unreachable());
+    }
+
+    #[tokio::test]
+    async fn a_call_that_crosses_a_goaway_has_lost_its_connection() {
+        const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+        const GOAWAY: [u8; 17] = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+        const HEADERS: u8 = 1;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let server = async {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            socket.write_all(&SETTINGS).await.unwrap();
+            socket.read_exact(&mut [0; 24]).await.unwrap();
+            let mut head = [0; 9];
+            while head[3] != HEADERS {
+                socket.read_exact(&mut head).await.unwrap();
+                let mut payload = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+                socket.read_exact(&mut payload).await.unwrap();
+            }
+            socket.write_all(&GOAWAY).await.unwrap();
+            socket
+        };
+        let call = async {
+            let channel = tonic::transport::Endpoint::new(url).unwrap().connect_lazy();
+            let mut client = v1::publisher_client::PublisherClient::new(channel);
+            client.publish(v1::PublishRequest::default()).await
+        };
+
+        let (_socket, outcome) = tokio::join!(server, call);
+
+        let error = Error::from(outcome.unwrap_err());
+        assert_eq!(error.reason, Error::CONNECTION_LOST, "{error}");
+        assert_eq!(error.applied, Applied::Unknown);
+        let of_the_server = Error::from(Status::internal("a bug"));
+        assert_eq!(of_the_server.reason, Error::PROTOCOL);
     }
 
     #[test]
