@@ -191,7 +191,8 @@
   steps:
   - work: {address: queue/default/work, revive: true}
   - publish: {driver: two, address: queue/default/work, messages: 1, actions: [Kill]}
-  # Behind other messages, it would kill the process before their acceptances have left.
+  # It comes first. Later it can follow other messages, and kill the process before their acceptances have left.
+  # Only those may be handled twice.
   - total: {word: stored, count: 1, within: 10s}
   - publish: {driver: two, address: queue/default/work, messages: 20}
   # The broker notices a vanished client after 30 s. This happens up to four times, because the client may

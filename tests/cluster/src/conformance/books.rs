@@ -139,6 +139,8 @@ pub(super) struct Hand {
     pub(super) ending: Option<Ending>,
     /// Whether the lease ended before the handler finished, or the process died.
     pub(super) is_lost: bool,
+    /// Whether the process was killed later, so that it may not have sent the ending.
+    is_in_doubt: bool,
 }
 
 impl Hand {
@@ -244,6 +246,15 @@ impl Record {
         left
     }
 
+    /// Records that a handler has killed its process.
+    pub(super) fn was_killed(&mut self, driver: &str) {
+        self.has_ended(driver);
+        let hands = self.hands.values_mut().flatten();
+        for hand in hands.filter(|hand| hand.driver == driver) {
+            hand.is_in_doubt = true;
+        }
+    }
+
     /// Records a line of a driver.
     pub(super) fn hear(&mut self, driver: &str, line: &str) {
         let last = self.last.entry(driver.to_owned()).or_default();
@@ -342,13 +353,18 @@ impl Record {
         self.add(driver, Word::Handed);
         self.check_order(driver, &handed.address, handed.number);
         let hands = self.hands.entry((handed.address, handed.offset));
-        hands.or_default().push(Hand {
+        let hands = hands.or_default();
+        if let Some(last) = hands.last_mut().filter(|hand| hand.is_in_doubt) {
+            (last.ending, last.is_lost) = (None, true);
+        }
+        hands.push(Hand {
             driver: driver.to_owned(),
             number: handed.number,
             attempts: handed.attempts,
             death: handed.death,
             ending: None,
             is_lost: false,
+            is_in_doubt: false,
         });
     }
 

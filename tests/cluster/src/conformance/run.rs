@@ -257,7 +257,7 @@ impl ScenarioRun<'_> {
         // The whole output of the old process must be recorded before the new one reports under the
         // same name.
         if let Some(name) = dead.filter(|name| self.books.open().is_silent(name)) {
-            self.books.open().has_ended(&name);
+            self.books.open().was_killed(&name);
             let standing = self
                 .drivers
                 .remove(&name)

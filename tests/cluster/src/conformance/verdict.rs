@@ -192,11 +192,16 @@ mod tests {
             record.published.insert(number, one);
         }
         for line in lines {
-            record.hear("one", line);
+            match *line {
+                KILLED => record.was_killed("one"),
+                line => record.hear("one", line),
+            }
         }
         judge(&record, &Left::default(), done_again)
     }
 
+    /// Stands for the death of the driver's process.
+    const KILLED: &str = "killed";
     const STORED: &str = r#"{"event":"stored","number":8,"offset":3}"#;
     const REFUSED: &str = r#"{"event":"refused","number":9,"reason":"QUEUE_FULL","applied":"no"}"#;
     const HANDED: &str =
@@ -249,6 +254,16 @@ mod tests {
         assert!(!judged(&[STORED, REFUSED, AGAIN, ACCEPTED]).is_good());
         assert!(judged(&[STORED, REFUSED, HANDED, RETRIED, AGAIN, ACCEPTED]).is_good());
         assert!(judged(&[STORED, REFUSED, HANDED, LOST, AGAIN, ACCEPTED]).is_good());
+    }
+
+    #[test]
+    fn only_an_acceptance_before_a_kill_may_not_have_reached_the_broker() {
+        let before = [STORED, REFUSED, HANDED, ACCEPTED, KILLED, AGAIN, ACCEPTED];
+        assert!(judged(&before).is_good());
+        assert!(judged(&before[..5]).is_good());
+        let after = [STORED, REFUSED, KILLED, HANDED, ACCEPTED, HANDED, ACCEPTED];
+        assert!(!judged(&after).is_good());
+        assert!(!judged(&[STORED, REFUSED, KILLED, AGAIN, ACCEPTED]).is_good());
     }
 
     #[test]
