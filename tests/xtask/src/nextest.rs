@@ -53,8 +53,8 @@ pub(crate) enum Group {
     Crates,
 }
 
-/// A test belongs to the first group whose filter selects it, so that none is forgotten. The rolling
-/// restart is the longest scenario: for every front but gRPC it is in the group of its other clients.
+/// A test belongs to the first group whose filter selects it, so that none is forgotten. The
+/// rolling restart is the longest scenario: except for gRPC, it is with the front's other clients.
 const GROUPS: &[(Group, &str)] = &[
     (Group::Simulator, "package(millrace-sim)"),
     (Group::Released, "binary(suite) & test(/^released::/)"),
