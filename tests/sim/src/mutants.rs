@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
-use std::time::Instant;
 
 use millrace_types::mutant::{Mutant, switch_on};
 
@@ -14,20 +13,16 @@ use crate::guard;
 use crate::plan::{FIRST_BACKUP_SEED, FIRST_DEVICE_SEED, generate};
 use crate::watch::Violation;
 
-/// For each bug, a seed that has found it. That seed is tried first, and the search follows only if
-/// it finds nothing. A run prints the rows that are missing or outdated.
-const FOUND_BY: &[(Mutant, u64)] = &[];
-
 /// Number of seeds within which a bug must be found.
-const SEEDS_MAX: usize = 400;
+const SEEDS_MAX: u64 = 400;
 /// Number of seeds within which a bug must be found that only shows after a certain bit flip, or a
 /// crash at a certain moment.
-const SEEDS_MAX_RARE: usize = 4_000;
+const SEEDS_MAX_RARE: u64 = 4_000;
 
 /// Range of seeds from which suitable ones are chosen.
 const SEEDS_LOOKED_AT: u64 = 100_000;
 
-const fn bound(mutant: Mutant) -> usize {
+const fn bound(mutant: Mutant) -> u64 {
     match mutant {
         Mutant::ChecksumSkipped | Mutant::DamageSpreads | Mutant::RecallSkipped => SEEDS_MAX_RARE,
         _ => SEEDS_MAX,
@@ -89,7 +84,6 @@ pub fn run(jobs: usize, only_several: bool, only: &[String]) -> bool {
     let of_own_seeds = Mutant::CLIENTS.iter().chain(&Mutant::BACKUPS);
     let several = several.chain(of_own_seeds.map(|mutant| (*mutant, any_seed as fn(u64) -> bool)));
     let (mut found, mut missed, mut skipped) = (0, 0, 0);
-    let mut rows = Vec::new();
     let is_wanted = |mutant: Mutant| only.is_empty() || only.contains(&format!("{mutant:?}"));
     for (mutant, seeds) in alone
         .chain(several)
@@ -100,39 +94,21 @@ pub fn run(jobs: usize, only_several: bool, only: &[String]) -> bool {
             println!("mutant {mutant:?}: SKIPPED, no seed has the nodes that it takes");
             continue;
         }
-        let Some(seed) = search(mutant, &to_try(mutant, seeds), jobs) else {
-            missed += 1;
-            continue;
-        };
-        found += 1;
-        if recorded(mutant) != Some(seed) {
-            rows.push(format!("    (Mutant::{mutant:?}, {seed}),"));
+        let bound = bound(mutant);
+        match find(mutant, bound, jobs, seeds) {
+            Some((seeds, violation)) => {
+                found += 1;
+                let Violation { invariant, what } = violation;
+                println!("mutant {mutant:?}: found by {invariant} after {seeds} seeds ({what})");
+            }
+            None => {
+                missed += 1;
+                println!("mutant {mutant:?}: NOT FOUND within {bound} seeds");
+            }
         }
-    }
-    if !rows.is_empty() {
-        println!("rows to add or replace in FOUND_BY of {}:", file!());
-        println!("{}", rows.join("\n"));
     }
     println!("mutants: {found} found, {missed} missed, {skipped} skipped");
     missed == 0
-}
-
-/// Tries seeds with a bug, and prints the result. Returns the seed that has found the bug.
-fn search(mutant: Mutant, seeds: &[u64], jobs: usize) -> Option<u64> {
-    let start = Instant::now();
-    let found = find(mutant, seeds, jobs);
-    let seconds = start.elapsed().as_secs();
-    let Some((place, Violation { invariant, what })) = found else {
-        let tried = seeds.len();
-        println!("mutant {mutant:?}: NOT FOUND within {tried} seeds and {seconds} s");
-        return None;
-    };
-    let (seed, tried) = (seeds[place], place + 1);
-    println!(
-        "mutant {mutant:?}: found by {invariant} in seed {seed}, after {tried} seeds and \
-         {seconds} s ({what})"
-    );
-    Some(seed)
 }
 
 /// Runs one seed with each of the named bugs in turn, and prints all events.
@@ -151,26 +127,20 @@ pub fn replay(seed: u64, only: &[String]) -> bool {
     })
 }
 
-/// The seed that `FOUND_BY` has for a bug.
-fn recorded(mutant: Mutant) -> Option<u64> {
-    let row = FOUND_BY.iter().find(|(one, _)| *one == mutant);
-    row.map(|(_, seed)| *seed)
-}
-
-/// The seeds to try for a bug: the recorded one, then as many suitable ones as its bound allows.
-fn to_try(mutant: Mutant, is_suitable: fn(u64) -> bool) -> Vec<u64> {
-    let first = recorded(mutant);
-    let searched = candidates(mutant)
-        .filter(|seed| is_suitable(*seed))
-        .take(bound(mutant))
-        .filter(|seed| Some(*seed) != first);
-    first.into_iter().chain(searched).collect()
-}
-
-/// Returns the index of the first of the seeds that finds the bug, and what was violated.
-fn find(mutant: Mutant, seeds: &[u64], jobs: usize) -> Option<(usize, Violation)> {
+/// Returns how many seeds were needed, and what was violated.
+fn find(
+    mutant: Mutant,
+    bound: u64,
+    jobs: usize,
+    seeds: fn(u64) -> bool,
+) -> Option<(u64, Violation)> {
+    let bound = usize::try_from(bound).unwrap_or(usize::MAX);
+    let seeds: Vec<u64> = candidates(mutant)
+        .filter(|seed| seeds(*seed))
+        .take(bound)
+        .collect();
     let (next, done) = (AtomicUsize::new(0), AtomicBool::new(false));
-    let found: Mutex<Option<(usize, Violation)>> = Mutex::new(None);
+    let found: Mutex<Option<(u64, Violation)>> = Mutex::new(None);
     thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
@@ -183,8 +153,9 @@ fn find(mutant: Mutant, seeds: &[u64], jobs: usize) -> Option<(usize, Violation)
                     if let Some(violation) = campaign::one(seed, false).violation {
                         done.store(true, Ordering::Relaxed);
                         let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
-                        if found.as_ref().is_none_or(|(other, _)| place < *other) {
-                            *found = Some((place, violation));
+                        let earlier = found.as_ref().is_some_and(|(at, _)| *at <= place as u64);
+                        if !earlier {
+                            *found = Some((place as u64 + 1, violation));
                         }
                     }
                 }
