@@ -106,7 +106,8 @@ pub async fn run(mut command: Command, stdin: &str) -> Result<Said> {
     let status = child.ended().await?;
     // Writing fails if the program ends before it has read everything.
     drop(writer.await);
-    let stdout = String::from_utf8(stdout).context("stdout is no text")?;
+    let stdout = str::from_utf8(&stdout)
+        .with_context(|| format!("stdout is no text: {}", String::from_utf8_lossy(&stdout)))?;
     Ok(Said {
         code: status.code(),
         lines: stdout.lines().map(str::to_owned).collect(),
