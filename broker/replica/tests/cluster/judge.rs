@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_replica::{Entry, Message, Payload, Role, Stage, Status, Verdict};
+use millrace_replica::{Entry, Message, Payload, Replica, Role, Stage, Status, Verdict};
 use millrace_types::ReplicaId;
 
 use crate::disk::Disk;
@@ -25,6 +25,8 @@ pub(crate) type Judged = Result<(), String>;
 pub(crate) struct Judge {
     promises: Promises,
     leaders: BTreeMap<u64, ReplicaId>,
+    /// By term: the commit index with which its leader was first seen.
+    inherited: BTreeMap<u64, u64>,
     /// By index and term of an entry: its digest, and the term of the entry before it if that is
     /// known.
     entries: BTreeMap<(u64, u64), (u64, Option<u64>)>,
@@ -54,6 +56,7 @@ impl Judge {
         Self {
             promises,
             leaders: BTreeMap::new(),
+            inherited: BTreeMap::new(),
             entries: BTreeMap::new(),
             committed: BTreeMap::new(),
             committed_in: BTreeMap::new(),
@@ -95,6 +98,24 @@ impl Judge {
             }
         }
         Ok(())
+    }
+
+    /// Checks that a leader moves its commit index only to entries of its own term. A later leader
+    /// may replace an older entry, even if a majority has it (figure 8 of the Raft paper). That
+    /// takes four elections in a certain order, which hardly any seed has.
+    pub(crate) fn commit_index(&mut self, replica: &Replica, disk: &Disk) -> Judged {
+        let Status { role, term, .. } = replica.status();
+        if role != Role::Leader {
+            return Ok(());
+        }
+        let (id, term, index) = (replica.id(), term.get(), replica.committed().get());
+        let inherited = *self.inherited.entry(term).or_insert(index);
+        match disk.view.term(index) {
+            Some(of) if index > inherited && of < term => Err(format!(
+                "replica {id} leads term {term} and commits {index}, which is of term {of}"
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Checks log matching: entries with the same index and term are equal, and so are the terms

@@ -1,5 +1,6 @@
 //! Proof that the simulation finds bugs. Each known bug of replication is switched on, and some
 //! seed has to find it by its effects: lost or different entries, or wrong answers to clients.
+//! Only `CommitOfOldTerm` is found by the rule that it breaks, because its effect is too rare.
 
 use millrace_types::mutant::{Mutant, switch_on};
 

@@ -194,6 +194,7 @@ impl Node {
         let Some(replica) = &self.replica else {
             return Ok(());
         };
+        judge.commit_index(replica, &self.disk)?;
         for entry in ready.committed {
             judge.committed((id, replica.status()), &entry, &self.disk)?;
             self.queue.push_back(entry);
