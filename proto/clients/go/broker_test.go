@@ -11,10 +11,17 @@ import (
 	"time"
 )
 
+// A lease of billing outlasts every test, so no pause of the client or the broker makes a message come again. The
+// queue brief is for tests in which the time of a lease has to pass.
 const topology = `
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
 metadata: {name: billing}
+spec: {delivery: {ackDeadline: 10m, maxDeliveries: 3, backoff: {initial: 10ms, max: 10ms}}}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: brief}
 spec: {delivery: {ackDeadline: 2s, maxDeliveries: 3, backoff: {initial: 10ms, max: 10ms}}}
 ---
 apiVersion: millrace.dev/v1alpha1

@@ -42,6 +42,14 @@ func publish(test *testing.T, client *millrace.Client, address string, payloads 
 	}
 }
 
+func checkEmpty(ctx context.Context, test *testing.T, client *millrace.Client, address string) {
+	test.Helper()
+	for left, err := range client.Consume(ctx, address, millrace.Wait(300*time.Millisecond)) {
+		check(test, err)
+		test.Errorf("%s has %q at offset %d, after %d failures", address, left.Payload, left.Offset, left.Attempts)
+	}
+}
+
 func TestWrongAddressesAndServersAreNamed(test *testing.T) {
 	for _, server := range []string{"main:7070", "ftp://main", "http://"} {
 		if _, err := millrace.Dial(server); err == nil {
@@ -72,14 +80,12 @@ func TestAMessageComesAsItWasSent(test *testing.T) {
 	}
 	for order, err := range client.Consume(ctx, "queue/billing", millrace.Limit(1)) {
 		check(test, err)
-		if got := fmt.Sprintf("%+v", order.Message); got != fmt.Sprintf("%+v", sent) {
-			test.Errorf("%s instead of %+v", got, sent)
+		if got, want := fmt.Sprintf("%+v", order.Message), fmt.Sprintf("%+v", sent); got != want {
+			test.Errorf("%q instead of %q", got, want)
 		}
 		order.Accept()
 	}
-	for order := range client.Consume(ctx, "queue/billing", millrace.Wait(300*time.Millisecond)) {
-		test.Errorf("came again: %+v", order)
-	}
+	checkEmpty(ctx, test, client, "queue/billing")
 }
 
 func TestAMessageCanSayMoreThanItsPayload(test *testing.T) {
@@ -95,8 +101,8 @@ func TestAMessageCanSayMoreThanItsPayload(test *testing.T) {
 	check(test, err)
 	for order, err := range client.Consume(ctx, "queue/billing", millrace.Limit(1)) {
 		check(test, err)
-		if got := fmt.Sprintf("%+v", order.Message); got != fmt.Sprintf("%+v", sent) {
-			test.Errorf("%s instead of %+v", got, sent)
+		if got, want := fmt.Sprintf("%+v", order.Message), fmt.Sprintf("%+v", sent); got != want {
+			test.Errorf("%q instead of %q", got, want)
 		}
 		order.Accept()
 	}
@@ -120,10 +126,10 @@ func TestAMessageCanSayMoreThanItsPayload(test *testing.T) {
 
 func TestASlowHandlerAndThoseThatWaitBehindItLoseNoLease(test *testing.T) {
 	ctx, client, _ := connect(test)
-	publish(test, client, "queue/billing", "0", "1", "2", "3")
+	publish(test, client, "queue/brief", "0", "1", "2", "3")
 	working, stop := context.WithCancel(ctx)
 	seen := map[string]uint32{}
-	err := client.Work(working, "queue/billing", func(_ context.Context, order *millrace.Delivery) error {
+	err := client.Work(working, "queue/brief", func(_ context.Context, order *millrace.Delivery) error {
 		if len(seen) == 0 {
 			time.Sleep(6500 * time.Millisecond) // more than three leases
 		}
@@ -137,9 +143,7 @@ func TestASlowHandlerAndThoseThatWaitBehindItLoseNoLease(test *testing.T) {
 	if want := map[string]uint32{"0": 0, "1": 0, "2": 0, "3": 0}; !maps.Equal(seen, want) {
 		test.Error(seen)
 	}
-	for letter := range client.Consume(ctx, "queue/billing/dead", millrace.Wait(300*time.Millisecond)) {
-		test.Errorf("died: %+v", letter)
-	}
+	checkEmpty(ctx, test, client, "queue/brief/dead")
 }
 
 func TestWhatAHandlerReturnsDecides(test *testing.T) {
@@ -209,12 +213,10 @@ func TestAKilledBrokerLosesAndDoublesNothing(test *testing.T) {
 		// The lease and the session still exist after the restart.
 		held.Accept()
 	}
-	if len(seen) != 3000 {
-		test.Errorf("%d different messages", len(seen))
+	if len(seen) != 3000 || seen["held"] != 0 {
+		test.Errorf("%d different messages, and the held one came again %d times", len(seen), seen["held"])
 	}
-	for order := range client.Consume(ctx, "queue/billing", millrace.Wait(300*time.Millisecond)) {
-		test.Errorf("left: %+v", order)
-	}
+	checkEmpty(ctx, test, client, "queue/billing")
 }
 
 func TestMessagesOfAKeyKeepTheirOrderWithManyHandlers(test *testing.T) {
@@ -248,7 +250,7 @@ func TestMessagesOfAKeyKeepTheirOrderWithManyHandlers(test *testing.T) {
 
 func TestABusyKeyLeavesMostMessagesToOtherWorkers(test *testing.T) {
 	ctx, client, _ := connect(test)
-	publisher := client.Publisher("queue/billing")
+	publisher := client.Publisher("queue/brief")
 	for range 200 {
 		check(test, publisher.Send(ctx, millrace.Message{Key: "customer-7"}))
 	}
@@ -259,7 +261,7 @@ func TestABusyKeyLeavesMostMessagesToOtherWorkers(test *testing.T) {
 	release := sync.OnceFunc(func() { close(wait) })
 	worker := func(begun chan<- struct{}) int {
 		count := 0
-		check(test, client.Work(working, "queue/billing", func(context.Context, *millrace.Delivery) error {
+		check(test, client.Work(working, "queue/brief", func(context.Context, *millrace.Delivery) error {
 			if count++; count == 1 && begun != nil {
 				close(begun)
 				<-wait
@@ -296,7 +298,7 @@ func TestWhatAStoppedWorkerLeftIsThereAtOnce(test *testing.T) {
 	}, millrace.Grace(100*time.Millisecond))
 	check(test, err)
 	left := 0
-	for order, err := range client.Consume(ctx, "queue/billing", millrace.Limit(5), millrace.Wait(1500*time.Millisecond)) {
+	for order, err := range client.Consume(ctx, "queue/billing", millrace.Limit(5)) {
 		check(test, err)
 		if order.Attempts != 0 {
 			test.Errorf("%s failed", order.Payload)

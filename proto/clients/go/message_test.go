@@ -24,11 +24,11 @@ func TestAMessageSurvivesItsEncoding(test *testing.T) {
 			test.Fatal(err)
 		}
 		if got := fromWireMessage(wire); !reflect.DeepEqual(got, message) {
-			test.Errorf("%+v instead of %+v", got, message)
+			test.Errorf("%#v instead of %#v", got, message)
 		}
 		isOld := message.Key == "c7" || reflect.DeepEqual(message, Message{}) || message.Headers != nil
 		if field := newerField(wire); (field == "") != isOld {
-			test.Errorf("%+v: %q", message, field)
+			test.Errorf("%#v: %q", message, field)
 		}
 	}
 }

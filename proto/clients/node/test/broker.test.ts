@@ -138,10 +138,10 @@ test("what a handler throws decides", WITH_BROKER, async (context) => {
 
 test("a killed broker loses and doubles nothing", WITH_BROKER, async (context) => {
   const { broker, client } = await Broker.connect(context);
-  await client.publish("queue/billing", "held");
-  const orders = client.consume("queue/billing");
+  await client.publish("queue/patient", "held");
+  const orders = client.consume("queue/patient");
   const { value: held } = await orders.next();
-  const publisher = client.publisher("queue/billing");
+  const publisher = client.publisher("queue/patient");
   for (const number of numbers(3_000)) {
     await publisher.send(number);
     if (number === "1500") {
@@ -161,7 +161,7 @@ test("a killed broker loses and doubles nothing", WITH_BROKER, async (context) =
     }
   }
   assert.deepEqual(seen.sort(), numbers(3_000).sort());
-  assert.deepEqual(await payloads(client.consume("queue/billing", { wait: 300 })), []);
+  assert.deepEqual(await payloads(client.consume("queue/patient", { wait: 300 })), []);
 });
 
 test("a broker that stands still is left for another", WITH_BROKER, async (context) => {

@@ -13,11 +13,17 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client } from "../src/index";
 
+// A lease of the queue `patient` outlasts every test, however late a client connects again.
 const TOPOLOGY = `
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
 metadata: {name: billing}
 spec: {delivery: {ackDeadline: 2s, maxDeliveries: 3, backoff: {initial: 10ms, max: 10ms}}}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: patient}
+spec: {delivery: {ackDeadline: 10m}}
 ---
 apiVersion: millrace.dev/v1alpha1
 kind: Topic

@@ -16,11 +16,17 @@ import grpc
 
 from millrace_client import _wire
 
+# A lease of the queue `patient` outlasts every test, however late a client connects again.
 TOPOLOGY = """
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
 metadata: {name: billing}
 spec: {delivery: {ackDeadline: 2s, maxDeliveries: 3, backoff: {initial: 10ms, max: 10ms}}}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: patient}
+spec: {delivery: {ackDeadline: 10m}}
 ---
 apiVersion: millrace.dev/v1alpha1
 kind: Topic

@@ -148,10 +148,10 @@ def test_what_a_handler_raises_decides(broker: Broker) -> None:
 def test_a_killed_broker_loses_and_doubles_nothing(broker: Broker) -> None:
     async def story() -> None:
         async with Client(broker.url) as client:
-            await client.publish("queue/billing", "held")
-            orders = client.consume("queue/billing")
+            await client.publish("queue/patient", "held")
+            orders = client.consume("queue/patient")
             held = await anext(orders)
-            async with client.publisher("queue/billing") as publisher:
+            async with client.publisher("queue/patient") as publisher:
                 for number in range(3_000):
                     await publisher.send(str(number))
                     if number == 1_500:

@@ -63,8 +63,8 @@ def test_a_request_without_an_answer_ends_in_time(broker: Broker) -> None:
 def test_a_request_fails_clearly_when_the_broker_has_lost_its_address(broker: Broker) -> None:
     async def story() -> None:
         async with Client(broker.url) as client:
-            asked = asyncio.create_task(client.request("queue/billing", b"EUR", timeout=40))
-            async for request in client.consume("queue/billing", limit=1):
+            asked = asyncio.create_task(client.request("queue/patient", b"EUR", timeout=40))
+            async for request in client.consume("queue/patient", limit=1):
                 broker.kill()
                 broker.start()
                 with pytest.raises(MillraceError) as caught:
@@ -73,8 +73,8 @@ def test_a_request_fails_clearly_when_the_broker_has_lost_its_address(broker: Br
                 # Nobody waits any more. That is no failure of the worker.
                 assert await request.reply(b"1.08") is False
                 await request.accept()
-            asked = asyncio.create_task(client.request("queue/billing", b"GBP", timeout=40))
-            async for request in client.consume("queue/billing", limit=1):
+            asked = asyncio.create_task(client.request("queue/patient", b"GBP", timeout=40))
+            async for request in client.consume("queue/patient", limit=1):
                 async with request:
                     await convert(request)
             assert (await asked).payload == b"GBP 1.08"
