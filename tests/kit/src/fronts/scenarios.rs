@@ -220,7 +220,10 @@ async fn is_within_quota<F: Front>(client: &mut Actor<F::Driver>) -> Result<bool
     answers.retain(|answer| answer.outcome != Outcome::Acknowledged);
     let refusal = F::HABITS.over_quota;
     for answer in &answers {
-        ensure!(is_refused(answer, refusal), "not {refusal}: {answer:?}");
+        // If the lead moves during a publish, the quota may refuse only its repeat. The outcome is
+        // then unknown, which the ledger allows for.
+        let is_over_quota = answer.refusal.as_deref() == Some(refusal);
+        ensure!(is_over_quota, "not {refusal}: {answer:?}");
     }
     Ok(answers.is_empty())
 }
