@@ -156,9 +156,8 @@ impl Group {
             // These install what they need, or start several unoptimised brokers under load.
             Self::Released | Self::SqsClients | Self::KafkaClients | Self::Benchmarks => 1,
             Self::Page | Self::MqttClients | Self::Backup => 1,
-            // These leave their core idle for much of the time: they wait for registries, or for
-            // the timers of a broker in their process.
-            Self::Languages | Self::Crates => cores + cores / 2,
+            // Many of these wait for registries, and none depends on time.
+            Self::Languages => cores + cores / 2,
             _ => cores,
         }
     }
