@@ -44,9 +44,8 @@ const IDLE_MAX: Duration = Duration::from_secs(600);
 const LOGIN_WITHIN: Duration = Duration::from_secs(30);
 /// Time for which a client may read nothing of a response.
 const STALL_MAX: Duration = Duration::from_secs(60);
-/// Time that a client gets to read the last responses. Closing a socket with unread requests resets
-/// the connection, which can discard them.
-const LINGER: Duration = Duration::from_secs(1);
+/// Time in which a client has to read the last responses and close its side.
+const CLOSE_WITHIN: Duration = Duration::from_secs(2);
 const BUFFER_BYTES: usize = 4 << 10;
 /// Size of the API key and the version, with which a request begins.
 const KEY_BYTES: usize = 4;
@@ -107,15 +106,8 @@ pub(crate) async fn serve(
         Ok::<_, io::Error>(read)
     };
     let (read, ()) = tokio::try_join!(reading, write_all(&mut write, &link, queued))?;
-    let linger = async {
-        write.shutdown().await?;
-        while let unread @ 1.. = requests.socket.fill_buf().await?.len() {
-            requests.socket.consume(unread);
-            link.consumed_all();
-        }
-        Ok::<(), io::Error>(())
-    };
-    drop(timeout(LINGER, linger).await);
+    link.consumed_all();
+    drop(timeout(CLOSE_WITHIN, write.shutdown()).await);
     read
 }
 

@@ -19,7 +19,7 @@ use std::task::{Context, Poll};
 
 use millrace_front::{Connection, Link};
 use millrace_types::ErrorCode;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 
 use self::stream::Framing;
 
@@ -54,10 +54,14 @@ impl Transport {
         let upgraded = Box::pin(handshake::upgrade(&mut connection, origins)).await;
         connection.link().consumed_all();
         let link = connection.link();
-        match upgraded.as_ref().map_err(io::Error::kind) {
-            Err(io::ErrorKind::PermissionDenied) => link.count_refusals(ErrorCode::Forbidden, 1),
-            Err(io::ErrorKind::InvalidData) => link.count_refusals(ErrorCode::InvalidArgument, 1),
-            _ => {}
+        let refused = match upgraded.as_ref().map_err(io::Error::kind) {
+            Err(io::ErrorKind::PermissionDenied) => Some(ErrorCode::Forbidden),
+            Err(io::ErrorKind::InvalidData) => Some(ErrorCode::InvalidArgument),
+            _ => None,
+        };
+        if let Some(code) = refused {
+            link.count_refusals(code, 1);
+            connection.shutdown().await.ok();
         }
         upgraded.map(|()| Self {
             connection,

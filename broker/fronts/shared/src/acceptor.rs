@@ -34,7 +34,7 @@ use tracing::{debug, info, warn};
 use self::greeting::GreetingLimits;
 use self::handshake::{Arriving, Failure};
 use self::places::ConnectionPlaces;
-use crate::connection::{Connection, Socket, peer_certificates};
+use crate::connection::{Connection, LINGER_MAX, Socket, peer_certificates};
 use crate::counters::{Dropped, ProtocolCounters};
 use crate::link::{Account, Link, LinkState};
 use crate::listener::{ListenerSettings, Services};
@@ -70,6 +70,7 @@ pub struct Acceptor {
     /// `None` if the connections are not those of clients.
     clients: Option<Clients>,
     greeting: GreetingLimits,
+    linger_max: Duration,
     /// Number of connections that know of the drain.
     drained: Arc<AtomicU64>,
     /// TLS handshakes in progress.
@@ -123,6 +124,7 @@ impl Acceptor {
             tls: Vec::new(),
             clients: None,
             greeting: GreetingLimits::default(),
+            linger_max: LINGER_MAX,
             drained: Arc::default(),
             handshakes: FuturesUnordered::new(),
             pause: None,
@@ -255,7 +257,8 @@ impl Acceptor {
             place,
             ..
         } = arriving;
-        Some(Connection::new(socket, link, greeting, place))
+        let connection = Connection::new(socket, link, greeting, place, self.linger_max);
+        Some(connection)
     }
 
     /// Counts and logs a connection that has ended before its front got it.

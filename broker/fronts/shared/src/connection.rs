@@ -2,18 +2,26 @@
 //!
 //! Reads and writes fail once the connection has lost its place or was closed on request, and reads
 //! fail if the greeting is late. Reads pause while the memory budget has no room for more bytes.
+//!
+//! A shutdown lingers: it ends the writing, and then discards what the client sends until that has
+//! closed its side, too. Otherwise the system would answer these bytes with a reset, and a client
+//! whose write fails may never read the last answers.
 
 use std::fmt;
 use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
+use futures::FutureExt as _;
 use millrace_cluster::Direction;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::time::{Sleep, sleep};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
@@ -22,6 +30,11 @@ use crate::acceptor::{ConnectionPlace, GreetingTimer, Recognition};
 use crate::counters::Dropped;
 use crate::link::Link;
 use crate::memory::Throttle;
+
+/// Time that a client has after a shutdown to read the last answers and close its side.
+pub(crate) const LINGER_MAX: Duration = Duration::from_secs(1);
+/// Size of the steps in which a shutdown discards bytes.
+const DISCARD_BYTES: usize = 16 << 10;
 
 pub(crate) type Socket = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
@@ -35,6 +48,9 @@ pub struct Connection {
     place: Arc<ConnectionPlace>,
     /// Set if the connection ends for a reason that is counted.
     dropped: Option<Dropped>,
+    linger_max: Duration,
+    /// `None` until the writing has ended.
+    linger: Option<Pin<Box<Sleep>>>,
 }
 
 impl Connection {
@@ -43,6 +59,7 @@ impl Connection {
         link: Link,
         greeting: GreetingTimer,
         place: Arc<ConnectionPlace>,
+        linger_max: Duration,
     ) -> Self {
         if let Some(account) = link.account() {
             account.counters.accepted.fetch_add(1, Ordering::Relaxed);
@@ -54,6 +71,8 @@ impl Connection {
             throttle: Throttle::default(),
             place,
             dropped: None,
+            linger_max,
+            linger: None,
         }
     }
 
@@ -108,6 +127,24 @@ impl Connection {
             }
         }
         self.place.unless_lost(context, direction, polled)
+    }
+
+    /// Ends the writing, and waits for the end of the client's bytes or of its time.
+    fn poll_close(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.linger.is_none() {
+            ready!(Pin::new(&mut self.socket).poll_shutdown(context))?;
+        }
+        let start = || Box::pin(sleep(self.linger_max));
+        let linger = self.linger.get_or_insert_with(start);
+        let mut space = [const { MaybeUninit::uninit() }; DISCARD_BYTES];
+        while linger.poll_unpin(context).is_pending() {
+            let mut unread = ReadBuf::uninit(&mut space);
+            let read = ready!(Pin::new(&mut self.socket).poll_read(context, &mut unread));
+            if read.is_err() || unread.filled().is_empty() {
+                break;
+            }
+        }
+        Poll::Ready(Ok(()))
     }
 
     fn written(
@@ -201,7 +238,7 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let polled = Pin::new(&mut self.socket).poll_shutdown(context);
+        let polled = self.poll_close(context);
         self.unless_ended(context, Direction::Write, polled)
     }
 }

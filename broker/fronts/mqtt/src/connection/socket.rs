@@ -154,12 +154,9 @@ impl Socket {
         let link = self.link().clone();
         let closing = async {
             poll_fn(|context| self.output.poll_flush(context, &mut self.transport, &link)).await;
+            self.input.clear();
+            link.consumed_all();
             self.transport.shutdown().await.ok();
-            // A socket with unread bytes is reset at its close, which may hide the last packet.
-            while poll_fn(|context| self.poll_fill(context)).await.is_ok() {
-                self.input.clear();
-                link.consumed_all();
-            }
         };
         timeout(FAREWELL_MAX, closing).await.ok();
     }

@@ -46,7 +46,7 @@ pub(super) async fn upgrade(
         }
         Err(rejection) => {
             socket.write_all(rejection.reply().as_bytes()).await?;
-            socket.shutdown().await?;
+            socket.flush().await?;
             let kind = match rejection {
                 Rejection::Origin => io::ErrorKind::PermissionDenied,
                 _ => io::ErrorKind::InvalidData,

@@ -1,4 +1,4 @@
-//! Tests of silent and slow connections, and of a node without free file descriptors.
+//! Tests of silent, slow and closing connections, and of a listener without free places.
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -137,4 +137,49 @@ async fn the_time_in_which_the_node_does_not_read_is_not_the_silence_of_its_clie
     assert!(connection.read_u8().now_or_never().is_none());
     let end = connection.read_u8().await.unwrap_err();
     assert_eq!(end.kind(), io::ErrorKind::TimedOut);
+}
+
+#[tokio::test]
+async fn a_client_that_still_writes_at_the_shutdown_gets_the_last_answer() {
+    let (mut connections, address) = connections(LONG, &Stop::default()).await;
+    connections.linger_max = LONG;
+    let mut client = TcpStream::connect(address).await.unwrap();
+    let mut connection = connections.next().await.unwrap();
+    let closing = async move {
+        connection.write_all(b"refused").await.unwrap();
+        connection.shutdown().await.unwrap();
+    };
+    let writing = async move {
+        // More than the buffers of both sockets hold.
+        for _ in 0..1_000 {
+            client.write_all(&[0; 1 << 16]).await.unwrap();
+        }
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).await.unwrap();
+        answer
+    };
+
+    let both = tokio::time::timeout(LONG / 2, async { tokio::join!(closing, writing) });
+
+    assert_eq!(both.await.unwrap().1, "refused");
+}
+
+#[tokio::test]
+async fn a_shutdown_ends_although_the_client_neither_stops_writing_nor_closes() {
+    let (mut connections, address) = connections(LONG, &Stop::default()).await;
+    connections.linger_max = Duration::from_millis(20);
+    for is_writing in [false, true] {
+        let mut client = TcpStream::connect(address).await.unwrap();
+        let mut connection = connections.next().await.unwrap();
+        let staying = tokio::spawn(async move {
+            while is_writing && client.write_all(&[0; 1 << 16]).await.is_ok() {}
+            client
+        });
+
+        let end = tokio::time::timeout(LONG, connection.shutdown()).await;
+
+        end.unwrap().unwrap();
+        drop(connection);
+        staying.await.unwrap();
+    }
 }
