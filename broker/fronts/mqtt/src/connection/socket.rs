@@ -157,6 +157,11 @@ impl Socket {
             self.input.clear();
             link.consumed_all();
             self.transport.shutdown().await.ok();
+            // The shutdown waits for a second only, and devices are often busy for longer.
+            while poll_fn(|context| self.poll_fill(context)).await.is_ok() {
+                self.input.clear();
+                link.consumed_all();
+            }
         };
         timeout(FAREWELL_MAX, closing).await.ok();
     }
