@@ -350,7 +350,7 @@ fn mint(disk: &dyn Disk, path: &Path, random: &Random) -> Result<Identity, OpenE
         // 0 is not a valid id.
         node: NodeId::new(number.max(1)),
         belongs: None,
-        bars_older: false,
+        version: identity::version_at(1),
     };
     identity::write(disk, identity_path, &identity)?;
     Ok(identity)

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use millrace_engine::catalogue::Roster;
 use millrace_storage::{Action, BelongError, DataDir, Store};
-use millrace_types::{ErrorCode, LogIndex, NodeId, Refusal, ReplicaId, STREAMS_LEVEL, ShardId};
+use millrace_types::{ErrorCode, LogIndex, NodeId, Refusal, ReplicaId, ShardId};
 
 use super::Worker;
 use crate::catalogue::placement::standing::ShardStanding;
@@ -65,9 +65,8 @@ impl Worker {
                 self.rehost_shard(shard, &roster, now);
             }
         }
-        if roster.feature_level() >= STREAMS_LEVEL
-            && let Err(error) = self.node.disk.data_dir.bar_older_versions()
-        {
+        let level = roster.feature_level();
+        if let Err(error) = self.node.disk.data_dir.bar_older_versions(level) {
             let what = "older versions would not refuse the data directory yet";
             self.later(ShardId::METADATA, &error, what);
         }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use millrace_types::{Founding, NodeId, ReplicaId, SHARDS_MAX, ShardId};
+use millrace_types::{FEATURE_LEVEL, Founding, NodeId, ReplicaId, SHARDS_MAX, ShardId};
 use thiserror::Error;
 
 use super::identity::{self, Belongs, Cluster, HeldReplica, HeldState, Identity};
@@ -306,18 +306,20 @@ impl DataDir {
         self.replace(&mut identity, next)
     }
 
-    /// Makes programs without feature level 4 refuse this directory. They would take what that
+    /// Makes programs without `feature_level` refuse this directory. They would take what that
     /// level writes for damage. Durable when it returns, and for good.
     ///
     /// # Errors
     /// If a disk operation fails.
-    pub fn bar_older_versions(&self) -> Result<(), BelongError> {
+    pub fn bar_older_versions(&self, feature_level: u32) -> Result<(), BelongError> {
+        // This program has to read the file again, also if its cluster is ahead of it.
+        let version = identity::version_at(feature_level.min(FEATURE_LEVEL));
         let mut identity = self.lock();
-        if identity.bars_older {
+        if identity.version >= version {
             return Ok(());
         }
         let mut next = identity.clone();
-        next.bars_older = true;
+        next.version = version;
         self.replace(&mut identity, next)
     }
 

@@ -2,13 +2,15 @@
 //!
 //! Decides whether the content is accepted: even with a valid checksum, it may be anything. Version
 //! 1 only had nodes that had founded a cluster alone, with random replica ids, and is read as such.
-//! Version 3 has the content of version 2. It keeps programs out that lack feature level 4.
+//! Later versions have the content of version 2. Each keeps programs out that lack a feature level.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
-use millrace_types::{CLUSTER_ID_BYTES_MAX, Founding, NodeId, ReplicaId, SHARDS_MAX, ShardId};
+use millrace_types::{
+    CLUSTER_ID_BYTES_MAX, FEATURE_LEVEL, Founding, NodeId, ReplicaId, SHARDS_MAX, ShardId,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::disk::Disk;
@@ -17,36 +19,40 @@ use crate::error::{Corruption, DiskFailure, OpenError};
 
 const IDENTITY: Kind = Kind {
     magic: *b"MRIDENT\0",
-    version: 3,
+    version: version_at(FEATURE_LEVEL),
     // A cluster id, the addresses of some founders, and for each of at most 257 shards two numbers
     // and two more for each of five members.
     payload_bytes_max: 64 << 10,
 };
 
-/// The latest version that programs without feature level 4 read.
-const OLDER_VERSION: u32 = 2;
+/// The latest version that programs of a feature level read.
+pub(super) const fn version_at(feature_level: u32) -> u32 {
+    match feature_level {
+        0..=3 => 2,
+        _ => feature_level - 1,
+    }
+}
 
 /// Upper bound of the members with which a shard begins.
 const BORN_MEMBERS_MAX: usize = 5;
 
-/// Payload of the file, versions 2 and 3.
+/// Payload of the file, from version 2 on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Identity {
     pub(super) node: NodeId,
     /// `None` until the node has founded or joined a cluster.
     pub(super) belongs: Option<Belongs>,
-    /// Whether the file has version 3.
+    /// The version with which the file is written.
     #[serde(skip)]
-    pub(super) bars_older: bool,
+    pub(super) version: u32,
 }
 
 impl Identity {
     fn kind(&self) -> Kind {
-        let older = Kind {
-            version: OLDER_VERSION,
+        Kind {
+            version: self.version,
             ..IDENTITY
-        };
-        if self.bars_older { IDENTITY } else { older }
+        }
     }
 }
 
@@ -110,7 +116,7 @@ pub(super) fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Identity>, Ope
         postcard::from_bytes(&payload).ok()
     };
     let identity = identity.filter(makes_sense).map(|identity| Identity {
-        bars_older: version > OLDER_VERSION,
+        version: version.max(version_at(1)),
         ..identity
     });
     identity.map(Some).ok_or_else(|| OpenError::Corrupt {
@@ -149,7 +155,7 @@ fn from_v1(v1: IdentityV1) -> Option<Identity> {
             cluster,
             replicas: replicas.map(|(shard, id)| (shard, held(id))).collect(),
         }),
-        bars_older: false,
+        version: version_at(1),
     })
 }
 
