@@ -68,7 +68,7 @@ LABEL org.opencontainers.image.title="millrace" \
       org.opencontainers.image.version="0.4.0"
 COPY --from=binaries /millrace /millrace-operator /LICENSES.txt* /
 COPY --from=certificates /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
-# Large bodies go back to the system when they are freed: docs/storage.md
+# Large bodies go back to the system when they are freed: docs/internals/storage.md
 ENV MALLOC_MMAP_THRESHOLD_=131072
 USER 65532:65532
 EXPOSE 7070 7072

@@ -1,6 +1,6 @@
 //! The types and reasons of conditions, and the reasons of events. They are stable, because users
-//! and programs wait for them. `docs/conditions.md` is generated from [`condition::ALL`] and
-//! [`ALL`].
+//! and programs wait for them. `docs/reference/conditions.md` is generated from [`condition::ALL`]
+//! and [`ALL`].
 
 /// Condition types.
 pub mod condition {
@@ -190,8 +190,8 @@ reasons! {
     UNAUTHENTICATED = "Unauthenticated", [WARNING],
         "The brokers check nobody: anyone who reaches the port for clients can publish, consume \
          and read.",
-        "Set `spec.auth.mode`, as [access](access.md#from-open-to-enforce) describes. `Open` there \
-         takes the warning away.";
+        "Set `spec.auth.mode`, as [access](../operate/access.md#from-open-to-enforce) describes. \
+         `Open` there takes the warning away.";
     CERTIFICATE_MISSING = "CertificateMissing", [WARNING],
         "A listener requires TLS, and with `spec.tls.nodes: None` the brokers get no certificate.",
         "Set `spec.tls.secretName`, remove `spec.tls.nodes`, or set the listener's `tls` to \

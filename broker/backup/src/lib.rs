@@ -2,7 +2,7 @@
 //!
 //! A backup that is listed is whole: its manifest is written last and deleted first. Nothing that
 //! is read from a bucket is trusted. The crate has no runtime, clock or chance of its own, but gets
-//! them from a [`Host`]. `docs/backup-format.md` describes the format and its reasons.
+//! them from a [`Host`]. `docs/internals/backup-format.md` describes the format and its reasons.
 
 mod backup;
 mod bucket;

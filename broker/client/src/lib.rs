@@ -76,5 +76,5 @@ pub use reader::{
 
 /// Compiles the examples of the documentation.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/clients.md")]
+#[doc = include_str!("../../../docs/guides/clients.md")]
 struct Documentation;

@@ -1,6 +1,6 @@
 //! The node's part in backups: one moment across all shards, access to their states and bodies at
-//! that moment, and the catalogue's records. `docs/replication.md` says why the moment is sound.
-//! This module knows no bucket.
+//! that moment, and the catalogue's records. `docs/internals/replication.md` says why the moment is
+//! sound. This module knows no bucket.
 
 mod attempt;
 mod claim;

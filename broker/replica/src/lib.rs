@@ -9,7 +9,7 @@
 //!
 //! The caller does the writing, sending and applying, reports when it is done, and supplies the
 //! time and the seed. Consensus itself is the work of raft-rs, whose types appear in no public
-//! signature (see `docs/replication.md`).
+//! signature (see `docs/internals/replication.md`).
 //!
 //! To drive a replica, give it inputs (`tick`, `step`, `propose`, …), then call `ready` until it
 //! returns `None`. For each [`Ready`]:

@@ -137,7 +137,7 @@ pub trait DiskFile: Send + Sync {
     fn write_at(&self, buffers: &[IoSlice<'_>], offset: u64) -> io::Result<usize>;
 
     /// Writes all of the buffers' bytes. Continues after a short write: if the disk refuses the
-    /// rest, the next write reports the reason (`docs/storage.md`).
+    /// rest, the next write reports the reason (`docs/internals/storage.md`).
     ///
     /// # Errors
     /// The error of the system; `WriteZero` if nothing is written and no reason given. Some of the

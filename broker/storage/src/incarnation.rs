@@ -9,7 +9,8 @@
 //!   journal was synced.
 //!
 //! A node sends a `Claim` to the other nodes before it votes, and they check it with
-//! `Peers::judge`. `docs/replication.md` has the reasons, and the cases that remain unnoticed.
+//! `Peers::judge`. `docs/internals/replication.md` has the reasons, and the cases that remain
+//! unnoticed.
 
 mod own;
 mod peers;

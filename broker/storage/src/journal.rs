@@ -21,7 +21,7 @@
 //! reused under a new number, unless segments have linked them (`links.rs`). Each start begins a
 //! new file, so that nothing is written behind bytes of which it is unknown whether they were
 //! synced. A seal behind the last batch distinguishes damage to that batch from a torn write
-//! (`docs/storage.md`). `journal/format.rs` describes the format.
+//! (`docs/internals/storage.md`). `journal/format.rs` describes the format.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -26,7 +26,7 @@ pub const PEER_CALLS_LEVEL: u32 = 3;
 /// queues can do more than hand out messages in their order: delay, expire, prefer, pause, park,
 /// and start bindings later.
 pub const PATTERNS_LEVEL: u32 = 3;
-/// Feature level from which on shards follow the rules of queues that `docs/queues.md` describes.
+/// Feature level from which on shards follow the rules of queues that the manual describes.
 /// Below it, they decide as version 0.2.0 does.
 pub const RULES_LEVEL: u32 = 4;
 /// Feature level from which on nodes take the private call for new operations on their peer port.

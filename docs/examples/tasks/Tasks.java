@@ -11,7 +11,7 @@ import java.net.InetSocketAddress;
 import java.time.Duration;
 import java.util.List;
 
-/** The ten tasks of docs/client-tasks.md, which shows the parts between `task` and `end`. */
+/** The ten tasks of docs/guides/client-tasks.md, which shows the parts between `task` and `end`. */
 public class Tasks {
   private static final InetSocketAddress PROBE =
       new InetSocketAddress(

@@ -1,4 +1,4 @@
-"""The ten tasks of docs/client-tasks.md, which shows the parts between `task` and `end`."""
+"""The ten tasks of docs/guides/client-tasks.md, which shows the parts between `task` and `end`."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-//! Tests that `docs/conditions.md` lists all conditions, reasons and events of the operator.
+//! Tests that `docs/reference/conditions.md` lists all conditions, reasons and events.
 
 use std::path::PathBuf;
 
@@ -23,7 +23,7 @@ const REASONS: &str = "
 
 const EVENTS: &str = "
 A Queue or Topic also shows the problems that its brokers report: `TopicNotFound`,
-[`SubscriptionNotAllowed`](topics.md#subscribers-in-other-namespaces),
+[`SubscriptionNotAllowed`](../guides/topics.md#subscribers-in-other-namespaces),
 `DeadLetterQueueNotFound`, `DeadLetterCycle`, `SubjectNeverMatches`, `DedupWindowNotCovered`,
 `TargetFull`, `Stalled`, `ShardUnavailable`, and `ReplicationUnchanged` if it has another number of
 replicas than it asks for. The message says more.
@@ -34,8 +34,8 @@ replicas than it asks for. The message says more.
 `millrace list`, and `kubectl get` shows it as VERDICT. It does not affect `Ready`: a queue that
 nobody consumes works as declared. A verdict of the severity `Warning` or `Bad` is also an event
 with the verdict as its reason, and so is the good verdict that ends it.
-[The runbooks](runbooks.md) say what to do about each, and
-[the operator's page](operator.md#verdicts-in-status)
+[The runbooks](../runbooks.md) say what to do about each, and
+[the operator's page](../internals/operator.md#verdicts-in-status)
 when status is written.
 
 ## Events
@@ -80,7 +80,7 @@ fn the_documentation_lists_every_condition_reason_and_event() {
     let events: String = events.into_iter().map(event_row).collect();
     let expected = [HEAD, &conditions, REASONS, &reasons, EVENTS, &events].concat();
 
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/conditions.md");
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/conditions.md");
     if std::env::var_os("MILLRACE_WRITE_GOLDEN").is_some() {
         std::fs::write(&path, &expected).unwrap();
     }

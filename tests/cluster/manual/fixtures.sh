@@ -162,4 +162,4 @@ END
 }
 
 # The file that security.md shows under "Without Kubernetes".
-access_file() { sed -n '/^## Without Kubernetes/,/^```$/p' "$MANUAL/security.md" | sed '1,/^```yaml/d;$d' >access.yaml; }
+access_file() { sed -n '/^## Without Kubernetes/,/^```$/p' "$MANUAL/operate/security.md" | sed '1,/^```yaml/d;$d' >access.yaml; }

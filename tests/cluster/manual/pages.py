@@ -1,4 +1,4 @@
-"""Reads the `console` blocks of a page with their marks. docs/testing.md describes the marks."""
+"""Reads the `console` blocks of a page with their marks: see docs/internals/testing.md."""
 
 import re
 from dataclasses import dataclass, field

@@ -1,4 +1,4 @@
-"""RabbitMQ's own shovel moves messages to Millrace, with the settings of docs/rabbitmq.md."""
+"""RabbitMQ's own shovel moves messages to Millrace, set up as in docs/guides/rabbitmq.md."""
 
 from typing import Any
 

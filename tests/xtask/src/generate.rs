@@ -67,7 +67,7 @@ const PRODUCTS: [Product; 8] = [
         write: write_values_schema,
     },
     Product {
-        committed: "docs",
+        committed: "docs/reference",
         write: write_field_reference,
     },
 ];
@@ -281,7 +281,7 @@ fn write_values_schema(house: &House, out: &Path) -> Result<()> {
 }
 
 fn write_field_reference(house: &House, out: &Path) -> Result<()> {
-    copy_committed(house, "docs", out)?;
+    copy_committed(house, "docs/reference", out)?;
     let directory = house.root().join("crds/yaml");
     let mut definitions = Vec::new();
     // In reverse order, the short definitions that most readers look for come first.

@@ -58,7 +58,7 @@ enum Command {
     Fix,
     /// Write all generated files: protocol code, resource definitions, copies in charts, versions
     Generate {
-        /// Write only the files of this directory, such as docs
+        /// Write only the files of this directory, such as docs/reference
         directory: Option<String>,
     },
     /// Write the licence texts of everything that is part of the binaries

@@ -60,7 +60,7 @@ const MENTIONS: [Mentions; 9] = [
         files: &[
             "README.md",
             "charts/millrace/README.md",
-            "docs/install.md",
+            "docs/start/install.md",
             "proto/clients/go/README.md",
             "proto/clients/java/README.md",
             "proto/clients/node/README.md",

@@ -1,4 +1,4 @@
-//! Tests that `docs/errors.md` lists exactly the reasons that exist, with the right gRPC codes.
+//! Tests that `docs/reference/errors.md` lists exactly the existing reasons, with their gRPC codes.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use tonic::Code;
 
 #[test]
 fn the_documentation_lists_every_reason_with_its_code() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/errors.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/errors.md");
     let text = fs::read_to_string(path).unwrap();
     let rows = text.lines().filter(|line| line.starts_with("| `"));
     let documented: Vec<(String, String)> = rows

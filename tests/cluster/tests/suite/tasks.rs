@@ -1,6 +1,6 @@
 //! Runs the programs of `docs/examples/tasks` and the workers of the clients' READMEs against a
-//! real broker, and compares `docs/client-tasks.md` with these programs. The case of each client
-//! installs it and says how its programs are started.
+//! real broker, and compares `docs/guides/client-tasks.md` with these programs. The case of each
+//! client installs it and says how its programs are started.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -278,7 +278,7 @@ fn marked_parts(program: &str) -> Vec<(&str, String)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_shows_the_ten_tasks_of_each_program() -> Result<()> {
-    let page = fs::read_to_string(cache::source("docs/client-tasks.md"))?;
+    let page = fs::read_to_string(cache::source("docs/guides/client-tasks.md"))?;
     for (language, file) in PROGRAMS {
         let mut shown = Vec::new();
         for section in page.split("\n## ").skip(1) {

@@ -1,5 +1,5 @@
 //! Tests real KEDA against three brokers in mode `Enforce`, with the commands and YAML of
-//! `docs/scaling.md`.
+//! `docs/guides/scaling.md`.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -21,7 +21,7 @@ use crate::case::{Case, Need, Verdict};
 use crate::world::{CLUSTER, RELEASE, SHOP, SYSTEM, World};
 use crate::{shell, wait};
 
-const MANUAL: &str = include_str!("../../../../docs/scaling.md");
+const MANUAL: &str = include_str!("../../../../docs/guides/scaling.md");
 const OBJECTS: &str = include_str!("keda/objects.yaml");
 /// Time limit for a step of KEDA or of the HorizontalPodAutoscaler, with the start of pods.
 const SCALE_LIMIT: Duration = Duration::from_secs(240);

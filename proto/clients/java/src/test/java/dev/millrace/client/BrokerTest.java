@@ -257,7 +257,7 @@ class BrokerTest {
   }
 
   @ParameterizedTest
-  @ValueSource(strings = {"README.md", "../../../docs/clients.md"})
+  @ValueSource(strings = {"README.md", "../../../docs/guides/clients.md"})
   void theWorkerInTheDocumentationWorks(Path page) throws Exception {
     String source = Files.readString(page).split("```java\n", 2)[1].split("```", 2)[0];
     String name = source.split("public class ", 2)[1].split(" ", 2)[0];
