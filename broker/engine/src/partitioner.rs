@@ -12,7 +12,7 @@ pub enum Partitioner {
     Fnv,
     /// The default of Kafka's client for Java.
     Murmur2,
-    /// The default of librdkafka.
+    /// The default of librdkafka: the CRC-32 of zlib, which is not the CRC-32C of batches.
     Crc32,
 }
 
@@ -24,7 +24,7 @@ impl Partitioner {
         let hash = match self {
             Self::Fnv => fnv(key),
             Self::Murmur2 => u64::from(murmur2(key) & 0x7fff_ffff),
-            Self::Crc32 => u64::from(crc32(key)),
+            Self::Crc32 => u64::from(crc32fast::hash(key)),
         };
         hash.checked_rem(u64::from(partitions))
             .and_then(|partition| u32::try_from(partition).ok())
@@ -58,28 +58,6 @@ fn murmur2(key: &[u8]) -> u32 {
     hash = (hash ^ (hash >> 13)).wrapping_mul(FACTOR);
     hash ^ (hash >> 15)
 }
-
-/// The CRC-32 of zlib, which is not the CRC-32C of batches.
-fn crc32(key: &[u8]) -> u32 {
-    let step =
-        |crc: u32, byte: &u8| CRC_TABLE[usize::from(crc.to_le_bytes()[0] ^ byte)] ^ (crc >> 8);
-    !key.iter().fold(u32::MAX, step)
-}
-
-static CRC_TABLE: [u32; 256] = {
-    const POLYNOMIAL: u32 = 0xedb8_8320;
-    let (mut table, mut byte) = ([0; 256], 0_u32);
-    while byte < 256 {
-        let (mut crc, mut bit) = (byte, 0);
-        while bit < 8 {
-            crc = (crc >> 1) ^ ((crc & 1) * POLYNOMIAL);
-            bit += 1;
-        }
-        table[byte as usize] = crc;
-        byte += 1;
-    }
-    table
-};
 
 #[cfg(test)]
 mod tests {

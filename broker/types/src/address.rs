@@ -6,6 +6,7 @@ use alloc::string::{String, ToString};
 use core::fmt;
 use core::str::FromStr;
 
+use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -126,7 +127,7 @@ impl FromStr for Address {
         if !is_dns_label(namespace, NAMESPACE_BYTES_MAX) {
             return Err(AddressError::Namespace(namespace.to_string()));
         }
-        let decoded = decode(name).filter(|name| is_name(name));
+        let decoded = percent_decoded(name).filter(|name| is_name(name));
         let name = decoded.ok_or_else(|| AddressError::Name(name.to_string()))?;
         let namespace = namespace.to_string();
         match (kind, rest) {
@@ -165,20 +166,14 @@ impl fmt::Display for Encoded<'_> {
     }
 }
 
-/// Decodes the name in an address, in which any byte may be percent-encoded. `None` if an encoding
-/// is incomplete, or the result is not UTF-8.
-fn decode(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (code, rest) = part.split_at_checked(2)?;
-        if !code.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return None;
-        }
-        bytes.push(u8::from_str_radix(code, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
+/// Decodes a text in which any byte may be percent-encoded. `None` if a `%` is not followed by two
+/// hexadecimal digits, or the result is not UTF-8.
+#[must_use]
+pub fn percent_decoded(text: &str) -> Option<String> {
+    let decoded = percent_decode_str(text).decode_utf8().ok()?;
+    // The library keeps a broken escape as it is. Each valid one saves two bytes.
+    let is_valid = decoded.len() + 2 * text.matches('%').count() == text.len();
+    is_valid.then(|| decoded.into_owned())
 }
 
 fn is_name(text: &str) -> bool {

@@ -15,7 +15,7 @@ pub mod mutant;
 mod subject;
 mod time;
 
-pub use address::{Address, AddressError, FILE_UID_PREFIX};
+pub use address::{Address, AddressError, FILE_UID_PREFIX, percent_decoded};
 pub use error::{Applied, ErrorCode, Refusal};
 pub use filter::{FilterError, FilterIndex, FilterWord, SubjectFilter, swap_separators};
 pub use founding::{Founder, Founding, FoundingDraft, FoundingError};
