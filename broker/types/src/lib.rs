@@ -4,6 +4,7 @@
 extern crate alloc;
 
 mod address;
+pub mod argument;
 mod error;
 mod filter;
 mod founding;
