@@ -59,7 +59,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "PATH", value_parser = Path::parse)]
     json_key: Option<Path>,
     /// Take the subject from this field of each payload, which must be JSON. Given several times,
-    /// the parts are joined by dots. Characters that a subject cannot have become _
+    /// the parts are joined by dots. In each word, all but ASCII letters, digits and - becomes _,
+    /// and only the first 63 characters are kept
     #[arg(long, value_name = "PATH", value_parser = Path::parse)]
     json_subject: Vec<Path>,
     /// Dedup id, at most 128 bytes: when it is published again within the dedup window of the queue

@@ -11,7 +11,8 @@ use crate::exit::Failure;
 #[derive(Debug, Args)]
 pub(crate) struct Target {
     /// queue/NAME or topic/NAME, or in full queue/NAMESPACE/NAME or topic/NAMESPACE/NAME. The dead
-    /// letters of a queue are in queue/NAMESPACE/NAME/dead
+    /// letters of a queue are in queue/NAMESPACE/NAME/dead. Commands that consume, peek at, purge,
+    /// pause or redrive messages take only a queue, and `read` only a topic
     #[arg(value_name = "ADDRESS")]
     address: String,
     /// Namespace of the queue or topic, unless the address has one

@@ -47,7 +47,7 @@ pub struct ClusterRef {
 #[serde(rename_all = "camelCase")]
 pub struct TopicRef {
     /// Name of a topic in the same namespace: the `spec.name` of the Topic, or the name of the
-    /// resource if it has none. 1 to 255 characters.
+    /// resource if it has none. 1 to 255 bytes.
     #[schemars(length(min = 1, max = 255))]
     #[x_kube(validation = name())]
     pub name: String,
@@ -58,7 +58,7 @@ pub struct TopicRef {
 #[serde(rename_all = "camelCase")]
 pub struct SourceRef {
     /// Name of a topic: the `spec.name` of the Topic, or the name of the resource if it has none. 1
-    /// to 255 characters.
+    /// to 255 bytes.
     #[schemars(length(min = 1, max = 255))]
     #[x_kube(validation = name())]
     pub name: String,
@@ -74,7 +74,7 @@ pub struct SourceRef {
 #[serde(rename_all = "camelCase")]
 pub struct QueueRef {
     /// Name of another queue in the same namespace: the `spec.name` of the Queue, or the name of
-    /// the resource if it has none. 1 to 255 characters.
+    /// the resource if it has none. 1 to 255 bytes.
     #[schemars(length(min = 1, max = 255))]
     #[x_kube(validation = name())]
     pub name: String,

@@ -130,7 +130,7 @@ pub struct QueueSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_ref: Option<ClusterRef>,
     /// Name of the queue for clients, if it cannot be the name of the resource: 1 to 255
-    /// characters, such as `Shop.Orders:OrderPlaced`. Unique among the queues of the namespace.
+    /// bytes, such as `Shop.Orders:OrderPlaced`. Unique among the queues of the namespace.
     /// Cannot be changed, added or removed. Default: the name of the resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
@@ -152,7 +152,7 @@ pub struct QueueSpec {
     pub limits: QueueLimits,
     /// Which messages wait for each other. With `Key`, a message is delivered once all earlier ones
     /// with its key are accepted or dead, while messages with other keys go on. Excludes priorities
-    /// and delays of single messages. Default: None.
+    /// of messages. A delayed message joins its key when it is due. Default: None.
     #[serde(default)]
     pub ordering: Ordering,
     /// How long messages are of use.
@@ -214,7 +214,7 @@ pub struct Binding {
     pub match_: Match,
     /// The first message that a new binding copies. `Earliest`: the first one that the topic still
     /// has. `Now`: the next one after the declaration. A time such as `2030-01-31T09:00:00Z`: the
-    /// first one that was published then or later. Only counts for the first binding to a topic; a
+    /// first one that was published then or later. A further binding to a topic heeds only `Now`; a
     /// later change has no effect. Default: Earliest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 40))]

@@ -85,7 +85,7 @@ pub struct TopicSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_ref: Option<ClusterRef>,
     /// Name of the topic for clients, if it cannot be the name of the resource: 1 to 255
-    /// characters, such as `Shop.Orders:OrderPlaced`. Unique among the topics of the namespace.
+    /// bytes, such as `Shop.Orders:OrderPlaced`. Unique among the topics of the namespace.
     /// Cannot be changed, added or removed. Default: the name of the resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]

@@ -35,7 +35,7 @@ pub(super) struct CreateArgs {
     /// The name under which status and metrics show the backup
     #[arg(long, value_name = "NAME", default_value = "default")]
     series: String,
-    /// When the next backup of the series is due; after that it is reported as overdue
+    /// When the next backup of the series is due; 15 minutes later it is reported as overdue
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     next_in: Option<Duration>,
     /// Bytes a second that the upload may take, such as 50Mi [default: no limit]

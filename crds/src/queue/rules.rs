@@ -73,7 +73,7 @@ pub enum ExpiryAction {
 pub struct Expiry {
     /// A message ends this long after its arrival, as a duration, unless it has been accepted. With
     /// `delivery.delay`, the time begins after the delay. 0s to 10 years; with 0s, a message only
-    /// goes to a consumer that is ready for it. Default: never, unless the message has a time to
+    /// goes to a waiting RabbitMQ consumer. Default: never, unless the message has a time to
     /// live of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = between("0s", "87600h"))]

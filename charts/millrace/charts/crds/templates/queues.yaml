@@ -158,7 +158,7 @@ spec:
                       description: |-
                         The first message that a new binding copies. `Earliest`: the first one that the topic still
                         has. `Now`: the next one after the declaration. A time such as `2030-01-31T09:00:00Z`: the
-                        first one that was published then or later. Only counts for the first binding to a topic; a
+                        first one that was published then or later. A further binding to a topic heeds only `Now`; a
                         later change has no effect. Default: Earliest.
                       maxLength: 40
                       type: string
@@ -187,7 +187,7 @@ spec:
                         name:
                           description: |-
                             Name of a topic: the `spec.name` of the Topic, or the name of the resource if it has none. 1
-                            to 255 characters.
+                            to 255 bytes.
                           maxLength: 255
                           minLength: 1
                           type: string
@@ -271,7 +271,7 @@ spec:
                       name:
                         description: |-
                           Name of another queue in the same namespace: the `spec.name` of the Queue, or the name of
-                          the resource if it has none. 1 to 255 characters.
+                          the resource if it has none. 1 to 255 bytes.
                         maxLength: 255
                         minLength: 1
                         type: string
@@ -299,7 +299,7 @@ spec:
                       name:
                         description: |-
                           Name of a topic in the same namespace: the `spec.name` of the Topic, or the name of the
-                          resource if it has none. 1 to 255 characters.
+                          resource if it has none. 1 to 255 bytes.
                         maxLength: 255
                         minLength: 1
                         type: string
@@ -534,7 +534,7 @@ spec:
                     description: |-
                       A message ends this long after its arrival, as a duration, unless it has been accepted. With
                       `delivery.delay`, the time begins after the delay. 0s to 10 years; with 0s, a message only
-                      goes to a consumer that is ready for it. Default: never, unless the message has a time to
+                      goes to a waiting RabbitMQ consumer. Default: never, unless the message has a time to
                       live of its own.
                     maxLength: 20
                     type: string
@@ -600,7 +600,7 @@ spec:
               name:
                 description: |-
                   Name of the queue for clients, if it cannot be the name of the resource: 1 to 255
-                  characters, such as `Shop.Orders:OrderPlaced`. Unique among the queues of the namespace.
+                  bytes, such as `Shop.Orders:OrderPlaced`. Unique among the queues of the namespace.
                   Cannot be changed, added or removed. Default: the name of the resource.
                 maxLength: 255
                 minLength: 1
@@ -624,7 +624,7 @@ spec:
                 description: |-
                   Which messages wait for each other. With `Key`, a message is delivered once all earlier ones
                   with its key are accepted or dead, while messages with other keys go on. Excludes priorities
-                  and delays of single messages. Default: None.
+                  of messages. A delayed message joins its key when it is due. Default: None.
                 enum:
                 - None
                 - Key

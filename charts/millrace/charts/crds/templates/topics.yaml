@@ -71,7 +71,7 @@ spec:
                   name:
                     description: |-
                       Name of a topic in the same namespace: the `spec.name` of the Topic, or the name of the
-                      resource if it has none. 1 to 255 characters.
+                      resource if it has none. 1 to 255 bytes.
                     maxLength: 255
                     minLength: 1
                     type: string
@@ -136,7 +136,7 @@ spec:
                         name:
                           description: |-
                             Name of a topic in the same namespace: the `spec.name` of the Topic, or the name of the
-                            resource if it has none. 1 to 255 characters.
+                            resource if it has none. 1 to 255 bytes.
                           maxLength: 255
                           minLength: 1
                           type: string
@@ -301,7 +301,7 @@ spec:
               name:
                 description: |-
                   Name of the topic for clients, if it cannot be the name of the resource: 1 to 255
-                  characters, such as `Shop.Orders:OrderPlaced`. Unique among the topics of the namespace.
+                  bytes, such as `Shop.Orders:OrderPlaced`. Unique among the topics of the namespace.
                   Cannot be changed, added or removed. Default: the name of the resource.
                 maxLength: 255
                 minLength: 1
