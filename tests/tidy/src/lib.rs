@@ -18,7 +18,8 @@ pub use edges::{forbidden_edges, packages};
 pub use layout::{foreign_entries, misplaced_modules, mutants_without_code, untested_examples};
 pub use links::{broken_links, missing_pages};
 pub use source::{
-    banned_words, functions_too_long, lines_too_long, missing_headers, sources_too_long,
+    banned_words, control_characters, functions_too_long, lines_too_long, missing_headers,
+    sources_too_long,
 };
 pub use tree::{File, Tree};
 pub use words::unclear_words;

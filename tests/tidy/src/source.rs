@@ -92,6 +92,15 @@ pub fn lines_too_long(tree: &Tree) -> Vec<String> {
     })
 }
 
+/// Lines with a control character. Editors hide it, and `grep` may take the file for binary.
+#[must_use]
+pub fn control_characters(tree: &Tree) -> Vec<String> {
+    each_line(tree, |_, line| {
+        let found = line.chars().find(|it| it.is_control() && *it != '\t')?;
+        Some(format!("write {found:?} as an escape sequence"))
+    })
+}
+
 /// Sources that do not begin with a `//!` comment about the purpose of the file.
 #[must_use]
 pub fn missing_headers(tree: &Tree) -> Vec<String> {
@@ -275,6 +284,12 @@ mod tests {
             banned_words(&tree("tests/kube/src/a.rs", &polls)),
             Vec::<String>::new()
         );
+    }
+
+    #[test]
+    fn a_control_character_is_found_unless_it_is_escaped() {
+        let found = control_characters(&tree("a.rs", "b\"\\0\"\nb\"\0\"\n"));
+        assert_eq!(found, [r"a.rs:2: write '\0' as an escape sequence"]);
     }
 
     #[test]

@@ -34,6 +34,11 @@ fn lines_are_short() {
 }
 
 #[test]
+fn control_characters_are_escaped() {
+    none(tidy::control_characters(&tree()));
+}
+
+#[test]
 fn functions_are_short() {
     none(tidy::functions_too_long(&tree()));
 }
