@@ -5,109 +5,66 @@
 //! call, so that no front has to do it. The first argument of every call is its [`Caller`].
 //! Messages go in as `millrace_proto::v1::Message`, or encoded as such, and come out encoded.
 
-mod answers;
-pub mod argument;
-mod backups;
-mod browser;
-mod caller;
-mod client_sessions;
-mod cluster;
-mod connections;
-mod consumer;
-mod content;
-mod declare;
-mod demand;
-mod describe;
-mod door;
-mod exchanges;
-mod failed;
-#[cfg(feature = "test-util")]
-#[doc(hidden)]
-pub mod fuzz;
-mod groups;
-mod last_values;
-mod layout;
-mod leader;
-mod live;
-mod login;
-mod lookup;
-mod manage;
-mod memory_queue;
-mod operation;
-mod overview;
-mod owner;
-mod pool;
+mod admin;
+mod api;
+mod auth;
+mod base;
+mod catalogue;
+mod consume;
+mod forward;
 mod publish;
-mod publisher;
-mod quotas;
-mod read;
-mod receive;
-mod redrive;
-mod remote;
-mod repeating;
-mod route_test;
-mod routing;
-mod rules;
-mod search;
-mod settle;
-mod shared_consumer;
-mod shared_stream;
-mod subscription;
-mod survey;
-mod tasks;
-pub mod topology;
-mod trim;
-mod usage;
-mod watch;
-mod wire;
 
-pub use answers::{AnswerAddress, AnswerEvent, AnswerStream, ReplySubject};
-pub use backups::encoded_backup_run;
-pub use browser::{BrowserLogin, LoginCode};
-pub use caller::{Caller, Recipient, Trace, headers, time_left};
-pub use client_sessions::ClientSession;
-pub use cluster::Cluster;
-pub use connections::{Arrival, Direction, OpenConnection};
-pub use consumer::{Consumer, LeaderChange};
-pub use content::check_message;
-pub use declare::queue::DeclareQueue;
-pub use declare::{BindReport, ClientQuotas, QuotasError};
-pub use demand::{Activations, DemandMetric, DemandSource, GroupStart, ScaleTrigger};
-pub use describe::encoded::{encoded_origin, encoded_warnings};
-pub use door::Lapse;
-pub use door::subjects::SubjectRights;
-pub use exchanges::{
-    ExchangeBind, ExchangeBindings, ExchangeDeclaration, ExchangeDeletion, ExchangeOwner,
-};
-pub use failed::{DETAIL_TYPE_URL, detail, refusal_in};
-pub use groups::{FoundCursors, GroupEvent, GroupReader, ReadInGroup};
-pub use last_values::LastValues;
-pub use layout::{Layout, NodeDirectory};
-pub use leader::LeaderWait;
-pub use live::{LiveOptions, LivePublisher, SubjectWatch};
-pub use login::{LoggedIn, Login};
-pub use lookup::{QueueDeclaration, QueueSearch};
-pub use manage::Purged;
-pub use memory_queue::{LentMemory, QueueConfirmation, QueueConsumer, QueuePublisher};
-pub use operation::{OPERATION_BYTES_MAX, OPERATION_PATH, OperationCall};
-pub use owner::QueueOwner;
-pub use publish::{Acknowledge, Amount, Entries, Partitioning, Publish, Published};
-pub use publisher::{Decided, Decision, Publisher};
-pub use quotas::{NamespaceQuotas, NamespaceUse, QuotaLimits};
-pub use receive::{ANSWER_BYTES_MAX, Received, SETTLE_TAGS_MAX, check_settle};
-pub use repeating::{Confirmation, Confirmed, RepeatingPublisher, RoutedConfirm};
-pub use rules::paused;
-pub use shared_consumer::{SHARED_WINDOW_MAX, SharedConsumer, SharedDelivery, SharedTag};
-pub use shared_stream::{
-    CONSUME_METHOD, Inbound, PARCEL_BYTES_MAX, PUBLISH_METHOD, Parcel, Parcels, SHARED_STREAM_PATH,
-    SubstreamCall, SubstreamMessage, SubstreamReader, SubstreamSource,
-};
-pub use subscription::{PartitionRecords, Subscribe, Subscription};
-pub use tasks::{Kind, Stop, Tasks, draining};
-pub use watch::{
+pub use admin::autoscale::{Activations, DemandMetric, DemandSource, GroupStart, ScaleTrigger};
+pub use admin::backups::encoded_backup_run;
+pub use admin::describe::encoded::{encoded_origin, encoded_warnings};
+pub use admin::health::{
     ActivityDetail, Watched, WatchedName, WatchedNamespace, WatchedObject, WatchedShard,
     activity_rank, add_activity, add_totals, consumer_facts, consumer_info,
 };
+pub use admin::manage::Purged;
+pub use api::cluster::Cluster;
+#[cfg(feature = "test-util")]
+#[doc(hidden)]
+pub use api::fuzz;
+pub use auth::authorize::Lapse;
+pub use auth::authorize::subjects::SubjectRights;
+pub use auth::browser::{BrowserLogin, LoginCode};
+pub use auth::connections::{Arrival, Direction, OpenConnection};
+pub use auth::login::{LoggedIn, Login};
+pub use auth::owner::QueueOwner;
+pub use auth::quotas::{NamespaceQuotas, NamespaceUse, QuotaLimits};
+pub use base::caller::{Caller, Recipient, Trace, headers, time_left};
+pub use base::content::check_message;
+pub use base::failed::{DETAIL_TYPE_URL, detail, refusal_in};
+pub use base::rules::paused;
+pub use base::tasks::{Kind, Stop, Tasks, draining};
+pub use base::{argument, topology};
+pub use catalogue::declare::queue::DeclareQueue;
+pub use catalogue::declare::{BindReport, ClientQuotas, QuotasError};
+pub use catalogue::exchanges::{
+    ExchangeBind, ExchangeBindings, ExchangeDeclaration, ExchangeDeletion, ExchangeOwner,
+};
+pub use catalogue::layout::{Layout, NodeDirectory};
+pub use catalogue::lookup::{QueueDeclaration, QueueSearch};
+pub use consume::client_sessions::ClientSession;
+pub use consume::consumer::{Consumer, LeaderChange};
+pub use consume::groups::{FoundCursors, GroupEvent, GroupReader, ReadInGroup};
+pub use consume::receive::{ANSWER_BYTES_MAX, Received, SETTLE_TAGS_MAX, check_settle};
+pub use consume::shared_consumer::{SHARED_WINDOW_MAX, SharedConsumer, SharedDelivery, SharedTag};
+pub use consume::subscription::{PartitionRecords, Subscribe, Subscription};
+pub use forward::leader::LeaderWait;
+pub use forward::operation::{OPERATION_BYTES_MAX, OPERATION_PATH, OperationCall};
+pub use forward::shared_stream::{
+    CONSUME_METHOD, Inbound, PARCEL_BYTES_MAX, PUBLISH_METHOD, Parcel, Parcels, SHARED_STREAM_PATH,
+    SubstreamCall, SubstreamMessage, SubstreamReader, SubstreamSource,
+};
+pub use publish::last_values::LastValues;
+pub use publish::live::{LiveOptions, LivePublisher, SubjectWatch};
+pub use publish::memory_queue::{LentMemory, QueueConfirmation, QueueConsumer, QueuePublisher};
+pub use publish::publisher::{Decided, Decision, Publisher};
+pub use publish::repeating::{Confirmation, Confirmed, RepeatingPublisher, RoutedConfirm};
+pub use publish::replies::{AnswerAddress, AnswerEvent, AnswerStream, ReplySubject};
+pub use publish::{Acknowledge, Amount, Entries, Partitioning, Publish, Published};
 
 /// Identities of callers, and what they may do.
 pub use millrace_access::{

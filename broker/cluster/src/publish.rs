@@ -7,9 +7,15 @@ mod dedup;
 mod durability;
 mod entries;
 mod fanout;
+pub(crate) mod last_values;
+pub(crate) mod live;
+pub(crate) mod memory_queue;
 mod packed;
 mod partitioning;
 mod plan;
+pub(crate) mod publisher;
+pub(crate) mod repeating;
+pub(crate) mod replies;
 mod routed;
 mod tally;
 
@@ -24,11 +30,11 @@ use millrace_node::{
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal, ShardId};
 
-use crate::caller::Caller;
-use crate::cluster::Cluster;
-use crate::leader::{Attempts, Executor};
-use crate::remote::Remote;
-use crate::wire;
+use crate::api::cluster::Cluster;
+use crate::base::caller::Caller;
+use crate::base::wire;
+use crate::forward::leader::{Attempts, Executor};
+use crate::forward::remote::Remote;
 
 pub use amount::Amount;
 pub use durability::Acknowledge;

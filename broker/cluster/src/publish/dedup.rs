@@ -4,7 +4,7 @@ use millrace_engine::command::{Dedup, DedupId, OrderedBatch, SEQUENCE_MAX};
 use millrace_proto::v1;
 use millrace_types::Refusal;
 
-use crate::argument::invalid;
+use crate::base::argument::invalid;
 
 /// Upper bound for the id of a producer, which is a random id or the name of a program.
 const PRODUCER_ID_BYTES_MAX: usize = 64;

@@ -6,7 +6,7 @@ use millrace_records::PackableBatch;
 use millrace_types::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ErrorCode, Refusal};
 
 use super::Amount;
-use crate::argument::invalid;
+use crate::base::argument::invalid;
 
 /// Upper bound for the entries of one publish, the same as for the messages of a batch.
 const ENTRIES_MAX: usize = BATCH_MESSAGES_MAX as usize;

@@ -4,8 +4,8 @@ use millrace_records::{BatchError, KafkaBatch};
 use millrace_types::{ErrorCode, Refusal};
 
 use super::Entries;
-use crate::argument::invalid;
-use crate::cluster::Cluster;
+use crate::api::cluster::Cluster;
+use crate::base::argument::invalid;
 
 const FIELD: &str = "batches[0].records";
 

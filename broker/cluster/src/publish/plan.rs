@@ -23,8 +23,8 @@ use prost::Message as _;
 use prost::encoding::encoded_len_varint;
 
 use super::{Answers, Entries, OutgoingBatch, Partitioning, Published, dedup, unanswered};
-use crate::argument::invalid;
-use crate::content::{self, ProducedTally, Rules};
+use crate::base::argument::invalid;
+use crate::base::content::{self, ProducedTally, Rules};
 
 /// The batches to send, and the source of each entry's result.
 #[derive(Debug, Default)]

@@ -10,8 +10,8 @@ use tokio::time::{Instant, timeout_at};
 use super::fanout::{Copies, Fanout};
 use super::tally::Tally;
 use super::{Pace, Publish, Published, Unplanned, unanswered};
-use crate::caller::Caller;
-use crate::cluster::Cluster;
+use crate::api::cluster::Cluster;
+use crate::base::caller::Caller;
 
 /// Approximate upper bound of the copies that a call has in memory at a time.
 const BYTES_AT_ONCE: u64 = 32 << 20;

@@ -4,7 +4,7 @@ use millrace_node::{Acknowledged, Guarantee, Routed, Taken};
 use millrace_types::{Applied, Refusal};
 
 use super::Published;
-use crate::live::batches::PassedEntry;
+use crate::publish::live::batches::PassedEntry;
 
 /// The results so far, by entry.
 pub(crate) struct Tally(Vec<EntryTally>);

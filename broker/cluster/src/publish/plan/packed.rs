@@ -8,8 +8,8 @@ use millrace_records::PackableBatch;
 use millrace_types::{ErrorCode, Refusal, STREAMS_LEVEL};
 
 use super::{AddressRules, Checked};
-use crate::argument::invalid;
-use crate::content::missing_key;
+use crate::base::argument::invalid;
+use crate::base::content::missing_key;
 use crate::publish::{Partitioning, dedup};
 
 const FIELD: &str = "batches[0]";

@@ -1,0 +1,172 @@
+//! What the queues, topics, exchanges and groups of this node do: counters, rates, the last hour
+//! and verdicts. A task samples the shards that the node leads, and publishes an immutable value.
+//!
+//! An idle queue or topic has no entry, so it costs neither memory nor time. Nothing here is stored
+//! or replicated: a new leader begins anew.
+
+mod clients;
+mod course;
+mod evidence;
+mod flows;
+mod groups;
+mod hold;
+mod leading;
+mod namespace;
+mod object;
+mod observation;
+mod queues;
+mod sampler;
+mod shard;
+mod sums;
+#[cfg(test)]
+mod tests;
+mod timing;
+mod tracker;
+mod trend;
+mod verdict;
+mod words;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use millrace_engine::spec::MetricsChoice;
+use millrace_node::{Counted, EventCounts};
+use millrace_proto::v1;
+use millrace_types::{Address, ShardId, Wall};
+use tokio::sync::watch;
+
+use crate::api::cluster::Cluster;
+use crate::base::tasks::Kind;
+pub(crate) use clients::telling_name;
+pub use clients::{consumer_facts, consumer_info};
+pub use namespace::{WatchedNamespace, WatchedShard};
+pub use object::{ActivityDetail, WatchedName, WatchedObject};
+pub(crate) use observation::INFLOWS_MAX;
+pub(crate) use queues::declared_inflows;
+pub use sums::{activity_rank, add_activity, add_totals};
+use timing::Timing;
+
+/// The last sample of this node.
+#[derive(Clone, Debug, Default)]
+pub struct Watched {
+    /// The data shards that this node leads and has sampled.
+    pub shards: BTreeMap<ShardId, WatchedShard>,
+    /// What this node has routed, whichever shards it leads. Has only topics and totals.
+    pub exchanges: WatchedShard,
+}
+
+/// The queues that declare whether they have metrics of their own.
+type MetricsChoices = Arc<BTreeMap<Address, v1::QueueMetrics>>;
+
+/// What the sampling task shares with the rest of the node.
+#[derive(Debug, Default)]
+pub(crate) struct SharedSamples {
+    last: watch::Sender<Arc<Watched>>,
+    /// What the exchanges have routed since the last sample.
+    routed: Mutex<BTreeMap<Address, EventCounts>>,
+    /// With the topology revision that they are of.
+    choices: Mutex<(u64, MetricsChoices)>,
+}
+
+impl Watched {
+    /// What a queue or group does, or the partitions of a topic in one shard. `None` if the sample
+    /// does not cover the shard.
+    #[must_use]
+    pub fn activity(
+        &self,
+        shard: ShardId,
+        name: &WatchedName,
+        detail: ActivityDetail,
+    ) -> Option<v1::Activity> {
+        Some(self.shards.get(&shard)?.activity(name, detail))
+    }
+
+    /// What an exchange has routed on this node.
+    #[must_use]
+    pub fn exchange_activity(&self, exchange: &Address, detail: ActivityDetail) -> v1::Activity {
+        let name = WatchedName::Address(exchange.clone());
+        self.exchanges.activity(&name, detail)
+    }
+
+    /// The namespaces of all shards and of the exchanges. A name can come several times.
+    pub fn namespaces(&self) -> impl Iterator<Item = (&str, &WatchedNamespace)> {
+        let parts = self.shards.values().chain([&self.exchanges]);
+        let all = parts.flat_map(|part| &part.namespaces);
+        all.map(|(name, namespace)| (name.as_str(), &**namespace))
+    }
+
+    /// Memory for the last hour of all objects and namespaces.
+    #[must_use]
+    pub fn history_bytes(&self) -> usize {
+        self.namespaces().map(|(_, it)| it.history_bytes()).sum()
+    }
+}
+
+impl Cluster {
+    /// The last sample, about five seconds old at most. Empty below feature level 4.
+    #[must_use]
+    pub fn watched(&self) -> Arc<Watched> {
+        Arc::clone(&self.samples().last.borrow())
+    }
+
+    /// Starts the task that takes samples. `hold` replaces the 30 seconds for which a cause has to
+    /// hold, and scales the other times of verdicts.
+    pub fn start_sampling(&self, hold: Option<Duration>) {
+        let timing = hold.map_or_else(Timing::default, Timing::new);
+        let sampling = sampler::run(self.clone(), timing);
+        self.tasks().spawn(Kind::Vital, "samples", sampling);
+    }
+
+    /// The queues whose `spec.observability.metrics` is not `Auto`. They are searched once for each
+    /// revision of the topology.
+    #[must_use]
+    pub fn metrics_choices(&self) -> Arc<BTreeMap<Address, v1::QueueMetrics>> {
+        let view = self.broker().catalogue().borrow().clone();
+        let known = self.samples().choices.lock();
+        let mut known = known.unwrap_or_else(PoisonError::into_inner);
+        if let Ok(topology) = view.topology()
+            && known.0 != view.revision()
+        {
+            let wire = |(address, choice): (&Address, MetricsChoice)| match choice {
+                MetricsChoice::Auto => (address.clone(), v1::QueueMetrics::Unspecified),
+                MetricsChoice::Always => (address.clone(), v1::QueueMetrics::Always),
+                MetricsChoice::Never => (address.clone(), v1::QueueMetrics::Never),
+            };
+            let choices = topology.metrics_choices().map(wire).collect();
+            *known = (view.revision(), Arc::new(choices));
+        }
+        Arc::clone(&known.1)
+    }
+
+    /// Counts messages that an exchange has taken, and those among them that have no route.
+    pub(crate) fn count_routed(&self, exchange: &Address, routed: RoutedCounts) {
+        let all = self.samples().routed.lock();
+        let mut all = all.unwrap_or_else(PoisonError::into_inner);
+        let add = |counts: &mut EventCounts| {
+            counts[Counted::Published] += routed.messages;
+            counts[Counted::Unroutable] += routed.unroutable;
+        };
+        match all.get_mut(exchange) {
+            Some(counts) => add(counts),
+            None => add(all.entry(exchange.clone()).or_default()),
+        }
+    }
+}
+
+/// The messages of one publish to an exchange.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RoutedCounts {
+    pub(crate) messages: u64,
+    /// The messages that no binding matches.
+    pub(crate) unroutable: u64,
+}
+
+fn wall_now() -> Wall {
+    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    Wall::from_millis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
+
+fn earlier(time: Wall, by_ms: u64) -> Wall {
+    Wall::from_millis(time.as_millis().saturating_sub(by_ms))
+}

@@ -1,0 +1,175 @@
+//! The task that samples the shards which this node leads, and publishes the result. A shard that
+//! does not answer is left out until it does, and its events are kept.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use millrace_node::Broker;
+use millrace_types::{RULES_LEVEL, ShardId, Wall};
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::leading::{LedShard, SampleRound};
+use super::object::WatchedName;
+use super::observation::Observation;
+use super::shard::ShardTrackers;
+use super::timing::Timing;
+use super::{Watched, WatchedShard, earlier, wall_now, words};
+use crate::api::cluster::Cluster;
+
+/// Upper bound of the time until a new leader takes its first sample.
+const TICK_MAX: Duration = Duration::from_millis(500);
+/// After a larger step of the clock, all times that were noted are void.
+const CLOCK_STEP_MS_MAX: u64 = 10_000;
+/// A quota of bytes refuses a publish before it is used up to the last byte.
+const QUOTA_FULL_PERCENT: u64 = 99;
+
+struct NodeSampler {
+    cluster: Cluster,
+    timing: Timing,
+    shards: BTreeMap<ShardId, LedShard>,
+    exchanges: ShardTrackers,
+    watched: Watched,
+    /// The last sample of all shards, by both clocks.
+    sampled: Option<(Instant, Wall)>,
+    /// When the clients that have left were last forgotten.
+    tidied: Wall,
+}
+
+pub(super) async fn run(cluster: Cluster, timing: Timing) -> Result<(), Infallible> {
+    let stop = cluster.tasks().stop().clone();
+    let tick = Duration::from_millis(timing.every).min(TICK_MAX);
+    let mut ticks = interval(tick);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut sampler = NodeSampler {
+        cluster,
+        timing,
+        shards: BTreeMap::new(),
+        exchanges: ShardTrackers::of_exchanges(wall_now()),
+        watched: Watched::default(),
+        sampled: None,
+        tidied: wall_now(),
+    };
+    let every = Duration::from_millis(timing.every) - tick / 2;
+    loop {
+        let next = async {
+            ticks.tick().await;
+            sampler.step(every).await;
+        };
+        tokio::select! {
+            biased;
+            () = stop.ended() => return Ok(()),
+            () = next => {}
+        }
+    }
+}
+
+impl NodeSampler {
+    /// Samples everything if `every` has passed, and otherwise the shards with a new leader.
+    async fn step(&mut self, every: Duration) {
+        let (cluster, now) = (self.cluster.clone(), wall_now());
+        let broker = cluster.broker();
+        self.tidy(broker, now);
+        cluster.note_syncs();
+        if broker.feature_level() < RULES_LEVEL {
+            return;
+        }
+        let is_due = self.sampled.is_none_or(|(at, _)| at.elapsed() >= every);
+        if is_due {
+            self.check_clock(now);
+        }
+        let led: BTreeSet<ShardId> = broker.led_shards().into_iter().collect();
+        self.shards.retain(|id, _| led.contains(id));
+        if !is_due && led.iter().eq(self.watched.shards.keys()) {
+            return;
+        }
+        self.watched.shards.retain(|id, _| led.contains(id));
+        for id in &led {
+            self.shards.entry(*id).or_insert_with(|| LedShard::new(*id));
+        }
+        let round = SampleRound {
+            broker,
+            view: broker.catalogue().borrow().clone(),
+            timing: self.timing,
+            parts: led.len() + 1,
+            quotas: self.full_quotas(),
+        };
+        if is_due {
+            self.watched.exchanges = self.sample_exchanges(&round, now);
+        }
+        let (round, known) = (&round, &self.watched.shards);
+        let mut samples = Vec::new();
+        for (id, shard) in &mut self.shards {
+            if is_due || !known.contains_key(id) {
+                samples.push(async move { (*id, shard.sample(round).await) });
+            }
+        }
+        for (id, sample) in join_all(samples).await {
+            match sample {
+                Ok(sample) => drop(self.watched.shards.insert(id, sample)),
+                Err(refusal) => {
+                    tracing::debug!(shard = %id, %refusal, "a shard gives no sample");
+                    self.watched.shards.remove(&id);
+                }
+            }
+        }
+        let watched = Arc::new(self.watched.clone());
+        cluster.samples().last.send_replace(watched);
+    }
+
+    fn tidy(&mut self, broker: &Broker, now: Wall) {
+        let recent = self.timing.recent;
+        if now.as_millis().abs_diff(self.tidied.as_millis()) >= recent {
+            // A sample takes the last consumer of a queue long before this.
+            broker.forget_clients_before(earlier(now, recent));
+            self.tidied = now;
+        }
+    }
+
+    /// Notes the time of a sample, and begins anew if the clock was set since the last one.
+    fn check_clock(&mut self, now: Wall) {
+        let Some((at, wall)) = self.sampled.replace((Instant::now(), now)) else {
+            return;
+        };
+        let passed = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let expected = wall.plus_millis(passed).as_millis();
+        if expected.abs_diff(now.as_millis()) > CLOCK_STEP_MS_MAX {
+            self.shards.clear();
+            self.exchanges = ShardTrackers::of_exchanges(now);
+        }
+    }
+
+    /// A sentence for each namespace whose quota of bytes is used up.
+    fn full_quotas(&self) -> BTreeMap<String, String> {
+        let full = self.cluster.quota_use().into_iter().filter_map(|it| {
+            let quota = it.limits.bytes?;
+            let (used, all) = (words::bytes(it.bytes), words::bytes(quota));
+            let text = format!("Its namespace keeps {used}, and the quota allows {all}.");
+            (it.bytes >= quota / 100 * QUOTA_FULL_PERCENT).then_some((it.namespace, text))
+        });
+        full.collect()
+    }
+
+    fn sample_exchanges(&mut self, round: &SampleRound<'_>, now: Wall) -> WatchedShard {
+        let routed = self.cluster.samples().routed.lock();
+        let mut routed = std::mem::take(&mut *routed.unwrap_or_else(PoisonError::into_inner));
+        let trackers = &mut self.exchanges;
+        let time = trackers.time(self.timing, now);
+        for exchange in trackers.due(now).1 {
+            routed.entry(exchange).or_default();
+        }
+        let mut removed = BTreeSet::new();
+        for (exchange, counts) in routed {
+            let is_removed = round.is_removed(&exchange);
+            let name = WatchedName::Address(exchange);
+            match is_removed {
+                true => removed.extend([name]),
+                false => trackers.observe(name, Observation::of_topic(counts), &time),
+            }
+        }
+        trackers.remove(|name, _| removed.contains(name));
+        trackers.publish(&time, round.parts)
+    }
+}

@@ -1,0 +1,187 @@
+//! The state of each broker, which it reports itself and without any leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use futures::future::join_all;
+use millrace_access::Resource;
+use millrace_engine::catalogue::NodeFacts;
+use millrace_proto::v1;
+use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
+use prost::Message;
+
+use super::reporters::Reporters;
+use super::syncs::SyncWindow;
+use super::{everything_in, hurried, undecided_rights};
+use crate::api::cluster::Cluster;
+use crate::auth::connections::ConnectionSearch;
+use crate::base::caller::Caller;
+use crate::base::wire;
+use crate::forward::operation::Operation;
+
+/// Upper bound for the namespaces with groups that a node reports.
+const GROUP_NAMESPACES_MAX: usize = 10_000;
+
+/// Returns what one node says about itself.
+pub(crate) struct ReportVitals;
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct NodeVitals {
+    #[prost(message, required, tag = "1")]
+    figures: v1::broker_state::Figures,
+    /// The catalogue does not know these, since a group is not declared.
+    #[prost(string, repeated, tag = "2")]
+    group_namespaces: Vec<String>,
+}
+
+/// The vitals of all nodes; `None` for a node that does not answer.
+#[derive(Debug)]
+pub(super) struct ClusterVitals(pub(super) BTreeMap<NodeId, Option<NodeVitals>>);
+
+impl ClusterVitals {
+    pub(super) fn group_namespaces(&self) -> BTreeSet<String> {
+        let nodes = self.0.values().flatten();
+        nodes.flat_map(|it| it.group_namespaces.clone()).collect()
+    }
+}
+
+impl Operation for ReportVitals {
+    const NAME: &'static str = "ReportVitals";
+    const IS_READ_ONLY: bool = true;
+    type Request = ();
+    type Reply = NodeVitals;
+
+    async fn run(cluster: &Cluster, _: &Caller, (): ()) -> Result<NodeVitals, Refusal> {
+        let (broker, watched) = (cluster.broker(), cluster.watched());
+        let (disk, syncs) = (broker.disk(), broker.journal_facts().syncs);
+        let connections = cluster.connections_by_protocol(&ConnectionSearch::default());
+        let figures = v1::broker_state::Figures {
+            draining: cluster.tasks().stop().is_draining(),
+            disk_size_bytes: broker.disk_size_bytes(),
+            disk_free_bytes: disk.free_bytes,
+            disk_reserve_bytes: disk.reserve_bytes,
+            sync_p99: cluster.sync_window().p99(&syncs).map(wire::duration),
+            connections: connections.values().sum(),
+            started_at: Some(cluster.overviews().started_at.into()),
+        };
+        let namespaces = watched.namespaces();
+        let namespaces = namespaces.filter(|(_, part)| !part.groups.is_empty());
+        let namespaces: BTreeSet<&str> = namespaces.map(|(name, _)| name).collect();
+        let namespaces = namespaces.into_iter().take(GROUP_NAMESPACES_MAX);
+        Ok(NodeVitals {
+            figures,
+            group_namespaces: namespaces.map(str::to_owned).collect(),
+        })
+    }
+}
+
+impl Cluster {
+    /// The brokers and their shards. Works without a majority. The caller needs the right to browse
+    /// all queues and topics, in every namespace that has any.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`, `FORBIDDEN`, `AUTHORIZATION_UNAVAILABLE`;
+    /// `INVALID_ARGUMENT` below feature level 4.
+    pub async fn brokers(&self, caller: &Caller) -> Result<v1::BrokersResponse, Refusal> {
+        let caller = &self.admit_known(caller).await?;
+        self.admit_to_brokers(&hurried(caller)).await?;
+        self.require_monitor("the list of brokers").await?;
+        let vitals = self.vitals().await;
+        let leaders = Reporters::new(self).leaders;
+        let view = self.broker().catalogue().borrow().clone();
+        let broker = |(node, vitals): (&NodeId, &Option<NodeVitals>)| {
+            let facts = view.roster().node(*node).map(|known| &known.facts);
+            let leads = leaders.iter().filter(|(_, leader)| *leader == node);
+            v1::BrokerState {
+                id: node.to_string(),
+                name: facts.map(name).unwrap_or_default(),
+                zone: facts.map(|it| it.zone.clone()).unwrap_or_default(),
+                version: facts.map(|it| it.version.clone()).unwrap_or_default(),
+                leads: leads.map(|(shard, _)| shard.get()).collect(),
+                figures: vitals.as_ref().map(|it| it.figures),
+            }
+        };
+        let mut brokers: Vec<_> = vitals.0.iter().map(broker).collect();
+        // The length puts `main-10` behind `main-9`.
+        brokers.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
+        let shards = view.roster().shards().map(|(shard, replicas)| {
+            let replicas: BTreeSet<NodeId> = replicas.nodes().collect();
+            let leader = leaders.get(&shard).map(ToString::to_string);
+            v1::ShardState {
+                shard: ShardId::get(shard),
+                leader: leader.unwrap_or_default(),
+                replicas: replicas.iter().map(ToString::to_string).collect(),
+            }
+        });
+        Ok(v1::BrokersResponse {
+            brokers,
+            shards: shards.collect(),
+        })
+    }
+
+    /// Moves the window of `sync_p99` on. It has to be called at least once a minute.
+    pub(crate) fn note_syncs(&self) {
+        let syncs = self.broker().journal_facts().syncs;
+        self.sync_window().note(syncs, Instant::now());
+    }
+
+    /// Asks all nodes, unless another call has just done so.
+    pub(super) async fn vitals(&self) -> Arc<ClusterVitals> {
+        let collect = Box::pin(async {
+            let (reporters, mut asked) = (Reporters::new(self), Vec::new());
+            for node in &reporters.nodes {
+                asked.push(reporters.ask::<ReportVitals>(*node, ()));
+            }
+            let replies = join_all(asked).await;
+            let nodes = reporters.nodes.iter().copied();
+            Arc::new(ClusterVitals(nodes.zip(replies).collect()))
+        });
+        self.overviews().vitals.share(Vec::new(), collect).await
+    }
+
+    /// Kubernetes is asked about single namespaces only, so a right to each that has objects counts
+    /// as a right to all.
+    pub(super) async fn admit_to_brokers(&self, caller: &Caller) -> Result<(), Refusal> {
+        if !self.filters_list(caller, &everything_in(None)).await {
+            return Ok(());
+        }
+        let (namespaces, resources) = (
+            self.census()?.namespaces(),
+            [Resource::Queues, Resource::Topics],
+        );
+        let (sight, undecided) = self.sight(caller, namespaces.clone(), &resources).await;
+        let is_whole = |namespace: &&String| {
+            let mut kinds = resources.iter();
+            kinds.all(|kind| sight.names(*kind, namespace).is_all)
+        };
+        let lacking: Vec<_> = namespaces.iter().filter(|it| !is_whole(it)).collect();
+        if lacking.is_empty() && !namespaces.is_empty() {
+            return Ok(());
+        }
+        if !lacking.is_empty() && lacking.iter().all(|it| undecided.contains(*it)) {
+            return Err(undecided_rights());
+        }
+        let user = caller.principal().map_or("the caller", |it| it.user());
+        let text = format!("{user} may not see the brokers: that needs browse in all namespaces");
+        Err(Refusal::new(ErrorCode::Forbidden, text).with("verb", "browse"))
+    }
+
+    fn sync_window(&self) -> MutexGuard<'_, SyncWindow> {
+        let window = self.overviews().syncs.lock();
+        window.unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The first label of a node's host, which is the name of its pod; or else its address.
+pub(crate) fn name(facts: &NodeFacts) -> String {
+    let mut addresses = [&facts.peer_address, &facts.client_address].into_iter();
+    let named = addresses.find(|it| {
+        !it.is_empty() && !it.starts_with("localhost:") && it.parse::<SocketAddr>().is_err()
+    });
+    match named.and_then(|address| address.split(['.', ':']).next()) {
+        Some(host) => host.to_owned(),
+        None => facts.client_address.clone(),
+    }
+}

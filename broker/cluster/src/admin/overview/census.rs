@@ -1,0 +1,107 @@
+//! Counts the declared queues and topics by namespace, once for each revision of the catalogue.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, PoisonError};
+
+use millrace_access::Resource;
+use millrace_engine::catalogue::Topology;
+use millrace_node::Object;
+use millrace_types::{Refusal, ShardId};
+
+use super::sight::Sight;
+use crate::api::cluster::Cluster;
+
+#[derive(Debug)]
+pub(super) struct Census {
+    revision: u64,
+    namespaces: BTreeMap<String, ObjectCounts>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct ObjectCounts {
+    pub(super) queues: BTreeMap<ShardId, u64>,
+    pub(super) topics: u64,
+}
+
+impl ObjectCounts {
+    pub(super) fn add(&mut self, more: &Self) {
+        for (shard, count) in &more.queues {
+            *self.queues.entry(*shard).or_default() += count;
+        }
+        self.topics += more.topics;
+    }
+
+    fn count(&mut self, object: &Object<'_>) {
+        match object.queue() {
+            Some((shard, _)) => *self.queues.entry(shard).or_default() += 1,
+            None => self.topics += 1,
+        }
+    }
+}
+
+impl Census {
+    fn of(topology: &Topology) -> Self {
+        let mut namespaces = BTreeMap::<&str, ObjectCounts>::new();
+        for (address, object) in topology.iter() {
+            let counts = namespaces.entry(address.namespace()).or_default();
+            counts.count(&object);
+        }
+        let namespaces = namespaces.into_iter();
+        Self {
+            revision: topology.revision(),
+            namespaces: namespaces.map(|(name, it)| (name.to_owned(), it)).collect(),
+        }
+    }
+
+    pub(super) fn namespaces(&self) -> BTreeSet<String> {
+        self.namespaces.keys().cloned().collect()
+    }
+
+    /// The counts of what is visible, for the namespaces that have any. Only namespaces with rights
+    /// to single objects are walked.
+    pub(super) fn visible(
+        &self,
+        topology: &Topology,
+        sight: &Sight,
+    ) -> BTreeMap<String, ObjectCounts> {
+        let mut visible = BTreeMap::new();
+        for (namespace, all) in &self.namespaces {
+            let mut counts = ObjectCounts::default();
+            for resource in [Resource::Queues, Resource::Topics] {
+                match (sight.names(resource, namespace).is_all, resource) {
+                    (true, Resource::Queues) => counts.queues.clone_from(&all.queues),
+                    (true, _) => counts.topics = all.topics,
+                    (false, _) => {
+                        let part = sight.narrowed(namespace);
+                        part.select(topology, (resource, None), usize::MAX, |_, object| {
+                            counts.count(object);
+                            false
+                        });
+                    }
+                }
+            }
+            if counts != ObjectCounts::default() {
+                visible.insert(namespace.clone(), counts);
+            }
+        }
+        visible
+    }
+}
+
+impl Cluster {
+    /// # Errors
+    /// If the catalogue cannot be read.
+    pub(super) fn census(&self) -> Result<Arc<Census>, Refusal> {
+        let view = self.broker().catalogue().borrow().clone();
+        let topology = view.topology()?;
+        let kept = &self.overviews().census;
+        let lock = || kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = lock().clone();
+        if let Some(known) = known.filter(|it| it.revision == topology.revision()) {
+            return Ok(known);
+        }
+        let census = Arc::new(Census::of(topology));
+        *lock() = Some(Arc::clone(&census));
+        Ok(census)
+    }
+}

@@ -1,0 +1,268 @@
+//! The table of the connections that clients have to this node, whatever their protocol. The
+//! acceptor adds and removes them, and a call that proves an identity names the user.
+
+mod everywhere;
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::task::{Context, Poll, Waker};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use futures::task::AtomicWaker;
+use millrace_access::{Mode, Principal};
+use millrace_proto::v1;
+use millrace_types::NodeId;
+use tracing::info;
+
+use crate::api::cluster::Cluster;
+use crate::base::caller::{Caller, ClientOrigin};
+
+pub(crate) use everywhere::{ConnectionSearch, EndConnection, FindConnections};
+
+/// Upper bound for the name that a client gives itself. Longer ones are cut.
+const CLIENT_NAME_CHARS_MAX: usize = 128;
+
+/// Where a connection has arrived, and from where.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Arrival {
+    /// Name of the protocol, such as `sqs`.
+    pub protocol: &'static str,
+    /// Name of the listener.
+    pub listener: &'static str,
+    /// Address of the client.
+    pub client: SocketAddr,
+    /// True if the client uses TLS.
+    pub is_encrypted: bool,
+}
+
+/// An open connection of a client. It is in the table, and counts for quotas, until it is dropped.
+pub struct OpenConnection {
+    cluster: Cluster,
+    row: Arc<ConnectionRow>,
+}
+
+#[derive(Debug)]
+pub(crate) struct ConnectionTable {
+    rows: Mutex<ConnectionRows>,
+    last_id: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct ConnectionRows {
+    by_number: BTreeMap<u64, Arc<ConnectionRow>>,
+    /// A client can use one port for several listeners, or again before this node has seen the old
+    /// connection end.
+    by_client: HashMap<SocketAddr, Vec<Arc<ConnectionRow>>>,
+}
+
+#[derive(Debug)]
+struct ConnectionRow {
+    id: u64,
+    arrival: Arrival,
+    since: SystemTime,
+    user: OnceLock<String>,
+    client_name: OnceLock<String>,
+    requests: AtomicU64,
+    received_bytes: AtomicU64,
+    sent_bytes: AtomicU64,
+    /// Set when a caller has asked to close the connection.
+    close_reason: OnceLock<String>,
+    /// True if the front closes the connection on request, in the words of its protocol.
+    is_closed_by_front: AtomicBool,
+    front: AtomicWaker,
+    /// Wakes the reader and the writer of the connection when it is closed, and the reader at the
+    /// login, after which its memory counts differently.
+    wakers: [AtomicWaker; 2],
+}
+
+/// One of the two directions of a connection, each of which can have a task of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// From the client.
+    Read,
+    /// To the client.
+    Write,
+}
+
+impl Cluster {
+    /// Adds a connection to the table. It belongs to no user and no namespace before the client has
+    /// proven its identity.
+    #[must_use]
+    pub fn opened(&self, arrival: Arrival) -> OpenConnection {
+        let table = self.connection_table();
+        let row = Arc::new(ConnectionRow {
+            id: table.last_id.fetch_add(1, Ordering::Relaxed) + 1,
+            arrival,
+            since: SystemTime::now(),
+            user: OnceLock::new(),
+            client_name: OnceLock::new(),
+            requests: AtomicU64::new(0),
+            received_bytes: AtomicU64::new(0),
+            sent_bytes: AtomicU64::new(0),
+            close_reason: OnceLock::new(),
+            is_closed_by_front: AtomicBool::new(false),
+            front: AtomicWaker::new(),
+            wakers: Default::default(),
+        });
+        let mut rows = table.rows();
+        let same_address = rows.by_client.entry(arrival.client).or_default();
+        same_address.push(Arc::clone(&row));
+        rows.by_number.insert(row.id, Arc::clone(&row));
+        drop(rows);
+        self.count_connection(arrival.client);
+        let cluster = self.clone();
+        OpenConnection { cluster, row }
+    }
+
+    /// Names the user of a caller's connection.
+    pub(crate) fn identified(&self, caller: &Caller, principal: &Principal) {
+        let Some(client) = caller.source().address.filter(|_| !caller.is_of_node()) else {
+            return;
+        };
+        let rows = self.connection_table().rows();
+        for row in rows.by_client.get(&client).into_iter().flatten() {
+            if row.user.get().is_none() && row.user.set(principal.user().to_owned()).is_ok() {
+                row.wakers[Direction::Read as usize].wake();
+            }
+        }
+    }
+}
+
+impl OpenConnection {
+    /// True once a call on the connection has proven an identity.
+    #[must_use]
+    pub fn is_identified(&self) -> bool {
+        self.row.user.get().is_some()
+    }
+
+    /// True while the client has to prove an identity, and has not.
+    #[must_use]
+    pub fn is_unauthenticated(&self) -> bool {
+        !self.is_identified() && self.cluster.access().mode() == Mode::Enforce
+    }
+
+    /// Records the name that the client gives itself. The first one stays.
+    pub fn name_client(&self, name: &[u8]) {
+        self.row.client_name.get_or_init(|| {
+            let name = String::from_utf8_lossy(name);
+            let printable = name.chars().filter(|letter| !letter.is_control());
+            printable.take(CLIENT_NAME_CHARS_MAX).collect()
+        });
+    }
+
+    /// Adds one to the requests in the table, and returns how many there were before.
+    pub fn count_request(&self) -> u64 {
+        self.row.requests.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Adds to the traffic in the table.
+    pub fn count_bytes(&self, direction: Direction, bytes: usize) {
+        let counter = match direction {
+            Direction::Read => &self.row.received_bytes,
+            Direction::Write => &self.row.sent_bytes,
+        };
+        counter.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// True if reads and writes have to fail, because of [`Cluster::close_connection`].
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.row.close_reason.get().is_some()
+            && !self.row.is_closed_by_front.load(Ordering::Relaxed)
+    }
+
+    /// Polls for the reason given to [`Cluster::close_connection`]. From the first poll on, the
+    /// front has to close the connection itself. For one task only.
+    pub fn poll_close_request(&self, context: &Context<'_>) -> Poll<&str> {
+        self.row.is_closed_by_front.store(true, Ordering::Relaxed);
+        self.row.front.register(context.waker());
+        let reason = self.row.close_reason.get();
+        reason.map_or(Poll::Pending, |reason| Poll::Ready(reason.as_str()))
+    }
+
+    /// Has a task woken when the connection is closed; a reader also when the client logs in.
+    pub fn wake_on_close(&self, direction: Direction, waker: &Waker) {
+        self.row.wakers[direction as usize].register(waker);
+    }
+}
+
+impl Drop for OpenConnection {
+    fn drop(&mut self) {
+        let client = self.row.arrival.client;
+        self.cluster.forget_connection(client);
+        let mut rows = self.cluster.connection_table().rows();
+        rows.by_number.remove(&self.row.id);
+        if let Some(same_address) = rows.by_client.get_mut(&client) {
+            same_address.retain(|row| row.id != self.row.id);
+            if same_address.is_empty() {
+                rows.by_client.remove(&client);
+            }
+        }
+    }
+}
+
+impl fmt::Debug for OpenConnection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.row.fmt(f)
+    }
+}
+
+impl Default for ConnectionTable {
+    /// Numbers begin at the time in microseconds, so that an id from before a restart closes no
+    /// other connection.
+    fn default() -> Self {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        let first = u64::try_from(now.unwrap_or_default().as_micros());
+        Self {
+            rows: Mutex::default(),
+            last_id: AtomicU64::new(first.unwrap_or(0)),
+        }
+    }
+}
+
+impl ConnectionTable {
+    /// The newest connection from an address.
+    pub(crate) fn origin_of(&self, address: SocketAddr) -> Option<ClientOrigin> {
+        let row = Arc::clone(self.rows().by_client.get(&address)?.last()?);
+        Some(ClientOrigin {
+            protocol: row.arrival.protocol.to_owned(),
+            address,
+            name: row.client_name.get().cloned().unwrap_or_default(),
+        })
+    }
+
+    fn rows(&self) -> MutexGuard<'_, ConnectionRows> {
+        // No code panics while it holds this lock.
+        self.rows.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ConnectionRow {
+    fn facts(&self, node: NodeId) -> v1::Connection {
+        v1::Connection {
+            id: format!("{node}-{}", self.id),
+            node: node.to_string(),
+            protocol: self.arrival.protocol.to_owned(),
+            listener: self.arrival.listener.to_owned(),
+            client_address: self.arrival.client.to_string(),
+            encrypted: self.arrival.is_encrypted,
+            since: Some(self.since.into()),
+            user: self.user.get().cloned().unwrap_or_default(),
+            client_name: self.client_name.get().cloned().unwrap_or_default(),
+            requests: self.requests.load(Ordering::Relaxed),
+            received_bytes: self.received_bytes.load(Ordering::Relaxed),
+            sent_bytes: self.sent_bytes.load(Ordering::Relaxed),
+        }
+    }
+
+    fn close(&self, reason: String) {
+        let (client, protocol) = (self.arrival.client, self.arrival.protocol);
+        info!(%client, protocol, "closing a connection on request");
+        self.close_reason.get_or_init(|| reason);
+        self.front.wake();
+        self.wakers.iter().for_each(AtomicWaker::wake);
+    }
+}

@@ -1,0 +1,43 @@
+//! Counts the connections of clients for the namespaces of their ServiceAccounts.
+
+use std::net::SocketAddr;
+
+use millrace_access::Principal;
+use millrace_types::Refusal;
+
+use super::book::QuotaBook;
+use super::patience;
+use crate::api::cluster::Cluster;
+use crate::base::caller::Caller;
+
+impl Cluster {
+    /// Counts a new connection, for no namespace yet.
+    pub(crate) fn count_connection(&self, client: SocketAddr) {
+        self.quotas().book().open(client);
+    }
+
+    pub(crate) fn forget_connection(&self, client: SocketAddr) {
+        self.quotas().book().close(client);
+    }
+
+    /// Counts the connection of a caller for the namespace of its ServiceAccount.
+    ///
+    /// # Errors
+    /// `QUOTA_EXCEEDED` if the namespace has too many.
+    pub(crate) async fn enter(
+        &self,
+        caller: &Caller,
+        principal: &Principal,
+    ) -> Result<(), Refusal> {
+        let quotas = self.quotas();
+        if !quotas.are_enforced() || caller.is_of_node() {
+            return Ok(());
+        }
+        let (Some(client), Some(namespace)) = (caller.source().address, principal.namespace())
+        else {
+            return Ok(());
+        };
+        let enter = |book: &mut QuotaBook, known| book.enter(client, namespace, known);
+        quotas.decide(patience(caller), enter).await
+    }
+}

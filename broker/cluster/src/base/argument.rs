@@ -1,0 +1,162 @@
+//! Refusals of arguments. Each names the wrong field and the limit that it breaks. Fronts use these
+//! functions for fields that only their protocol has.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use millrace_types::{Address, ErrorCode, Refusal, Wall};
+
+use crate::publish::replies::AnswerAddress;
+
+/// Parses an address that a client wrote.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` with the reason why the text is not an address.
+pub fn address(text: &str) -> Result<Address, Refusal> {
+    text.parse().map_err(|error: millrace_types::AddressError| {
+        invalid("address", error.to_string()).with("address", shortened(text))
+    })
+}
+
+/// What a client publishes to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Destination {
+    /// A queue or topic.
+    Declared(Address),
+    /// A client that waits for answers to its requests.
+    Requester(AnswerAddress),
+}
+
+/// Parses the address of a publish.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` with the reason why the text is not an address.
+pub fn destination(text: &str) -> Result<Destination, Refusal> {
+    if !AnswerAddress::is_meant_by(text) {
+        return address(text).map(Destination::Declared);
+    }
+    let parsed = AnswerAddress::parse(text).map(Destination::Requester);
+    parsed.ok_or_else(|| {
+        let why = "is no address for answers; use `reply_to` of the request as it is";
+        invalid("address", why).with("address", shortened(text))
+    })
+}
+
+/// A numeric field with an upper bound, in which 0 stands for a default.
+#[derive(Clone, Copy, Debug)]
+pub struct Bounded {
+    /// The field's name on the wire.
+    pub field: &'static str,
+    /// Value that 0 stands for.
+    pub default: u32,
+    /// Upper bound, inclusive.
+    pub max: u32,
+}
+
+impl Bounded {
+    /// Returns the number, or the default in place of 0.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` above the bound.
+    pub fn check(&self, value: u32) -> Result<u32, Refusal> {
+        match value {
+            0 => Ok(self.default),
+            value if value > self.max => Err(over(self.field, self.max, value)),
+            value => Ok(value),
+        }
+    }
+}
+
+/// Checks the length of a text field.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` if the text has more than `bytes_max` bytes.
+pub fn length(field: impl Display, text: &str, bytes_max: usize) -> Result<(), Refusal> {
+    if text.len() <= bytes_max {
+        Ok(())
+    } else {
+        Err(over(field, bytes_max, text.len()))
+    }
+}
+
+/// Converts a protobuf duration to whole milliseconds.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` if it is negative, malformed or above `max`.
+pub fn millis(
+    field: &str,
+    duration: &prost_types::Duration,
+    max: Duration,
+) -> Result<u64, Refusal> {
+    let parsed =
+        Duration::try_from(*duration).map_err(|_| invalid(field, "is negative or no duration"))?;
+    if parsed > max {
+        return Err(
+            invalid(field, format!("is {parsed:?}; want at most {max:?}"))
+                .with("limit", format!("{max:?}"))
+                .with("actual", format!("{parsed:?}")),
+        );
+    }
+    Ok(u64::try_from(parsed.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// Converts a protobuf timestamp to wall time.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` for a time before 1970.
+pub fn wall(field: &str, time: prost_types::Timestamp) -> Result<Wall, Refusal> {
+    let bad = || invalid(field, "is before 1970 or no timestamp");
+    let seconds = u64::try_from(time.seconds).map_err(|_| bad())?;
+    let nanos = u64::try_from(time.nanos).map_err(|_| bad())?;
+    // Rounded up, so that "stored at this time or later" does not include earlier messages.
+    let millis = seconds
+        .checked_mul(1_000)
+        .and_then(|millis| millis.checked_add(nanos.div_ceil(1_000_000)))
+        .ok_or_else(bad)?;
+    Ok(Wall::from_millis(millis))
+}
+
+/// Refusal of a request because of the value of one field.
+#[must_use]
+pub fn invalid(field: impl Display, text: impl AsRef<str>) -> Refusal {
+    let text = format!("{field}: {}", text.as_ref());
+    Refusal::new(ErrorCode::InvalidArgument, text).with("field", field.to_string())
+}
+
+pub(crate) fn over(field: impl Display, limit: impl ToString, actual: impl ToString) -> Refusal {
+    let (limit, actual) = (limit.to_string(), actual.to_string());
+    invalid(field, format!("is {actual}; want 1 to {limit}"))
+        .with("limit", limit)
+        .with("actual", actual)
+}
+
+/// The beginning of a text from a client, so that error texts have an upper bound.
+fn shortened(text: &str) -> String {
+    const CHARS_MAX: usize = 200;
+    text.chars().take(CHARS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_address_is_refused_and_cut() {
+        let refusal = address(&"x".repeat(10_000)).unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::InvalidArgument);
+        assert_eq!(refusal.metadata["address"].len(), 200);
+    }
+
+    #[test]
+    fn an_address_for_answers_is_told_from_one_that_is_declared() {
+        let declared = destination("queue/a/reply").unwrap();
+        assert!(matches!(declared, Destination::Declared(_)));
+        let text = format!("reply/{:016x}/{:032x}", 1, 2);
+        let Destination::Requester(address) = destination(&text).unwrap() else {
+            panic!("{text} is an address for answers");
+        };
+        assert_eq!(address.to_string(), text);
+        let refusal = destination("reply/somebody").unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::InvalidArgument);
+    }
+}

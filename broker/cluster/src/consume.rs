@@ -1,0 +1,10 @@
+//! Delivers and settles messages: consumers, subscriptions, groups and client sessions.
+
+pub(crate) mod client_sessions;
+pub(crate) mod consumer;
+pub(crate) mod groups;
+pub(crate) mod read;
+pub(crate) mod receive;
+pub(crate) mod settle;
+pub(crate) mod shared_consumer;
+pub(crate) mod subscription;

@@ -1,0 +1,249 @@
+//! Sets, reads and removes the cursors of a group.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace_access::Verb;
+use millrace_engine::group::{Committer, Group, GroupCursor, GroupFault, GroupName};
+use millrace_node::{CatalogueView, NewCursor};
+use millrace_proto::v1;
+use millrace_types::{Address, ErrorCode, Refusal, ShardId};
+use prost::Message;
+
+use super::{LOOKING, REMOVING, WireName};
+use crate::api::cluster::Cluster;
+use crate::base::argument;
+use crate::base::caller::Caller;
+use crate::base::wire;
+use crate::forward::operation::Operation;
+
+/// For each topic, its cursors by partition, or the reason why the caller may not have them.
+pub type FoundCursors = BTreeMap<Address, Result<BTreeMap<u32, v1::GroupCursor>, Refusal>>;
+
+/// Reads the cursors of a group in some topics, or in all if none is named.
+pub(crate) struct FetchCursors;
+
+/// Removes cursors, except in the topics that members read. The reply names these topics.
+pub(crate) struct ForgetCursors;
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct CursorsRequest {
+    #[prost(message, required, tag = "1")]
+    group: WireName,
+    #[prost(message, repeated, tag = "2")]
+    topics: Vec<v1::AssignedPartitions>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct CursorsReply {
+    #[prost(message, repeated, tag = "1")]
+    cursors: Vec<v1::GroupCursor>,
+    #[prost(string, repeated, tag = "2")]
+    read_topics: Vec<String>,
+}
+
+/// A cursor in the present life of its topic.
+pub(super) struct LiveCursor<'a> {
+    pub(super) topic: &'a Address,
+    pub(super) partition: u32,
+    pub(super) shard: ShardId,
+    pub(super) cursor: &'a GroupCursor,
+}
+
+impl LiveCursor<'_> {
+    /// The cursor without end and lag.
+    pub(super) fn wire(&self) -> v1::GroupCursor {
+        v1::GroupCursor {
+            topic: self.topic.to_string(),
+            partition: self.partition,
+            offset: self.cursor.offset.get(),
+            text: self.cursor.text.clone(),
+            committed_at: Some(wire::timestamp(self.cursor.committed)),
+            ..Default::default()
+        }
+    }
+}
+
+/// The cursors of a group whose logs a catalogue has.
+pub(super) fn live_cursors<'a>(group: &'a Group, view: &CatalogueView) -> Vec<LiveCursor<'a>> {
+    let mut live = Vec::new();
+    for (topic, cursors) in group.cursors() {
+        let partitions = view.lookup(topic).map_or(&[][..], |it| it.partitions());
+        live.extend(cursors.iter().filter_map(|(&partition, cursor)| {
+            let (shard, log) = *partitions.get(partition as usize)?;
+            (log == cursor.log).then_some(LiveCursor {
+                topic,
+                partition,
+                shard,
+                cursor,
+            })
+        }));
+    }
+    live
+}
+
+impl Operation for FetchCursors {
+    const NAME: &'static str = "FetchCursors";
+    const IS_READ_ONLY: bool = true;
+    type Request = CursorsRequest;
+    type Reply = CursorsReply;
+
+    async fn run(
+        cluster: &Cluster,
+        _: &Caller,
+        request: CursorsRequest,
+    ) -> Result<CursorsReply, Refusal> {
+        let mut reply = CursorsReply::default();
+        let group = match cluster.broker().group(&request.group.parse()?).await {
+            Ok(facts) if !facts.group.cursors().is_empty() => facts.group,
+            Err(refusal) if refusal.code != ErrorCode::NoSuchGroup => return Err(refusal),
+            _ => return Ok(reply),
+        };
+        let topics = request.topics.iter();
+        let topics = topics.map(|it| argument::address(&it.topic));
+        let topics = topics.collect::<Result<BTreeSet<_>, _>>()?;
+        let view = cluster.broker().current_catalogue().await?;
+        let live = live_cursors(&group, &view).into_iter();
+        let wanted = live.filter(|it| topics.is_empty() || topics.contains(it.topic));
+        reply.cursors = wanted.map(|it| it.wire()).collect();
+        Ok(reply)
+    }
+}
+
+impl Operation for ForgetCursors {
+    const NAME: &'static str = "ForgetCursors";
+    const IS_READ_ONLY: bool = false;
+    type Request = CursorsRequest;
+    type Reply = CursorsReply;
+
+    async fn run(
+        cluster: &Cluster,
+        _: &Caller,
+        request: CursorsRequest,
+    ) -> Result<CursorsReply, Refusal> {
+        let (group, mut partitions) = (request.group.parse()?, Vec::new());
+        for wanted in request.topics {
+            let topic = argument::address(&wanted.topic)?;
+            partitions.extend(wanted.partitions.iter().map(|it| (topic.clone(), *it)));
+        }
+        let read = cluster.broker().forget_cursors(&group, &partitions).await?;
+        Ok(CursorsReply {
+            cursors: Vec::new(),
+            read_topics: read.iter().map(Address::to_string).collect(),
+        })
+    }
+}
+
+impl Cluster {
+    /// Sets cursors, and returns one result for each. Those that succeed are stored together. `by`
+    /// is `None` for a client that is no member; the group must not have any then.
+    ///
+    /// # Errors
+    /// If no cursor is set, or that is unknown: a refusal with a `GroupFault`, `FORBIDDEN`,
+    /// `NOT_LEADER`, `SHARD_UNAVAILABLE`.
+    pub async fn commit_cursors(
+        &self,
+        caller: &Caller,
+        group: &GroupName,
+        by: Option<Committer>,
+        mut cursors: Vec<NewCursor>,
+    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        self.admit_at_group(caller, &[Verb::Consume], group).await?;
+        let topics: BTreeSet<&Address> = cursors.iter().map(|it| &it.topic).collect();
+        let mut rights = BTreeMap::new();
+        for topic in topics {
+            rights.insert(topic.clone(), self.admit_cursors(caller, topic).await?);
+        }
+        let mut results: Vec<_> = cursors.iter().map(|it| rights[&it.topic].clone()).collect();
+        cursors.retain(|it| rights[&it.topic].is_ok());
+        let stored = self.broker().commit_cursors(group, by, cursors).await;
+        let stored = stored.map_err(|refusal| self.hinted(refusal))?;
+        for (result, stored) in results.iter_mut().filter(|it| it.is_ok()).zip(stored) {
+            *result = stored;
+        }
+        Ok(results)
+    }
+
+    /// The cursors of a group, with all that were acknowledged before. Each of `topics` has an
+    /// entry; `None` asks for all topics that have cursors and that the caller may read.
+    ///
+    /// # Errors
+    /// If the cursors cannot be read now. A group that does not exist has none.
+    pub async fn fetch_cursors(
+        &self,
+        caller: &Caller,
+        group: &GroupName,
+        topics: Option<BTreeSet<Address>>,
+    ) -> Result<FoundCursors, Refusal> {
+        let admitted = &self.admit_at_group(caller, &LOOKING, group).await?;
+        let mut by_topic = self.cursors_of(admitted, group, topics.as_ref()).await?;
+        let (is_named, mut found) = (topics.is_some(), FoundCursors::new());
+        for topic in topics.unwrap_or_else(|| by_topic.keys().cloned().collect()) {
+            let right = self.admit_cursors(caller, &topic).await?;
+            if is_named || right.is_ok() {
+                let cursors = by_topic.remove(&topic).unwrap_or_default();
+                found.insert(topic, right.map(|()| cursors));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Removes the cursors in some partitions, and returns one result for each topic. The cursors
+    /// in a topic that members read stay.
+    ///
+    /// # Errors
+    /// `NO_SUCH_GROUP`; `IN_USE` if it is unknown what the members read; `FORBIDDEN`.
+    pub async fn forget_cursors(
+        &self,
+        caller: &Caller,
+        group: &GroupName,
+        partitions: BTreeMap<Address, Vec<u32>>,
+    ) -> Result<BTreeMap<Address, Result<(), Refusal>>, Refusal> {
+        let caller = &caller.doing("delete cursors");
+        let admitted = &self.admit_at_group(caller, &REMOVING, group).await?;
+        let (mut results, mut topics) = (BTreeMap::new(), Vec::new());
+        for (topic, partitions) in partitions {
+            let right = self.admit_cursors(caller, &topic).await?;
+            if right.is_ok() {
+                let topic = topic.to_string();
+                topics.push(v1::AssignedPartitions { topic, partitions });
+            }
+            results.insert(topic, right);
+        }
+        let request = CursorsRequest {
+            group: WireName::of(group),
+            topics,
+        };
+        let reply = self.at_coordinator::<ForgetCursors>(admitted, group, request);
+        let read: BTreeSet<String> = reply.await?.read_topics.into_iter().collect();
+        for (topic, result) in &mut results {
+            if result.is_ok() && read.contains(&topic.to_string()) {
+                *result = Err(GroupFault::Subscribed.refusal(group));
+            }
+        }
+        Ok(results)
+    }
+
+    /// The cursors of a group by topic and partition, for a caller that was admitted.
+    pub(crate) async fn cursors_of(
+        &self,
+        caller: &Caller,
+        group: &GroupName,
+        topics: Option<&BTreeSet<Address>>,
+    ) -> Result<BTreeMap<Address, BTreeMap<u32, v1::GroupCursor>>, Refusal> {
+        let whole = |topic: &Address| v1::AssignedPartitions {
+            topic: topic.to_string(),
+            partitions: Vec::new(),
+        };
+        let request = CursorsRequest {
+            group: WireName::of(group),
+            topics: topics.into_iter().flatten().map(whole).collect(),
+        };
+        let reply = self.at_coordinator::<FetchCursors>(caller, group, request);
+        let mut by_topic = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for cursor in reply.await?.cursors {
+            let cursors = by_topic.entry(argument::address(&cursor.topic)?);
+            cursors.or_default().insert(cursor.partition, cursor);
+        }
+        Ok(by_topic)
+    }
+}

@@ -1,0 +1,246 @@
+//! Receives messages of a queue in single calls, and shows messages without taking them.
+
+use std::time::{Duration, Instant};
+
+use millrace_access::Verb;
+use millrace_engine::Needs;
+use millrace_node::{
+    Broker, ConsumerClient, Delivered, Handover, Peek, PeekAnswer, Receive, WAIT_MAX, check_level,
+};
+use millrace_proto::v1;
+use millrace_types::{RULES_LEVEL, Refusal};
+
+use crate::api::cluster::Cluster;
+use crate::base::argument::invalid;
+use crate::base::caller::Caller;
+use crate::base::wire;
+use crate::forward::leader::AtLeader;
+use crate::forward::remote::Remote;
+
+/// Upper bound for the size of one answer, unless its first message alone is larger. It is below
+/// the default limit of gRPC clients, 4 MiB.
+pub const ANSWER_BYTES_MAX: u64 = 4 << 20;
+/// Upper bound for the tags of one settlement, which limits the work of one command.
+pub const SETTLE_TAGS_MAX: usize = 10_000;
+
+/// Time that is reserved for an answer to reach its caller: a round trip around the world.
+const ON_ITS_WAY_MAX: Duration = Duration::from_millis(200);
+/// For calls with a short deadline, this part of the remaining time is reserved instead, if that is
+/// less.
+const ON_ITS_WAY_PARTS: u32 = 10;
+
+/// Checks how many tags are settled together.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` if there are too many. Then none of them is settled.
+pub fn check_settle(tags: usize) -> Result<(), Refusal> {
+    if tags <= SETTLE_TAGS_MAX {
+        return Ok(());
+    }
+    let text = format!("have {tags} tags; want at most {SETTLE_TAGS_MAX}; none was settled");
+    Err(invalid("settlements", text)
+        .with("limit", SETTLE_TAGS_MAX.to_string())
+        .with("actual", tags.to_string()))
+}
+
+/// The result of [`Cluster::receive_counting`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Received {
+    /// The messages, as [`Cluster::receive`] returns them.
+    pub messages: Vec<Delivered>,
+    /// Number of messages that are still ready.
+    pub ready: u64,
+}
+
+/// Whether a call counts the messages that are still ready.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Remaining {
+    Ignored,
+    Counted,
+}
+
+impl Cluster {
+    /// Receives messages of a queue, and waits for the first one. An empty answer is not an error.
+    /// Before messages are read, which may be long after the call, `room` is called with an upper
+    /// bound of their size in bytes. It reserves memory and returns the number of bytes that may be
+    /// read. One message is returned in any case.
+    ///
+    /// # Errors
+    /// The refusal, also if the caller loses its right while it waits.
+    pub async fn receive(
+        &self,
+        caller: &Caller,
+        receive: Receive,
+        room: impl FnMut(u64) -> u64 + Send,
+    ) -> Result<Vec<Delivered>, Refusal> {
+        let received = self.take_messages(caller, receive, room, Remaining::Ignored);
+        Ok(received.await?.messages)
+    }
+
+    /// Like [`Cluster::receive`], and counts the messages that are still ready.
+    ///
+    /// # Errors
+    /// The refusal; `INVALID_ARGUMENT` below feature level 4.
+    pub async fn receive_counting(
+        &self,
+        caller: &Caller,
+        receive: Receive,
+        room: impl FnMut(u64) -> u64 + Send,
+    ) -> Result<Received, Refusal> {
+        self.require_level(RULES_LEVEL, "count_ready").await?;
+        self.take_messages(caller, receive, room, Remaining::Counted)
+            .await
+    }
+
+    /// Checks that the cluster has the feature level that a field of a request needs.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`; `SHARD_UNAVAILABLE` while a new cluster has no level.
+    pub async fn require_level(&self, level: u32, field: &'static str) -> Result<(), Refusal> {
+        match self.has_level(level).await {
+            true => Ok(()),
+            false => check_level(self.broker().feature_level(), Needs { level, field }),
+        }
+    }
+
+    async fn take_messages(
+        &self,
+        caller: &Caller,
+        receive: Receive,
+        room: impl FnMut(u64) -> u64 + Send,
+        remaining: Remaining,
+    ) -> Result<Received, Refusal> {
+        let right = (&[Verb::Consume][..], receive.address.clone());
+        let mut lapse = self.lapse(caller, Some(right));
+        let caller = &self.admit(caller, Verb::Consume, &receive.address).await?;
+        let find = || self.broker().receive_shard(&receive);
+        let shard = self.awaiting_catalogue(caller, find).await?;
+        self.check_owner(caller, &receive.address)?;
+        // Stop waiting before the caller's deadline. Otherwise, the call could lease messages for a
+        // caller that has given up, and other consumers would lack them.
+        let until = caller.left().map(|left| {
+            let on_its_way = ON_ITS_WAY_MAX.min(left / ON_ITS_WAY_PARTS);
+            Instant::now() + left - on_its_way
+        });
+        let (caller, client) = self.introduced(caller);
+        let call = Receiving {
+            receive,
+            client,
+            began: Instant::now(),
+            until,
+            room,
+            remaining,
+        };
+        tokio::select! {
+            biased;
+            refusal = lapse.ended() => Err(refusal),
+            answer = self.at_leader(&caller, shard, call) => answer,
+        }
+    }
+
+    /// Guards an answer with messages until it is sent to the caller of [`Cluster::receive`]. If it
+    /// is dropped before, the messages return to their queue at once. If it is sent so late that
+    /// the caller may have given up, the end of the leases does not count as a failure.
+    pub fn handover(&self, caller: &Caller, delivered: &[Delivered]) -> Handover {
+        let tags = delivered.iter().map(|one| one.tag.clone());
+        let left = caller.left();
+        let in_time = left.map(|left| Instant::now() + left.saturating_sub(ON_ITS_WAY_MAX));
+        self.broker().handover(tags, in_time)
+    }
+
+    /// Shows messages of a queue without taking them.
+    ///
+    /// # Errors
+    /// The refusal.
+    pub async fn peek(&self, caller: &Caller, peek: Peek) -> Result<PeekAnswer, Refusal> {
+        let caller = &self.admit(caller, Verb::Browse, &peek.address).await?;
+        let shard = self.queue_shard(caller, &peek.address).await?;
+        self.at_leader(caller, shard, Peeking(peek)).await
+    }
+}
+
+struct Receiving<F> {
+    receive: Receive,
+    client: ConsumerClient,
+    began: Instant,
+    /// If no message has come by this time, the call is answered without messages.
+    until: Option<Instant>,
+    room: F,
+    remaining: Remaining,
+}
+
+impl<F> Receiving<F> {
+    /// The rest of the wait, so that it does not begin anew at the next leader.
+    fn wait_left(&self) -> Duration {
+        let wait = self.receive.wait.min(WAIT_MAX);
+        wait.saturating_sub(self.began.elapsed())
+    }
+}
+
+impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<F> {
+    type Answer = Received;
+
+    async fn here(&mut self, broker: &Broker) -> Result<Received, Refusal> {
+        let mut receive = self.receive.clone();
+        receive.wait = self.wait_left();
+        if let Some(until) = self.until {
+            let left = until.saturating_duration_since(Instant::now());
+            receive.wait = receive.wait.min(left);
+        }
+        let _poll = broker.begin_poll(&self.receive.address, &self.client);
+        let messages = broker.receive_within(receive, &mut self.room).await?;
+        let ready = match self.remaining {
+            Remaining::Ignored => 0,
+            Remaining::Counted => broker.ready(&self.receive.address).await,
+        };
+        Ok(Received { messages, ready })
+    }
+
+    async fn there(&mut self, remote: Remote, caller: &Caller) -> Result<Received, Refusal> {
+        let Receive {
+            address,
+            messages_max,
+            bytes_max,
+            lease,
+            policy,
+            ..
+        } = &self.receive;
+        let request = v1::ReceiveRequest {
+            address: address.to_string(),
+            messages_max: *messages_max,
+            bytes_max: (*bytes_max).clamp(1, ANSWER_BYTES_MAX),
+            wait: Some(wire::duration(self.wait_left())),
+            lease: lease.map(wire::duration),
+            failure_policy: wire::failure_policy(*policy).into(),
+            count_ready: self.remaining == Remaining::Counted,
+        };
+        let mut consumer = remote.consumer();
+        let call = consumer.receive(remote.request(caller, request));
+        let answer = remote.ask(call).await?;
+        Ok(Received {
+            messages: answer.deliveries.into_iter().map(wire::delivered).collect(),
+            ready: answer.ready,
+        })
+    }
+}
+
+struct Peeking(Peek);
+
+impl AtLeader for Peeking {
+    type Answer = PeekAnswer;
+
+    async fn here(&mut self, broker: &Broker) -> Result<PeekAnswer, Refusal> {
+        broker.peek(self.0.clone()).await
+    }
+
+    async fn there(&mut self, remote: Remote, caller: &Caller) -> Result<PeekAnswer, Refusal> {
+        let request = v1::PeekRequest {
+            address: self.0.address.to_string(),
+            from: self.0.from.get(),
+            messages_max: self.0.messages_max,
+        };
+        let mut consumer = remote.consumer();
+        let call = consumer.peek(remote.request(caller, request));
+        Ok(wire::peeked(remote.look(call).await?))
+    }
+}

@@ -1,0 +1,172 @@
+//! A member of a shared subscription: a consumer of a queue with leases that last as long as it
+//! does. Each message goes to one member, and those of a lost member go to the others.
+//!
+//! The members of a group need only the right to subscribe to its filter, and get only messages
+//! that match it. The consumer of a declared queue needs the right to consume that queue.
+
+mod joining;
+mod member;
+
+use std::convert::Infallible;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_engine::command::Settle;
+use millrace_engine::shared_subscription::SharedTarget;
+use millrace_proto::v1;
+use millrace_types::{Address, Refusal};
+use tokio::sync::mpsc::error::TryRecvError;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::api::cluster::Cluster;
+use crate::base::caller::Caller;
+use crate::base::tasks::{Kind, draining};
+use joining::Joining;
+use member::{Member, ShareRequest};
+
+/// Upper bound of the unacknowledged messages of one member.
+pub const SHARED_WINDOW_MAX: u16 = 1_000;
+
+/// Names one delivery to one member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SharedTag(Bytes);
+
+/// A message that a member holds until it accepts or rejects it, or is gone.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SharedDelivery {
+    /// For `accept` and `reject`.
+    pub tag: SharedTag,
+    /// The message as it was stored.
+    pub message: v1::Message,
+    /// Time until the message expires, when it left its queue; `None` if it never does.
+    pub time_left: Option<Duration>,
+    /// True if a member has had the message before.
+    pub is_repeat: bool,
+}
+
+/// The handle of a member. Its task keeps the session alive and follows the leader of the queue,
+/// whether or not the handle is polled. Dropping the handle is the loss of the member.
+#[derive(Debug)]
+pub struct SharedConsumer {
+    queue: Address,
+    /// The window of the session bounds both channels.
+    orders: mpsc::UnboundedSender<ShareRequest>,
+    deliveries: mpsc::UnboundedReceiver<Result<SharedDelivery, Refusal>>,
+    ended: Option<Refusal>,
+}
+
+impl Cluster {
+    /// Joins a shared subscription with room for `window` unacknowledged messages. The queue of a
+    /// group is made if necessary, and gets everything that is published after this call.
+    ///
+    /// # Errors
+    /// `FORBIDDEN`; `NO_SUCH_QUEUE`; `LIMIT_REACHED` if the namespace has too many groups; a
+    /// retryable refusal if the catalogue or the queue has no leader.
+    pub async fn join_shared(
+        &self,
+        caller: &Caller,
+        exchange: &Address,
+        target: SharedTarget,
+        window: u16,
+    ) -> Result<SharedConsumer, Refusal> {
+        let window = window.clamp(1, SHARED_WINDOW_MAX);
+        let mut joining = Joining::new(self, caller, exchange, target, window);
+        let queue = joining.queue.clone();
+        let (orders, ordered) = mpsc::unbounded_channel();
+        let (delivered, deliveries) = mpsc::unbounded_channel();
+        let (joined, result) = oneshot::channel();
+        // The task joins, so that it closes its session also if the caller gives up.
+        self.tasks().spawn(Kind::Stream, "member", async move {
+            // Sending fails only if the caller has given up.
+            match Box::pin(joining.join()).await {
+                Ok(consumer) => {
+                    joined.send(Ok(())).ok();
+                    Member::new(joining, ordered, delivered).run(consumer).await;
+                }
+                Err(refusal) => drop(joined.send(Err(refusal))),
+            }
+            Ok::<(), Infallible>(())
+        });
+        result.await.unwrap_or_else(|_| Err(draining()))?;
+        Ok(SharedConsumer {
+            queue,
+            orders,
+            deliveries,
+            ended: None,
+        })
+    }
+}
+
+impl SharedConsumer {
+    /// The queue that the member consumes.
+    #[must_use]
+    pub const fn queue(&self) -> &Address {
+        &self.queue
+    }
+
+    /// Waits for the next message. Cancel-safe.
+    ///
+    /// # Errors
+    /// Why the member has ended, as for [`Cluster::join_shared`]. Later calls return the same.
+    pub async fn next(&mut self) -> Result<SharedDelivery, Refusal> {
+        std::future::poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    /// As `next`, for a caller that polls many sources.
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<SharedDelivery, Refusal>> {
+        if let Some(refusal) = &self.ended {
+            return Poll::Ready(Err(refusal.clone()));
+        }
+        self.deliveries.poll_recv(cx).map(|next| self.note(next))
+    }
+
+    /// The next message, if one has arrived.
+    ///
+    /// # Errors
+    /// As `next`.
+    pub fn try_next(&mut self) -> Result<Option<SharedDelivery>, Refusal> {
+        match self.deliveries.try_recv() {
+            // The task may still hold the channel after it has said why the member ended.
+            Err(TryRecvError::Empty) if self.ended.is_none() => Ok(None),
+            next => self.note(next.ok()).map(Some),
+        }
+    }
+
+    /// Removes a message from the queue.
+    pub fn accept(&self, tag: SharedTag) {
+        self.order(ShareRequest::Settle(tag, Settle::Accept));
+    }
+
+    /// Gives a message to no other member. A group drops it; in a declared queue it becomes a dead
+    /// letter.
+    pub fn reject(&self, tag: SharedTag) {
+        let note = "refused by a member of a shared subscription".to_owned();
+        self.order(ShareRequest::Settle(tag, Settle::Reject { note }));
+    }
+
+    /// Ends the member. Its other messages go to other members, and have not failed. The queue of a
+    /// group is deleted unless a session still has the subscription.
+    pub async fn leave(self) {
+        let (done, left) = oneshot::channel();
+        self.order(ShareRequest::Leave(done));
+        // The task drops the sender when it has ended, for whatever reason.
+        left.await.ok();
+    }
+
+    fn order(&self, order: ShareRequest) {
+        // A member that has ended holds no messages.
+        self.orders.send(order).ok();
+    }
+
+    fn note(
+        &mut self,
+        next: Option<Result<SharedDelivery, Refusal>>,
+    ) -> Result<SharedDelivery, Refusal> {
+        match next {
+            Some(Ok(delivery)) => Ok(delivery),
+            Some(Err(refusal)) => Err(self.ended.insert(refusal).clone()),
+            None => Err(self.ended.get_or_insert_with(draining).clone()),
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Executes calls at the leader of their shard, and repeats them after a change of leader. Only
+//! settlements and changes of the catalogue are passed on by the node itself.
+//!
+//! Promises: a call is forwarded at most twice, with its caller and the rest of its time. A call
+//! that was not applied is repeated by its first node, for about as long as an election takes, or
+//! as the caller's [`LeaderWait`] says. After that it is refused with the leader's address, if that
+//! is known. A call that may have been applied is repeated only if the caller asks for that.
+
+mod wait;
+
+use std::future::Future;
+use std::time::Duration;
+
+use millrace_node::{Broker, Route};
+use millrace_types::{Refusal, ShardId};
+
+use crate::api::cluster::Cluster;
+use crate::base::caller::Caller;
+use crate::forward::remote::Remote;
+pub use wait::LeaderWait;
+pub(crate) use wait::{CatalogueTurns, WaitTimer};
+
+/// Pause between two attempts. It ends early if the leader changes.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// The node that executes a call.
+#[derive(Debug)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a box would cost each forwarded call an allocation"
+)]
+pub(crate) enum Executor {
+    /// This node.
+    Here,
+    /// Another node.
+    There(Remote),
+}
+
+/// A call about one shard, which can be executed by this node or forwarded. It may be executed
+/// several times.
+pub(crate) trait AtLeader: Send {
+    /// Result of the call.
+    type Answer: Send;
+
+    /// Executes the call on this node.
+    fn here(
+        &mut self,
+        broker: &Broker,
+    ) -> impl Future<Output = Result<Self::Answer, Refusal>> + Send;
+
+    /// Forwards the call to another node.
+    fn there(
+        &mut self,
+        remote: Remote,
+        caller: &Caller,
+    ) -> impl Future<Output = Result<Self::Answer, Refusal>> + Send;
+}
+
+impl Cluster {
+    /// Executes a call at the leader of a shard.
+    ///
+    /// # Errors
+    /// The refusal. If the leader could not be reached, it has the leader's address.
+    pub(crate) async fn at_leader<C: AtLeader>(
+        &self,
+        caller: &Caller,
+        shard: ShardId,
+        mut call: C,
+    ) -> Result<C::Answer, Refusal> {
+        let mut attempts = Attempts::of_call(self, caller, shard);
+        loop {
+            let answer = match attempts.place().await? {
+                Executor::Here => call.here(self.broker()).await,
+                Executor::There(remote) => call.there(remote, caller).await,
+            };
+            match answer {
+                Err(refusal) if attempts.again(&refusal).await => {}
+                answer => return answer.map_err(|refusal| self.hinted(refusal)),
+            }
+        }
+    }
+
+    /// Adds the leader's client address to a refusal that says `NOT_LEADER`, if it is missing.
+    pub(crate) fn hinted(&self, refusal: Refusal) -> Refusal {
+        if refusal.metadata.contains_key("leader_address") {
+            return refusal;
+        }
+        self.broker().hint(refusal)
+    }
+}
+
+/// The attempts to execute one call.
+#[derive(Debug)]
+pub(crate) struct Attempts<'a> {
+    cluster: &'a Cluster,
+    caller: &'a Caller,
+    shard: ShardId,
+    waiting: WaitTimer<'a>,
+    /// Route of the last attempt.
+    route: Route,
+}
+
+impl<'a> Attempts<'a> {
+    pub(crate) const fn new(cluster: &'a Cluster, caller: &'a Caller, shard: ShardId) -> Self {
+        Self {
+            cluster,
+            caller,
+            shard,
+            waiting: WaitTimer::new(cluster, caller),
+            route: Route::Nobody,
+        }
+    }
+
+    /// The attempts of a call that its first node repeats. Other nodes refuse it at once if they do
+    /// not know a leader: the first node soon stops waiting for a former leader, and would then not
+    /// know whether that has passed the call on.
+    pub(crate) fn of_call(cluster: &'a Cluster, caller: &'a Caller, shard: ShardId) -> Self {
+        let mut attempts = Self::new(cluster, caller, shard);
+        if caller.is_passed_on() {
+            attempts.waiting.end();
+        }
+        attempts
+    }
+
+    /// Finds the node for the next attempt. If the shard has no leader, this waits for one. If
+    /// there is none after that, the result is this node, which then refuses the call.
+    ///
+    /// # Errors
+    /// `NOT_LEADER` if the call was forwarded too often; `OVERLOADED`.
+    pub(crate) async fn place(&mut self) -> Result<Executor, Refusal> {
+        let broker = self.cluster.broker();
+        self.route = broker.route_of_shard(self.shard);
+        if self.route == Route::Nobody {
+            let left = self.waiting.left();
+            broker.rerouted(self.shard, &Route::Nobody, left).await;
+            self.route = broker.route_of_shard(self.shard);
+        }
+        match &self.route {
+            Route::Here | Route::Nobody => Ok(Executor::Here),
+            Route::There(_) if !self.caller.may_go_on() => Err(broker.not_leader(self.shard)),
+            Route::There(peer) => match self.cluster.remote(peer.clone(), self.shard) {
+                Err(refusal) if self.waiting.queues_for(&refusal) => {
+                    let left = self.waiting.left();
+                    let turn = self.cluster.remote_within(peer.clone(), self.shard, left);
+                    Box::pin(turn).await.map(Executor::There)
+                }
+                remote => remote.map(Executor::There),
+            },
+        }
+    }
+
+    /// True if the wait for a leader was in vain. A node that drains gives that reason instead.
+    pub(crate) fn has_no_leader(&self) -> bool {
+        self.route == Route::Nobody && !self.cluster.tasks().stop().is_draining()
+    }
+
+    /// Whether to repeat a refused call. Returns when it is time for the next attempt.
+    pub(crate) async fn again(&mut self, refusal: &Refusal) -> bool {
+        if !self.is_repeated(refusal) {
+            return false;
+        }
+        let left = self.waiting.left();
+        if left.is_zero() {
+            return false;
+        }
+        let broker = self.cluster.broker();
+        broker
+            .rerouted(self.shard, &self.route, PAUSE.min(left))
+            .await;
+        true
+    }
+
+    /// True if a call with this refusal is repeated while there is time.
+    pub(crate) fn is_repeated(&self, refusal: &Refusal) -> bool {
+        self.waiting.is_repeated(refusal)
+    }
+}

@@ -1,0 +1,140 @@
+//! Publishing to subscribers and watching, with rights, content checks and quotas. The node moves
+//! the messages; this module decides what may go, and adds the copies for bound queues.
+
+pub(crate) mod batches;
+mod held_back;
+mod publisher;
+mod watch;
+
+use std::sync::{Arc, Mutex};
+
+use millrace_node::LiveMessage;
+use millrace_proto::v1;
+use millrace_types::{Address, AddressError, LIVE_LEVEL, Qos, Refusal, Wall};
+use tokio::sync::Semaphore;
+
+use crate::api::cluster::Cluster;
+use crate::base::argument::invalid;
+use crate::base::caller::Caller;
+use crate::base::content;
+use crate::catalogue::exchanges::entrance::Entrance;
+use batches::PassedBatches;
+
+pub use publisher::LivePublisher;
+pub use watch::SubjectWatch;
+
+/// The exchange of subscribers whose listener names none.
+const DEFAULT_EXCHANGE: &str = "amq.topic";
+/// The name of the feature in refusals below its level.
+const FEATURE: &str = "subscribing to an exchange";
+
+/// How a message is published to subscribers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LiveOptions {
+    /// From QoS 1 on, the confirm waits for other nodes, and inboxes keep the message.
+    pub qos: Qos,
+    /// True if the message becomes the last value of its subject.
+    pub retain: bool,
+    /// Client id of the publisher.
+    pub sender: Option<String>,
+}
+
+/// What the publishers of a node share.
+#[derive(Debug)]
+pub(crate) struct LivePublishing {
+    /// Memory of the messages that wait for a last value.
+    held_back: Arc<Semaphore>,
+    batches: Mutex<PassedBatches>,
+}
+
+impl Default for LivePublishing {
+    fn default() -> Self {
+        Self {
+            held_back: Arc::new(Semaphore::new(held_back::NODE_BYTES_MAX as usize)),
+            batches: Mutex::default(),
+        }
+    }
+}
+
+impl Cluster {
+    /// The exchange for the subscribers of a namespace: the one with this name, else `amq.topic`,
+    /// which needs no declaration. Needs no right; each publish and subscription is checked.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`; `NO_SUCH_TOPIC`; `WRONG_KIND` unless it is an
+    /// exchange of the type `Topic`; `INVALID_ARGUMENT`, also below feature level 4.
+    pub async fn live_exchange(
+        &self,
+        caller: &Caller,
+        namespace: &str,
+        name: Option<&str>,
+    ) -> Result<Address, Refusal> {
+        self.admit_known(caller).await?;
+        let exchange = Address::Topic {
+            namespace: namespace.into(),
+            name: name.unwrap_or(DEFAULT_EXCHANGE).into(),
+        };
+        let parsed: Result<Address, AddressError> = exchange.to_string().parse();
+        parsed.map_err(|error| invalid("exchange", error.to_string()))?;
+        self.find_live_exchange(caller, &exchange).await?;
+        Ok(exchange)
+    }
+
+    /// The clock by which messages for subscribers expire.
+    #[must_use]
+    pub fn live_time(&self) -> Wall {
+        self.broker().live_time()
+    }
+
+    /// Checks a message that is published later, such as a will. Counts against no quota.
+    ///
+    /// # Errors
+    /// As [`LivePublisher::send`].
+    pub async fn prepare_live(
+        &self,
+        caller: &Caller,
+        exchange: &Address,
+        mut message: v1::Message,
+        options: LiveOptions,
+    ) -> Result<LiveMessage, Refusal> {
+        let mut rights = self.subject_rights(caller, exchange);
+        rights.check_message(&message).await?;
+        self.find_live_exchange(caller, exchange).await?;
+        let view = self.broker().catalogue().borrow().clone();
+        self.checked_live(&Entrance::open(&view, exchange)?, &mut message, options)
+    }
+
+    pub(crate) async fn find_live_exchange(
+        &self,
+        caller: &Caller,
+        exchange: &Address,
+    ) -> Result<(), Refusal> {
+        self.require_level(LIVE_LEVEL, FEATURE).await?;
+        let find = || self.broker().find_watchable(exchange);
+        self.awaiting_catalogue(caller, find).await
+    }
+
+    /// Checks and stamps a message, and encodes it for subscribers.
+    fn checked_live(
+        &self,
+        entrance: &Entrance<'_>,
+        message: &mut v1::Message,
+        options: LiveOptions,
+    ) -> Result<LiveMessage, Refusal> {
+        content::message("message", message, entrance.rules)?;
+        entrance.stamp(message);
+        let (
+            LiveOptions {
+                qos,
+                retain,
+                sender,
+            },
+            now,
+        ) = (options, self.broker().live_time());
+        if retain && LiveMessage::is_delayed(message, now) {
+            let text = "is in the future, but a last value holds from its publish on";
+            return Err(invalid("message.deliver_at", text));
+        }
+        Ok(LiveMessage::new(message, qos, retain, sender, now))
+    }
+}

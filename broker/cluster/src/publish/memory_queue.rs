@@ -1,0 +1,240 @@
+//! Exclusive queues in the memory of their connection's node. The name of such a queue contains the
+//! node, so it needs no entry in the catalogue: declaring, using and deleting it costs no revision
+//! and no sync. It ends with its connection.
+//!
+//! Whatever else needs the queue *lists* it: a binding, a dead letter, a publish of another
+//! protocol, or more messages than fit. The catalogue then gets an ordinary exclusive queue of the
+//! same name, which takes all later messages. Those in memory are delivered first.
+
+mod calls;
+mod consumer;
+mod home;
+mod listing;
+mod publisher;
+mod queue;
+mod round;
+mod state;
+mod tag;
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use millrace_proto::v1;
+use millrace_types::{Address, ErrorCode, NodeId, Refusal};
+
+use crate::api::cluster::Cluster;
+use crate::base::caller::Caller;
+use crate::base::topology;
+use crate::catalogue::lookup::QueueDeclaration;
+pub use consumer::QueueConsumer;
+use home::SilentNodes;
+pub(crate) use listing::ListMemoryQueue;
+pub use publisher::{QueueConfirmation, QueuePublisher};
+use queue::MemoryQueue;
+use round::LastRounds;
+pub(crate) use round::PublishToMemory;
+use state::MemoryState;
+
+/// Beginning of a name, as RabbitMQ has it. The node and a random part follow, in hexadecimal.
+const PREFIX: &str = "amq.gen-";
+const NODE_DIGITS: usize = 16;
+const RANDOM_DIGITS: usize = 32;
+/// Approximate memory of an empty queue.
+const QUEUE_BYTES: u64 = 4 << 10;
+
+/// Memory that was taken from the node's budget, and returns to it when this is dropped.
+pub type LentMemory = Box<dyn Send + Sync>;
+type Lender = dyn Fn(u64) -> Option<LentMemory> + Send + Sync;
+
+/// The queues in this node's memory.
+#[derive(Default)]
+pub(crate) struct MemoryQueues {
+    table: Arc<QueueTable>,
+    lender: OnceLock<Box<Lender>>,
+    last_number: AtomicU64,
+    rounds: LastRounds,
+    silent: SilentNodes,
+}
+
+#[derive(Default)]
+struct QueueTable(Mutex<QueueIndexes>);
+
+#[derive(Default)]
+struct QueueIndexes {
+    by_address: HashMap<Address, Arc<MemoryQueue>>,
+    /// By the number of the connection, and that of the queue.
+    by_owner: HashMap<u64, HashMap<u64, Arc<MemoryQueue>>>,
+}
+
+impl Cluster {
+    /// Lets this node keep queues in memory, and find those of other nodes. `lend` takes that many
+    /// bytes from the node's budget, if it has them.
+    pub fn keep_memory_queues(
+        &self,
+        lend: impl Fn(u64) -> Option<LentMemory> + Send + Sync + 'static,
+    ) {
+        self.memory_queues().lender.get_or_init(|| Box::new(lend));
+        self.list_unknown_queues();
+    }
+
+    /// A new name that other clients cannot guess. An exclusive queue that is declared with it at
+    /// this node stays in memory, if its settings allow that.
+    ///
+    /// # Errors
+    /// `INTERNAL` if the system gives no random numbers.
+    pub fn memory_queue_name(&self) -> Result<String, Refusal> {
+        let (node, random) = (self.broker().node_id(), random()?);
+        Ok(format!("{PREFIX}{node}{random:0RANDOM_DIGITS$x}"))
+    }
+
+    /// Number of queues in this node's memory.
+    #[must_use]
+    pub fn memory_queue_count(&self) -> usize {
+        self.memory_queues().table.indexes().by_address.len()
+    }
+
+    /// Creates a queue in memory. Returns `None` if it has to be an ordinary one.
+    pub(crate) async fn declare_in_memory(
+        &self,
+        caller: &Caller,
+        address: &Address,
+        object: &v1::TopologyObject,
+    ) -> Result<Option<QueueDeclaration>, Refusal> {
+        let is_local = home_of(address) == Some(self.broker().node_id());
+        // The hold of a restored cluster covers only the queues in shards.
+        let may_be_in_memory = is_local && !self.broker().is_held();
+        let (true, Some(owner)) = (may_be_in_memory, caller.owner()) else {
+            return Ok(None);
+        };
+        let (declared, queues) = (topology::declared_by_client(object)?, self.memory_queues());
+        let state = MemoryState::new(&declared).filter(|_| !self.is_in_catalogue(address));
+        let Some((state, memory)) = state.zip(queues.lend_for_queue(owner.get())) else {
+            return Ok(None);
+        };
+        self.admit_owner(&caller.doing("declare"), address).await?;
+        self.quota(address.namespace())?;
+        let number = queues.last_number.fetch_add(1, Ordering::Relaxed);
+        let queue = MemoryQueue::new(self, (owner, number), declared, state, memory);
+        if !queues.table.insert(&queue) {
+            return Ok(None);
+        }
+        if !self.is_open(owner) {
+            queue.change(MemoryState::delete);
+        }
+        queue.declaration().map(Some)
+    }
+
+    /// A queue in memory that belongs to the caller's connection.
+    fn own_memory_queue(&self, caller: &Caller, address: &Address) -> Option<Arc<MemoryQueue>> {
+        let owner = caller.owner()?;
+        home_of(address)?;
+        let queue = self.memory_queues().table.find(address)?;
+        (queue.owner == owner).then_some(queue)
+    }
+
+    /// True if the catalogue has the queue, as far as this node knows.
+    fn is_in_catalogue(&self, address: &Address) -> bool {
+        self.broker().catalogue().borrow().lookup(address).is_some()
+    }
+}
+
+impl MemoryQueues {
+    /// Deletes the queues of a connection.
+    pub(crate) fn forget(&self, owner: u64) {
+        let queues = self.table.indexes().by_owner.remove(&owner);
+        for queue in queues.into_iter().flat_map(HashMap::into_values) {
+            queue.change(MemoryState::delete);
+        }
+    }
+
+    /// Takes the memory of an empty queue. The first one of a connection is a part of that
+    /// connection's own memory, so idle connections leave the budget to messages.
+    fn lend_for_queue(&self, owner: u64) -> Option<LentMemory> {
+        let lend = self.lender.get()?;
+        let has_one = self.table.indexes().by_owner.contains_key(&owner);
+        match has_one {
+            true => lend(QUEUE_BYTES),
+            false => Some(Box::new(())),
+        }
+    }
+
+    fn lend(&self, bytes: u64) -> Option<LentMemory> {
+        self.lender.get()?(bytes)
+    }
+}
+
+impl QueueTable {
+    fn find(&self, address: &Address) -> Option<Arc<MemoryQueue>> {
+        self.indexes().by_address.get(address).cloned()
+    }
+
+    fn numbered(&self, owner: u64, number: u64) -> Option<Arc<MemoryQueue>> {
+        self.indexes().by_owner.get(&owner)?.get(&number).cloned()
+    }
+
+    /// Returns false if the address is taken.
+    fn insert(&self, queue: &Arc<MemoryQueue>) -> bool {
+        let (indexes, address) = (&mut *self.indexes(), queue.address());
+        if indexes.by_address.contains_key(address) {
+            return false;
+        }
+        let own = indexes.by_owner.entry(queue.owner.get()).or_default();
+        own.insert(queue.number, Arc::clone(queue));
+        let queue = Arc::clone(queue);
+        indexes.by_address.insert(address.clone(), queue);
+        true
+    }
+
+    fn remove(&self, queue: &MemoryQueue) {
+        let indexes = &mut *self.indexes();
+        let known = indexes.by_address.get(queue.address());
+        if known.is_some_and(|known| known.number == queue.number) {
+            indexes.by_address.remove(queue.address());
+        }
+        if let Some(own) = indexes.by_owner.get_mut(&queue.owner.get()) {
+            own.remove(&queue.number);
+            if own.is_empty() {
+                indexes.by_owner.remove(&queue.owner.get());
+            }
+        }
+    }
+
+    fn indexes(&self) -> MutexGuard<'_, QueueIndexes> {
+        lock(&self.0)
+    }
+}
+
+impl fmt::Debug for MemoryQueues {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MemoryQueues").finish_non_exhaustive()
+    }
+}
+
+/// The node that may have a queue of this name in memory.
+fn home_of(address: &Address) -> Option<NodeId> {
+    let Address::Queue { name, .. } = address else {
+        return None;
+    };
+    let digits = name.strip_prefix(PREFIX)?;
+    if digits.len() != NODE_DIGITS + RANDOM_DIGITS {
+        return None;
+    }
+    let node = u64::from_str_radix(digits.get(..NODE_DIGITS)?, 16);
+    node.ok().map(NodeId::new)
+}
+
+fn random() -> Result<u128, Refusal> {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).map_err(|error| {
+        let text = format!("the system gives no random numbers: {error}");
+        Refusal::new(ErrorCode::Internal, text)
+    })?;
+    Ok(u128::from_le_bytes(bytes))
+}
+
+/// No code panics while it holds one of these locks.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,153 @@
+//! Gives a queue in memory an entry in the catalogue. Any node asks for that before it says that a
+//! queue with such a name does not exist, so every call that knows nothing of these queues works.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use millrace_node::Wanted;
+use millrace_proto::v1;
+use millrace_types::{Address, Applied, ErrorCode, Refusal};
+use prost::Message;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use super::home_of;
+use super::queue::MemoryQueue;
+use super::state::{MemoryState, Phase};
+use crate::api::cluster::Cluster;
+use crate::auth::owner::in_use;
+use crate::base::argument;
+use crate::base::caller::Caller;
+use crate::base::failed;
+use crate::base::tasks::{Kind, draining};
+use crate::forward::operation::Operation;
+
+/// How long a call waits for the catalogue. The listing goes on without it.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(100);
+
+impl Cluster {
+    pub(super) fn list_unknown_queues(&self) {
+        let cluster = self.downgrade();
+        self.broker().list_unknown_queues(move |address| {
+            home_of(address)?;
+            let (cluster, address) = (cluster.upgrade()?, address.clone());
+            Some(async move { cluster.list_memory_queue(&address).await }.boxed())
+        });
+    }
+
+    /// Lists a queue if some node has it in memory. Returns true if it is listed now.
+    ///
+    /// # Errors
+    /// As [`Cluster::declare`].
+    pub(crate) async fn list_memory_queue(&self, address: &Address) -> Result<bool, Refusal> {
+        let Some(node) = home_of(address) else {
+            return Ok(false);
+        };
+        let asked = self.ask_home::<ListMemoryQueue>(node, address.to_string());
+        let reply = Box::pin(asked).await?.unwrap_or_default();
+        let error = reply.error.map(failed::refusal);
+        error.map_or(Ok(reply.is_listed), Err)
+    }
+
+    async fn list_here(&self, queue: Arc<MemoryQueue>) -> Result<(), Refusal> {
+        let turn = Arc::clone(&queue.listing).lock_owned().await;
+        if matches!(queue.state().phase, Phase::Listed | Phase::Deleted) {
+            return Ok(());
+        }
+        // Once the catalogue may have the queue, its consumers have to learn of that.
+        let (cluster, (answer, listed)) = (self.clone(), oneshot::channel());
+        let list = async move {
+            let result = cluster.enter_catalogue(&queue).await;
+            let is_listed = result.is_ok() || cluster.is_in_catalogue(queue.address());
+            let end = |state: &mut MemoryState| {
+                state.phase = match (state.phase, is_listed) {
+                    (Phase::Deleted, _) => Phase::Deleted,
+                    (_, true) => Phase::Listed,
+                    (_, false) => Phase::Open,
+                };
+                state.phase
+            };
+            if queue.change(end) == Phase::Deleted {
+                cluster.delete_owned(queue.owner, queue.address()).await;
+            }
+            drop(turn);
+            // The caller may have given up.
+            answer.send(result).ok();
+            Ok::<(), Infallible>(())
+        };
+        self.tasks().spawn(Kind::Stream, "listing of a queue", list);
+        listed.await.unwrap_or_else(|_| Err(draining()))
+    }
+
+    /// Declares the ordinary queue, and repeats that until the outcome is known.
+    async fn enter_catalogue(&self, queue: &MemoryQueue) -> Result<(), Refusal> {
+        let (address, own) = (queue.address().clone(), queue.declared.wire.clone());
+        let namespace = queue.address().namespace();
+        let quotas = BTreeMap::from([(namespace.to_owned(), self.quota(namespace)?)]);
+        let compare = move |existing: &Bytes| match *existing == own {
+            true => Ok(()),
+            false => Err(in_use(&address, "exists with other settings")),
+        };
+        let wanted = [Wanted {
+            object: queue.declared.clone(),
+            compare: Arc::new(compare),
+        }];
+        self.claim_for(queue.owner, queue.address());
+        loop {
+            let Err(refusal) = self.broker().declare(&wanted, &quotas).await else {
+                return Ok(());
+            };
+            let is_open = refusal.applied != Applied::No
+                || matches!(
+                    refusal.code,
+                    ErrorCode::NotLeader | ErrorCode::ShardUnavailable | ErrorCode::Overloaded
+                );
+            let is_deleted = queue.state().phase == Phase::Deleted;
+            if !is_open || is_deleted || self.tasks().stop().is_draining() {
+                return Err(refusal);
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Lists the queue with an address, at the node that its name contains.
+pub(crate) struct ListMemoryQueue;
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct ListingReply {
+    #[prost(bool, tag = "1")]
+    is_listed: bool,
+    /// A part of the reply, because a failed call means that the node is silent.
+    #[prost(message, optional, tag = "2")]
+    error: Option<v1::Error>,
+}
+
+impl Operation for ListMemoryQueue {
+    const NAME: &'static str = "ListMemoryQueue";
+    // A queue that is listed twice is listed once.
+    const IS_READ_ONLY: bool = true;
+    type Request = String;
+    type Reply = ListingReply;
+
+    async fn run(cluster: &Cluster, _: &Caller, address: String) -> Result<ListingReply, Refusal> {
+        let address = argument::address(&address)?;
+        let result = match cluster.memory_queues().table.find(&address) {
+            Some(queue) => timeout(WAIT_MAX, cluster.list_here(queue)).await,
+            None => Ok(Ok(())),
+        };
+        let result = result.unwrap_or_else(|_| {
+            let text = format!("the catalogue has not taken {address} within {WAIT_MAX:?}");
+            Err(Refusal::new(ErrorCode::ShardUnavailable, text))
+        });
+        Ok(ListingReply {
+            is_listed: cluster.is_in_catalogue(&address),
+            error: result.err().map(failed::error),
+        })
+    }
+}

@@ -1,0 +1,219 @@
+//! The lanes that all repeating publishers of a node share, one for each shard, and the task that
+//! sends the rounds of a lane and repeats each until its batches are decided.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_node::Pipeline;
+use millrace_types::{Applied, ErrorCode, Refusal, ShardId};
+use tokio::time::{Instant, sleep};
+
+use super::lane::{Gathered, ShardLane, TargetLog, WaitingCopy};
+use super::round::{PublishRound, Round, RoundBatch};
+use super::targets::is_missing;
+use super::{PATIENCE, PAUSE};
+use crate::api::cluster::Cluster;
+use crate::base::caller::Caller;
+use crate::base::failed;
+use crate::base::tasks::{Kind, draining};
+use crate::forward::operation::Place;
+use crate::forward::remote::not_applied;
+use crate::publish::unanswered;
+
+/// How long a node that stops repeats a round: enough to hand its shards over. A node without
+/// peers cannot pass the round on, and must not wait for its whole drain.
+const DRAIN_PATIENCE: Duration = Duration::from_secs(3);
+
+/// The undecided messages of all repeating publishers of a node, which is one producer.
+#[derive(Debug, Default)]
+pub(super) struct NodeLanes {
+    /// Random id under which queues and partitions remember the numbers of the batches. The first
+    /// publisher sets it.
+    pub(super) producer: OnceLock<Bytes>,
+    /// The number of the next batch.
+    sequence: AtomicU64,
+    /// A shard has a lane, and a task that empties it, while it has undecided messages.
+    lanes: Mutex<BTreeMap<ShardId, ShardLane>>,
+}
+
+/// Fills and empties the lanes of a node. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct RoundSender {
+    pub(super) cluster: Cluster,
+    /// The id in `NodeLanes::producer`.
+    pub(super) producer: Bytes,
+}
+
+/// A batch with its number, which stays the same in all attempts.
+struct Numbered {
+    batch: Gathered,
+    sequence: u64,
+    /// When the first attempt began whose outcome is unknown.
+    doubtful_since: Option<Instant>,
+}
+
+impl RoundSender {
+    /// Adds a message to the lane of its shard, and starts the lane's task if it has none.
+    pub(super) fn enqueue(&self, shard: ShardId, log: TargetLog, message: WaitingCopy) {
+        let mut lanes = self.lanes();
+        let is_running = lanes.contains_key(&shard);
+        lanes.entry(shard).or_default().push(log, message);
+        drop(lanes);
+        if !is_running {
+            let (sender, tasks) = (self.clone(), self.cluster.tasks());
+            tasks.spawn(Kind::Stream, "repeating publisher", async move {
+                while let Some(round) = sender.next_round(shard) {
+                    sender.finish(shard, round).await;
+                }
+                Ok::<(), Infallible>(())
+            });
+        }
+    }
+
+    /// Returns `None` and removes the lane if it is empty.
+    fn next_round(&self, shard: ShardId) -> Option<Vec<Numbered>> {
+        let mut lanes = self.lanes();
+        let round = lanes.get_mut(&shard)?.gather();
+        if round.is_empty() {
+            lanes.remove(&shard);
+            return None;
+        }
+        let number = |batch| Numbered {
+            batch,
+            sequence: self.shared().sequence.fetch_add(1, Ordering::Relaxed),
+            doubtful_since: None,
+        };
+        Some(round.into_iter().map(number).collect())
+    }
+
+    async fn finish(&self, shard: ShardId, mut round: Vec<Numbered>) {
+        let (began, stop) = (Instant::now(), self.cluster.tasks().stop());
+        let refusal = loop {
+            let attempted = Instant::now();
+            let results = tokio::select! {
+                biased;
+                () = stop.ended() => break draining().unknown(),
+                results = self.attempt(shard, &round) => results,
+            };
+            let mut last = None;
+            for (mut batch, result) in std::mem::take(&mut round).into_iter().zip(results) {
+                match result {
+                    Err(refusal) if is_repeated(&refusal) => {
+                        if refusal.applied != Applied::No {
+                            batch.doubtful_since.get_or_insert(attempted);
+                        }
+                        round.push(batch);
+                        last = Some(refusal);
+                    }
+                    result => self.decide(shard, batch, result),
+                }
+            }
+            let patience = if stop.is_draining() {
+                DRAIN_PATIENCE
+            } else {
+                PATIENCE
+            };
+            match last {
+                None => return,
+                Some(refusal) if began.elapsed() >= patience => break refusal,
+                Some(_) => sleep(PAUSE).await,
+            }
+        };
+        for batch in round {
+            self.decide(shard, batch, Err(refusal.clone()));
+        }
+        self.change_lane(shard, |lane| lane.refuse(&not_applied(refusal)));
+    }
+
+    /// Sends a round once, and returns a result for each batch.
+    async fn attempt(&self, shard: ShardId, round: &[Numbered]) -> Vec<Result<(), Refusal>> {
+        let batches = round.iter().map(Numbered::encode).collect();
+        let request = Round::new(self.producer.clone(), batches);
+        // Rights and quotas were checked when the messages were taken.
+        let (caller, place) = (Caller::anyone(), Place::LeaderOf(shard));
+        let sent = self
+            .cluster
+            .operate::<PublishRound>(&caller, place, request);
+        match sent.await {
+            Ok(reply) if reply.results.len() == round.len() => {
+                let errors = reply.results.into_iter().map(|result| result.error);
+                let result = |error: Option<_>| error.map(failed::refusal).map_or(Ok(()), Err);
+                errors.map(result).collect()
+            }
+            Ok(_) => vec![Err(unanswered()); round.len()],
+            Err(refusal) => vec![Err(refusal); round.len()],
+        }
+    }
+
+    fn decide(&self, shard: ShardId, numbered: Numbered, result: Result<(), Refusal>) {
+        let (batch, is_doubtful) = (numbered.batch, numbered.doubtful_since.is_some());
+        let result = match result {
+            // A batch is only cut anew if no earlier attempt can still arrive.
+            Err(refusal) if refusal.code == ErrorCode::QueueFull && !is_doubtful => {
+                return self.change_lane(shard, |lane| lane.full(batch, &refusal));
+            }
+            Err(refusal) if is_doubtful && !excludes_earlier(&refusal) => Err(refusal.unknown()),
+            result => result,
+        };
+        for message in batch.messages {
+            message.decide(result.as_ref().copied());
+        }
+    }
+
+    fn change_lane(&self, shard: ShardId, change: impl FnOnce(&mut ShardLane)) {
+        if let Some(lane) = self.lanes().get_mut(&shard) {
+            change(lane);
+        }
+    }
+
+    fn shared(&self) -> &NodeLanes {
+        &self.cluster.gathering().lanes
+    }
+
+    fn lanes(&self) -> MutexGuard<'_, BTreeMap<ShardId, ShardLane>> {
+        // No code panics while it holds this lock.
+        let lanes = self.shared().lanes.lock();
+        lanes.unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Numbered {
+    fn encode(&self) -> RoundBatch {
+        let Gathered { log, messages, .. } = &self.batch;
+        let records = match &messages[..] {
+            [only] => only.record.clone(),
+            all => {
+                let records: Vec<&[u8]> = all.iter().map(|it| &it.record[..]).collect();
+                Bytes::from(records.concat())
+            }
+        };
+        let dedup_id = messages.first().and_then(|it| it.dedup_id.as_deref());
+        let age_ms =
+            |since: Instant| u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX);
+        RoundBatch {
+            address: log.address.to_string(),
+            log: log.id.get(),
+            partition: log.partition,
+            count: u32::try_from(messages.len()).unwrap_or(u32::MAX),
+            records,
+            sequence: self.sequence,
+            dedup_id: dedup_id.unwrap_or_default().to_owned(),
+            age_ms: self.doubtful_since.map_or(0, |since| age_ms(since).max(1)),
+            copy_of: None,
+        }
+    }
+}
+
+fn is_repeated(refusal: &Refusal) -> bool {
+    refusal.code != ErrorCode::RetryTooLate && Pipeline::is_broken_by(refusal)
+}
+
+/// True if a refusal shows that the target does not have an earlier attempt either: a queue
+/// recognises a stored batch before it looks at its limits.
+const fn excludes_earlier(refusal: &Refusal) -> bool {
+    matches!(refusal.code, ErrorCode::QueueFull | ErrorCode::Paused) || is_missing(refusal)
+}
