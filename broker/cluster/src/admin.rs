@@ -3,9 +3,24 @@
 pub(crate) mod autoscale;
 pub(crate) mod backups;
 pub(crate) mod describe;
+pub(crate) mod groups;
 pub(crate) mod health;
 pub(crate) mod manage;
 pub(crate) mod overview;
 pub(crate) mod redrive;
 pub(crate) mod route_test;
 pub(crate) mod search;
+
+use crate::consume::ConsumeLayer;
+use crate::forward::layer::layer;
+
+layer! {
+    /// The layer of the cluster that observes and manages objects.
+    AdminLayer(AdminParts) on ConsumeLayer {
+        demand_polls: autoscale::DemandPolls,
+        overviews: overview::Overviews,
+        own_redrives: redrive::Redrives,
+        samples: health::SharedSamples,
+        search_limits: search::SearchLimits,
+    }
+}

@@ -3,3 +3,4 @@
 pub(crate) mod cluster;
 #[cfg(feature = "test-util")]
 pub mod fuzz;
+mod operations;

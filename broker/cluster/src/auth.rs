@@ -4,5 +4,20 @@ pub(crate) mod authorize;
 pub(crate) mod browser;
 pub(crate) mod connections;
 pub(crate) mod login;
-pub(crate) mod owner;
 pub(crate) mod quotas;
+
+use crate::forward::ForwardLayer;
+use crate::forward::layer::layer;
+
+layer! {
+    /// The layer of the cluster that checks identities, rights and quotas.
+    AuthLayer(AuthParts) on ForwardLayer {
+        browsers: browser::Browsers,
+        pub(crate) connection_table: connections::ConnectionTable,
+        pending_audits: authorize::PendingAudits,
+        quotas: quotas::Quotas,
+    } given {
+        /// Decides what callers may do. Fronts whose clients sign requests find the secrets here.
+        pub access: millrace_access::Access,
+    }
+}

@@ -4,7 +4,21 @@ pub(crate) mod declare;
 pub(crate) mod exchanges;
 pub(crate) mod layout;
 pub(crate) mod lookup;
+pub(crate) mod memory_queue;
+pub(crate) mod owner;
 pub(crate) mod routing;
 pub(crate) mod survey;
 pub(crate) mod trim;
 pub(crate) mod usage;
+
+use crate::auth::AuthLayer;
+use crate::forward::layer::layer;
+
+layer! {
+    /// The layer of the cluster that declares and finds objects.
+    CatalogueLayer(CatalogueParts) on AuthLayer {
+        client_quotas: tokio::sync::watch::Sender<declare::ClientQuotas>,
+        memory_queues: memory_queue::MemoryQueues,
+        owners: owner::Owners,
+    }
+}

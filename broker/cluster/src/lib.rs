@@ -5,6 +5,8 @@
 //! call, so that no front has to do it. The first argument of every call is its [`Caller`].
 //! Messages go in as `millrace_proto::v1::Message`, or encoded as such, and come out encoded.
 
+#![expect(clippy::async_yields_async, reason = "a send returns its confirm")]
+
 mod admin;
 mod api;
 mod auth;
@@ -14,31 +16,43 @@ mod consume;
 mod forward;
 mod publish;
 
+// Turns an `async fn` into a `fn` that returns a boxed future. Every public one has it: otherwise
+// each front compiles the future again, with all that it awaits.
+use async_recursion::async_recursion as boxed;
+
+pub use admin::AdminLayer;
 pub use admin::autoscale::{Activations, DemandMetric, DemandSource, GroupStart, ScaleTrigger};
 pub use admin::backups::encoded_backup_run;
 pub use admin::describe::encoded::{encoded_origin, encoded_warnings};
 pub use admin::health::{
     ActivityDetail, Watched, WatchedName, WatchedNamespace, WatchedObject, WatchedShard,
-    activity_rank, add_activity, add_totals, consumer_facts, consumer_info,
+    activity_rank, add_activity, add_totals,
 };
 pub use admin::manage::Purged;
 pub use api::cluster::Cluster;
 #[cfg(feature = "test-util")]
 #[doc(hidden)]
 pub use api::fuzz;
+pub use auth::AuthLayer;
 pub use auth::authorize::Lapse;
 pub use auth::authorize::subjects::SubjectRights;
 pub use auth::browser::{BrowserLogin, LoginCode};
 pub use auth::connections::{Arrival, Direction, OpenConnection};
 pub use auth::login::{LoggedIn, Login};
-pub use auth::owner::QueueOwner;
 pub use auth::quotas::{NamespaceQuotas, NamespaceUse, QuotaLimits};
+pub use base::BaseLayer;
+pub use base::amount::Amount;
 pub use base::caller::{Caller, Recipient, Trace, headers, time_left};
 pub use base::content::check_message;
 pub use base::failed::{DETAIL_TYPE_URL, detail, refusal_in};
+pub use base::leader_wait::LeaderWait;
+pub use base::reply_address::AnswerAddress;
+pub use base::reply_subject::ReplySubject;
 pub use base::rules::paused;
 pub use base::tasks::{Kind, Stop, Tasks, draining};
+pub use base::wire::facts::{consumer_facts, consumer_info};
 pub use base::{argument, topology};
+pub use catalogue::CatalogueLayer;
 pub use catalogue::declare::queue::DeclareQueue;
 pub use catalogue::declare::{BindReport, ClientQuotas, QuotasError};
 pub use catalogue::exchanges::{
@@ -46,25 +60,30 @@ pub use catalogue::exchanges::{
 };
 pub use catalogue::layout::{Layout, NodeDirectory};
 pub use catalogue::lookup::{QueueDeclaration, QueueSearch};
+pub use catalogue::memory_queue::LentMemory;
+pub use catalogue::owner::QueueOwner;
+pub use consume::ConsumeLayer;
 pub use consume::client_sessions::ClientSession;
 pub use consume::consumer::{Consumer, LeaderChange};
 pub use consume::groups::{FoundCursors, GroupEvent, GroupReader, ReadInGroup};
+pub use consume::queue_consumer::QueueConsumer;
 pub use consume::receive::{ANSWER_BYTES_MAX, Received, SETTLE_TAGS_MAX, check_settle};
 pub use consume::shared_consumer::{SHARED_WINDOW_MAX, SharedConsumer, SharedDelivery, SharedTag};
 pub use consume::subscription::{PartitionRecords, Subscribe, Subscription};
-pub use forward::leader::LeaderWait;
+pub use forward::ForwardLayer;
 pub use forward::operation::{OPERATION_BYTES_MAX, OPERATION_PATH, OperationCall};
 pub use forward::shared_stream::{
     CONSUME_METHOD, Inbound, PARCEL_BYTES_MAX, PUBLISH_METHOD, Parcel, Parcels, SHARED_STREAM_PATH,
     SubstreamCall, SubstreamMessage, SubstreamReader, SubstreamSource,
 };
+pub use publish::PublishLayer;
 pub use publish::last_values::LastValues;
 pub use publish::live::{LiveOptions, LivePublisher, SubjectWatch};
-pub use publish::memory_queue::{LentMemory, QueueConfirmation, QueueConsumer, QueuePublisher};
 pub use publish::publisher::{Decided, Decision, Publisher};
+pub use publish::queue_publisher::{QueueConfirmation, QueuePublisher};
 pub use publish::repeating::{Confirmation, Confirmed, RepeatingPublisher, RoutedConfirm};
-pub use publish::replies::{AnswerAddress, AnswerEvent, AnswerStream, ReplySubject};
-pub use publish::{Acknowledge, Amount, Entries, Partitioning, Publish, Published};
+pub use publish::replies::{AnswerEvent, AnswerStream};
+pub use publish::{Acknowledge, Entries, Partitioning, Publish, Published};
 
 /// Identities of callers, and what they may do.
 pub use millrace_access::{

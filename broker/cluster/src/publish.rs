@@ -2,21 +2,21 @@
 //! A batch that was not applied because the leader changed is sent again. Each message or batch of
 //! the request gets its own result.
 
-mod amount;
 mod dedup;
 mod durability;
 mod entries;
 mod fanout;
 pub(crate) mod last_values;
 pub(crate) mod live;
-pub(crate) mod memory_queue;
 mod packed;
 mod partitioning;
 mod plan;
 pub(crate) mod publisher;
+pub(crate) mod queue_publisher;
 pub(crate) mod repeating;
 pub(crate) mod replies;
 mod routed;
+pub(crate) mod routed_counts;
 mod tally;
 
 use std::collections::BTreeMap;
@@ -30,19 +30,30 @@ use millrace_node::{
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal, ShardId};
 
-use crate::api::cluster::Cluster;
+use crate::base::amount::{Amount, OutgoingBatch};
 use crate::base::caller::Caller;
 use crate::base::wire;
+use crate::catalogue::CatalogueLayer;
+use crate::forward::layer::layer;
 use crate::forward::leader::{Attempts, Executor};
 use crate::forward::remote::Remote;
 
-pub use amount::Amount;
 pub use durability::Acknowledge;
 pub use entries::Entries;
 pub(crate) use fanout::Copies;
 pub use partitioning::Partitioning;
 pub(crate) use plan::Plan;
 pub(crate) use routed::CopyResults;
+
+layer! {
+    /// The layer of the cluster that publishes messages.
+    PublishLayer(PublishParts) on CatalogueLayer {
+        pub(crate) exchange_counts: routed_counts::ExchangeCounts,
+        gathering: repeating::Gathering,
+        live_publishing: live::LivePublishing,
+        mailboxes: replies::Mailboxes,
+    }
+}
 
 /// Result of one entry of a publish: a single message, or a batch that the client encoded.
 pub type Published = Result<Acknowledged, Refusal>;
@@ -58,13 +69,6 @@ pub struct Publish {
     pub partitioning: Partitioning,
     /// When the publish is acknowledged.
     pub acknowledge: Acknowledge,
-}
-
-/// A batch for the broker. `wire` is its original encoding if a client sent it as a batch.
-#[derive(Clone, Debug)]
-pub(crate) struct OutgoingBatch {
-    pub(crate) batch: Batch,
-    pub(crate) wire: Option<v1::RecordBatch>,
 }
 
 /// Destination of the batches, with the options of the publish.
@@ -122,10 +126,11 @@ impl Pace {
     }
 }
 
-impl Cluster {
+impl PublishLayer {
     /// Publishes the entries and returns one result for each, in the same order. Each entry is
     /// stored or refused on its own, except for single messages that share a batch because they go
     /// to the same partition.
+    #[crate::boxed]
     pub async fn publish(&self, caller: &Caller, publish: Publish) -> Vec<Published> {
         let caller = &match self.admit(caller, Verb::Publish, &publish.address).await {
             Ok(caller) => caller,

@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use millrace_access::Access;
-use millrace_cluster::{Cluster, NamespaceUse};
+use millrace_cluster::NamespaceUse;
 use millrace_front::Services;
 use millrace_peers::PeerStatus;
 use millrace_proto::v1::BackupStatus;
@@ -98,8 +98,8 @@ impl Metrics {
     pub(crate) async fn text(&self) -> Result<String, fmt::Error> {
         let (broker, services) = (self.broker.get(), self.services.get());
         let cluster = services.map(|it| &it.cluster);
-        let watched = cluster.map(Cluster::watched).unwrap_or_default();
-        let choices = cluster.map(Cluster::metrics_choices).unwrap_or_default();
+        let watched = cluster.map(|it| it.watched()).unwrap_or_default();
+        let choices = cluster.map(|it| it.metrics_choices()).unwrap_or_default();
         let sampled = Sampled::new(&watched, &choices);
         let stats = match broker {
             Some(broker) => {
@@ -126,7 +126,7 @@ impl Metrics {
             expires_at: self.mesh.tls().certificate().map(|it| it.expires_at()),
             fronts: services.map(FrontCounts::of).unwrap_or_default(),
             access: access::Counts::of(&self.access),
-            quotas: cluster.map(Cluster::quota_use).unwrap_or_default(),
+            quotas: cluster.map(|it| it.quota_use()).unwrap_or_default(),
             backups: cluster.and_then(|it| it.backup_status().ok()),
             groups,
             live,

@@ -13,11 +13,10 @@ use millrace_engine::group::GroupName;
 use millrace_node::{Position, Read};
 use millrace_types::{Address, ErrorCode, OPERATIONS_LEVEL, Refusal, ShardId, Wall};
 
-use crate::api::cluster::Cluster;
-use crate::auth::authorize::Lapse;
+use crate::admin::AdminLayer;
+use crate::auth::authorize::{Lapse, READING};
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
-use crate::consume::read::READING;
 use measure::{MeasuredWork, UnreadPartition};
 
 pub use activations::Activations;
@@ -51,7 +50,7 @@ struct AdmittedTrigger {
     caller: Caller,
 }
 
-impl Cluster {
+impl AdminLayer {
     /// The value of a trigger's metric. Divided by the trigger's target, it is the number of
     /// workers, so it is capped where more workers would get no messages.
     ///
@@ -59,6 +58,7 @@ impl Cluster {
     /// `NO_SUCH_QUEUE`, `NO_SUCH_TOPIC`; `NO_SUCH_GROUP` if the trigger names no topic and the
     /// group has no cursor; `INVALID_ARGUMENT` for another namespace without a token; `FORBIDDEN`;
     /// a retryable refusal if a shard does not answer, and below feature level 4.
+    #[crate::boxed]
     pub async fn demand(&self, caller: &Caller, trigger: &ScaleTrigger) -> Result<u64, Refusal> {
         let admitted = self.admit_trigger(caller, trigger).await?;
         let measured = self.measure_one(&admitted).await?;
@@ -74,6 +74,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As `demand`.
+    #[crate::boxed]
     pub async fn has_demand(
         &self,
         caller: &Caller,

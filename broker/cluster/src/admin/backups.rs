@@ -6,10 +6,10 @@ use millrace_node::{BackupPhase, BackupRun, BackupSeries};
 use millrace_proto::v1;
 use millrace_types::Refusal;
 
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
 use crate::base::wire::{duration, timestamp};
 
-impl Cluster {
+impl AdminLayer {
     /// The backups and the hold of the whole cluster, as this node knows them. Asks no other node,
     /// and checks no rights.
     ///

@@ -12,12 +12,12 @@ use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::time::timeout;
 
+use crate::admin::AdminLayer;
 use crate::admin::health::ActivityDetail;
 use crate::admin::overview::{Reporters, keep_inflows};
-use crate::api::cluster::Cluster;
+use crate::auth::authorize::READING;
 use crate::base::caller::Caller;
 use crate::base::wire;
-use crate::consume::read::READING;
 use crate::forward::leader::AtLeader;
 use crate::forward::remote::Remote;
 
@@ -26,12 +26,13 @@ use crate::forward::remote::Remote;
 const DESCRIBE_WITHIN: Duration = Duration::from_secs(3);
 const RETRY_AFTER_MS: u64 = 1_000;
 
-impl Cluster {
-    /// Like [`Cluster::describe`], encoded, with the bindings of exchanges, and from feature level
+impl AdminLayer {
+    /// Like [`Self::describe`], encoded, with the bindings of exchanges, and from feature level
     /// 4 on with the activity.
     ///
     /// # Errors
     /// As `describe`.
+    #[crate::boxed]
     pub async fn describe_object(
         &self,
         caller: &Caller,
@@ -61,6 +62,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `NO_SUCH_QUEUE`, `NO_SUCH_TOPIC`, `SHARD_UNAVAILABLE`, `NOT_LEADER`.
+    #[crate::boxed]
     pub async fn describe(
         &self,
         caller: &Caller,

@@ -4,7 +4,6 @@
 //! An idle queue or topic has no entry, so it costs neither memory nor time. Nothing here is stored
 //! or replicated: a new leader begins anew.
 
-mod clients;
 mod course;
 mod evidence;
 mod flows;
@@ -31,15 +30,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use millrace_engine::spec::MetricsChoice;
-use millrace_node::{Counted, EventCounts};
 use millrace_proto::v1;
 use millrace_types::{Address, ShardId, Wall};
 use tokio::sync::watch;
 
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
 use crate::base::tasks::Kind;
-pub(crate) use clients::telling_name;
-pub use clients::{consumer_facts, consumer_info};
 pub use namespace::{WatchedNamespace, WatchedShard};
 pub use object::{ActivityDetail, WatchedName, WatchedObject};
 pub(crate) use observation::INFLOWS_MAX;
@@ -63,8 +59,6 @@ type MetricsChoices = Arc<BTreeMap<Address, v1::QueueMetrics>>;
 #[derive(Debug, Default)]
 pub(crate) struct SharedSamples {
     last: watch::Sender<Arc<Watched>>,
-    /// What the exchanges have routed since the last sample.
-    routed: Mutex<BTreeMap<Address, EventCounts>>,
     /// With the topology revision that they are of.
     choices: Mutex<(u64, MetricsChoices)>,
 }
@@ -103,7 +97,7 @@ impl Watched {
     }
 }
 
-impl Cluster {
+impl AdminLayer {
     /// The last sample, about five seconds old at most. Empty below feature level 4.
     #[must_use]
     pub fn watched(&self) -> Arc<Watched> {
@@ -138,28 +132,6 @@ impl Cluster {
         }
         Arc::clone(&known.1)
     }
-
-    /// Counts messages that an exchange has taken, and those among them that have no route.
-    pub(crate) fn count_routed(&self, exchange: &Address, routed: RoutedCounts) {
-        let all = self.samples().routed.lock();
-        let mut all = all.unwrap_or_else(PoisonError::into_inner);
-        let add = |counts: &mut EventCounts| {
-            counts[Counted::Published] += routed.messages;
-            counts[Counted::Unroutable] += routed.unroutable;
-        };
-        match all.get_mut(exchange) {
-            Some(counts) => add(counts),
-            None => add(all.entry(exchange.clone()).or_default()),
-        }
-    }
-}
-
-/// The messages of one publish to an exchange.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct RoutedCounts {
-    pub(crate) messages: u64,
-    /// The messages that no binding matches.
-    pub(crate) unroutable: u64,
 }
 
 fn wall_now() -> Wall {

@@ -6,7 +6,8 @@ use millrace_engine::SENT_MAX;
 use millrace_node::{Broker, Change, Paused, PurgeOptions};
 use millrace_types::{Address, ErrorCode, Offset, RULES_LEVEL, Refusal};
 
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
+use crate::auth::authorize::{SENDING, TAKING};
 use crate::base::argument::{invalid, over};
 use crate::base::caller::Caller;
 use crate::forward::leader::AtLeader;
@@ -14,10 +15,6 @@ use crate::forward::remote::Remote;
 
 /// Upper bound for the messages that one call cancels or retries.
 const CHANGED_MAX: usize = 1000;
-/// A caller with any of these rights to a queue may move messages into it.
-pub(crate) const SENDING: [Verb; 2] = [Verb::Publish, Verb::Manage];
-/// A caller with any of these rights to a queue may take messages out of it.
-pub(crate) const TAKING: [Verb; 2] = [Verb::Consume, Verb::Manage];
 
 /// The result of a purge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,11 +25,12 @@ pub struct Purged {
     pub left_in_topics: u64,
 }
 
-impl Cluster {
+impl AdminLayer {
     /// Removes all messages of a queue that no consumer holds, and whatever the options add.
     ///
     /// # Errors
     /// The refusal. If it does not say whether the call was applied, the call can be repeated.
+    #[crate::boxed]
     pub async fn purge(
         &self,
         caller: &Caller,
@@ -57,7 +55,8 @@ impl Cluster {
     /// `consume` is enough: with it, the caller could take and settle the messages.
     ///
     /// # Errors
-    /// As [`Cluster::purge`].
+    /// As [`Self::purge`].
+    #[crate::boxed]
     pub async fn purge_as_consumer(
         &self,
         caller: &Caller,
@@ -83,7 +82,8 @@ impl Cluster {
     /// Sets what is paused in a queue, in addition to the pauses in its declaration.
     ///
     /// # Errors
-    /// As [`Cluster::purge`].
+    /// As [`Self::purge`].
+    #[crate::boxed]
     pub async fn pause(
         &self,
         caller: &Caller,
@@ -99,7 +99,8 @@ impl Cluster {
     /// messages that were delivered or removed before, or do not exist.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if there are none or more than 1000; otherwise as [`Cluster::purge`].
+    /// `INVALID_ARGUMENT` if there are none or more than 1000; otherwise as [`Self::purge`].
+    #[crate::boxed]
     pub async fn cancel(
         &self,
         caller: &Caller,
@@ -116,7 +117,8 @@ impl Cluster {
     /// exist.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if there are more than 1000; otherwise as [`Cluster::purge`].
+    /// `INVALID_ARGUMENT` if there are more than 1000; otherwise as [`Self::purge`].
+    #[crate::boxed]
     pub async fn retry(
         &self,
         caller: &Caller,
@@ -167,7 +169,8 @@ impl Cluster {
     /// messages are being moved; the others are held by consumers or do not exist any more.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if there are none or more than 1000; otherwise as [`Cluster::purge`].
+    /// `INVALID_ARGUMENT` if there are none or more than 1000; otherwise as [`Self::purge`].
+    #[crate::boxed]
     pub async fn send_on(
         &self,
         caller: &Caller,

@@ -28,7 +28,7 @@ use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, OPERATIONS_LEVEL, Refusal};
 use prost::Message as _;
 
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
 use crate::base::argument::{Bounded, invalid};
 use crate::base::caller::Caller;
 use brokers::ClusterVitals;
@@ -41,7 +41,7 @@ use syncs::SyncWindow;
 pub(crate) use activities::{
     FindActivities, ReplyBudget, conceal_figures, keep_inflows, unreported,
 };
-pub(crate) use brokers::{ReportVitals, name as broker_name};
+pub(crate) use brokers::ReportVitals;
 pub(crate) use filter::SelectObjects;
 pub(crate) use report::ReportShards;
 pub(crate) use reporters::Reporters;
@@ -79,7 +79,7 @@ impl Default for Overviews {
     }
 }
 
-impl Cluster {
+impl AdminLayer {
     /// The queues and groups that need a look and the busiest ones, with sums, as far as the caller
     /// may browse them. Works without a majority. Callers with equal rights share an answer for a
     /// second.
@@ -88,6 +88,7 @@ impl Cluster {
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`; `INVALID_ARGUMENT`, also below feature level 4;
     /// `AUTHORIZATION_UNAVAILABLE` if the answer would be empty for lack of a decision;
     /// `SHARD_UNAVAILABLE` if the catalogue cannot be read.
+    #[crate::boxed]
     pub async fn overview(
         &self,
         caller: &Caller,

@@ -19,12 +19,11 @@ use millrace_proto::v1;
 use millrace_proto::v1::redrive::State;
 use millrace_types::{Address, AddressError, ErrorCode, NOTE_BYTES_MAX, NodeId, Refusal};
 
-use crate::admin::manage::SENDING;
-use crate::api::cluster::Cluster;
-use crate::auth::authorize::OBSERVING;
+use crate::admin::AdminLayer;
+use crate::auth::authorize::{OBSERVING, SENDING};
 use crate::base::argument::{self, invalid, length};
 use crate::base::caller::Caller;
-use crate::forward::operation::{Operation, Place};
+use crate::forward::operation::{Operation, Place, operate};
 pub(crate) use choose::{ChooseLetters, is_movable};
 use run::Run;
 pub(crate) use table::Redrives;
@@ -35,13 +34,14 @@ const REPORT_WITHIN: Duration = Duration::from_secs(2);
 /// Upper bound for the id of a task, which has 33 characters.
 const ID_BYTES_MAX: usize = 128;
 
-impl Cluster {
+impl AdminLayer {
     /// Starts a task on this node. Two exclusive tasks that different nodes start at the same
     /// moment may both run.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT`; `LIMIT_REACHED` if too many tasks run; the refusal that
-    /// [`Cluster::send_on`] would get. No task is started then.
+    /// [`Self::send_on`] would get. No task is started then.
+    #[crate::boxed]
     pub async fn start_redrive(
         &self,
         caller: &Caller,
@@ -94,6 +94,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT`; the refusal if the caller may neither browse nor manage the queue.
+    #[crate::boxed]
     pub async fn redrives(
         &self,
         caller: &Caller,
@@ -115,6 +116,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The refusal if the caller may not manage the task's queue, or its node does not answer.
+    #[crate::boxed]
     pub async fn cancel_redrive(
         &self,
         caller: &Caller,
@@ -130,14 +132,14 @@ impl Cluster {
             address: String::new(),
             id: id.clone(),
         };
-        let mut found = self.operate::<FindRedrives>(known, place, find).await?;
+        let mut found = operate::<FindRedrives>(self, known, place, find).await?;
         let Some(request) = found.redrives.pop().and_then(|task| task.request) else {
             return Ok(None);
         };
         let source = argument::address(&request.address)?;
         let caller = &caller.doing("cancel_redrive");
         let caller = &self.admit(caller, Verb::Manage, &source).await?;
-        let cancel = self.operate::<CancelRedrive>(caller, place, v1::CancelRedriveRequest { id });
+        let cancel = operate::<CancelRedrive>(self, caller, place, v1::CancelRedriveRequest { id });
         Ok(cancel.await?.redrive)
     }
 
@@ -150,7 +152,7 @@ impl Cluster {
         let limit = caller.left().map_or(REPORT_WITHIN, |left| left / 2);
         let caller = &caller.clone().within(limit.min(REPORT_WITHIN));
         let nodes = self.redrive_nodes(&request.id);
-        let ask = |node| self.operate::<FindRedrives>(caller, Place::Node(node), request.clone());
+        let ask = |node| operate::<FindRedrives>(self, caller, Place::Node(node), request.clone());
         let replies = join_all(nodes.iter().copied().map(ask)).await;
         let mut all = v1::ListRedrivesResponse::default();
         for (node, reply) in nodes.into_iter().zip(replies) {
@@ -208,11 +210,12 @@ pub(crate) struct FindRedrives;
 impl Operation for FindRedrives {
     const NAME: &'static str = "FindRedrives";
     const IS_READ_ONLY: bool = true;
+    type Layer = AdminLayer;
     type Request = v1::ListRedrivesRequest;
     type Reply = v1::ListRedrivesResponse;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &AdminLayer,
         _caller: &Caller,
         request: Self::Request,
     ) -> Result<Self::Reply, Refusal> {
@@ -232,11 +235,12 @@ pub(crate) struct CancelRedrive;
 impl Operation for CancelRedrive {
     const NAME: &'static str = "CancelRedrive";
     const IS_READ_ONLY: bool = false;
+    type Layer = AdminLayer;
     type Request = v1::CancelRedriveRequest;
     type Reply = v1::CancelRedriveResponse;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &AdminLayer,
         _caller: &Caller,
         request: Self::Request,
     ) -> Result<Self::Reply, Refusal> {

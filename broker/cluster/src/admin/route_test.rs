@@ -15,12 +15,12 @@ use millrace_node::{has_header, header_value};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal};
 
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
+use crate::auth::authorize::READING;
 use crate::base::argument;
 use crate::base::caller::Caller;
 use crate::base::topology::encoded_binding;
 use crate::base::topology::exchanges::encoded_exchange_binding;
-use crate::consume::read::READING;
 
 /// Upper bound for the bindings in a reply. With the largest conditions they have about 1 MiB.
 const LISTED_MAX: usize = 200;
@@ -41,13 +41,14 @@ enum StepKind<'a> {
     StoredTopic(TopicBinding<'a>),
 }
 
-impl Cluster {
+impl AdminLayer {
     /// The queues and stored topics that would get a message which is published to an exchange or
     /// stored topic, and on request the bindings on its way. Needs the right to read the topic.
     ///
     /// # Errors
     /// `NO_SUCH_TOPIC`, `ORPHANED`, `INVALID_ARGUMENT`, `OVERLOADED`; a retryable refusal if the
     /// catalogue cannot be read now.
+    #[crate::boxed]
     pub async fn test_route(
         &self,
         caller: &Caller,
@@ -56,7 +57,7 @@ impl Cluster {
         let address = &argument::address(&request.address)?;
         let caller = &self.admit_by(caller, &READING, address).await?;
         let message = &request.message.unwrap_or_default();
-        crate::check_message(message)?;
+        crate::base::content::check_message(message)?;
         let is_exchange = self
             .find_exchange(caller, address)
             .await?

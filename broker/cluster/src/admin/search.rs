@@ -22,12 +22,12 @@ use millrace_access::Verb;
 use millrace_proto::v1;
 use millrace_types::{Address, OPERATIONS_LEVEL, Refusal, ShardId};
 
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
+use crate::auth::authorize::READING;
 use crate::base::argument::{self, invalid};
 use crate::base::caller::Caller;
-use crate::consume::read::READING;
 use crate::consume::receive::ANSWER_BYTES_MAX;
-use crate::forward::operation::Place;
+use crate::forward::operation::{Place, operate};
 use bookmark::Bookmark;
 pub(crate) use causes::CountCauses;
 use filter::SearchFilter;
@@ -46,13 +46,14 @@ const SEARCH_BOUND: ScanBound = ScanBound {
 /// Upper bound for the shards that one call asks at a time, and so for the replies in memory.
 const SHARDS_AT_ONCE: usize = 8;
 
-impl Cluster {
+impl AdminLayer {
     /// Returns one page of the messages that fit all filters of a request.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` with the field, also below feature level 4; `NO_SUCH_QUEUE`,
     /// `NO_SUCH_TOPIC`, `NO_SUCH_PARTITION`; `WRONG_KIND` for an exchange; `OVERLOADED` if a broker
     /// has too many searches; a retryable refusal if one of the shards does not answer.
+    #[crate::boxed]
     pub async fn search(
         &self,
         caller: &Caller,
@@ -61,10 +62,11 @@ impl Cluster {
         self.search_within(caller, request, ANSWER_BYTES_MAX).await
     }
 
-    /// Like [`Cluster::search`], for a reply of at most `bytes_max`, or of one larger message.
+    /// Like [`Self::search`], for a reply of at most `bytes_max`, or of one larger message.
     ///
     /// # Errors
-    /// As [`Cluster::search`].
+    /// As [`Self::search`].
+    #[crate::boxed]
     pub async fn search_within(
         &self,
         caller: &Caller,
@@ -98,7 +100,12 @@ impl Cluster {
                     bound,
                     bytes_max,
                 };
-                scans.push(self.operate::<ScanShard>(caller, Place::LeaderOf(shard), scan));
+                scans.push(operate::<ScanShard>(
+                    self,
+                    caller,
+                    Place::LeaderOf(shard),
+                    scan,
+                ));
             }
             for reply in join_all(scans).await {
                 findings.merge(reply?);

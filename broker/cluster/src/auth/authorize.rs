@@ -11,7 +11,9 @@ pub(crate) mod subjects;
 
 use std::borrow::Cow;
 use std::fmt;
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -26,11 +28,18 @@ use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::api::cluster::Cluster;
+use crate::auth::AuthLayer;
 use crate::base::caller::Caller;
 
 pub(crate) use auditing::PendingAudits;
 
+/// A caller with any of these rights to a queue may move messages into it.
+pub(crate) const SENDING: [Verb; 2] = [Verb::Publish, Verb::Manage];
+/// A caller with any of these rights to a queue may take messages out of it.
+pub(crate) const TAKING: [Verb; 2] = [Verb::Consume, Verb::Manage];
+/// Either of these rights allows a client to read a topic, because reading takes no messages away
+/// from other clients.
+pub(crate) static READING: [Verb; 2] = [Verb::Consume, Verb::Browse];
 /// Upper bound of the time that a call waits for a decision of the operator. A caller with a
 /// deadline waits for half of its time at most.
 const DECISION_WAIT: Duration = Duration::from_secs(5);
@@ -77,18 +86,17 @@ impl fmt::Debug for Lapse {
 impl Lapse {
     /// Waits until the right or the credential has ended, and returns the refusal for the client.
     /// Cancel-safe.
-    pub async fn ended(&mut self) -> Refusal {
-        if let Some(refusal) = &self.refusal {
-            return refusal.clone();
-        }
-        match self.watching.next().await {
-            Some(refusal) => self.refusal.insert(refusal).clone(),
-            None => std::future::pending().await,
-        }
+    pub fn ended(&mut self) -> impl Future<Output = Refusal> {
+        poll_fn(|cx| {
+            if self.refusal.is_none() {
+                self.refusal = ready!(self.watching.poll_next_unpin(cx));
+            }
+            self.refusal.clone().map_or(Poll::Pending, Poll::Ready)
+        })
     }
 }
 
-impl Cluster {
+impl AuthLayer {
     /// Checks that a caller has a right to a queue or topic. Returns the caller with its identity,
     /// for the calls that are made on its behalf.
     ///
@@ -246,7 +254,7 @@ impl Cluster {
 
     /// Whether a list of a namespace, or of all, may lack objects because of the caller's rights.
     /// The answer does not depend on what exists, so it gives nothing away.
-    pub async fn filters_list(&self, caller: &Caller, list: &List) -> bool {
+    pub(crate) async fn filters_list(&self, caller: &Caller, list: &List) -> bool {
         let access = self.access();
         if access.mode() != Mode::Enforce {
             return false;
@@ -283,6 +291,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`.
+    #[crate::boxed]
     pub async fn identity(&self, caller: &Caller) -> Result<Arc<Principal>, Refusal> {
         self.identify(caller, None).await
     }
@@ -473,7 +482,7 @@ async fn may<O: Protected>(
 /// Resolves when a stream has to end, because its client has lost the right or its credential has
 /// expired.
 async fn watch_over<O: Protected>(
-    cluster: Cluster,
+    cluster: AuthLayer,
     caller: Caller,
     right: Option<StreamRight<O>>,
     mut changes: watch::Receiver<u64>,
@@ -513,7 +522,7 @@ fn next_look(caller: &Caller) -> Duration {
     }
 }
 
-impl Cluster {
+impl AuthLayer {
     /// Checks the credential and the right of an open stream.
     async fn look_again<O: Protected>(
         &self,

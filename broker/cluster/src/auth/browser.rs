@@ -18,10 +18,10 @@ use millrace_access::{Credential, Moment, Unproven};
 use millrace_types::{ErrorCode, NodeId, Refusal};
 use prost::Message;
 
-use crate::api::cluster::Cluster;
+use crate::auth::AuthLayer;
 use crate::base::argument::{invalid, over};
 use crate::base::caller::Caller;
-use crate::forward::operation::{Operation, Place};
+use crate::forward::operation::{Operation, Place, operate};
 use expiring::Expiring;
 pub(crate) use forms::SpendFormTicket;
 pub(crate) use seal::FetchCookieKey;
@@ -102,7 +102,7 @@ impl BrowserSession {
     }
 }
 
-impl Cluster {
+impl AuthLayer {
     /// The id that all nodes of the cluster share.
     #[must_use]
     pub fn cluster_id(&self) -> &str {
@@ -114,6 +114,7 @@ impl Cluster {
     /// # Errors
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`; `INVALID_ARGUMENT` if the caller has no token, or
     /// one that is too large for a cookie.
+    #[crate::boxed]
     pub async fn login_code(&self, caller: &Caller) -> Result<LoginCode, Refusal> {
         let session = self.browser_session(caller, random_text()?).await?;
         let code = format!("{}{}", self.broker().node_id(), random_text()?);
@@ -132,6 +133,7 @@ impl Cluster {
     /// # Errors
     /// `UNAUTHENTICATED` if the code is wrong, used or old, or its token has ended;
     /// `SHARD_UNAVAILABLE` if the node that has made the code does not answer.
+    #[crate::boxed]
     pub async fn redeem_login_code(&self, client: Caller, code: &str) -> Result<String, Refusal> {
         let taken = match node_in(code).filter(|_| code.len() == 16 + 2 * SECRET_BYTES) {
             Some(node) => {
@@ -153,6 +155,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `UNAUTHENTICATED` if the cookie is altered or has logged out; `CREDENTIAL_EXPIRED`.
+    #[crate::boxed]
     pub async fn browser_login(
         &self,
         client: Caller,
@@ -177,7 +180,8 @@ impl Cluster {
     /// has logged out.
     ///
     /// # Errors
-    /// As [`Cluster::login_code`].
+    /// As [`Self::login_code`].
+    #[crate::boxed]
     pub async fn renew_browser_login(&self, caller: &Caller, id: &str) -> Result<bool, Refusal> {
         if id.len() != 2 * SECRET_BYTES || !id.bytes().all(|it| it.is_ascii_hexdigit()) {
             return Err(invalid("session", "is not the id of a session"));
@@ -195,6 +199,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `UNAUTHENTICATED` if the cookie is altered.
+    #[crate::boxed]
     pub async fn browser_logout(&self, caller: &Caller, cookie: &str) -> Result<(), Refusal> {
         let mut session = self.opened_cookie(caller, cookie).await?;
         let renewed = self.kept_session(&session).map_or(0, |it| it.until);
@@ -296,13 +301,13 @@ impl Cluster {
     }
 
     /// Returns `None` if the cluster has no such node.
-    async fn ask_node<O: Operation>(
+    async fn ask_node<O: Operation<Layer = Self>>(
         &self,
         node: NodeId,
         request: O::Request,
     ) -> Result<Option<O::Reply>, Refusal> {
         let caller = Caller::anyone().within(ANSWER_WITHIN);
-        match self.operate::<O>(&caller, Place::Node(node), request).await {
+        match operate::<O>(self, &caller, Place::Node(node), request).await {
             Err(refusal) if refusal.code == ErrorCode::NoSuchNode => Ok(None),
             reply => reply.map(Some),
         }
@@ -315,10 +320,11 @@ pub(crate) struct TakeLoginCode;
 impl Operation for TakeLoginCode {
     const NAME: &'static str = "TakeLoginCode";
     const IS_READ_ONLY: bool = false;
+    type Layer = AuthLayer;
     type Request = String;
     type Reply = BrowserSession;
 
-    async fn run(cluster: &Cluster, _: &Caller, code: String) -> Result<BrowserSession, Refusal> {
+    async fn run(cluster: &AuthLayer, _: &Caller, code: String) -> Result<BrowserSession, Refusal> {
         let mut codes = cluster.browsers().codes.lock(Moment::now().wall);
         Ok(codes.remove(&code).unwrap_or_default())
     }
@@ -330,10 +336,15 @@ pub(crate) struct KeepBrowserSession;
 impl Operation for KeepBrowserSession {
     const NAME: &'static str = "KeepBrowserSession";
     const IS_READ_ONLY: bool = false;
+    type Layer = AuthLayer;
     type Request = BrowserSession;
     type Reply = bool;
 
-    async fn run(cluster: &Cluster, _: &Caller, session: BrowserSession) -> Result<bool, Refusal> {
+    async fn run(
+        cluster: &AuthLayer,
+        _: &Caller,
+        session: BrowserSession,
+    ) -> Result<bool, Refusal> {
         let (key, user) = (session.key(), session.user.clone());
         let mut sessions = cluster.browsers().sessions.lock(Moment::now().wall);
         let was_open = sessions.get(&key).is_none_or(|it| !it.has_logged_out());

@@ -17,7 +17,7 @@ use millrace_proto::v1;
 use millrace_types::NodeId;
 use tracing::info;
 
-use crate::api::cluster::Cluster;
+use crate::auth::AuthLayer;
 use crate::base::caller::{Caller, ClientOrigin};
 
 pub(crate) use everywhere::{ConnectionSearch, EndConnection, FindConnections};
@@ -40,7 +40,7 @@ pub struct Arrival {
 
 /// An open connection of a client. It is in the table, and counts for quotas, until it is dropped.
 pub struct OpenConnection {
-    cluster: Cluster,
+    cluster: AuthLayer,
     row: Arc<ConnectionRow>,
 }
 
@@ -87,7 +87,7 @@ pub enum Direction {
     Write,
 }
 
-impl Cluster {
+impl AuthLayer {
     /// Adds a connection to the table. It belongs to no user and no namespace before the client has
     /// proven its identity.
     #[must_use]
@@ -167,14 +167,14 @@ impl OpenConnection {
         counter.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// True if reads and writes have to fail, because of [`Cluster::close_connection`].
+    /// True if reads and writes have to fail, because of `Cluster::close_connection`.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.row.close_reason.get().is_some()
             && !self.row.is_closed_by_front.load(Ordering::Relaxed)
     }
 
-    /// Polls for the reason given to [`Cluster::close_connection`]. From the first poll on, the
+    /// Polls for the reason given to `Cluster::close_connection`. From the first poll on, the
     /// front has to close the connection itself. For one task only.
     pub fn poll_close_request(&self, context: &Context<'_>) -> Poll<&str> {
         self.row.is_closed_by_front.store(true, Ordering::Relaxed);

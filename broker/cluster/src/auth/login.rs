@@ -8,7 +8,7 @@ use millrace_access::{
 };
 use millrace_types::{ErrorCode, Refusal};
 
-use crate::api::cluster::Cluster;
+use crate::auth::AuthLayer;
 use crate::auth::authorize::Lapse;
 use crate::base::argument::over;
 use crate::base::caller::Caller;
@@ -44,14 +44,19 @@ pub struct LoggedIn {
     pub lapse: Lapse,
 }
 
-impl Cluster {
+impl AuthLayer {
     /// Logs a client in. `client` has its address and no credentials. Unless rights are enforced,
     /// any name and password are accepted.
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`; `INVALID_ARGUMENT` if name or password are too
     /// long; `AUTHORIZATION_UNAVAILABLE` until a new broker has the access keys.
-    pub async fn login(&self, client: Caller, login: Login<'_>) -> Result<LoggedIn, Refusal> {
+    #[crate::boxed]
+    pub async fn login<'a>(
+        &'a self,
+        client: Caller,
+        login: Login<'a>,
+    ) -> Result<LoggedIn, Refusal> {
         let (name, password) = (login.name, login.password);
         if name.len() > NAME_BYTES_MAX {
             return Err(over("name", NAME_BYTES_MAX, name.len()));
@@ -108,7 +113,8 @@ impl Cluster {
     /// the broker knows the password, so a wrong one is refused in every mode.
     ///
     /// # Errors
-    /// As [`Cluster::login`].
+    /// As [`Self::login`].
+    #[crate::boxed]
     pub async fn scram_final(
         &self,
         client: Caller,

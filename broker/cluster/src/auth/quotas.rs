@@ -31,9 +31,9 @@ use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::api::cluster::Cluster;
+use crate::auth::AuthLayer;
+use crate::base::amount::{Amount, OutgoingBatch};
 use crate::base::caller::Caller;
-use crate::publish::{Amount, OutgoingBatch};
 use book::{QuotaBook, Verdict};
 use debt::Debts;
 use gauge::Knowledge;
@@ -160,7 +160,7 @@ impl Quotas {
     }
 }
 
-impl Cluster {
+impl AuthLayer {
     /// Replaces the quotas of all namespaces. The first ones hold as soon as this node has measured
     /// what the namespaces use.
     pub fn set_quotas(&self, quotas: NamespaceQuotas) {
@@ -181,6 +181,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`.
+    #[crate::boxed]
     pub async fn quotas_for(
         &self,
         caller: &Caller,

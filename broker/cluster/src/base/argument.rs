@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use millrace_types::{Address, ErrorCode, Refusal, Wall};
 
-use crate::publish::replies::AnswerAddress;
+use crate::base::reply_address::AnswerAddress;
 
 /// Parses an address that a client wrote.
 ///

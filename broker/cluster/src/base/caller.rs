@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use millrace_access::{ClientCertificate, Credential, Mode, Principal, Proof, Source};
 
-use crate::forward::leader::LeaderWait;
+use crate::base::leader_wait::LeaderWait;
 pub use recipient::Recipient;
 pub use time_left::time_left;
 
@@ -49,7 +49,7 @@ pub struct Caller {
     until: Option<Instant>,
     leader_wait: Option<LeaderWait>,
     /// Number of the client's connection at this node, if it may own queues.
-    owner: Option<NonZeroU64>,
+    pub(crate) owner: Option<NonZeroU64>,
     hops: u8,
     /// Whether the call arrived at the peer port.
     of_node: bool,
@@ -173,13 +173,6 @@ impl Caller {
     #[must_use]
     pub fn at_most_once(mut self) -> Self {
         self.leader_wait = self.leader_wait.map(LeaderWait::at_most_once);
-        self
-    }
-
-    /// Lets the caller declare and use the queues of this connection.
-    #[must_use]
-    pub const fn with_owner(mut self, owner: &crate::QueueOwner) -> Self {
-        self.owner = Some(owner.number());
         self
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use millrace_types::{ErrorCode, Refusal};
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::error;
@@ -71,13 +71,13 @@ impl Stop {
     }
 
     /// Waits for the start of the drain. Cancel-safe.
-    pub async fn draining(&self) {
-        self.draining.cancelled().await;
+    pub fn draining(&self) -> WaitForCancellationFuture<'_> {
+        self.draining.cancelled()
     }
 
     /// Waits until all tasks have to end. Cancel-safe.
-    pub async fn ended(&self) {
-        self.ended.cancelled().await;
+    pub fn ended(&self) -> WaitForCancellationFuture<'_> {
+        self.ended.cancelled()
     }
 }
 
@@ -123,6 +123,7 @@ impl Tasks {
     }
 
     /// Waits until a vital task has failed, and returns the reason. Cancel-safe.
+    #[crate::boxed]
     pub async fn failed(&self) -> String {
         let mut failure = self.failure.subscribe();
         let failed = failure.wait_for(Option::is_some).await;
@@ -140,12 +141,14 @@ impl Tasks {
     }
 
     /// Waits until no call and no stream is running. Connections may still be open. Cancel-safe.
+    #[crate::boxed]
     pub async fn quiet(&self) {
         self.calls.close();
         self.calls.wait().await;
     }
 
     /// Waits until all tasks have ended. No task may be spawned afterwards.
+    #[crate::boxed]
     pub async fn join(&self) {
         self.tracker.close();
         self.tracker.wait().await;

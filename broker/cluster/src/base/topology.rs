@@ -6,8 +6,10 @@
 
 mod bindings;
 mod compaction;
+pub(crate) mod defaults;
 pub(crate) mod exchanges;
-mod subjects;
+mod overlay;
+pub(crate) mod subjects;
 mod subscribers;
 
 use std::time::Duration;
@@ -30,7 +32,6 @@ use millrace_node::TopologyDelta;
 
 use crate::base::argument::{self, invalid, length, millis};
 use crate::base::rules::{all_rules, check_kept, check_labels, check_lasting};
-use crate::catalogue::declare::defaults;
 
 pub(crate) use bindings::binding;
 pub use bindings::encoded_binding;

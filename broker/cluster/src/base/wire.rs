@@ -1,7 +1,7 @@
 //! Converts between the domain types and the frames of `millrace.v1` for calls that a node
 //! forwards: requests are encoded, answers decoded. Messages stay encoded. Pure.
 
-mod facts;
+pub(crate) mod facts;
 
 use std::ops::Range;
 use std::time::Duration;

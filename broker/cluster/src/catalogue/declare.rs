@@ -1,8 +1,6 @@
 //! Declares, deletes and binds queues and topics for clients, in namespaces where the cluster
 //! allows it.
 
-pub(crate) mod defaults;
-mod overlay;
 pub(crate) mod queue;
 mod quotas;
 mod rights;
@@ -22,13 +20,14 @@ use millrace_types::{Address, ErrorCode, Refusal};
 use prost::Message as _;
 use tokio::sync::oneshot;
 
-use crate::api::cluster::Cluster;
+use crate::auth::authorize::READING;
 use crate::auth::authorize::subjects::ALL_SUBJECTS;
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
 use crate::base::tasks::Kind;
 use crate::base::topology;
-use crate::consume::read::READING;
+use crate::base::topology::defaults;
+use crate::catalogue::CatalogueLayer;
 
 use queue::Layered;
 pub use quotas::{ClientQuotas, QuotasError};
@@ -45,7 +44,17 @@ pub struct BindReport {
     pub replays: Vec<Replay>,
 }
 
-impl Cluster {
+/// Changes the settings of a queue.
+type QueueChange<'a> = dyn Fn(&mut v1::QueueSpec) + Send + Sync + 'a;
+
+impl CatalogueLayer {
+    /// Sets how many queues and topics clients may declare at this node, and in which namespaces
+    /// they may use any. Until then, they may declare none.
+    pub fn allow_clients(&self, quotas: ClientQuotas) {
+        self.access().admit_namespaces(quotas.admitted());
+        self.client_quotas().send_replace(quotas);
+    }
+
     /// Creates queues and topics for a client, and compares those that exist with what it declares.
     /// Fields that the client has not set are not compared, and get defaults in new ones. Either
     /// all of them exist afterwards as declared, or nothing is created. Returns their warnings.
@@ -54,6 +63,7 @@ impl Cluster {
     /// # Errors
     /// `NOT_ALLOWED`, `DECLARED_DIFFERENTLY`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, `ORPHANED`; a
     /// retryable refusal if the catalogue cannot be changed now.
+    #[crate::boxed]
     pub async fn declare(
         &self,
         caller: &Caller,
@@ -93,11 +103,12 @@ impl Cluster {
     /// # Errors
     /// `NOT_ALLOWED` also if the queue belongs to a resource or file; `NO_SUCH_QUEUE`,
     /// `INVALID_ARGUMENT`; a retryable refusal as for `declare`.
+    #[crate::boxed]
     pub async fn redeclare(
         &self,
         caller: &Caller,
         address: &Address,
-        change: impl Fn(&mut v1::QueueSpec) + Send + Sync,
+        change: &QueueChange<'_>,
     ) -> Result<(), Refusal> {
         let caller = &caller.doing("change");
         let address = topology::declarable(&address.to_string())?;
@@ -143,6 +154,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `NOT_ALLOWED`, `NOT_EMPTY`, `INVALID_ARGUMENT`; a retryable refusal as for `declare`.
+    #[crate::boxed]
     pub async fn delete(
         &self,
         caller: &Caller,
@@ -187,6 +199,7 @@ impl Cluster {
     /// # Errors
     /// `NOT_ALLOWED`, `NO_SUCH_QUEUE`, `NO_SUCH_TOPIC`, `INVALID_ARGUMENT`, `LIMIT_REACHED`,
     /// `QUOTA_EXCEEDED`; a retryable refusal as for `declare`.
+    #[crate::boxed]
     pub async fn bind(
         &self,
         caller: &Caller,
@@ -313,7 +326,7 @@ impl Cluster {
     /// # Errors
     /// `NOT_ALLOWED` if they may have none.
     pub(crate) fn quota(&self, namespace: &str) -> Result<u32, Refusal> {
-        match self.client_quotas().of(namespace) {
+        match self.client_quotas().borrow().of(namespace) {
             0 => {
                 let text = format!(
                     "clients may not declare, delete or bind queues and topics in namespace \

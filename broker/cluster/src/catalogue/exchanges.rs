@@ -12,11 +12,11 @@ use millrace_proto::v1::topology_object::Spec;
 use millrace_types::{Address, EXCHANGES_LEVEL, ErrorCode, MESSAGE_BYTES_MAX, Refusal};
 use prost::Message as _;
 
-use crate::api::cluster::Cluster;
 use crate::auth::authorize::VERBS;
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
 use crate::base::topology::exchanges::builtin_exchange;
+use crate::catalogue::CatalogueLayer;
 
 pub use bindings::{ExchangeBind, ExchangeBindings};
 
@@ -51,11 +51,12 @@ pub enum ExchangeDeletion {
     IfUnused,
 }
 
-impl Cluster {
+impl CatalogueLayer {
     /// The declaration of an exchange or stored topic, for a caller with any right to it.
     ///
     /// # Errors
     /// `NO_SUCH_TOPIC`; a retryable refusal if the catalogue cannot be read now.
+    #[crate::boxed]
     pub async fn exchange(
         &self,
         caller: &Caller,
@@ -70,6 +71,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As `declare`, without `DECLARED_DIFFERENTLY`.
+    #[crate::boxed]
     pub async fn declare_exchange(
         &self,
         caller: &Caller,
@@ -102,6 +104,7 @@ impl Cluster {
     /// # Errors
     /// `IN_USE`; `NOT_ALLOWED` if it is built in or belongs to a resource; `WRONG_KIND` for a
     /// stored topic; a retryable refusal as for `declare`.
+    #[crate::boxed]
     pub async fn delete_exchange(
         &self,
         caller: &Caller,

@@ -2,13 +2,15 @@
 //! All of it comes from this node's copy of the catalogue, so fronts can ask for each request.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use bytes::Bytes;
+use millrace_engine::catalogue::NodeFacts;
 use millrace_node::{Object, Route};
 use millrace_types::{Address, ErrorCode, LogId, Refusal, ShardId};
 
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
+use crate::catalogue::CatalogueLayer;
 
 /// The partitions of a topic, or a queue as one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,12 +55,13 @@ impl Layout {
     }
 }
 
-impl Cluster {
+impl CatalogueLayer {
     /// The layout of a topic or queue to which the caller has any right.
     ///
     /// # Errors
     /// `NO_SUCH_TOPIC`, `NO_SUCH_QUEUE`, `WRONG_KIND`; a retryable refusal if the catalogue cannot
     /// be read now.
+    #[crate::boxed]
     pub async fn layout(&self, caller: &Caller, address: &Address) -> Result<Layout, Refusal> {
         self.admit_lookup(caller, address).await?;
         let find = || self.broker().find(address);
@@ -77,6 +80,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As `layout` for `first`.
+    #[crate::boxed]
     pub async fn layout_of_either(
         &self,
         caller: &Caller,
@@ -108,6 +112,7 @@ impl Cluster {
     /// # Errors
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`; a retryable refusal if the catalogue cannot be read
     /// now.
+    #[crate::boxed]
     pub async fn topic_layouts(
         &self,
         caller: &Caller,
@@ -143,6 +148,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As `topic_layouts`, and `AUTHORIZATION_UNAVAILABLE`.
+    #[crate::boxed]
     pub async fn layouts_of_logs(
         &self,
         caller: &Caller,
@@ -178,6 +184,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`.
+    #[crate::boxed]
     pub async fn node_directory(
         &self,
         caller: &Caller,
@@ -224,4 +231,16 @@ fn is_missing(refusal: &Refusal) -> bool {
         refusal.code,
         ErrorCode::NoSuchTopic | ErrorCode::NoSuchQueue
     )
+}
+
+/// The first label of a node's host, which is the name of its pod; or else its address.
+pub(crate) fn broker_name(facts: &NodeFacts) -> String {
+    let mut addresses = [&facts.peer_address, &facts.client_address].into_iter();
+    let named = addresses.find(|it| {
+        !it.is_empty() && !it.starts_with("localhost:") && it.parse::<SocketAddr>().is_err()
+    });
+    match named.and_then(|address| address.split(['.', ':']).next()) {
+        Some(host) => host.to_owned(),
+        None => facts.client_address.clone(),
+    }
 }

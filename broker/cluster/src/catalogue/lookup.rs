@@ -10,8 +10,8 @@ use millrace_proto::v1::topology_object::Spec;
 use millrace_types::{Address, ErrorCode, Refusal};
 use prost::Message as _;
 
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
+use crate::catalogue::CatalogueLayer;
 
 /// A queue as its resource, topology file or client declares it.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,17 +37,21 @@ pub struct QueueSearch {
     pub queues_max: usize,
 }
 
-impl Cluster {
+/// Returns true for the queues that a caller looks for.
+type QueueFilter<'a> = dyn Fn(&QueueDeclaration) -> bool + Send + Sync + 'a;
+
+impl CatalogueLayer {
     /// The declaration of the first of these queues that exists and is accepted. The catalogue's
     /// leader is only asked if this node knows none.
     ///
     /// # Errors
     /// `NO_SUCH_QUEUE`; a retryable refusal if the catalogue cannot be read now.
+    #[crate::boxed]
     pub async fn declaration(
         &self,
         caller: &Caller,
         addresses: &[Address],
-        is_accepted: impl Fn(&QueueDeclaration) -> bool + Send + Sync,
+        is_accepted: &QueueFilter<'_>,
     ) -> Result<QueueDeclaration, Refusal> {
         let look = || {
             let view = self.broker().catalogue().borrow().clone();
@@ -93,16 +97,17 @@ impl Cluster {
     ///
     /// # Errors
     /// A retryable refusal if the catalogue cannot be read now.
+    #[crate::boxed]
     pub async fn declarations(
         &self,
         caller: &Caller,
         search: &QueueSearch,
-        is_wanted: impl Fn(&QueueDeclaration) -> bool + Send + Sync,
+        is_wanted: &QueueFilter<'_>,
     ) -> Result<Vec<QueueDeclaration>, Refusal> {
         let caller = self.admit_known(caller).await?;
         let (mut search, mut visible) = (search.clone(), Vec::new());
         loop {
-            let page = || std::future::ready(self.declared_page(&search, &is_wanted));
+            let page = || std::future::ready(self.declared_page(&search, is_wanted));
             let found = self.awaiting_catalogue(&caller, page).await?;
             let is_last = found.len() < search.queues_max;
             if let Some(last) = found.last() {

@@ -4,15 +4,16 @@
 use millrace_node::{Map, MapChanges};
 use millrace_types::{Address, Refusal, ShardId};
 
-use crate::api::cluster::Cluster;
 use crate::auth::authorize::Lapse;
 use crate::base::caller::Caller;
+use crate::catalogue::CatalogueLayer;
 
-impl Cluster {
+impl CatalogueLayer {
     /// The current leaders, and the client addresses of the nodes.
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`.
+    #[crate::boxed]
     pub async fn map(&self, caller: &Caller) -> Result<Map, Refusal> {
         self.admit_known(caller).await?;
         Ok(self.broker().map())
@@ -29,6 +30,7 @@ impl Cluster {
     /// # Errors
     /// `NO_SUCH_QUEUE`, `NO_SUCH_TOPIC`; `NOT_LEADER`, `SHARD_UNAVAILABLE` or `OVERLOADED` if the
     /// catalogue cannot be read now.
+    #[crate::boxed]
     pub async fn locate(
         &self,
         caller: &Caller,

@@ -6,21 +6,22 @@ use millrace_access::Verb;
 use millrace_node::{List, Summary};
 use millrace_types::{Address, ErrorCode, Refusal};
 
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
+use crate::catalogue::CatalogueLayer;
 
 /// Number of objects for which the caller's right is checked at the same time.
 const CHECKED_AT_ONCE: usize = 256;
 /// Upper bound for the addresses of a survey.
 const ADDRESSES_MAX: usize = 100_000;
 
-impl Cluster {
+impl CatalogueLayer {
     /// All addresses that `list` selects and the caller may browse, in order and without orphans.
     /// The catalogue is current, so a node that is cut off fails instead of leaving objects out.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` above 100 000; a retryable refusal if the catalogue cannot be read, or a
     /// right cannot be decided now.
+    #[crate::boxed]
     pub async fn survey(&self, caller: &Caller, mut list: List) -> Result<Vec<Address>, Refusal> {
         let caller = &self.admit_known(caller).await?;
         let current = || self.broker().current_catalogue();
@@ -55,6 +56,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the caller may not browse one of them.
+    #[crate::boxed]
     pub async fn summaries(
         &self,
         caller: &Caller,

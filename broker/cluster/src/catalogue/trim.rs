@@ -6,19 +6,20 @@ use millrace_engine::catalogue::Origin;
 use millrace_node::{Broker, check_level};
 use millrace_types::{Address, Offset, Refusal, STREAMS_LEVEL};
 
-use crate::api::cluster::Cluster;
 use crate::auth::authorize::DECLARING;
 use crate::base::caller::Caller;
+use crate::catalogue::CatalogueLayer;
 use crate::forward::leader::AtLeader;
 use crate::forward::remote::Remote;
 
-impl Cluster {
+impl CatalogueLayer {
     /// Removes the messages of a partition below an offset, or with `None` all of them. Returns the
     /// offset with which the partition begins afterwards. The topic may belong to a resource.
     ///
     /// # Errors
     /// `OFFSET_OUT_OF_RANGE` beyond the end; `IN_USE` if a bound queue has not looked at all of the
     /// messages. If a refusal does not say whether the call was applied, the call can be repeated.
+    #[crate::boxed]
     pub async fn trim(
         &self,
         caller: &Caller,

@@ -6,11 +6,11 @@ use millrace_node::QueueCounts;
 use millrace_types::{Address, ErrorCode, Refusal, SessionId};
 use prost::Message;
 
-use crate::api::cluster::Cluster;
 use crate::base::argument;
 use crate::base::caller::Caller;
-use crate::forward::leader::LeaderWait;
-use crate::forward::operation::{Operation, Place};
+use crate::base::leader_wait::LeaderWait;
+use crate::catalogue::CatalogueLayer;
+use crate::forward::operation::{Operation, Place, operate};
 
 /// How long the end of a consumer waits for a leader: as long as a session does.
 const LEAVE_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -23,12 +23,13 @@ pub(crate) enum Leaving {
     Close,
 }
 
-impl Cluster {
+impl CatalogueLayer {
     /// Counts the ready messages and the consumers of a queue, for a caller with any right to it.
     /// The call is a use of the queue, so its time without use begins anew.
     ///
     /// # Errors
     /// `NO_SUCH_QUEUE`; `IN_USE` if the queue belongs to another connection; a retryable refusal.
+    #[crate::boxed]
     pub async fn queue_counts(
         &self,
         caller: &Caller,
@@ -55,7 +56,7 @@ impl Cluster {
         let place = Place::LeaderOf(self.queue_shard(caller, address).await?);
         self.check_owner(caller, address)?;
         let address = address.to_string();
-        let counted = self.operate::<UseQueue>(caller, place, UseRequest { address });
+        let counted = operate::<UseQueue>(self, caller, place, UseRequest { address });
         let UseReply { ready, consumers } = counted.await?;
         Ok(QueueCounts { ready, consumers })
     }
@@ -77,7 +78,7 @@ impl Cluster {
         let left = match self.queue_shard(caller, address).await {
             Ok(shard) => {
                 let place = Place::LeaderOf(shard);
-                self.operate::<LeaveQueue>(caller, place, request).await
+                operate::<LeaveQueue>(self, caller, place, request).await
             }
             Err(refusal) => Err(refusal),
         };
@@ -108,10 +109,15 @@ impl Operation for UseQueue {
     const NAME: &'static str = "UseQueue";
     // A use that is noted twice does no harm.
     const IS_READ_ONLY: bool = true;
+    type Layer = CatalogueLayer;
     type Request = UseRequest;
     type Reply = UseReply;
 
-    async fn run(cluster: &Cluster, _: &Caller, request: UseRequest) -> Result<UseReply, Refusal> {
+    async fn run(
+        cluster: &CatalogueLayer,
+        _: &Caller,
+        request: UseRequest,
+    ) -> Result<UseReply, Refusal> {
         let address = argument::address(&request.address)?;
         let counted = cluster.broker().use_queue(&address).await;
         let QueueCounts { ready, consumers } =
@@ -136,10 +142,15 @@ pub(crate) struct LeaveRequest {
 impl Operation for LeaveQueue {
     const NAME: &'static str = "LeaveQueue";
     const IS_READ_ONLY: bool = false;
+    type Layer = CatalogueLayer;
     type Request = LeaveRequest;
     type Reply = ();
 
-    async fn run(cluster: &Cluster, _: &Caller, request: LeaveRequest) -> Result<(), Refusal> {
+    async fn run(
+        cluster: &CatalogueLayer,
+        _: &Caller,
+        request: LeaveRequest,
+    ) -> Result<(), Refusal> {
         let (broker, session) = (cluster.broker(), SessionId::new(request.session));
         let address = argument::address(&request.address)?;
         match request.closes {

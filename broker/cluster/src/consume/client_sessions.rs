@@ -9,9 +9,9 @@ use millrace_access::{Mode, Verb};
 use millrace_node::{ClientConfirm, ClientEvent, ConnectClient, Farewell, LiveMessage, Want};
 use millrace_types::{ErrorCode, Refusal, SubjectFilter, SubjectSubscription};
 
-use crate::api::cluster::Cluster;
 use crate::auth::authorize::subjects::SubjectRights;
 use crate::base::caller::Caller;
+use crate::consume::ConsumeLayer;
 
 /// The session of one connection. Dropping it ends the connection with `Farewell::WithWill`.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub struct ClientSession {
     undecided: Option<Box<ClientEvent>>,
 }
 
-impl Cluster {
+impl ConsumeLayer {
     /// Connects a client, and ends an earlier connection with its client id on any node. The caller
     /// needs `consume` or `publish` on the exchange. If the future is dropped, the client is not
     /// connected.
@@ -30,6 +30,7 @@ impl Cluster {
     /// # Errors
     /// `FORBIDDEN`, also if the session belongs to another user; `LIMIT_REACHED`; `DRAINING`; a
     /// retryable refusal if the session's shard has no leader.
+    #[crate::boxed]
     pub async fn connect_client(
         &self,
         caller: &Caller,
@@ -108,6 +109,7 @@ impl ClientSession {
 
     /// Adds subscriptions, or replaces those with the same filters. Returns for each whether it is
     /// new, or why it is refused.
+    #[crate::boxed]
     pub async fn subscribe(
         &mut self,
         subscriptions: Vec<SubjectSubscription>,
@@ -128,6 +130,7 @@ impl ClientSession {
     ///
     /// # Errors
     /// If the connection has ended.
+    #[crate::boxed]
     pub async fn unsubscribe(&mut self, filters: Vec<SubjectFilter>) -> Result<Vec<bool>, Refusal> {
         self.session.unsubscribe(filters).await
     }
@@ -137,6 +140,7 @@ impl ClientSession {
     ///
     /// # Errors
     /// `LIMIT_REACHED`; if the connection has ended.
+    #[crate::boxed]
     pub async fn remember_shared(
         &mut self,
         text: String,
@@ -147,6 +151,7 @@ impl ClientSession {
 
     /// Waits for the next event. Messages that the rules by subject forbid are skipped. If the
     /// client may receive nothing any more, the connection ends and the inbox is kept. Cancel-safe.
+    #[crate::boxed]
     pub async fn next_event(&mut self, want: Want) -> ClientEvent {
         loop {
             if want == Want::Messages
@@ -192,6 +197,7 @@ impl ClientSession {
 
     /// Publishes a message from `Cluster::prepare_live`, unless the session has its packet id
     /// already; then it confirms with false. Waits only for capacity.
+    #[crate::boxed]
     pub async fn publish_once(&mut self, packet_id: u16, message: LiveMessage) -> ClientConfirm {
         self.session.publish_once(packet_id, message).await
     }
@@ -203,6 +209,7 @@ impl ClientSession {
 
     /// Ends the connection, perhaps with another expiry. Returns when that is committed, or after
     /// two seconds.
+    #[crate::boxed]
     pub async fn disconnect(self, farewell: Farewell, expiry: Option<Duration>) {
         self.session.disconnect(farewell, expiry).await;
     }

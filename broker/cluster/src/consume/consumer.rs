@@ -20,11 +20,11 @@ use millrace_engine::command::{Settle, Window};
 use millrace_node::{ConsumerEvent, Credit, Delivered, OpenConsumer, SettleTag};
 use millrace_types::{Address, ErrorCode, Refusal, SessionId, TEXT_BYTES_MAX};
 
-use crate::api::cluster::Cluster;
 use crate::auth::authorize::Lapse;
 use crate::base::argument::{invalid, length};
 use crate::base::caller::Caller;
 use crate::catalogue::usage::Leaving;
+use crate::consume::ConsumeLayer;
 use crate::consume::receive::{SETTLE_TAGS_MAX, check_settle};
 use attached::{Attached, Opening};
 use following::Following;
@@ -48,7 +48,7 @@ pub enum LeaderChange {
 /// resumed until its time to live is over.
 #[derive(Debug)]
 pub struct Consumer {
-    cluster: Cluster,
+    cluster: ConsumeLayer,
     queue: Address,
     opened: Opened,
     /// Once the consumer is cancelled: the lowest number of the settlements with which it returns
@@ -75,11 +75,12 @@ struct Opened {
     in_flight: Window,
 }
 
-impl Cluster {
+impl ConsumeLayer {
     /// Opens a session of a queue, or resumes one.
     ///
     /// # Errors
     /// The leader's refusal; `SESSION_EXPIRED` if the session to resume does not exist any more.
+    #[crate::boxed]
     pub async fn consume(
         &self,
         caller: &Caller,
@@ -155,7 +156,7 @@ impl Cluster {
         let opening = Opening {
             open,
             user,
-            name: crate::admin::health::telling_name(&open.consumer, &caller),
+            name: crate::consume::clients::telling_name(&open.consumer, &caller),
             client,
             tasks,
         };
@@ -212,6 +213,7 @@ impl Consumer {
     ///
     /// # Errors
     /// If the leader does not confirm it; `INVALID_ARGUMENT` below feature level 4.
+    #[crate::boxed]
     pub async fn cancel(&mut self) -> Result<(), Refusal> {
         if self.cancelled.is_none() {
             let (queue, session) = (&self.queue, self.opened.session);
@@ -318,7 +320,8 @@ impl Consumer {
     /// bytes, or with 1 if the size is unknown. `room` reserves memory and returns the number of
     /// bytes that may be read. If it returns 0, the messages wait until `next` is called again.
     /// Each call of `room` replaces the previous reservation, and `room(0)` releases it.
-    pub async fn next(&mut self, room: impl Fn(u64) -> u64 + Sync) -> Option<ConsumerEvent> {
+    #[crate::boxed]
+    pub async fn next(&mut self, room: &(dyn Fn(u64) -> u64 + Sync)) -> Option<ConsumerEvent> {
         loop {
             match (self.next_event(&room).await, self.cancelled) {
                 (Some(ConsumerEvent::Deliveries(delivered)), Some(lowest)) => {
@@ -365,6 +368,7 @@ impl Consumer {
     ///
     /// # Errors
     /// If the leader does not confirm the end. Then the session ends when its time to live is over.
+    #[crate::boxed]
     pub async fn close(self) -> Result<(), Refusal> {
         let goes_on = matches!(self.way, SessionLink::Following(_));
         let mut closed = match self.way {

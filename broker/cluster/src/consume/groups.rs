@@ -2,12 +2,8 @@
 //! rights: one to the group, and for a cursor also the right to read its topic.
 
 mod beats;
-mod cursors;
+pub(crate) mod cursors;
 mod reader;
-mod reset;
-mod shown;
-mod summaries;
-mod views;
 
 use std::borrow::Cow;
 
@@ -17,20 +13,18 @@ use millrace_node::{MemberCall, MemberReply};
 use millrace_types::{Address, ErrorCode, Refusal, ShardId};
 use prost::Message;
 
-use crate::api::cluster::Cluster;
+use crate::auth::authorize::READING;
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
-use crate::consume::read::READING;
-use crate::forward::operation::{Operation, Place};
+use crate::consume::ConsumeLayer;
+use crate::forward::operation::{Operation, Place, operate};
 
 pub use cursors::FoundCursors;
 pub(crate) use cursors::{FetchCursors, ForgetCursors};
 pub use reader::{GroupEvent, GroupReader, ReadInGroup};
-pub(crate) use summaries::SummarizeGroups;
-pub(crate) use views::{DescribeGroup, ListGroups};
 
 /// Either right shows a group: its members have to read its cursors.
-const LOOKING: [Verb; 2] = [Verb::Browse, Verb::Consume];
+pub(crate) const LOOKING: [Verb; 2] = [Verb::Browse, Verb::Consume];
 /// Either right removes a group or its cursors.
 const REMOVING: [Verb; 2] = [Verb::Declare, Verb::Manage];
 
@@ -39,11 +33,11 @@ pub(crate) struct CallCoordinator;
 
 /// A [`GroupName`] between nodes.
 #[derive(Clone, PartialEq, Message)]
-struct WireName {
+pub(crate) struct WireName {
     #[prost(string, tag = "1")]
-    namespace: String,
+    pub(crate) namespace: String,
     #[prost(string, tag = "2")]
-    name: String,
+    pub(crate) name: String,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -55,14 +49,14 @@ pub(crate) struct MemberRequest {
 }
 
 impl WireName {
-    fn of(group: &GroupName) -> Self {
+    pub(crate) fn of(group: &GroupName) -> Self {
         Self {
             namespace: group.namespace().to_owned(),
             name: group.name().to_owned(),
         }
     }
 
-    fn parse(&self) -> Result<GroupName, Refusal> {
+    pub(crate) fn parse(&self) -> Result<GroupName, Refusal> {
         GroupName::new(&self.namespace, &self.name)
     }
 }
@@ -70,11 +64,12 @@ impl WireName {
 impl Operation for CallCoordinator {
     const NAME: &'static str = "CallCoordinator";
     const IS_READ_ONLY: bool = false;
+    type Layer = ConsumeLayer;
     type Request = MemberRequest;
     type Reply = MemberReply;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &ConsumeLayer,
         _: &Caller,
         request: MemberRequest,
     ) -> Result<MemberReply, Refusal> {
@@ -84,12 +79,13 @@ impl Operation for CallCoordinator {
     }
 }
 
-impl Cluster {
+impl ConsumeLayer {
     /// The shard whose leader coordinates a group, for a caller with any right to the group. The
     /// group need not exist.
     ///
     /// # Errors
     /// `FORBIDDEN`; `INVALID_ARGUMENT` below feature level 4.
+    #[crate::boxed]
     pub async fn locate_group(
         &self,
         caller: &Caller,
@@ -104,6 +100,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` below feature level 4.
+    #[crate::boxed]
     pub async fn group_shard(&self, group: &GroupName) -> Result<ShardId, Refusal> {
         self.broker().group_shard(group).await
     }
@@ -112,6 +109,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` below feature level 4.
+    #[crate::boxed]
     pub async fn group_shards(&self) -> Result<Vec<ShardId>, Refusal> {
         self.broker().group_shards().await
     }
@@ -121,6 +119,7 @@ impl Cluster {
     ///
     /// # Errors
     /// A refusal with a `GroupFault`; `FORBIDDEN`, `NOT_LEADER`, `DRAINING`, `OVERLOADED`.
+    #[crate::boxed]
     pub async fn member_call(
         &self,
         caller: &Caller,
@@ -140,6 +139,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `NO_SUCH_GROUP`; `IN_USE` if it has members; `FORBIDDEN`, `NOT_LEADER`.
+    #[crate::boxed]
     pub async fn delete_group(&self, caller: &Caller, group: &GroupName) -> Result<(), Refusal> {
         let caller = &caller.doing("delete group");
         self.admit_at_group(caller, &REMOVING, group).await?;
@@ -147,18 +147,18 @@ impl Cluster {
         deleted.map_err(|refusal| self.hinted(refusal))
     }
 
-    async fn at_coordinator<O: Operation>(
+    async fn at_coordinator<O: Operation<Layer = Self>>(
         &self,
         caller: &Caller,
         group: &GroupName,
         request: O::Request,
     ) -> Result<O::Reply, Refusal> {
         let place = Place::LeaderOf(self.group_shard(group).await?);
-        self.operate::<O>(caller, place, request).await
+        operate::<O>(self, caller, place, request).await
     }
 
     /// The caller that is returned passes every later check, so topics need the original one.
-    async fn admit_at_group<'a>(
+    pub(crate) async fn admit_at_group<'a>(
         &self,
         caller: &'a Caller,
         verbs: &[Verb],
@@ -176,7 +176,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If there is no decision.
-    async fn admit_cursors(
+    pub(crate) async fn admit_cursors(
         &self,
         caller: &Caller,
         topic: &Address,

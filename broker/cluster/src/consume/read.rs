@@ -9,9 +9,10 @@ use millrace_node::{Broker, PackedAnswer, Position, Read, ReadAnswer};
 use millrace_proto::v1;
 use millrace_types::{Address, Offset, Refusal, Wall};
 
-use crate::api::cluster::Cluster;
+use crate::auth::authorize::READING;
 use crate::base::caller::Caller;
 use crate::base::wire;
+use crate::consume::ConsumeLayer;
 use crate::consume::receive::ANSWER_BYTES_MAX;
 use crate::forward::leader::AtLeader;
 use crate::forward::remote::Remote;
@@ -20,15 +21,12 @@ use crate::forward::remote::Remote;
 /// replica may be behind, or missing.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Either of these rights allows a client to read a topic, because reading takes no messages away
-/// from other clients.
-pub(crate) static READING: [Verb; 2] = [Verb::Consume, Verb::Browse];
-
-impl Cluster {
+impl ConsumeLayer {
     /// Reads a partition once, at its leader. An empty answer is not an error.
     ///
     /// # Errors
     /// The refusal.
+    #[crate::boxed]
     pub async fn read(&self, caller: &Caller, read: Read) -> Result<ReadAnswer, Refusal> {
         let caller = &self.admit_by(caller, &READING, &read.address).await?;
         if matches!(read.from, Position::Produced(_) | Position::LastProduced) {
@@ -44,6 +42,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The refusal.
+    #[crate::boxed]
     pub async fn read_on(&self, caller: &Caller, read: Read) -> Result<ReadAnswer, Refusal> {
         let caller = &self.admit_by(caller, &READING, &read.address).await?;
         if let Position::Offset(place) = read.from {
@@ -60,6 +59,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The refusal.
+    #[crate::boxed]
     pub async fn read_packed(
         &self,
         caller: &Caller,
@@ -79,6 +79,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The refusal.
+    #[crate::boxed]
     pub async fn stored_at(
         &self,
         caller: &Caller,
@@ -109,6 +110,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the caller may not read the topic.
+    #[crate::boxed]
     pub async fn local_offsets(
         &self,
         caller: &Caller,
@@ -123,6 +125,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the topic was removed or the node is stopping.
+    #[crate::boxed]
     pub async fn wait_for_more(
         &self,
         caller: &Caller,
@@ -144,6 +147,24 @@ impl Cluster {
             Ok(grown) => grown,
             Err(_) => Ok(()),
         }
+    }
+
+    /// The offset of the first message at a position; the partition's end if there is none.
+    pub(crate) async fn offset_of(
+        &self,
+        caller: &Caller,
+        (topic, partition): (&Address, u32),
+        from: Position,
+    ) -> Result<Offset, Refusal> {
+        let read = Read {
+            address: topic.clone(),
+            partition,
+            from,
+            messages_max: 1,
+            bytes_max: 1,
+        };
+        let answer = self.read(caller, read).await?;
+        Ok(answer.records.first().map_or(answer.next, |it| it.offset))
     }
 }
 

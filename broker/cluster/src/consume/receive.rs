@@ -3,17 +3,16 @@
 use std::time::{Duration, Instant};
 
 use millrace_access::Verb;
-use millrace_engine::Needs;
 use millrace_node::{
-    Broker, ConsumerClient, Delivered, Handover, Peek, PeekAnswer, Receive, WAIT_MAX, check_level,
+    Broker, ConsumerClient, Delivered, Handover, Peek, PeekAnswer, Receive, WAIT_MAX,
 };
 use millrace_proto::v1;
 use millrace_types::{RULES_LEVEL, Refusal};
 
-use crate::api::cluster::Cluster;
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
 use crate::base::wire;
+use crate::consume::ConsumeLayer;
 use crate::forward::leader::AtLeader;
 use crate::forward::remote::Remote;
 
@@ -43,10 +42,10 @@ pub fn check_settle(tags: usize) -> Result<(), Refusal> {
         .with("actual", tags.to_string()))
 }
 
-/// The result of [`Cluster::receive_counting`].
+/// The result of `Cluster::receive_counting`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Received {
-    /// The messages, as [`Cluster::receive`] returns them.
+    /// The messages, as `Cluster::receive` returns them.
     pub messages: Vec<Delivered>,
     /// Number of messages that are still ready.
     pub ready: u64,
@@ -59,7 +58,7 @@ enum Remaining {
     Counted,
 }
 
-impl Cluster {
+impl ConsumeLayer {
     /// Receives messages of a queue, and waits for the first one. An empty answer is not an error.
     /// Before messages are read, which may be long after the call, `room` is called with an upper
     /// bound of their size in bytes. It reserves memory and returns the number of bytes that may be
@@ -67,40 +66,31 @@ impl Cluster {
     ///
     /// # Errors
     /// The refusal, also if the caller loses its right while it waits.
+    #[crate::boxed]
     pub async fn receive(
         &self,
         caller: &Caller,
         receive: Receive,
-        room: impl FnMut(u64) -> u64 + Send,
+        room: &mut (dyn FnMut(u64) -> u64 + Send),
     ) -> Result<Vec<Delivered>, Refusal> {
         let received = self.take_messages(caller, receive, room, Remaining::Ignored);
         Ok(received.await?.messages)
     }
 
-    /// Like [`Cluster::receive`], and counts the messages that are still ready.
+    /// Like [`Self::receive`], and counts the messages that are still ready.
     ///
     /// # Errors
     /// The refusal; `INVALID_ARGUMENT` below feature level 4.
+    #[crate::boxed]
     pub async fn receive_counting(
         &self,
         caller: &Caller,
         receive: Receive,
-        room: impl FnMut(u64) -> u64 + Send,
+        room: &mut (dyn FnMut(u64) -> u64 + Send),
     ) -> Result<Received, Refusal> {
         self.require_level(RULES_LEVEL, "count_ready").await?;
         self.take_messages(caller, receive, room, Remaining::Counted)
             .await
-    }
-
-    /// Checks that the cluster has the feature level that a field of a request needs.
-    ///
-    /// # Errors
-    /// `INVALID_ARGUMENT`; `SHARD_UNAVAILABLE` while a new cluster has no level.
-    pub async fn require_level(&self, level: u32, field: &'static str) -> Result<(), Refusal> {
-        match self.has_level(level).await {
-            true => Ok(()),
-            false => check_level(self.broker().feature_level(), Needs { level, field }),
-        }
     }
 
     async fn take_messages(
@@ -138,7 +128,7 @@ impl Cluster {
         }
     }
 
-    /// Guards an answer with messages until it is sent to the caller of [`Cluster::receive`]. If it
+    /// Guards an answer with messages until it is sent to the caller of [`Self::receive`]. If it
     /// is dropped before, the messages return to their queue at once. If it is sent so late that
     /// the caller may have given up, the end of the leases does not count as a failure.
     pub fn handover(&self, caller: &Caller, delivered: &[Delivered]) -> Handover {
@@ -152,6 +142,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The refusal.
+    #[crate::boxed]
     pub async fn peek(&self, caller: &Caller, peek: Peek) -> Result<PeekAnswer, Refusal> {
         let caller = &self.admit(caller, Verb::Browse, &peek.address).await?;
         let shard = self.queue_shard(caller, &peek.address).await?;

@@ -5,15 +5,15 @@ use millrace_access::Verb;
 use millrace_node::{SettleTag, TagGroup};
 use millrace_types::{Address, Applied, ErrorCode, Refusal};
 
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
+use crate::consume::ConsumeLayer;
 use crate::consume::receive::check_settle;
 use crate::forward::leader::WaitTimer;
 
 /// The result for each tag, in order.
 type TagResults = Vec<Result<(), Refusal>>;
 
-impl Cluster {
+impl ConsumeLayer {
     /// Settles leases, whichever nodes lead their queues. Returns one result for each tag, in
     /// order. With an address, tags of other queues are refused as `INVALID_TAG`. Without one, tags
     /// of queues that the caller may not consume are refused as `FORBIDDEN`.
@@ -21,6 +21,7 @@ impl Cluster {
     /// # Errors
     /// `INVALID_ARGUMENT` if there are too many tags; the refusal if the caller is not known, or
     /// may not consume the queue with this address.
+    #[crate::boxed]
     pub async fn settle(
         &self,
         caller: &Caller,

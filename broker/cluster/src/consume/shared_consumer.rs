@@ -19,9 +19,9 @@ use millrace_types::{Address, Refusal};
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
 use crate::base::tasks::{Kind, draining};
+use crate::consume::ConsumeLayer;
 use joining::Joining;
 use member::{Member, ShareRequest};
 
@@ -56,13 +56,14 @@ pub struct SharedConsumer {
     ended: Option<Refusal>,
 }
 
-impl Cluster {
+impl ConsumeLayer {
     /// Joins a shared subscription with room for `window` unacknowledged messages. The queue of a
     /// group is made if necessary, and gets everything that is published after this call.
     ///
     /// # Errors
     /// `FORBIDDEN`; `NO_SUCH_QUEUE`; `LIMIT_REACHED` if the namespace has too many groups; a
     /// retryable refusal if the catalogue or the queue has no leader.
+    #[crate::boxed]
     pub async fn join_shared(
         &self,
         caller: &Caller,
@@ -108,9 +109,10 @@ impl SharedConsumer {
     /// Waits for the next message. Cancel-safe.
     ///
     /// # Errors
-    /// Why the member has ended, as for [`Cluster::join_shared`]. Later calls return the same.
-    pub async fn next(&mut self) -> Result<SharedDelivery, Refusal> {
-        std::future::poll_fn(|cx| self.poll_next(cx)).await
+    /// Why the member has ended, as for `Cluster::join_shared`. Later calls return the same.
+    #[expect(clippy::should_implement_trait, reason = "it returns a future")]
+    pub fn next(&mut self) -> impl Future<Output = Result<SharedDelivery, Refusal>> {
+        std::future::poll_fn(|cx| self.poll_next(cx))
     }
 
     /// As `next`, for a caller that polls many sources.
@@ -147,6 +149,7 @@ impl SharedConsumer {
 
     /// Ends the member. Its other messages go to other members, and have not failed. The queue of a
     /// group is deleted unless a session still has the subscription.
+    #[crate::boxed]
     pub async fn leave(self) {
         let (done, left) = oneshot::channel();
         self.order(ShareRequest::Leave(done));

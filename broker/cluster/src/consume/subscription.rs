@@ -13,11 +13,10 @@ use millrace_node::{CatalogueView, Position, Read, ReadAnswer, Record};
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
 use tokio::sync::watch;
 
-use crate::api::cluster::Cluster;
-use crate::auth::authorize::Lapse;
+use crate::auth::authorize::{Lapse, READING};
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
-use crate::consume::read::READING;
+use crate::consume::ConsumeLayer;
 
 /// A request to read a topic.
 #[derive(Clone, Debug)]
@@ -33,7 +32,7 @@ pub struct Subscribe {
 
 /// A subscription to a topic.
 pub struct Subscription {
-    cluster: Cluster,
+    cluster: ConsumeLayer,
     caller: Caller,
     address: Arc<Address>,
     catalogue: watch::Receiver<Arc<CatalogueView>>,
@@ -64,11 +63,12 @@ pub struct PartitionRecords {
     pub records: Vec<Record>,
 }
 
-impl Cluster {
+impl ConsumeLayer {
     /// Starts to read a topic. Also returns the first offset of each partition.
     ///
     /// # Errors
     /// The refusal.
+    #[crate::boxed]
     pub async fn subscribe(
         &self,
         caller: &Caller,
@@ -171,6 +171,7 @@ impl Subscription {
     ///
     /// # Errors
     /// If the topic was removed, the node is stopping, or the reader's right has ended.
+    #[crate::boxed]
     pub async fn more(&mut self) -> Result<(), Refusal> {
         loop {
             tokio::select! {
@@ -215,6 +216,7 @@ impl Subscription {
     ///
     /// # Errors
     /// The refusal.
+    #[crate::boxed]
     pub async fn read(
         &mut self,
         messages_max: u32,

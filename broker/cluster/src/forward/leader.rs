@@ -14,10 +14,9 @@ use std::time::Duration;
 use millrace_node::{Broker, Route};
 use millrace_types::{Refusal, ShardId};
 
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
+use crate::forward::ForwardLayer;
 use crate::forward::remote::Remote;
-pub use wait::LeaderWait;
 pub(crate) use wait::{CatalogueTurns, WaitTimer};
 
 /// Pause between two attempts. It ends early if the leader changes.
@@ -56,7 +55,7 @@ pub(crate) trait AtLeader: Send {
     ) -> impl Future<Output = Result<Self::Answer, Refusal>> + Send;
 }
 
-impl Cluster {
+impl ForwardLayer {
     /// Executes a call at the leader of a shard.
     ///
     /// # Errors
@@ -92,7 +91,7 @@ impl Cluster {
 /// The attempts to execute one call.
 #[derive(Debug)]
 pub(crate) struct Attempts<'a> {
-    cluster: &'a Cluster,
+    cluster: &'a ForwardLayer,
     caller: &'a Caller,
     shard: ShardId,
     waiting: WaitTimer<'a>,
@@ -101,7 +100,7 @@ pub(crate) struct Attempts<'a> {
 }
 
 impl<'a> Attempts<'a> {
-    pub(crate) const fn new(cluster: &'a Cluster, caller: &'a Caller, shard: ShardId) -> Self {
+    pub(crate) const fn new(cluster: &'a ForwardLayer, caller: &'a Caller, shard: ShardId) -> Self {
         Self {
             cluster,
             caller,
@@ -114,7 +113,7 @@ impl<'a> Attempts<'a> {
     /// The attempts of a call that its first node repeats. Other nodes refuse it at once if they do
     /// not know a leader: the first node soon stops waiting for a former leader, and would then not
     /// know whether that has passed the call on.
-    pub(crate) fn of_call(cluster: &'a Cluster, caller: &'a Caller, shard: ShardId) -> Self {
+    pub(crate) fn of_call(cluster: &'a ForwardLayer, caller: &'a Caller, shard: ShardId) -> Self {
         let mut attempts = Self::new(cluster, caller, shard);
         if caller.is_passed_on() {
             attempts.waiting.end();

@@ -5,7 +5,7 @@
 //! The call goes to the peer port, with the caller and the rest of its time in its headers. The
 //! first node checks the caller's rights; an operation that it forwards is trusted.
 //!
-//! To add an operation, implement [`Operation`] and add the type to [`Cluster::serve_operation`].
+//! To add an operation, implement [`Operation`] and add the type to `Cluster::serve_operation`.
 
 use bytes::Bytes;
 use millrace_engine::Needs;
@@ -19,26 +19,12 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
-use crate::admin::autoscale::ProbeWork;
-use crate::admin::overview::{FindActivities, ReportShards, ReportVitals, SelectObjects};
-use crate::admin::redrive::{CancelRedrive, ChooseLetters, FindRedrives};
-use crate::admin::search::{CountCauses, ScanShard};
-use crate::api::cluster::Cluster;
-use crate::auth::browser::{FetchCookieKey, KeepBrowserSession, SpendFormTicket, TakeLoginCode};
-use crate::auth::connections::{EndConnection, FindConnections};
-use crate::auth::owner::FindEnded;
 use crate::base::argument::{invalid, over};
 use crate::base::caller::Caller;
 use crate::base::failed::{connect_error, refusal_in};
-use crate::catalogue::usage::{LeaveQueue, UseQueue};
-use crate::consume::groups::SummarizeGroups;
-use crate::consume::groups::{
-    CallCoordinator, DescribeGroup, FetchCursors, ForgetCursors, ListGroups,
-};
+use crate::forward::ForwardLayer;
 use crate::forward::leader::AtLeader;
 use crate::forward::remote::{Remote, not_applied};
-use crate::publish::memory_queue::{ListMemoryQueue, PublishToMemory};
-use crate::publish::repeating::PublishRound;
 
 /// The gRPC method of all operations. Its request is an [`OperationCall`], and its response a
 /// `google.protobuf.BytesValue` with the encoded reply.
@@ -55,12 +41,14 @@ pub(crate) trait Operation {
     const NAME: &'static str;
     /// True if the operation changes nothing, so that a call without a reply can be repeated.
     const IS_READ_ONLY: bool;
+    /// The handle of the operation's folder.
+    type Layer: AsRef<ForwardLayer> + Sync;
     type Request: Message + Default + Clone;
     type Reply: Message + Default;
 
     /// Executes the operation on this node.
     fn run(
-        cluster: &Cluster,
+        cluster: &Self::Layer,
         caller: &Caller,
         request: Self::Request,
     ) -> impl Future<Output = Result<Self::Reply, Refusal>> + Send;
@@ -79,7 +67,7 @@ pub(crate) enum Place {
 #[derive(Clone, PartialEq, Message)]
 pub struct OperationCall {
     #[prost(string, tag = "1")]
-    name: String,
+    pub(crate) name: String,
     #[prost(bytes = "bytes", tag = "2")]
     request: Bytes,
     /// The shard whose leader has to execute the operation; unset for the node that gets the call.
@@ -87,65 +75,55 @@ pub struct OperationCall {
     shard: Option<u32>,
 }
 
-impl Cluster {
-    /// Executes the call of another node, and returns the encoded reply. Only for callers that have
-    /// shown the cluster's token at the peer port.
-    ///
-    /// # Errors
-    /// The operation's refusal; `INVALID_ARGUMENT` if this node does not know the operation.
-    pub async fn serve_operation(
-        &self,
-        caller: &Caller,
-        call: OperationCall,
-    ) -> Result<Bytes, Refusal> {
-        match call.name.as_str() {
-            FetchCookieKey::NAME => self.serve::<FetchCookieKey>(caller, call).await,
-            KeepBrowserSession::NAME => self.serve::<KeepBrowserSession>(caller, call).await,
-            SpendFormTicket::NAME => self.serve::<SpendFormTicket>(caller, call).await,
-            TakeLoginCode::NAME => self.serve::<TakeLoginCode>(caller, call).await,
-            CallCoordinator::NAME => self.serve::<CallCoordinator>(caller, call).await,
-            DescribeGroup::NAME => self.serve::<DescribeGroup>(caller, call).await,
-            FetchCursors::NAME => self.serve::<FetchCursors>(caller, call).await,
-            ForgetCursors::NAME => self.serve::<ForgetCursors>(caller, call).await,
-            ListGroups::NAME => self.serve::<ListGroups>(caller, call).await,
-            SummarizeGroups::NAME => self.serve::<SummarizeGroups>(caller, call).await,
-            FindActivities::NAME => self.serve::<FindActivities>(caller, call).await,
-            ReportShards::NAME => self.serve::<ReportShards>(caller, call).await,
-            ReportVitals::NAME => self.serve::<ReportVitals>(caller, call).await,
-            SelectObjects::NAME => self.serve::<SelectObjects>(caller, call).await,
-            PublishRound::NAME => self.serve::<PublishRound>(caller, call).await,
-            ProbeWork::NAME => self.serve::<ProbeWork>(caller, call).await,
-            UseQueue::NAME => self.serve::<UseQueue>(caller, call).await,
-            LeaveQueue::NAME => self.serve::<LeaveQueue>(caller, call).await,
-            FindConnections::NAME => self.serve::<FindConnections>(caller, call).await,
-            EndConnection::NAME => self.serve::<EndConnection>(caller, call).await,
-            ListMemoryQueue::NAME => self.serve::<ListMemoryQueue>(caller, call).await,
-            PublishToMemory::NAME => self.serve::<PublishToMemory>(caller, call).await,
-            FindEnded::NAME => self.serve::<FindEnded>(caller, call).await,
-            ScanShard::NAME => self.serve::<ScanShard>(caller, call).await,
-            CountCauses::NAME => self.serve::<CountCauses>(caller, call).await,
-            CancelRedrive::NAME => self.serve::<CancelRedrive>(caller, call).await,
-            ChooseLetters::NAME => self.serve::<ChooseLetters>(caller, call).await,
-            FindRedrives::NAME => self.serve::<FindRedrives>(caller, call).await,
-            _ => Err(invalid("name", "is no operation that this node knows")),
+/// Executes an operation, on this node without encoding it.
+///
+/// # Errors
+/// The operation's refusal; `NOT_LEADER` as for other calls at a leader; `NO_SUCH_NODE`, or
+/// `SHARD_UNAVAILABLE` if a named node does not answer; `INVALID_ARGUMENT` if the place is
+/// another node and the cluster's feature level is too low.
+pub(crate) async fn operate<O: Operation>(
+    layer: &O::Layer,
+    caller: &Caller,
+    place: Place,
+    request: O::Request,
+) -> Result<O::Reply, Refusal> {
+    match place {
+        Place::LeaderOf(shard) => {
+            let call = Operating::<O> {
+                layer,
+                caller,
+                shard,
+                request,
+            };
+            layer.as_ref().at_leader(caller, shard, call).await
+        }
+        Place::Node(node) if node == layer.as_ref().broker().node_id() => {
+            O::run(layer, caller, request).await
+        }
+        Place::Node(node) => {
+            let call = layer.as_ref().encode::<O>(&request, None)?;
+            decode::<O>(layer.as_ref().call_node(caller, node, call).await)
         }
     }
+}
 
-    async fn serve<O: Operation>(
-        &self,
-        caller: &Caller,
-        call: OperationCall,
-    ) -> Result<Bytes, Refusal> {
-        let request = O::Request::decode(call.request);
-        let request = request.map_err(|error| invalid("request", error.to_string()))?;
-        let place = match call.shard {
-            Some(shard) => Place::LeaderOf(ShardId::new(shard)),
-            None => Place::Node(self.broker().node_id()),
-        };
-        let reply = self.operate::<O>(caller, place, request).await?;
-        Ok(reply.encode_to_vec().into())
-    }
+/// Executes the call of another node, and encodes the reply.
+pub(crate) async fn serve<O: Operation>(
+    layer: &O::Layer,
+    caller: &Caller,
+    call: OperationCall,
+) -> Result<Bytes, Refusal> {
+    let request = O::Request::decode(call.request);
+    let request = request.map_err(|error| invalid("request", error.to_string()))?;
+    let place = match call.shard {
+        Some(shard) => Place::LeaderOf(ShardId::new(shard)),
+        None => Place::Node(layer.as_ref().broker().node_id()),
+    };
+    let reply = operate::<O>(layer, caller, place, request).await?;
+    Ok(reply.encode_to_vec().into())
+}
 
+impl ForwardLayer {
     /// True if all nodes take operations.
     pub(crate) fn has_operations(&self) -> bool {
         self.broker().feature_level() >= OPERATIONS_LEVEL
@@ -161,38 +139,6 @@ impl Cluster {
             nodes.extend(all.filter(|node| *node != own));
         }
         nodes
-    }
-
-    /// Executes an operation, on this node without encoding it.
-    ///
-    /// # Errors
-    /// The operation's refusal; `NOT_LEADER` as for other calls at a leader; `NO_SUCH_NODE`, or
-    /// `SHARD_UNAVAILABLE` if a named node does not answer; `INVALID_ARGUMENT` if the place is
-    /// another node and the cluster's feature level is too low.
-    pub(crate) async fn operate<O: Operation>(
-        &self,
-        caller: &Caller,
-        place: Place,
-        request: O::Request,
-    ) -> Result<O::Reply, Refusal> {
-        match place {
-            Place::LeaderOf(shard) => {
-                let call = Operating::<O> {
-                    cluster: self,
-                    caller,
-                    shard,
-                    request,
-                };
-                self.at_leader(caller, shard, call).await
-            }
-            Place::Node(node) if node == self.broker().node_id() => {
-                O::run(self, caller, request).await
-            }
-            Place::Node(node) => {
-                let call = self.encode::<O>(&request, None)?;
-                decode::<O>(self.call_node(caller, node, call).await)
-            }
-        }
     }
 
     fn encode<O: Operation>(
@@ -250,7 +196,7 @@ impl Cluster {
 
 /// An operation for the leader of a shard.
 struct Operating<'a, O: Operation> {
-    cluster: &'a Cluster,
+    layer: &'a O::Layer,
     caller: &'a Caller,
     shard: ShardId,
     request: O::Request,
@@ -263,11 +209,12 @@ impl<O: Operation> AtLeader for Operating<'_, O> {
         if broker.route_of_shard(self.shard) != Route::Here {
             return Err(broker.not_leader(self.shard));
         }
-        O::run(self.cluster, self.caller, self.request.clone()).await
+        O::run(self.layer, self.caller, self.request.clone()).await
     }
 
     async fn there(&mut self, remote: Remote, caller: &Caller) -> Result<O::Reply, Refusal> {
-        let call = self.cluster.encode::<O>(&self.request, Some(self.shard))?;
+        let cluster = self.layer.as_ref();
+        let call = cluster.encode::<O>(&self.request, Some(self.shard))?;
         let sent = send(remote.channel(), remote.request(caller, call));
         decode::<O>(remote.ask(sent).await)
     }

@@ -14,10 +14,10 @@ use millrace_types::{
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
 use crate::base::failed;
 use crate::base::tasks::Tasks;
+use crate::forward::ForwardLayer;
 use crate::forward::pool::Line;
 use crate::forward::shared_stream::Inbound;
 
@@ -39,7 +39,7 @@ pub(crate) struct Remote {
     line: Line,
 }
 
-impl Cluster {
+impl ForwardLayer {
     /// Prepares a call to the leader of a shard.
     ///
     /// # Errors

@@ -6,7 +6,8 @@ use millrace_records::PackableBatch;
 use millrace_types::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ErrorCode, Refusal};
 
 use super::Amount;
-use crate::base::argument::invalid;
+use crate::base::argument::{Destination, invalid};
+use crate::base::reply_subject::ReplySubject;
 
 /// Upper bound for the entries of one publish, the same as for the messages of a batch.
 const ENTRIES_MAX: usize = BATCH_MESSAGES_MAX as usize;
@@ -121,5 +122,19 @@ impl Entries {
     #[expect(clippy::len_without_is_empty, reason = "there is at least one")]
     pub fn len(&self) -> usize {
         self.messages.len() + self.batches.len()
+    }
+}
+
+impl ReplySubject {
+    /// Gives the messages this subject, and returns where they are to be published.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` for encoded batches.
+    pub fn direct(self, entries: &mut Entries) -> Result<Destination, Refusal> {
+        if !entries.batches().is_empty() {
+            return Err(invalid("batches", "cannot be replies; send messages"));
+        }
+        entries.set_subject(&self.subject);
+        Ok(Destination::Declared(self.exchange))
     }
 }

@@ -16,12 +16,12 @@ use prost::encoding::encoded_len_varint;
 
 use super::tally::Tally;
 use super::{Acknowledge, Amount, Entries, Partitioning, Publish, dedup};
-use crate::admin::health::RoutedCounts;
 use crate::auth::authorize::subjects::SubjectScope;
 use crate::base::argument::invalid;
 use crate::base::content;
 use crate::catalogue::exchanges::entrance::Entrance;
 use crate::publish::live::batches::{BatchKey, ListenedEntry, ListenedMessage};
+use crate::publish::routed_counts::RoutedCounts;
 
 /// Upper bound of the copies that one publish makes.
 const COPIES_MAX: usize = 1_000_000;

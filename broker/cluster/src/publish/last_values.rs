@@ -7,10 +7,10 @@ use millrace_access::Mode;
 use millrace_node::LiveMessage;
 use millrace_types::{Address, ErrorCode, Refusal, SubjectFilter};
 
-use crate::SubjectRights;
-use crate::api::cluster::Cluster;
+use crate::auth::authorize::subjects::SubjectRights;
 use crate::base::caller::Caller;
 use crate::base::topology::exchanges::builtin_exchange;
+use crate::publish::PublishLayer;
 
 /// A read of last values, in the order of their subjects. It finds every value that was confirmed
 /// before its first page, or a newer one in its place.
@@ -22,12 +22,13 @@ pub struct LastValues {
     unchecked: (Vec<Arc<LiveMessage>>, usize),
 }
 
-impl Cluster {
+impl PublishLayer {
     /// Begins to read the last values that match a filter. A subscriber calls this after it has
     /// subscribed, and delivers these values before live messages.
     ///
     /// # Errors
     /// As [`SubjectRights::check_filter`].
+    #[crate::boxed]
     pub async fn last_values(
         &self,
         caller: &Caller,
@@ -48,6 +49,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As `last_values`.
+    #[crate::boxed]
     pub async fn last_values_to_deliver(
         &self,
         caller: &Caller,
@@ -74,7 +76,7 @@ impl Cluster {
         {
             return None;
         }
-        match Box::pin(self.identity(caller)).await {
+        match self.identity(caller).await {
             Ok(principal) if principal.namespace().is_none() => None,
             Ok(_) => {
                 let text = format!(
@@ -100,6 +102,7 @@ impl LastValues {
     ///
     /// # Errors
     /// As [`SubjectRights::may_receive`]; a retryable refusal if a shard has no leader.
+    #[crate::boxed]
     pub async fn next_page(&mut self) -> Result<Option<Vec<Arc<LiveMessage>>>, Refusal> {
         loop {
             let (page, passed) = &mut self.unchecked;

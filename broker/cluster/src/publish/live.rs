@@ -13,11 +13,11 @@ use millrace_proto::v1;
 use millrace_types::{Address, AddressError, LIVE_LEVEL, Qos, Refusal, Wall};
 use tokio::sync::Semaphore;
 
-use crate::api::cluster::Cluster;
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
 use crate::base::content;
 use crate::catalogue::exchanges::entrance::Entrance;
+use crate::publish::PublishLayer;
 use batches::PassedBatches;
 
 pub use publisher::LivePublisher;
@@ -56,13 +56,14 @@ impl Default for LivePublishing {
     }
 }
 
-impl Cluster {
+impl PublishLayer {
     /// The exchange for the subscribers of a namespace: the one with this name, else `amq.topic`,
     /// which needs no declaration. Needs no right; each publish and subscription is checked.
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`; `NO_SUCH_TOPIC`; `WRONG_KIND` unless it is an
     /// exchange of the type `Topic`; `INVALID_ARGUMENT`, also below feature level 4.
+    #[crate::boxed]
     pub async fn live_exchange(
         &self,
         caller: &Caller,
@@ -90,6 +91,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`LivePublisher::send`].
+    #[crate::boxed]
     pub async fn prepare_live(
         &self,
         caller: &Caller,

@@ -4,12 +4,12 @@ use millrace_records::{BatchError, KafkaBatch};
 use millrace_types::{ErrorCode, Refusal};
 
 use super::Entries;
-use crate::api::cluster::Cluster;
 use crate::base::argument::invalid;
+use crate::publish::PublishLayer;
 
 const FIELD: &str = "batches[0].records";
 
-impl Cluster {
+impl PublishLayer {
     /// Checks the only batch of `entries`, and notes the result in them.
     pub(super) async fn check_packed(&self, entries: &mut Entries) -> Result<(), Refusal> {
         let refusal = |error: BatchError| match error {

@@ -16,7 +16,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use millrace_access::Verb;
 use millrace_node::{Batch, Pipeline};
 use millrace_proto::v1;
@@ -24,14 +24,13 @@ use millrace_types::{Address, ErrorCode, NodeId, Refusal, ShardId};
 use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
 
-use crate::api::cluster::Cluster;
 use crate::auth::authorize::Lapse;
 use crate::base::caller::Caller;
 use crate::forward::leader::{Attempts, Executor};
 use crate::forward::remote::Remote;
 use crate::publish::{
-    Answers, OutgoingBatch, Pace, Plan, Publish, Published, Target, Unplanned, aim, set,
-    unanswered, wire_batch,
+    Answers, OutgoingBatch, Pace, Plan, Publish, PublishLayer, Published, Target, Unplanned, aim,
+    set, unanswered, wire_batch,
 };
 use answering::Turns;
 use link::Link;
@@ -48,7 +47,7 @@ const ADMITTED_FOR: Duration = Duration::from_secs(60);
 const RETRY_AFTER_MS: u64 = 50;
 
 struct StreamState {
-    cluster: Cluster,
+    cluster: PublishLayer,
     /// The client as it opened the stream, before any decision about its rights.
     client: Caller,
     /// The client after the first check, as this node presents it to other nodes.
@@ -109,11 +108,12 @@ pub struct Decided {
 /// Resolves to the result of one publish.
 pub type Decision = Pin<Box<dyn Future<Output = Decided> + Send>>;
 
-impl Cluster {
+impl PublishLayer {
     /// Opens an ordered stream of publishes. The right to publish is checked for each publish.
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`.
+    #[crate::boxed]
     pub async fn publisher(&self, caller: &Caller) -> Result<Publisher, Refusal> {
         Ok(Publisher(Arc::new(StreamState {
             cluster: self.clone(),
@@ -170,13 +170,14 @@ impl Publisher {
     /// Consecutive publishes keep their order without waiting for each other's results. Each result
     /// has to be awaited: if one is dropped, the stream sends nothing to the shards of that publish
     /// any more.
-    pub fn send(&self, publish: Publish) -> impl Future<Output = Decision> {
+    pub fn send(&self, publish: Publish) -> BoxFuture<'_, Decision> {
         self.send_until(publish, None)
     }
 
     /// As `send`, for a client that gives up on a late result. A publish with more messages than a
     /// second of its quota allows is stored first and paid afterwards. It is refused if an earlier
     /// one is still unpaid at `until`. With `None`, it waits until it has paid for itself.
+    #[crate::boxed]
     pub async fn send_until(&self, publish: Publish, until: Option<Instant>) -> Decision {
         let cluster = &self.0.cluster;
         let count = publish.entries.len();

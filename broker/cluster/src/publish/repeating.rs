@@ -27,10 +27,9 @@ use millrace_types::{Address, ErrorCode, OPERATIONS_LEVEL, Refusal};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
 use crate::base::tasks::draining;
-use crate::publish::Amount;
+use crate::publish::{Amount, PublishLayer};
 use confirmation::Receipt;
 use lane::WaitingCopy;
 use rights::Rights;
@@ -62,7 +61,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub struct RepeatingPublisher(Arc<Repeating>);
 
 struct Repeating {
-    cluster: Cluster,
+    cluster: PublishLayer,
     sender: RoundSender,
     /// A random number that chooses the partition of messages without a key.
     spread: u32,
@@ -86,11 +85,12 @@ impl Default for Gathering {
     }
 }
 
-impl Cluster {
+impl PublishLayer {
     /// Creates a publisher that repeats. The right to publish is checked for each address.
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`; `INVALID_ARGUMENT` below feature level 4.
+    #[crate::boxed]
     pub async fn repeating_publisher(
         &self,
         caller: &Caller,
@@ -154,6 +154,7 @@ impl RepeatingPublisher {
     ///
     /// The outcome of a refusal is unknown only if the shard has had no leader for half of the
     /// dedup window, or if this node stops.
+    #[crate::boxed]
     pub async fn send(&self, address: &Address, message: v1::Message) -> Confirmation {
         match self.admit(address).await {
             Ok(()) => self.send_to(address, Targets::Named, message).await,
@@ -162,6 +163,7 @@ impl RepeatingPublisher {
     }
 
     /// Waits until all messages that were sent before are decided. Cancel-safe.
+    #[crate::boxed]
     pub async fn flushed(&self) {
         // The semaphore is never closed.
         drop(self.0.memory.acquire_many(PUBLISHER_BYTES_MAX).await);

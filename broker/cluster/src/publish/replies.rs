@@ -6,10 +6,8 @@
 //! to the client at most once, and is lost with the node or with the client's connection. A publish
 //! to an address that is gone is refused with `NO_SUCH_QUEUE`, without a wait.
 
-mod address;
 mod forwarding;
 mod mailboxes;
-mod subject;
 
 use std::fmt;
 use std::time::Duration;
@@ -22,18 +20,16 @@ use prost::Message as _;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::api::cluster::Cluster;
 use crate::auth::authorize::Lapse;
 use crate::base::caller::Caller;
 use crate::base::content::{self, Rules};
+use crate::base::reply_address::AnswerAddress;
 use crate::base::tasks::{Kind, Stop, draining};
-use crate::publish::{Entries, Published};
+use crate::publish::{Entries, PublishLayer, Published};
 use forwarding::RemoteAnswers;
 use mailboxes::{MailboxKey, NextAnswer, Owner};
 
-pub use address::AnswerAddress;
 pub(crate) use mailboxes::Mailboxes;
-pub use subject::ReplySubject;
 
 /// Feature level from which on every node forwards answers.
 const ANSWERS_LEVEL: u32 = 3;
@@ -110,12 +106,13 @@ impl Ownership {
     }
 }
 
-impl Cluster {
+impl PublishLayer {
     /// Opens an address for answers at this node. With the `session` of an earlier address, resumes
     /// that one, at whichever node it is.
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, `LIMIT_REACHED`; `SESSION_EXPIRED` if the address to resume is gone.
+    #[crate::boxed]
     pub async fn answers(&self, caller: &Caller, session: &[u8]) -> Result<AnswerStream, Refusal> {
         let caller = &self.admit_known(caller).await?;
         let (level, field) = (ANSWERS_LEVEL, "an address for answers");
@@ -171,6 +168,7 @@ impl Cluster {
 
     /// Publishes answers to a client, and returns one result for each entry. The address is the
     /// only right that a caller needs.
+    #[crate::boxed]
     pub async fn answer(
         &self,
         caller: &Caller,
@@ -244,6 +242,7 @@ impl AnswerStream {
     }
 
     /// Waits for the next event. Nothing follows after `Ended`. Cancel-safe.
+    #[crate::boxed]
     pub async fn next(&mut self) -> AnswerEvent {
         let source = &mut self.source;
         let next = async {
@@ -278,7 +277,7 @@ async fn has_waited(told: Option<Instant>) {
 /// The answers at an address of this node. When this is dropped, the address stays for
 /// [`SESSION_TTL`].
 struct LocalAnswers {
-    cluster: Cluster,
+    cluster: PublishLayer,
     key: MailboxKey,
 }
 

@@ -10,8 +10,8 @@ use tokio::time::{Instant, timeout_at};
 use super::fanout::{Copies, Fanout};
 use super::tally::Tally;
 use super::{Pace, Publish, Published, Unplanned, unanswered};
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
+use crate::publish::PublishLayer;
 
 /// Approximate upper bound of the copies that a call has in memory at a time.
 const BYTES_AT_ONCE: u64 = 32 << 20;
@@ -21,7 +21,7 @@ const TARGETS_AT_ONCE: usize = 256;
 /// The results of batches, each with the entries of its messages.
 pub(crate) type CopyResults = Vec<(Vec<usize>, Published)>;
 
-impl Cluster {
+impl PublishLayer {
     /// `publish` for an exchange, with a caller that was admitted.
     pub(super) async fn publish_routed(&self, caller: &Caller, publish: Publish) -> Vec<Published> {
         let (count, bytes) = (publish.entries.len(), publish.entries.amount().bytes);

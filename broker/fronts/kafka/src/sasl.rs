@@ -10,7 +10,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use kafka_protocol::protocol::StrBytes;
 use millrace_cluster::{
-    Caller, Cluster, Lapse, LoggedIn, Login, Mode, Principal, ScramExchange, ScramHash,
+    AuthLayer, Caller, Lapse, LoggedIn, Login, Mode, Principal, ScramExchange, ScramHash,
 };
 use millrace_front::Link;
 use millrace_types::{ErrorCode, Refusal};
@@ -68,7 +68,7 @@ enum Exchange {
 
 impl Session {
     /// A certificate logs its client in at once.
-    pub(crate) async fn begin(cluster: &Cluster, link: &Link) -> Self {
+    pub(crate) async fn begin(cluster: &AuthLayer, link: &Link) -> Self {
         let mut session = Self {
             identity: None,
             exchange: Exchange::None,
@@ -104,7 +104,7 @@ impl Session {
     }
 
     /// Checks that the connection may make requests other than ApiVersions and SASL.
-    pub(crate) async fn admit(&mut self, cluster: &Cluster, link: &Link) -> Result<(), Refusal> {
+    pub(crate) async fn admit(&mut self, cluster: &AuthLayer, link: &Link) -> Result<(), Refusal> {
         if !matches!(self.exchange, Exchange::None) {
             link.count_refusals(ErrorCode::Unauthenticated, 1);
             return Err(unauthenticated("a request came in the middle of a login"));
@@ -152,7 +152,7 @@ impl Session {
 
     pub(crate) async fn authenticate(
         &mut self,
-        cluster: &Cluster,
+        cluster: &AuthLayer,
         link: &Link,
         body: &mut Reader,
     ) -> io::Result<SaslAuthenticateResponse> {
@@ -177,7 +177,7 @@ impl Session {
     /// Takes a message of SASL from the client, and returns the one for the client.
     pub(crate) async fn step(
         &mut self,
-        cluster: &Cluster,
+        cluster: &AuthLayer,
         link: &Link,
         token: &[u8],
     ) -> Result<Vec<u8>, Refusal> {
@@ -187,7 +187,7 @@ impl Session {
 
     async fn try_step(
         &mut self,
-        cluster: &Cluster,
+        cluster: &AuthLayer,
         link: &Link,
         token: &[u8],
     ) -> Result<Vec<u8>, Refusal> {
@@ -199,7 +199,7 @@ impl Session {
                 (cluster.login(caller, Login::default()).await?, Vec::new())
             }
             Exchange::ScramFirst(hash) => {
-                let (exchange, challenge) = Cluster::scram_first(hash, token)?;
+                let (exchange, challenge) = AuthLayer::scram_first(hash, token)?;
                 self.exchange = Exchange::ScramFinal(Box::new(exchange));
                 return Ok(challenge);
             }
@@ -244,7 +244,7 @@ impl Identity {
     }
 
     /// A login proves nothing in mode `Open`, but a client's namespace must not depend on the mode.
-    async fn proven(cluster: &Cluster, mut client: LoggedIn) -> Self {
+    async fn proven(cluster: &AuthLayer, mut client: LoggedIn) -> Self {
         let access = cluster.access();
         let knows_accounts = !access.audiences().is_empty() || access.accepts_certificates();
         if access.mode() == Mode::Open && knows_accounts {

@@ -80,7 +80,9 @@ pub(crate) async fn find(call: &Call<'_>, host: &str, name: &str) -> Result<Addr
     let parent = name.strip_suffix(DEAD_SUFFIX).filter(|it| !it.is_empty());
     let mut addresses = vec![queue(name)];
     addresses.extend(parent.and_then(|parent| queue(parent).dead_letter()));
-    let found = call.cluster.declaration(&call.caller, &addresses, |_| true);
+    let found = call
+        .cluster
+        .declaration(&call.caller, &addresses, &|_| true);
     Ok(found.await?.address)
 }
 

@@ -160,7 +160,7 @@ impl Call {
         let is_meant = |queue: &QueueDeclaration| name_of(queue) == name.name;
         let cluster = &self.front.cluster;
         let candidates = name.candidates();
-        let found = cluster.declaration(&self.caller, &candidates, is_meant);
+        let found = cluster.declaration(&self.caller, &candidates, &is_meant);
         Ok(found.await?)
     }
 
@@ -170,7 +170,7 @@ impl Call {
         let found = self
             .front
             .cluster
-            .declaration(&self.caller, addresses, |_| true);
+            .declaration(&self.caller, addresses, &|_| true);
         found.await.ok()
     }
 

@@ -158,7 +158,7 @@ async fn namespace_of(front: &Front, caller: &Caller, key: &str) -> Option<Strin
         queues_max: 1,
         ..QueueSearch::default()
     };
-    let found = front.cluster.declarations(caller, &search, |_| true);
+    let found = front.cluster.declarations(caller, &search, &|_| true);
     let found = found.await.ok()?;
     (!found.is_empty()).then(|| key.to_owned())
 }

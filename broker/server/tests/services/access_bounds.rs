@@ -68,12 +68,15 @@ async fn a_client_names_only_dead_letter_queues_to_which_it_may_publish() {
     // SQS changes a queue in this way.
     let (cluster, own) = (node.running().cluster(), "queue/test/own".parse().unwrap());
     let to_seen = |spec: &mut v1::QueueSpec| spec.dead_letter = Some(dead_letters_to("seen"));
-    let refusal = cluster.redeclare(&team(), &own, to_seen).await.unwrap_err();
+    let refusal = cluster
+        .redeclare(&team(), &own, &to_seen)
+        .await
+        .unwrap_err();
     assert_eq!(refusal.code, ErrorCode::Forbidden);
     // A target that is stored stays, also without the right.
     using(&node, &RIGHTS.replace("test/open", "test/other"));
     let other = |spec: &mut v1::QueueSpec| spec.receive_wait = Some(seconds(1));
-    cluster.redeclare(&team(), &own, other).await.unwrap();
+    cluster.redeclare(&team(), &own, &other).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -125,7 +128,8 @@ async fn a_call_that_waits_for_messages_ends_when_its_user_is_denied() {
         policy: FailurePolicy::Count,
     };
     let (cluster, caller) = (node.running().cluster(), team());
-    let mut waiting = pin!(cluster.receive(&caller, receive, |bytes| bytes));
+    let room = &mut |bytes| bytes;
+    let mut waiting = pin!(cluster.receive(&caller, receive, room));
     // The first poll checks the right.
     assert!(futures::poll!(&mut waiting).is_pending());
 

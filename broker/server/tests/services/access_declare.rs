@@ -83,7 +83,7 @@ async fn declare_is_for_objects_of_clients_and_moves_no_messages() {
     };
     let (own, yaml) = (address(OWN), address(YAML));
     assert_eq!(
-        missing(cluster.redeclare(&maker, &own, to_sink).await),
+        missing(cluster.redeclare(&maker, &own, &to_sink).await),
         "consume"
     );
     let purged = cluster.purge(&maker, &yaml, PurgeOptions::default()).await;

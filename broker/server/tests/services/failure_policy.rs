@@ -113,7 +113,7 @@ async fn the_messages_of_a_requeuing_consumer_that_vanishes_come_back_at_once_at
         let mut consumer = within(opened).await.unwrap();
         let mut got = Vec::new();
         while got.len() < BATCH.len() {
-            let event = within(consumer.next(|bytes| bytes)).await.unwrap();
+            let event = within(consumer.next(&|bytes| bytes)).await.unwrap();
             if let ConsumerEvent::Deliveries(delivered) = event {
                 got.extend(delivered);
             }

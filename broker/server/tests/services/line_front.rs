@@ -161,7 +161,7 @@ async fn take(
     let change = LeaderChange::GoesOn;
     let mut consumer = cluster.consume(caller, open, change).await?;
     let mut sequence = 0;
-    while let Some(event) = consumer.next(|bytes| bytes).await {
+    while let Some(event) = consumer.next(&|bytes| bytes).await {
         match event {
             ConsumerEvent::Deliveries(delivered) => {
                 consumer.credit(credit(u32::try_from(delivered.len()).unwrap()));

@@ -40,7 +40,7 @@ async fn with_window(cluster: &Cluster, messages: u64, window: u32) -> Consumer 
 
 async fn delivery(consumer: &mut Consumer) {
     loop {
-        match within(consumer.next(|bytes| bytes)).await {
+        match within(consumer.next(&|bytes| bytes)).await {
             Some(ConsumerEvent::Deliveries(_)) => return,
             Some(ConsumerEvent::LeasesLost(_)) => {}
             other => panic!("{other:?}"),
@@ -78,7 +78,7 @@ async fn a_forwarded_consumer_that_does_not_read_is_heard_and_holds_up_no_other(
     let cluster = nodes[1].running().cluster();
     let mut slow = with_window(cluster, u64::MAX, 20).await;
     nodes[0].publish(QUEUE, vec![message("first")]).await;
-    let Some(ConsumerEvent::Deliveries(first)) = within(slow.next(|bytes| bytes)).await else {
+    let Some(ConsumerEvent::Deliveries(first)) = within(slow.next(&|bytes| bytes)).await else {
         panic!("there is no delivery");
     };
     // The large messages use up the credit of the substream, and the others fill the replies that
@@ -107,7 +107,7 @@ async fn a_forwarded_consumer_that_does_not_read_is_heard_and_holds_up_no_other(
     })
     .await;
     loop {
-        match within(slow.next(|bytes| bytes)).await {
+        match within(slow.next(&|bytes| bytes)).await {
             Some(ConsumerEvent::Settled(results)) => {
                 assert_eq!(results.settled, 1);
                 return;

@@ -84,7 +84,7 @@ async fn counts(node: &Node, address: &str) -> Result<(u64, u32), ErrorCode> {
 async fn deleted(node: &Node) {
     eventually("the queue is deleted", || async {
         let found = cluster(node)
-            .declaration(&client(), &[at(OWN)], |_| true)
+            .declaration(&client(), &[at(OWN)], &|_| true)
             .await;
         found.is_err_and(|refusal| refusal.code == ErrorCode::NoSuchQueue)
     })
@@ -115,7 +115,7 @@ async fn consume(node: &Node, open: OpenConsumer) -> Result<Consumer, Refusal> {
 }
 
 async fn event(consumer: &mut Consumer) -> ConsumerEvent {
-    within(consumer.next(|bytes| bytes)).await.unwrap()
+    within(consumer.next(&|bytes| bytes)).await.unwrap()
 }
 
 /// The settlements that accept the next `count` messages.
@@ -141,7 +141,7 @@ async fn quietly(node: &Node, consumer: &mut Consumer, expected: (u64, u32)) {
     });
     let other = async {
         loop {
-            match consumer.next(|bytes| bytes).await {
+            match consumer.next(&|bytes| bytes).await {
                 Some(ConsumerEvent::Settled(_)) => {}
                 other => return other,
             }
@@ -188,7 +188,7 @@ async fn a_consumer_changes_its_window_and_is_cancelled_at_any_node() {
             policy: FailurePolicy::Requeue,
         };
         let got = cluster(node)
-            .receive_counting(&client(), get, |bytes| bytes)
+            .receive_counting(&client(), get, &mut |bytes| bytes)
             .await;
         assert_eq!(got.unwrap().ready, ready - 4);
     }
@@ -348,7 +348,7 @@ async fn a_queue_goes_with_its_last_consumer_however_that_ends() {
     within(last.cancel()).await.unwrap();
     assert!(
         cluster(&node)
-            .declaration(&client(), &[at(OWN)], |_| true)
+            .declaration(&client(), &[at(OWN)], &|_| true)
             .await
             .is_err()
     );

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::polls::CountedStream;
 use super::{AdmittedTrigger, ScaleTrigger};
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
 use crate::auth::authorize::Lapse;
 use crate::base::caller::Caller;
 use crate::base::tasks::draining;
@@ -33,19 +33,20 @@ pub struct Activations {
 
 #[derive(Debug)]
 struct WatchedTrigger {
-    cluster: Cluster,
+    cluster: AdminLayer,
     /// The client, without the deadline of the call that opened the stream.
     caller: Caller,
     wanted: ScaleTrigger,
     admitted: Arc<AdmittedTrigger>,
 }
 
-impl Cluster {
+impl AdminLayer {
     /// Begins to watch a trigger. A group without a named topic is watched in the topics in which
     /// it has cursors now.
     ///
     /// # Errors
     /// As `demand`; `OVERLOADED` if the node or the caller's connection watches too many.
+    #[crate::boxed]
     pub async fn activations(
         &self,
         caller: &Caller,
@@ -83,6 +84,7 @@ impl Activations {
     ///
     /// # Errors
     /// If the queue or topic was removed, the caller has lost its right, or the node drains.
+    #[crate::boxed]
     pub async fn changed(&mut self) -> Result<(), Refusal> {
         let mut lapses = Vec::new();
         for lapse in &mut self.lapses {

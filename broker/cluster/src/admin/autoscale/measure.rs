@@ -9,10 +9,10 @@ use millrace_types::{Address, ErrorCode, Offset, Refusal, ShardId, Wall};
 use prost::Message;
 
 use super::{AdmittedTrigger, GroupStart, ScaledWork};
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
 use crate::base::argument;
 use crate::base::caller::Caller;
-use crate::forward::operation::{Operation, Place};
+use crate::forward::operation::{Operation, Place, operate};
 
 /// Upper bound of the probes in one call, which takes a shard's worker less than a millisecond.
 const PROBES_MAX: usize = 256;
@@ -77,11 +77,12 @@ pub(crate) struct ProbeWorkReply {
 impl Operation for ProbeWork {
     const NAME: &'static str = "ProbeWork";
     const IS_READ_ONLY: bool = true;
+    type Layer = AdminLayer;
     type Request = ProbeWorkRequest;
     type Reply = ProbeWorkReply;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &AdminLayer,
         _: &Caller,
         request: ProbeWorkRequest,
     ) -> Result<ProbeWorkReply, Refusal> {
@@ -91,7 +92,7 @@ impl Operation for ProbeWork {
     }
 }
 
-impl Cluster {
+impl AdminLayer {
     pub(super) async fn measure_one(&self, one: &AdmittedTrigger) -> Result<MeasuredWork, Refusal> {
         let mut measured = self.measure_work(&one.caller, &[one]).await;
         measured.pop().expect("each trigger has a result")
@@ -181,7 +182,7 @@ impl Cluster {
                 shard: shard.get(),
                 probes: probes.to_vec(),
             };
-            let reply = self.operate::<ProbeWork>(caller, Place::LeaderOf(shard), request);
+            let reply = operate::<ProbeWork>(self, caller, Place::LeaderOf(shard), request);
             found.extend(Box::pin(reply).await?.found);
         }
         Ok(found)

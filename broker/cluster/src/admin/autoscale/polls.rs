@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::AdmittedTrigger;
 use super::measure::MeasuredWork;
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
 use crate::base::caller::Caller;
 use crate::base::tasks::{Kind, draining};
 
@@ -50,7 +50,7 @@ struct DemandWaiter {
 /// Counts a stream until it is dropped.
 #[derive(Debug)]
 pub(super) struct CountedStream {
-    cluster: Cluster,
+    cluster: AdminLayer,
     client: Option<SocketAddr>,
 }
 
@@ -80,7 +80,7 @@ impl DemandPolls {
     }
 }
 
-impl Cluster {
+impl AdminLayer {
     /// # Errors
     /// `OVERLOADED` if the node or the caller's connection has too many streams.
     pub(super) fn count_demand_stream(&self, caller: &Caller) -> Result<CountedStream, Refusal> {

@@ -9,8 +9,8 @@ use millrace_proto::v1;
 use millrace_types::{ErrorCode, Refusal};
 use prost::Message as _;
 
-use crate::admin::health::consumer_info;
 use crate::base::topology;
+use crate::base::wire::facts::consumer_info;
 use crate::base::wire::timestamp;
 use crate::catalogue::exchanges::ExchangeBindings;
 

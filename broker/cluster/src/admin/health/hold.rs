@@ -4,9 +4,8 @@
 use millrace_proto::v1::verdict::Kind;
 use millrace_types::Wall;
 
-use super::evidence;
 use super::verdict::{CAUSES, Situation};
-use super::words;
+use super::{evidence, words};
 
 /// The causes of one object that hold, or have held a moment ago, in the order of [`CAUSES`].
 #[derive(Clone, Debug, Default)]

@@ -17,7 +17,7 @@ use super::observation::Observation;
 use super::shard::ShardTrackers;
 use super::timing::Timing;
 use super::{Watched, WatchedShard, earlier, wall_now, words};
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
 
 /// Upper bound of the time until a new leader takes its first sample.
 const TICK_MAX: Duration = Duration::from_millis(500);
@@ -27,7 +27,7 @@ const CLOCK_STEP_MS_MAX: u64 = 10_000;
 const QUOTA_FULL_PERCENT: u64 = 99;
 
 struct NodeSampler {
-    cluster: Cluster,
+    cluster: AdminLayer,
     timing: Timing,
     shards: BTreeMap<ShardId, LedShard>,
     exchanges: ShardTrackers,
@@ -38,7 +38,7 @@ struct NodeSampler {
     tidied: Wall,
 }
 
-pub(super) async fn run(cluster: Cluster, timing: Timing) -> Result<(), Infallible> {
+pub(super) async fn run(cluster: AdminLayer, timing: Timing) -> Result<(), Infallible> {
     let stop = cluster.tasks().stop().clone();
     let tick = Duration::from_millis(timing.every).min(TICK_MAX);
     let mut ticks = interval(tick);
@@ -153,7 +153,7 @@ impl NodeSampler {
     }
 
     fn sample_exchanges(&mut self, round: &SampleRound<'_>, now: Wall) -> WatchedShard {
-        let routed = self.cluster.samples().routed.lock();
+        let routed = self.cluster.exchange_counts().lock();
         let mut routed = std::mem::take(&mut *routed.unwrap_or_else(PoisonError::into_inner));
         let trackers = &mut self.exchanges;
         let time = trackers.time(self.timing, now);

@@ -11,8 +11,8 @@ use millrace_types::{Address, NodeId, Refusal, ShardId};
 use prost::Message;
 
 use super::reporters::Reporters;
+use crate::admin::AdminLayer;
 use crate::admin::health::{ActivityDetail, WatchedName, add_activity, declared_inflows};
-use crate::api::cluster::Cluster;
 use crate::base::argument;
 use crate::base::caller::Caller;
 use crate::forward::operation::Operation;
@@ -76,11 +76,12 @@ impl ReplyBudget {
 impl Operation for FindActivities {
     const NAME: &'static str = "FindActivities";
     const IS_READ_ONLY: bool = true;
+    type Layer = AdminLayer;
     type Request = ActivityRequest;
     type Reply = ActivityReply;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &AdminLayer,
         _: &Caller,
         request: ActivityRequest,
     ) -> Result<ActivityReply, Refusal> {
@@ -165,7 +166,7 @@ impl Reporters<'_> {
     }
 }
 
-impl Cluster {
+impl AdminLayer {
     /// Like `shown_activity`, with the sources of a queue that is idle or has no leader.
     pub(crate) fn full_activity(
         &self,

@@ -20,10 +20,10 @@ use super::census::ObjectCounts;
 use super::report::{ReportRequest, ReportShards, ReportedObject, ShardReport, busiest};
 use super::reporters::Reporters;
 use super::sight::Sight;
+use crate::admin::AdminLayer;
 use crate::admin::describe::encoded;
+use crate::admin::groups::summaries::SummarizeGroups;
 use crate::admin::health::{ActivityDetail, activity_rank};
-use crate::api::cluster::Cluster;
-use crate::consume::groups::SummarizeGroups;
 
 /// Time for a handover of leadership to end, so that a rolling restart shows no `NO_LEADER`.
 const HANDOVER_WITHIN: Duration = Duration::from_millis(300);
@@ -43,7 +43,7 @@ struct Assembly<'a> {
     silent: BTreeSet<ShardId>,
 }
 
-impl Cluster {
+impl AdminLayer {
     pub(super) async fn assemble(
         &self,
         request: &ReportRequest,

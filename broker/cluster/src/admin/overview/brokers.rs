@@ -1,13 +1,11 @@
 //! The state of each broker, which it reports itself and without any leader.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use futures::future::join_all;
 use millrace_access::Resource;
-use millrace_engine::catalogue::NodeFacts;
 use millrace_proto::v1;
 use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
 use prost::Message;
@@ -15,10 +13,11 @@ use prost::Message;
 use super::reporters::Reporters;
 use super::syncs::SyncWindow;
 use super::{everything_in, hurried, undecided_rights};
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
 use crate::auth::connections::ConnectionSearch;
 use crate::base::caller::Caller;
 use crate::base::wire;
+use crate::catalogue::layout::broker_name;
 use crate::forward::operation::Operation;
 
 /// Upper bound for the namespaces with groups that a node reports.
@@ -50,10 +49,11 @@ impl ClusterVitals {
 impl Operation for ReportVitals {
     const NAME: &'static str = "ReportVitals";
     const IS_READ_ONLY: bool = true;
+    type Layer = AdminLayer;
     type Request = ();
     type Reply = NodeVitals;
 
-    async fn run(cluster: &Cluster, _: &Caller, (): ()) -> Result<NodeVitals, Refusal> {
+    async fn run(cluster: &AdminLayer, _: &Caller, (): ()) -> Result<NodeVitals, Refusal> {
         let (broker, watched) = (cluster.broker(), cluster.watched());
         let (disk, syncs) = (broker.disk(), broker.journal_facts().syncs);
         let connections = cluster.connections_by_protocol(&ConnectionSearch::default());
@@ -77,13 +77,14 @@ impl Operation for ReportVitals {
     }
 }
 
-impl Cluster {
+impl AdminLayer {
     /// The brokers and their shards. Works without a majority. The caller needs the right to browse
     /// all queues and topics, in every namespace that has any.
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`, `FORBIDDEN`, `AUTHORIZATION_UNAVAILABLE`;
     /// `INVALID_ARGUMENT` below feature level 4.
+    #[crate::boxed]
     pub async fn brokers(&self, caller: &Caller) -> Result<v1::BrokersResponse, Refusal> {
         let caller = &self.admit_known(caller).await?;
         self.admit_to_brokers(&hurried(caller)).await?;
@@ -96,7 +97,7 @@ impl Cluster {
             let leads = leaders.iter().filter(|(_, leader)| *leader == node);
             v1::BrokerState {
                 id: node.to_string(),
-                name: facts.map(name).unwrap_or_default(),
+                name: facts.map(broker_name).unwrap_or_default(),
                 zone: facts.map(|it| it.zone.clone()).unwrap_or_default(),
                 version: facts.map(|it| it.version.clone()).unwrap_or_default(),
                 leads: leads.map(|(shard, _)| shard.get()).collect(),
@@ -171,17 +172,5 @@ impl Cluster {
     fn sync_window(&self) -> MutexGuard<'_, SyncWindow> {
         let window = self.overviews().syncs.lock();
         window.unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// The first label of a node's host, which is the name of its pod; or else its address.
-pub(crate) fn name(facts: &NodeFacts) -> String {
-    let mut addresses = [&facts.peer_address, &facts.client_address].into_iter();
-    let named = addresses.find(|it| {
-        !it.is_empty() && !it.starts_with("localhost:") && it.parse::<SocketAddr>().is_err()
-    });
-    match named.and_then(|address| address.split(['.', ':']).next()) {
-        Some(host) => host.to_owned(),
-        None => facts.client_address.clone(),
     }
 }

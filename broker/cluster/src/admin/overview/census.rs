@@ -9,7 +9,7 @@ use millrace_node::Object;
 use millrace_types::{Refusal, ShardId};
 
 use super::sight::Sight;
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
 
 #[derive(Debug)]
 pub(super) struct Census {
@@ -88,7 +88,7 @@ impl Census {
     }
 }
 
-impl Cluster {
+impl AdminLayer {
     /// # Errors
     /// If the catalogue cannot be read.
     pub(super) fn census(&self) -> Result<Arc<Census>, Refusal> {

@@ -15,8 +15,8 @@ use prost::Message;
 use super::activities::shards_of;
 use super::reporters::Reporters;
 use super::sight::Sight;
+use crate::admin::AdminLayer;
 use crate::admin::health::{WatchedName, WatchedShard};
-use crate::api::cluster::Cluster;
 use crate::base::argument;
 use crate::base::caller::Caller;
 use crate::forward::operation::Operation;
@@ -138,11 +138,12 @@ impl ObjectFilter {
 impl Operation for SelectObjects {
     const NAME: &'static str = "SelectObjects";
     const IS_READ_ONLY: bool = true;
+    type Layer = AdminLayer;
     type Request = ObjectFilter;
     type Reply = SelectedObjects;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &AdminLayer,
         _: &Caller,
         filter: ObjectFilter,
     ) -> Result<SelectedObjects, Refusal> {
@@ -210,7 +211,7 @@ impl Reporters<'_> {
 
 /// The samples of those of the wanted shards that this node still leads.
 pub(super) fn samples<'a>(
-    cluster: &Cluster,
+    cluster: &AdminLayer,
     all: &'a BTreeMap<ShardId, WatchedShard>,
     wanted: &[u32],
 ) -> BTreeMap<ShardId, &'a WatchedShard> {

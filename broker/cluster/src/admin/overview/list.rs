@@ -16,9 +16,9 @@ use super::activities::{keep_inflows, shards_of};
 use super::filter::ObjectFilter;
 use super::reporters::Reporters;
 use super::sight::Sight;
+use crate::admin::AdminLayer;
 use crate::admin::describe::encoded;
 use crate::admin::health::ActivityDetail;
-use crate::api::cluster::Cluster;
 use crate::base::argument::{Bounded, invalid, length};
 use crate::base::caller::Caller;
 
@@ -32,7 +32,7 @@ const PAGE_SIZE: Bounded = Bounded {
 const FIGURES_WITHIN: Duration = Duration::from_millis(1_500);
 const FIGURES_PAUSE: Duration = Duration::from_millis(100);
 
-impl Cluster {
+impl AdminLayer {
     /// A page of the queues and topics that are declared or kept, as far as the caller may browse
     /// them; from feature level 4 on with their activity. The next page begins after one of these,
     /// so its token names nothing hidden. A page that is filtered by verdict or dead letters can be
@@ -41,6 +41,7 @@ impl Cluster {
     /// # Errors
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`; `INVALID_ARGUMENT`, also for verdicts below feature
     /// level 4; `SHARD_UNAVAILABLE` if the catalogue cannot be read.
+    #[crate::boxed]
     pub async fn list_objects(
         &self,
         caller: &Caller,

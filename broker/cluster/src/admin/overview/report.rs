@@ -13,8 +13,8 @@ use prost::Message;
 use super::activities::ReplyBudget;
 use super::filter::samples;
 use super::sight::{RESOURCES, Sight, VisibleNames};
+use crate::admin::AdminLayer;
 use crate::admin::health::{ActivityDetail, WatchedNamespace, WatchedObject, add_totals};
-use crate::api::cluster::Cluster;
 use crate::auth::connections::ConnectionSearch;
 use crate::base::caller::Caller;
 use crate::forward::operation::Operation;
@@ -107,11 +107,12 @@ struct Shortlists<'a> {
 impl Operation for ReportShards {
     const NAME: &'static str = "ReportShards";
     const IS_READ_ONLY: bool = true;
+    type Layer = AdminLayer;
     type Request = ReportRequest;
     type Reply = ShardReport;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &AdminLayer,
         _: &Caller,
         request: ReportRequest,
     ) -> Result<ShardReport, Refusal> {
@@ -128,7 +129,7 @@ impl Operation for ReportShards {
     }
 }
 
-fn report(cluster: &Cluster, request: &ReportRequest) -> ShardReport {
+fn report(cluster: &AdminLayer, request: &ReportRequest) -> ShardReport {
     let (watched, count) = (cluster.watched(), request.objects_max as usize);
     let samples = samples(cluster, &watched.shards, &request.shards);
     let mut report = ShardReport {

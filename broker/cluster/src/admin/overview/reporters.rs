@@ -8,9 +8,9 @@ use std::time::Duration;
 use millrace_types::{NodeId, ShardId};
 use tokio::time::timeout;
 
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
 use crate::base::caller::Caller;
-use crate::forward::operation::{Operation, Place};
+use crate::forward::operation::{Operation, Place, operate};
 
 const REPLY_WITHIN: Duration = Duration::from_millis(800);
 /// Time for a node that leads nothing and has not answered its pings either.
@@ -18,7 +18,7 @@ const ABSENT_REPLY_WITHIN: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(crate) struct Reporters<'a> {
-    pub(super) cluster: &'a Cluster,
+    pub(super) cluster: &'a AdminLayer,
     /// All nodes, this one first.
     pub(super) nodes: Vec<NodeId>,
     /// As this node knew them when the call began. Only that node reports a shard, so a former
@@ -30,7 +30,7 @@ pub(crate) struct Reporters<'a> {
 }
 
 impl<'a> Reporters<'a> {
-    pub(crate) fn new(cluster: &'a Cluster) -> Self {
+    pub(crate) fn new(cluster: &'a AdminLayer) -> Self {
         let broker = cluster.broker();
         let leaders = broker.map().leaders.into_iter();
         let leaders: BTreeMap<_, _> = leaders.map(|(shard, it)| (shard, it.node)).collect();
@@ -47,7 +47,7 @@ impl<'a> Reporters<'a> {
     }
 
     /// Runs an operation that checks no rights; `None` if the node is silent or refuses.
-    pub(super) async fn ask<O: Operation>(
+    pub(super) async fn ask<O: Operation<Layer = AdminLayer>>(
         &self,
         node: NodeId,
         request: O::Request,
@@ -60,7 +60,7 @@ impl<'a> Reporters<'a> {
             false => ABSENT_REPLY_WITHIN,
         };
         let caller = Caller::anyone().within(limit);
-        let asked = (self.cluster).operate::<O>(&caller, Place::Node(node), request);
+        let asked = operate::<O>(self.cluster, &caller, Place::Node(node), request);
         let reply = timeout(limit, asked).await.ok().and_then(Result::ok);
         if reply.is_none() {
             self.give_up(node);

@@ -11,7 +11,7 @@ use millrace_types::Address;
 use prost::Message;
 
 use super::hurried;
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
 use crate::base::caller::Caller;
 
 pub(super) const RESOURCES: [Resource; 3] = [Resource::Queues, Resource::Topics, Resource::Groups];
@@ -159,7 +159,7 @@ impl Sight {
     }
 }
 
-impl Cluster {
+impl AdminLayer {
     /// What an admitted caller may browse of some kinds in some namespaces, and the namespaces
     /// about which the operator has not decided in time.
     pub(super) async fn sight(

@@ -6,7 +6,7 @@ use millrace_proto::v1;
 use millrace_types::{Offset, Refusal};
 use prost::Message;
 
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
 use crate::base::argument;
 use crate::base::caller::Caller;
 use crate::forward::operation::Operation;
@@ -48,11 +48,12 @@ pub(super) struct Letter {
 impl Operation for ChooseLetters {
     const NAME: &'static str = "ChooseLetters";
     const IS_READ_ONLY: bool = true;
+    type Layer = AdminLayer;
     type Request = PageRequest;
     type Reply = Page;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &AdminLayer,
         caller: &Caller,
         request: PageRequest,
     ) -> Result<Page, Refusal> {

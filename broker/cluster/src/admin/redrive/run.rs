@@ -17,13 +17,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::choose::{ChooseLetters, Page, PageRequest};
 use super::table::Task;
-use crate::admin::manage::SENDING;
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
+use crate::auth::authorize::SENDING;
 use crate::base::argument;
 use crate::base::caller::Caller;
 use crate::base::failed::error;
 use crate::base::tasks::Kind;
-use crate::forward::operation::{Operation as _, Place};
+use crate::forward::operation::{Operation as _, Place, operate};
 
 /// A task with a rate divides the messages of each second into this many steps.
 const STEPS_IN_SECOND: u64 = 10;
@@ -36,7 +36,7 @@ const REPEAT_EVERY: Duration = Duration::from_millis(200);
 
 /// A running task.
 pub(super) struct Run {
-    cluster: Cluster,
+    cluster: AdminLayer,
     task: Arc<Task>,
     request: v1::StartRedriveRequest,
     source: Address,
@@ -46,7 +46,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub(super) fn start(cluster: &Cluster, task: Arc<Task>, source: Address, source_log: LogId) {
+    pub(super) fn start(cluster: &AdminLayer, task: Arc<Task>, source: Address, source_log: LogId) {
         let mut run = Self {
             cluster: cluster.clone(),
             request: task.report().request.unwrap_or_default(),
@@ -161,9 +161,7 @@ impl Run {
             return ChooseLetters::run(cluster, caller, request).await;
         }
         let place = Place::LeaderOf(cluster.queue_shard(caller, &self.source).await?);
-        cluster
-            .operate::<ChooseLetters>(caller, place, request)
-            .await
+        operate::<ChooseLetters>(cluster, caller, place, request).await
     }
 
     /// Returns the log of the target, and how many letters are on their way.
@@ -225,7 +223,7 @@ impl Run {
     }
 }
 
-impl Cluster {
+impl AdminLayer {
     /// The log of a queue that is no orphan. Letters for an orphan would wait without end.
     pub(super) async fn live_queue(
         &self,

@@ -10,10 +10,10 @@ use millrace_types::{Address, OPERATIONS_LEVEL, Offset, Refusal, Wall};
 
 use super::limits::{PAGE_BYTES_MAX, ScanBound};
 use super::tally::CauseTally;
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
 use crate::base::argument;
 use crate::base::caller::Caller;
-use crate::forward::operation::{Operation, Place};
+use crate::forward::operation::{Operation, Place, operate};
 
 /// What one call reads at most.
 const COUNT_BOUND: ScanBound = ScanBound {
@@ -22,11 +22,12 @@ const COUNT_BOUND: ScanBound = ScanBound {
     time_ms: 2_000,
 };
 
-impl Cluster {
+impl AdminLayer {
     /// Counts the dead letters in a queue by their cause, beginning with the oldest.
     ///
     /// # Errors
-    /// `NO_SUCH_QUEUE`, `WRONG_KIND`; otherwise as [`Cluster::search`].
+    /// `NO_SUCH_QUEUE`, `WRONG_KIND`; otherwise as [`Self::search`].
+    #[crate::boxed]
     pub async fn causes(
         &self,
         caller: &Caller,
@@ -35,10 +36,11 @@ impl Cluster {
         self.causes_from(caller, address, Offset::default()).await
     }
 
-    /// Like [`Cluster::causes`], for the messages from an offset on.
+    /// Like [`Self::causes`], for the messages from an offset on.
     ///
     /// # Errors
-    /// As [`Cluster::causes`].
+    /// As [`Self::causes`].
+    #[crate::boxed]
     pub async fn causes_from(
         &self,
         caller: &Caller,
@@ -52,7 +54,7 @@ impl Cluster {
             address: address.to_string(),
             from: from.get(),
         };
-        self.operate::<CountCauses>(caller, place, request).await
+        operate::<CountCauses>(self, caller, place, request).await
     }
 }
 
@@ -62,11 +64,12 @@ pub(crate) struct CountCauses;
 impl Operation for CountCauses {
     const NAME: &'static str = "CountCauses";
     const IS_READ_ONLY: bool = true;
+    type Layer = AdminLayer;
     type Request = v1::CausesRequest;
     type Reply = v1::CausesResponse;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &AdminLayer,
         caller: &Caller,
         request: v1::CausesRequest,
     ) -> Result<v1::CausesResponse, Refusal> {

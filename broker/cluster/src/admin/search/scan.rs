@@ -14,7 +14,7 @@ use super::bookmark::{Bookmark, SearchRank};
 use super::filter::SearchFilter;
 use super::findings::{Findings, ScanReply};
 use super::limits::{PAGE_BYTES_MAX, ScanBound, ScanTurn};
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
 use crate::base::caller::Caller;
 use crate::base::wire::timestamp;
 use crate::forward::operation::Operation;
@@ -58,11 +58,12 @@ struct ShardScan<'a> {
 impl Operation for ScanShard {
     const NAME: &'static str = "ScanShard";
     const IS_READ_ONLY: bool = true;
+    type Layer = AdminLayer;
     type Request = ScanRequest;
     type Reply = ScanReply;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &AdminLayer,
         caller: &Caller,
         request: ScanRequest,
     ) -> Result<ScanReply, Refusal> {

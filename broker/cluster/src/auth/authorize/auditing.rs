@@ -8,7 +8,7 @@ use millrace_access::{Look, Moment, Names, Principal, Protected, Verb, forbidden
 use tokio::sync::Semaphore;
 
 use super::{Authorization, OBSERVING, VERBS};
-use crate::api::cluster::Cluster;
+use crate::auth::AuthLayer;
 use crate::base::caller::Caller;
 use crate::base::tasks::Kind;
 
@@ -26,7 +26,7 @@ impl Default for PendingAudits {
     }
 }
 
-impl Cluster {
+impl AuthLayer {
     /// Counts and logs a decision, under the verb that has allowed the call, or else the first one.
     pub(super) fn record<O: Protected>(
         &self,
@@ -79,7 +79,7 @@ impl Cluster {
         });
     }
 
-    /// What [`Cluster::decide`] would decide with the decisions that are known now. `None` if one
+    /// What [`Self::decide`] would decide with the decisions that are known now. `None` if one
     /// of the operator is missing.
     fn foresee<O: Protected>(
         &self,

@@ -6,17 +6,18 @@ use millrace_access::{ConsumerGroup, Mode, Verb};
 use millrace_types::{Address, AddressError, Refusal};
 
 use super::Lapse;
-use crate::api::cluster::Cluster;
+use crate::auth::AuthLayer;
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
 
-impl Cluster {
+impl AuthLayer {
     /// Checks that a caller has one of several rights to a group, which need not exist. The caller
     /// that is returned passes every later check, so topics are checked with the original one.
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`, `AUTHORIZATION_UNAVAILABLE`, `QUOTA_EXCEEDED`;
     /// `FORBIDDEN` with the `resource` `groups`; `INVALID_ARGUMENT` for a malformed namespace.
+    #[crate::boxed]
     pub async fn admit_group<'a>(
         &self,
         caller: &'a Caller,
@@ -28,12 +29,14 @@ impl Cluster {
     }
 
     /// True if a list shows a group to a caller whose identity was checked.
+    #[crate::boxed]
     pub async fn may_see_group(&self, caller: &Caller, group: &ConsumerGroup) -> bool {
         self.may_browse(caller, group).await
     }
 
     /// True if a list of the groups in a namespace, or in all, may lack some because of the
     /// caller's rights. The answer does not depend on what exists.
+    #[crate::boxed]
     pub async fn filters_group_list(&self, caller: &Caller, namespace: Option<&str>) -> bool {
         if self.access().mode() != Mode::Enforce {
             return false;

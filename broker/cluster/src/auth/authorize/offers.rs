@@ -7,21 +7,24 @@ use millrace_types::Address;
 use tokio::time::Instant;
 
 use super::{may, patience};
-use crate::api::cluster::Cluster;
+use crate::auth::AuthLayer;
 use crate::base::caller::Caller;
 
-impl Cluster {
+impl AuthLayer {
     /// True if a caller with a proven identity has the right `publish` to a queue or topic.
+    #[crate::boxed]
     pub async fn would_let_publish(&self, caller: &Caller, address: &Address) -> bool {
         self.would_admit(caller, &[Verb::Publish], address).await
     }
 
     /// The same for the right `manage`.
+    #[crate::boxed]
     pub async fn would_let_manage(&self, caller: &Caller, address: &Address) -> bool {
         self.would_admit(caller, &[Verb::Manage], address).await
     }
 
     /// The same for the rights by which the cursors of a group are reset.
+    #[crate::boxed]
     pub async fn would_let_reset(&self, caller: &Caller, group: &GroupName) -> bool {
         let group = ConsumerGroup {
             namespace: group.namespace().to_owned(),

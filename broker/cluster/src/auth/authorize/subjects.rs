@@ -11,9 +11,9 @@ use millrace_access::{Access, Mode, Moment, Principal, Verb};
 use millrace_node::CatalogueView;
 use millrace_types::{Address, ErrorCode, Refusal, SubjectFilter};
 
-use crate::api::cluster::Cluster;
+use crate::auth::AuthLayer;
 use crate::base::caller::Caller;
-use crate::publish::replies::ReplySubject;
+use crate::base::reply_subject::ReplySubject;
 use grants::Granted;
 
 pub use rights::SubjectRights;
@@ -102,7 +102,7 @@ impl SubjectScope {
     }
 }
 
-impl Cluster {
+impl AuthLayer {
     /// The subjects that the rules in `view` leave to a caller. Does not check its verbs.
     ///
     /// # Errors
@@ -123,7 +123,7 @@ impl Cluster {
         let principal = match caller.principal() {
             Some(principal) if access.is_manager(principal) => return Ok(SubjectScope(None)),
             Some(principal) => principal.clone(),
-            None if access.mode() == Mode::Enforce => Box::pin(self.identity(&caller)).await?,
+            None if access.mode() == Mode::Enforce => self.identity(&caller).await?,
             None => return Ok(SubjectScope(None)),
         };
         Ok(SubjectScope(Some(Box::new(Narrowed {
@@ -161,7 +161,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `FORBIDDEN`; a retryable refusal if the catalogue has no leader.
-    pub async fn admit_all_subjects(
+    pub(crate) async fn admit_all_subjects(
         &self,
         caller: &Caller,
         exchange: &Address,

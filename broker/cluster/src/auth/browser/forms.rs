@@ -6,7 +6,7 @@ use millrace_types::{ErrorCode, Refusal};
 use prost::Message;
 
 use super::{node_in, random_text};
-use crate::api::cluster::Cluster;
+use crate::auth::AuthLayer;
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
 use crate::forward::operation::Operation;
@@ -25,7 +25,7 @@ pub(crate) struct TicketUse {
     user: String,
 }
 
-impl Cluster {
+impl AuthLayer {
     /// Makes a ticket, and stores nothing.
     ///
     /// # Errors
@@ -42,6 +42,7 @@ impl Cluster {
     /// # Errors
     /// `IN_USE` if the ticket is spent, or too old to know; `INVALID_ARGUMENT` if it is malformed;
     /// `SHARD_UNAVAILABLE` if its node does not answer.
+    #[crate::boxed]
     pub async fn spend_form_ticket(&self, caller: &Caller, ticket: &str) -> Result<(), Refusal> {
         let Some(node) = node_in(ticket).filter(|_| ticket.len() <= TICKET_BYTES_MAX) else {
             return Err(invalid("ticket", "is not that of a form"));
@@ -61,10 +62,11 @@ pub(crate) struct SpendFormTicket;
 impl Operation for SpendFormTicket {
     const NAME: &'static str = "SpendFormTicket";
     const IS_READ_ONLY: bool = false;
+    type Layer = AuthLayer;
     type Request = TicketUse;
     type Reply = ();
 
-    async fn run(cluster: &Cluster, _: &Caller, request: TicketUse) -> Result<(), Refusal> {
+    async fn run(cluster: &AuthLayer, _: &Caller, request: TicketUse) -> Result<(), Refusal> {
         let (browsers, now) = (cluster.browsers(), Moment::now().wall);
         let parts: Vec<&str> = request.ticket.split('.').collect();
         let until = match parts[..] {

@@ -12,7 +12,7 @@ use millrace_types::{ErrorCode, Refusal};
 use prost::Message as _;
 
 use super::{BrowserSession, node_in, random};
-use crate::api::cluster::Cluster;
+use crate::auth::AuthLayer;
 use crate::base::caller::Caller;
 use crate::forward::operation::Operation;
 
@@ -21,7 +21,7 @@ pub(super) type CookieKey = [u8; 32];
 /// Browsers send no larger cookie.
 const COOKIE_BYTES_MAX: usize = 4_096;
 
-impl Cluster {
+impl AuthLayer {
     pub(super) fn seal_cookie(&self, session: &BrowserSession) -> Result<String, Refusal> {
         let key = self.shared_key().map_or_else(|| self.own_key(), Ok)?;
         let node = self.broker().node_id().to_string();
@@ -63,10 +63,11 @@ pub(crate) struct FetchCookieKey;
 impl Operation for FetchCookieKey {
     const NAME: &'static str = "FetchCookieKey";
     const IS_READ_ONLY: bool = true;
+    type Layer = AuthLayer;
     type Request = ();
     type Reply = Vec<u8>;
 
-    async fn run(cluster: &Cluster, _: &Caller, (): ()) -> Result<Vec<u8>, Refusal> {
+    async fn run(cluster: &AuthLayer, _: &Caller, (): ()) -> Result<Vec<u8>, Refusal> {
         Ok(cluster.own_key()?.to_vec())
     }
 }

@@ -11,10 +11,10 @@ use millrace_types::{Address, ErrorCode, NOTE_BYTES_MAX, NodeId, Refusal};
 use prost::Message;
 
 use super::ConnectionRow;
-use crate::api::cluster::Cluster;
+use crate::auth::AuthLayer;
 use crate::base::argument::{Bounded, invalid, length};
 use crate::base::caller::Caller;
-use crate::forward::operation::{Operation, Place};
+use crate::forward::operation::{Operation, Place, operate};
 
 const PAGE: Bounded = Bounded {
     field: "page_size",
@@ -24,7 +24,7 @@ const PAGE: Bounded = Bounded {
 /// Time that a node has to report its connections. A node that is silent for longer is left out.
 const REPORT_WITHIN: Duration = Duration::from_secs(2);
 
-impl Cluster {
+impl AuthLayer {
     /// One page of the connections to all nodes, by node and then the oldest first. Below feature
     /// level 4, only those to this node.
     ///
@@ -34,6 +34,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`, `INVALID_ARGUMENT`.
+    #[crate::boxed]
     pub async fn connections(
         &self,
         caller: &Caller,
@@ -59,7 +60,7 @@ impl Cluster {
                 // One more shows whether another page follows.
                 rows_max: page_size as u64 + 1,
             };
-            self.operate::<FindConnections>(hurried, Place::Node(node), search)
+            operate::<FindConnections>(self, hurried, Place::Node(node), search)
         };
         let replies = join_all(nodes.iter().copied().map(ask)).await;
         for (node, reply) in nodes.into_iter().zip(replies) {
@@ -84,6 +85,7 @@ impl Cluster {
     /// # Errors
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`, `INVALID_ARGUMENT`; `SHARD_UNAVAILABLE` if the
     /// connection's node does not answer.
+    #[crate::boxed]
     pub async fn close_connection(
         &self,
         caller: &Caller,
@@ -113,7 +115,7 @@ impl Cluster {
         }
         let (id, reason) = (found.id, reason.replace(char::is_control, " "));
         let request = v1::CloseConnectionRequest { id, reason };
-        let reply = self.operate::<EndConnection>(caller, place, request);
+        let reply = operate::<EndConnection>(self, caller, place, request);
         Ok(reply.await?.closed)
     }
 
@@ -168,7 +170,7 @@ impl Cluster {
             ..ConnectionSearch::default()
         };
         let place = Place::Node(node);
-        let found = match self.operate::<FindConnections>(caller, place, search).await {
+        let found = match operate::<FindConnections>(self, caller, place, search).await {
             Ok(mut reply) => reply.connections.pop(),
             Err(refusal) if refusal.code == ErrorCode::NoSuchNode => None,
             Err(refusal) => return Err(refusal),
@@ -260,11 +262,12 @@ pub(crate) struct FindConnections;
 impl Operation for FindConnections {
     const NAME: &'static str = "FindConnections";
     const IS_READ_ONLY: bool = true;
+    type Layer = AuthLayer;
     type Request = ConnectionSearch;
     type Reply = v1::ListConnectionsResponse;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &AuthLayer,
         _: &Caller,
         search: ConnectionSearch,
     ) -> Result<Self::Reply, Refusal> {
@@ -288,11 +291,12 @@ pub(crate) struct EndConnection;
 impl Operation for EndConnection {
     const NAME: &'static str = "EndConnection";
     const IS_READ_ONLY: bool = false;
+    type Layer = AuthLayer;
     type Request = v1::CloseConnectionRequest;
     type Reply = v1::CloseConnectionResponse;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &AuthLayer,
         _: &Caller,
         request: Self::Request,
     ) -> Result<Self::Reply, Refusal> {

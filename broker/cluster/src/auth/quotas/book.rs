@@ -11,7 +11,7 @@ use millrace_types::{ErrorCode, Refusal, ShardId};
 use super::gauge::{Gauge, Knowledge};
 use super::limits::{NamespaceQuotas, QuotaLimits};
 use super::rate::PublishRate;
-use crate::publish::Amount;
+use crate::base::amount::Amount;
 
 /// How long the copies of a new binding count before a measurement has to show them.
 const EXPECTED_FOR: Duration = Duration::from_secs(10);

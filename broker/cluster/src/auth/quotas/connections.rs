@@ -7,10 +7,10 @@ use millrace_types::Refusal;
 
 use super::book::QuotaBook;
 use super::patience;
-use crate::api::cluster::Cluster;
+use crate::auth::AuthLayer;
 use crate::base::caller::Caller;
 
-impl Cluster {
+impl AuthLayer {
     /// Counts a new connection, for no namespace yet.
     pub(crate) fn count_connection(&self, client: SocketAddr) {
         self.quotas().book().open(client);

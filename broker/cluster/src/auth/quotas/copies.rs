@@ -13,10 +13,10 @@ use millrace_proto::v1;
 use millrace_types::{Address, Refusal};
 use prost::Message as _;
 
-use crate::api::cluster::Cluster;
-use crate::publish::{Amount, OutgoingBatch};
+use crate::auth::AuthLayer;
+use crate::base::amount::{Amount, OutgoingBatch};
 
-impl Cluster {
+impl AuthLayer {
     /// The catalogue, if the copies of a message for this address count against a limit.
     fn counting_copies(&self, address: &Address) -> Option<Arc<CatalogueView>> {
         let quotas = self.quotas();

@@ -13,10 +13,10 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::patience;
-use crate::Kind;
-use crate::api::cluster::Cluster;
+use crate::auth::AuthLayer;
+use crate::base::amount::Amount;
 use crate::base::caller::Caller;
-use crate::publish::Amount;
+use crate::base::tasks::Kind;
 
 /// The pause that a client is asked to make when its batch has waited in vain.
 const RETRY_AFTER_MS: u64 = 1_000;
@@ -39,7 +39,7 @@ impl Debts {
     }
 }
 
-impl Cluster {
+impl AuthLayer {
     /// Like `charge_amount`, but only the first part of a large batch is paid before this returns.
     ///
     /// # Errors

@@ -10,7 +10,7 @@ use millrace_types::PEER_CALLS_LEVEL;
 use tokio::time::sleep;
 use tracing::warn;
 
-use crate::api::cluster::Cluster;
+use crate::auth::AuthLayer;
 use crate::base::tasks::{Kind, Stop};
 
 /// Interval of the measurements.
@@ -47,7 +47,7 @@ impl RoundTimes {
 }
 
 /// Starts the task.
-pub(super) fn begin(cluster: &Cluster) {
+pub(super) fn begin(cluster: &AuthLayer) {
     let quotas = cluster.quotas().clone();
     cluster.broker().count_clients(move || quotas.clients());
     let stop = cluster.tasks().stop().clone();
@@ -55,7 +55,7 @@ pub(super) fn begin(cluster: &Cluster) {
     cluster.tasks().spawn(Kind::Vital, "quotas", measuring);
 }
 
-async fn run(cluster: Cluster, stop: Stop) -> Result<(), Infallible> {
+async fn run(cluster: AuthLayer, stop: Stop) -> Result<(), Infallible> {
     loop {
         let start = Instant::now();
         let here = tokio::select! {
@@ -81,7 +81,7 @@ async fn run(cluster: Cluster, stop: Stop) -> Result<(), Infallible> {
 }
 
 /// Returns the time that this node needed for its own shards.
-async fn measure(cluster: &Cluster) -> Duration {
+async fn measure(cluster: &AuthLayer) -> Duration {
     let (quotas, broker) = (cluster.quotas(), cluster.broker());
     // Nodes of an earlier level do not say that they have forwarded a call, so it would count
     // twice.
@@ -103,7 +103,7 @@ async fn measure(cluster: &Cluster) -> Duration {
 
 /// Logs the namespaces that have a quota but no queue or topic, once for each change of the quotas:
 /// their names may be misspelt.
-fn tell_unknown(cluster: &Cluster) {
+fn tell_unknown(cluster: &AuthLayer) {
     let view = cluster.broker().catalogue().borrow().clone();
     let is_known = view.revision() > 0;
     if !is_known || !cluster.quotas().book().take_changed() {

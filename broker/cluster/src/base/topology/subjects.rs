@@ -4,10 +4,14 @@ use millrace_engine::exchange::SubjectRule;
 use millrace_proto::v1;
 use millrace_types::{Refusal, SUBJECT_BYTES_MAX, SubjectFilter};
 
-use crate::auth::authorize::subjects::grants::{NAME, USER};
 use crate::base::argument::{invalid, length, over};
 
 const FIELD: &str = "topic.exchange.subjects";
+/// The word that stands for the name of the user.
+pub(crate) const USER: &str = "{user}";
+/// The word that stands for the `CN` of a certificate, and otherwise for the name of the user.
+pub(crate) const NAME: &str = "{name}";
+
 /// Upper bound of the rules of an exchange, and of the users and the groups of a rule. One rule
 /// with `{user}` serves a whole fleet.
 const RULES_MAX: usize = 64;

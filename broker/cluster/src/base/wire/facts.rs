@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use millrace_engine::catalogue::DeclaredBinding;
 use millrace_node::{
-    BindingFacts, DeclaredBy, Description, Exit, ExitCounts, QueueCondition, QueueFacts,
-    QueueStats, Summary, SummaryKind, Warning,
+    BindingFacts, ConsumerClient, ConsumerFacts, DeclaredBy, Description, Exit, ExitCounts,
+    QueueCondition, QueueFacts, QueueStats, Summary, SummaryKind, Warning,
 };
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
 use prost::Message as _;
 
-use super::wall;
+use super::{timestamp, wall};
 use crate::base::rules::paused;
 use crate::base::topology;
 
@@ -50,7 +50,7 @@ pub(crate) fn description(
         consumers: described
             .consumers
             .into_iter()
-            .map(crate::admin::health::consumer_facts)
+            .map(consumer_facts)
             .collect(),
         bindings: bindings.collect::<Result<_, _>>()?,
         partitions: Vec::new(),
@@ -123,4 +123,41 @@ fn binding(binding: v1::BindingInfo) -> Result<BindingFacts, Refusal> {
 fn unexpected(what: &str) -> Refusal {
     let text = format!("another node describes a queue with {what}");
     Refusal::new(ErrorCode::Internal, text)
+}
+
+/// Converts a session for the protocol.
+#[must_use]
+pub fn consumer_info(facts: ConsumerFacts) -> v1::ConsumerInfo {
+    let since = facts.client.as_ref().map(|client| timestamp(client.since));
+    let client = facts.client.unwrap_or_default();
+    v1::ConsumerInfo {
+        name: facts.name,
+        in_flight: facts.in_flight,
+        connected: facts.connected,
+        waiting: facts.waiting,
+        protocol: client.protocol,
+        principal: client.principal,
+        client_address: client.address,
+        since,
+        last_settled_at: client.last_settled.map(timestamp),
+    }
+}
+
+/// Converts a session that another node has described.
+#[must_use]
+pub fn consumer_facts(info: v1::ConsumerInfo) -> ConsumerFacts {
+    let client = ConsumerClient {
+        protocol: info.protocol,
+        principal: info.principal,
+        address: info.client_address,
+        since: wall(info.since),
+        last_settled: info.last_settled_at.map(|at| wall(Some(at))),
+    };
+    ConsumerFacts {
+        name: info.name,
+        in_flight: info.in_flight,
+        connected: info.connected,
+        waiting: info.waiting,
+        client: info.since.and(Some(client)),
+    }
 }

@@ -6,12 +6,12 @@ use millrace_proto::v1::topology_object::Spec;
 use millrace_types::{Address, ErrorCode, RULES_LEVEL, Refusal};
 use prost::Message as _;
 
-use super::defaults;
-use crate::api::cluster::Cluster;
-use crate::auth::owner::in_use;
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
+use crate::base::topology::defaults;
+use crate::catalogue::CatalogueLayer;
 use crate::catalogue::lookup::QueueDeclaration;
+use crate::catalogue::owner::in_use;
 
 /// How often a declaration is made if its predecessor of the same name is being deleted.
 const ATTEMPTS_MAX: usize = 3;
@@ -25,7 +25,7 @@ pub struct DeclareQueue {
     pub asked: v1::QueueSpec,
     /// The protocol's values for other fields of a new queue. They are never compared.
     pub defaults: v1::QueueSpec,
-    /// The queue belongs to the caller's connection; see [`Cluster::queue_owner`].
+    /// The queue belongs to the caller's connection; see `Cluster::queue_owner`.
     pub exclusive: bool,
 }
 
@@ -73,12 +73,13 @@ fn owner(object: &v1::TopologyObject) -> Option<v1::QueueOwner> {
     }
 }
 
-impl Cluster {
+impl CatalogueLayer {
     /// Creates a queue, or compares the one that exists with what the client asks for. Returns the
     /// queue as it is declared afterwards.
     ///
     /// # Errors
-    /// As [`Cluster::declare`]; `IN_USE` if the queue exists with another owner than it would get.
+    /// As [`Self::declare`]; `IN_USE` if the queue exists with another owner than it would get.
+    #[crate::boxed]
     pub async fn declare_queue(
         &self,
         caller: &Caller,

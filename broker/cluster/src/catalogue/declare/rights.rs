@@ -9,12 +9,11 @@ use millrace_engine::catalogue::{Origin, QueueBinding, Reference};
 use millrace_node::{Wanted, Warning};
 use millrace_types::{Address, Refusal};
 
-use crate::admin::manage::{SENDING, TAKING};
-use crate::api::cluster::Cluster;
-use crate::auth::authorize::VERBS;
+use crate::auth::authorize::{SENDING, TAKING, VERBS};
 use crate::base::caller::Caller;
+use crate::catalogue::CatalogueLayer;
 
-impl Cluster {
+impl CatalogueLayer {
     /// Compares the objects that exist, and creates the others. Returns warnings about rights.
     pub(super) async fn create_missing(
         &self,

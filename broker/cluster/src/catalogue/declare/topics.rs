@@ -8,13 +8,16 @@ use millrace_proto::v1::topology_object::Spec;
 use millrace_types::{Address, ErrorCode, Refusal};
 use prost::Message as _;
 
-use super::defaults::unreadable;
-use crate::api::cluster::Cluster;
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
 use crate::base::topology;
+use crate::base::topology::defaults::unreadable;
+use crate::catalogue::CatalogueLayer;
 
-impl Cluster {
+/// Changes the settings of a topic, or refuses to.
+type TopicChange<'a> = dyn Fn(&mut v1::TopicSpec) -> Result<(), Refusal> + Send + Sync + 'a;
+
+impl CatalogueLayer {
     /// Changes the settings of a topic that a client has declared. `change` may be called several
     /// times, because others can change the topic meanwhile. Bound queues and subscriptions get new
     /// partitions, too.
@@ -22,15 +25,16 @@ impl Cluster {
     /// # Errors
     /// The refusal of `change`; `NOT_ALLOWED` also if the topic belongs to a resource or file;
     /// `NO_SUCH_TOPIC`, `INVALID_ARGUMENT`; a retryable refusal as for `declare`.
+    #[crate::boxed]
     pub async fn change_topic(
         &self,
         caller: &Caller,
         address: &Address,
-        change: impl Fn(&mut v1::TopicSpec) -> Result<(), Refusal> + Send + Sync,
+        change: &TopicChange<'_>,
     ) -> Result<(), Refusal> {
         let caller = &caller.doing("change");
         self.admit_change(caller, address).await?;
-        let changed = |existing: &Bytes| changed(existing, &change);
+        let changed = |existing: &Bytes| changed(existing, change);
         let quota = Some(self.quota(address.namespace())?);
         let redeclare = || self.broker().redeclare_within(address, &changed, quota);
         self.awaiting_catalogue(caller, redeclare).await?;
@@ -42,21 +46,23 @@ impl Cluster {
     ///
     /// # Errors
     /// As `change_topic`, except for limits of the whole cluster.
+    #[crate::boxed]
     pub async fn check_topic_change(
         &self,
         caller: &Caller,
         address: &Address,
-        change: impl Fn(&mut v1::TopicSpec) -> Result<(), Refusal> + Send + Sync,
+        change: &TopicChange<'_>,
     ) -> Result<(), Refusal> {
         self.admit_change(&caller.doing("change"), address).await?;
         let view = self.broker().catalogue().borrow().clone();
-        changed(view.require(address)?.wire, &change).map(drop)
+        changed(view.require(address)?.wire, change).map(drop)
     }
 
     /// Checks that a client could create a topic with `declare`, and creates nothing.
     ///
     /// # Errors
     /// As `declare`, except for limits on the number of objects.
+    #[crate::boxed]
     pub async fn check_creation(
         &self,
         caller: &Caller,

@@ -11,14 +11,12 @@ use millrace_proto::v1::header::Value;
 use millrace_types::{Address, ErrorCode, Refusal};
 use prost::Message as _;
 
-use crate::admin::manage::SENDING;
-use crate::api::cluster::Cluster;
-use crate::auth::authorize::VERBS;
 use crate::auth::authorize::subjects::ALL_SUBJECTS;
+use crate::auth::authorize::{READING, SENDING, VERBS};
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
 use crate::base::topology::exchanges::{encoded_exchange_binding, exchange_binding, expected};
-use crate::consume::read::READING;
+use crate::catalogue::CatalogueLayer;
 
 /// The argument that says which headers have to match.
 const MATCH_ARGUMENT: &str = "x-match";
@@ -52,13 +50,14 @@ pub struct ExchangeBindings {
 
 type Bindings = Vec<Arc<ExchangeBinding>>;
 
-impl Cluster {
+impl CatalogueLayer {
     /// Makes a binding, unless it exists. Returns when no node routes without it. A binding to a
     /// stored topic starts with its next message.
     ///
     /// # Errors
     /// `NO_SUCH_TOPIC`, `NO_SUCH_QUEUE`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, `NOT_ALLOWED`; a
     /// retryable refusal as for `declare`.
+    #[crate::boxed]
     pub async fn bind_exchange(&self, caller: &Caller, bind: ExchangeBind) -> Result<(), Refusal> {
         match self.exchange(caller, &bind.source).await?.exchange {
             Some(exchange) => {
@@ -76,6 +75,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `NOT_ALLOWED` if a resource or file declares the binding; otherwise as `bind_exchange`.
+    #[crate::boxed]
     pub async fn unbind_exchange(
         &self,
         caller: &Caller,
@@ -108,6 +108,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If there are any, and the caller may not describe the object.
+    #[crate::boxed]
     pub async fn exchange_bindings(
         &self,
         caller: &Caller,

@@ -15,11 +15,11 @@ use millrace_proto::v1;
 use millrace_proto::v1::list_client_sessions_request::State;
 use millrace_types::{Address, ErrorCode, Refusal, ShardId, SubjectSubscription};
 
-use crate::admin::overview::broker_name;
-use crate::api::cluster::Cluster;
 use crate::base::argument::{self, Bounded};
 use crate::base::caller::Caller;
 use crate::base::wire::{duration, timestamp};
+use crate::catalogue::layout::broker_name;
+use crate::consume::ConsumeLayer;
 
 const PAGE_SIZE: Bounded = Bounded {
     field: "page_size",
@@ -29,11 +29,12 @@ const PAGE_SIZE: Bounded = Bounded {
 /// Upper bound of a user's name in a search.
 const USER_BYTES_MAX: usize = 1_024;
 
-impl Cluster {
+impl ConsumeLayer {
     /// A page of the sessions at the exchanges that the caller may `browse`.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT`; if the request names an exchange, the refusals of a missing right.
+    #[crate::boxed]
     pub async fn list_client_sessions(
         &self,
         caller: &Caller,
@@ -78,6 +79,7 @@ impl Cluster {
     /// # Errors
     /// `NO_SUCH_SESSION`, `INVALID_ARGUMENT`, `FORBIDDEN`; a retryable refusal if the session's
     /// shard has no leader.
+    #[crate::boxed]
     pub async fn describe_client_session(
         &self,
         caller: &Caller,
@@ -105,6 +107,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As `describe_client_session`.
+    #[crate::boxed]
     pub async fn delete_client_session(
         &self,
         caller: &Caller,

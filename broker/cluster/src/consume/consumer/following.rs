@@ -18,8 +18,8 @@ use super::attached::Attached;
 use super::contact::Contact;
 use super::ledger::Ledger;
 use super::{Opened, expired};
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
+use crate::consume::ConsumeLayer;
 use crate::consume::receive::SETTLE_TAGS_MAX;
 
 /// Pause between two attempts to reach a leader. Each attempt also waits for an election.
@@ -33,7 +33,7 @@ type Attaching = Pin<Box<dyn Future<Output = Result<Attached, Refusal>> + Send>>
 
 /// A session with everything that is necessary to attach it again.
 pub(super) struct Following {
-    cluster: Cluster,
+    cluster: ConsumeLayer,
     pub(super) caller: Caller,
     /// The request that opened the session.
     open: OpenConsumer,
@@ -71,7 +71,7 @@ fn is_doubtful(refusal: &Refusal) -> bool {
 
 impl Following {
     pub(super) fn new(
-        cluster: &Cluster,
+        cluster: &ConsumeLayer,
         caller: &Caller,
         open: OpenConsumer,
         attached: Attached,
@@ -316,7 +316,7 @@ impl Following {
 
 /// Repeats the settlement until each tag has a result or `until` has passed.
 async fn settle(
-    cluster: &Cluster,
+    cluster: &ConsumeLayer,
     caller: &Caller,
     queue: &Address,
     mut tags: Vec<SettleTag>,

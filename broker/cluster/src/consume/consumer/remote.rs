@@ -19,9 +19,8 @@ use tonic::Status;
 use super::Opened;
 use super::frames::Frames;
 use crate::base::caller::Caller;
-use crate::base::failed;
 use crate::base::tasks::{Kind, Tasks, draining};
-use crate::base::wire;
+use crate::base::{failed, wire};
 use crate::forward::remote::{Remote, not_applied};
 use crate::forward::shared_stream::{CONSUME_METHOD, Inbound};
 

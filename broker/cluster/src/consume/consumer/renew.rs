@@ -11,6 +11,7 @@ impl Consumer {
     ///
     /// # Errors
     /// If the caller may not consume the queue. The old credential counts then.
+    #[crate::boxed]
     pub async fn renew(&mut self, caller: &Caller) -> Result<(), Refusal> {
         let (cluster, queue) = (&self.cluster, &self.queue);
         let caller = cluster.admit(caller, Verb::Consume, queue).await?;

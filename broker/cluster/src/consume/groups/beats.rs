@@ -11,22 +11,23 @@ use millrace_node::{
 use millrace_types::{Address, ErrorCode, Refusal};
 use regex::{Regex, RegexBuilder};
 
-use crate::api::cluster::Cluster;
+use crate::auth::authorize::READING;
 use crate::base::argument;
 use crate::base::caller::Caller;
-use crate::consume::read::READING;
+use crate::consume::ConsumeLayer;
 
 /// Upper bound of a regular expression's text.
 const PATTERN_BYTES_MAX: usize = 4_096;
 /// Upper bound of its compiled form, which each heartbeat builds.
 const COMPILED_BYTES_MAX: usize = 1 << 20;
 
-impl Cluster {
+impl ConsumeLayer {
     /// Makes the call of a member, and fills in `beat.found`. A pattern has to match the whole name
     /// of a topic in the group's namespace, which the member may browse.
     ///
     /// # Errors
     /// As `member_call`; `FORBIDDEN` if the call names a topic that the member may not read.
+    #[crate::boxed]
     pub async fn beat(
         &self,
         caller: &Caller,

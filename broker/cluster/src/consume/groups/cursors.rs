@@ -10,10 +10,9 @@ use millrace_types::{Address, ErrorCode, Refusal, ShardId};
 use prost::Message;
 
 use super::{LOOKING, REMOVING, WireName};
-use crate::api::cluster::Cluster;
-use crate::base::argument;
 use crate::base::caller::Caller;
-use crate::base::wire;
+use crate::base::{argument, wire};
+use crate::consume::ConsumeLayer;
 use crate::forward::operation::Operation;
 
 /// For each topic, its cursors by partition, or the reason why the caller may not have them.
@@ -42,16 +41,16 @@ pub(crate) struct CursorsReply {
 }
 
 /// A cursor in the present life of its topic.
-pub(super) struct LiveCursor<'a> {
-    pub(super) topic: &'a Address,
-    pub(super) partition: u32,
-    pub(super) shard: ShardId,
-    pub(super) cursor: &'a GroupCursor,
+pub(crate) struct LiveCursor<'a> {
+    pub(crate) topic: &'a Address,
+    pub(crate) partition: u32,
+    pub(crate) shard: ShardId,
+    pub(crate) cursor: &'a GroupCursor,
 }
 
 impl LiveCursor<'_> {
     /// The cursor without end and lag.
-    pub(super) fn wire(&self) -> v1::GroupCursor {
+    pub(crate) fn wire(&self) -> v1::GroupCursor {
         v1::GroupCursor {
             topic: self.topic.to_string(),
             partition: self.partition,
@@ -64,7 +63,7 @@ impl LiveCursor<'_> {
 }
 
 /// The cursors of a group whose logs a catalogue has.
-pub(super) fn live_cursors<'a>(group: &'a Group, view: &CatalogueView) -> Vec<LiveCursor<'a>> {
+pub(crate) fn live_cursors<'a>(group: &'a Group, view: &CatalogueView) -> Vec<LiveCursor<'a>> {
     let mut live = Vec::new();
     for (topic, cursors) in group.cursors() {
         let partitions = view.lookup(topic).map_or(&[][..], |it| it.partitions());
@@ -84,11 +83,12 @@ pub(super) fn live_cursors<'a>(group: &'a Group, view: &CatalogueView) -> Vec<Li
 impl Operation for FetchCursors {
     const NAME: &'static str = "FetchCursors";
     const IS_READ_ONLY: bool = true;
+    type Layer = ConsumeLayer;
     type Request = CursorsRequest;
     type Reply = CursorsReply;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &ConsumeLayer,
         _: &Caller,
         request: CursorsRequest,
     ) -> Result<CursorsReply, Refusal> {
@@ -112,11 +112,12 @@ impl Operation for FetchCursors {
 impl Operation for ForgetCursors {
     const NAME: &'static str = "ForgetCursors";
     const IS_READ_ONLY: bool = false;
+    type Layer = ConsumeLayer;
     type Request = CursorsRequest;
     type Reply = CursorsReply;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &ConsumeLayer,
         _: &Caller,
         request: CursorsRequest,
     ) -> Result<CursorsReply, Refusal> {
@@ -133,13 +134,14 @@ impl Operation for ForgetCursors {
     }
 }
 
-impl Cluster {
+impl ConsumeLayer {
     /// Sets cursors, and returns one result for each. Those that succeed are stored together. `by`
     /// is `None` for a client that is no member; the group must not have any then.
     ///
     /// # Errors
     /// If no cursor is set, or that is unknown: a refusal with a `GroupFault`, `FORBIDDEN`,
     /// `NOT_LEADER`, `SHARD_UNAVAILABLE`.
+    #[crate::boxed]
     pub async fn commit_cursors(
         &self,
         caller: &Caller,
@@ -168,6 +170,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the cursors cannot be read now. A group that does not exist has none.
+    #[crate::boxed]
     pub async fn fetch_cursors(
         &self,
         caller: &Caller,
@@ -192,6 +195,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `NO_SUCH_GROUP`; `IN_USE` if it is unknown what the members read; `FORBIDDEN`.
+    #[crate::boxed]
     pub async fn forget_cursors(
         &self,
         caller: &Caller,

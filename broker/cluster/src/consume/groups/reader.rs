@@ -22,10 +22,9 @@ use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::api::cluster::Cluster;
-use crate::auth::authorize::Lapse;
+use crate::auth::authorize::{Lapse, READING};
 use crate::base::caller::Caller;
-use crate::consume::read::READING;
+use crate::consume::ConsumeLayer;
 use crate::consume::subscription::PartitionRecords;
 use holdings::{Holdings, PartitionOffsets};
 use member::ReadingMember;
@@ -100,11 +99,12 @@ enum Called {
     Fetched(PartitionOffsets),
 }
 
-impl Cluster {
+impl ConsumeLayer {
     /// Joins a group, or replaces the member's earlier stream.
     ///
     /// # Errors
     /// The refusal. A client tries again after `REVISION_CONFLICT`, here and in all later calls.
+    #[crate::boxed]
     pub async fn read_in_group(
         &self,
         caller: &Caller,
@@ -152,6 +152,7 @@ impl GroupReader {
     ///
     /// # Errors
     /// The refusal that ends the stream.
+    #[crate::boxed]
     pub async fn step(&mut self) -> Result<Option<GroupEvent>, Refusal> {
         if let Some(event) = self.events.pop_front() {
             return Ok(Some(event));
@@ -209,6 +210,7 @@ impl GroupReader {
     ///
     /// # Errors
     /// The refusal that ends the stream.
+    #[crate::boxed]
     pub async fn read(&mut self, bytes_max: u64) -> Result<Option<PartitionRecords>, Refusal> {
         let Some(mut wanted) = self.holdings.next_read() else {
             return Ok(None);
@@ -239,6 +241,7 @@ impl GroupReader {
     }
 
     /// Tries to store the last commits. The member stays in its group.
+    #[crate::boxed]
     pub async fn close(mut self) {
         // The client commits again on its next stream.
         drop(timeout(CLOSE_WITHIN, self.flush()).await);
@@ -248,6 +251,7 @@ impl GroupReader {
     ///
     /// # Errors
     /// The refusal; the member may still be in the group.
+    #[crate::boxed]
     pub async fn leave(mut self) -> Result<(), Refusal> {
         let late = self.lapsed();
         let leaving = async {

@@ -15,12 +15,12 @@ use millrace_types::{
     Address, ErrorCode, IN_FLIGHT_MAX, MESSAGE_BYTES_MAX, Refusal, SubjectFilter,
 };
 
-use crate::SubjectRights;
-use crate::api::cluster::Cluster;
+use crate::auth::authorize::subjects::SubjectRights;
 use crate::base::caller::Caller;
+use crate::base::leader_wait::LeaderWait;
 use crate::base::topology;
+use crate::consume::ConsumeLayer;
 use crate::consume::consumer::{Consumer, LeaderChange};
-use crate::forward::leader::LeaderWait;
 
 /// Upper bound of the messages in a group's queue. Then the oldest are dropped, because absent
 /// members must not stop publishers.
@@ -38,7 +38,7 @@ const ATTEMPTS_MAX: usize = 4;
 
 /// Everything that is necessary to join a subscription, also again.
 pub(super) struct Joining {
-    pub(super) cluster: Cluster,
+    pub(super) cluster: ConsumeLayer,
     caller: Caller,
     exchange: Address,
     pub(super) queue: Address,
@@ -54,7 +54,7 @@ pub(super) struct SharedGroup {
 
 impl Joining {
     pub(super) fn new(
-        cluster: &Cluster,
+        cluster: &ConsumeLayer,
         caller: &Caller,
         exchange: &Address,
         target: SharedTarget,

@@ -125,7 +125,7 @@ impl Member {
                         }
                     }
                 }
-                event = consumer.next(room) => match event {
+                event = consumer.next(&room) => match event {
                     Some(ConsumerEvent::Deliveries(delivered)) => {
                         if let Err(refusal) = self.pass_on(delivered).await {
                             return End::Refused(refusal);
@@ -205,7 +205,7 @@ impl Member {
         }
         let settled = async {
             while self.settling > 0 {
-                match consumer.next(room).await {
+                match consumer.next(&room).await {
                     Some(ConsumerEvent::Settled(_)) => self.settling -= 1,
                     Some(ConsumerEvent::Closed(_)) | None => break,
                     Some(_) => {}

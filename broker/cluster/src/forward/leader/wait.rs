@@ -8,8 +8,9 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
 
 use super::PAUSE;
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
+use crate::base::leader_wait::LeaderWait;
+use crate::forward::ForwardLayer;
 
 /// A call with a deadline stops waiting when this part of its time is left, so that the refusal
 /// reaches the client.
@@ -29,62 +30,18 @@ impl Default for CatalogueTurns {
     }
 }
 
-/// How a front wants its calls to outlast a change of leader. For protocols whose clients do not
-/// find leaders by themselves, or give up before an election is over.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LeaderWait {
-    limit: Duration,
-    repeats_unknown: bool,
-}
-
-impl LeaderWait {
-    /// Waits until the caller's deadline, or for an hour if it has none.
-    pub const UNTIL_DEADLINE: Self = Self::up_to(Duration::from_secs(3_600));
-
-    /// Waits for `limit` from when a call first misses a leader, and not beyond the caller's
-    /// deadline. Only calls that had no effect are repeated.
-    #[must_use]
-    pub const fn up_to(limit: Duration) -> Self {
-        Self {
-            limit,
-            repeats_unknown: false,
-        }
-    }
-
-    /// Also repeats calls that a lost leader may have applied. A message without a dedup id can
-    /// then be stored twice.
-    #[must_use]
-    pub const fn at_least_once(mut self) -> Self {
-        self.repeats_unknown = true;
-        self
-    }
-
-    pub(crate) const fn at_most_once(self) -> Self {
-        Self::up_to(self.limit)
-    }
-
-    /// True if a call with this refusal is repeated.
-    fn covers(self, refusal: &Refusal) -> bool {
-        match (refusal.code, refusal.applied) {
-            (ErrorCode::NotLeader | ErrorCode::ShardUnavailable, Applied::No) => true,
-            (ErrorCode::NotLeader, Applied::Unknown) => self.repeats_unknown,
-            _ => false,
-        }
-    }
-}
-
 /// The time for which one call waits for a leader. The time that the call has spent at a leader
 /// before, such as a `Receive` without messages, does not count.
 #[derive(Debug)]
 pub(crate) struct WaitTimer<'a> {
-    cluster: &'a Cluster,
+    cluster: &'a ForwardLayer,
     caller: &'a Caller,
     /// When the call first missed a leader, and how long it waits from then on.
     span: Option<(Instant, Duration)>,
 }
 
 impl<'a> WaitTimer<'a> {
-    pub(crate) const fn new(cluster: &'a Cluster, caller: &'a Caller) -> Self {
+    pub(crate) const fn new(cluster: &'a ForwardLayer, caller: &'a Caller) -> Self {
         Self {
             cluster,
             caller,
@@ -161,7 +118,7 @@ fn is_unconfirmed(refusal: &Refusal, caller: &Caller) -> bool {
             .is_some_and(|wait| wait.repeats_unknown)
 }
 
-impl Cluster {
+impl ForwardLayer {
     /// Makes a call that needs the leader of the catalogue, and repeats it as the caller's
     /// [`LeaderWait`] says.
     ///

@@ -31,14 +31,14 @@ impl<T: prost::Message + Default> Inbound<T> {
     ///
     /// # Errors
     /// The status with which the stream has failed.
-    pub async fn message(&mut self) -> Result<Option<T>, Status> {
-        match &mut self.0 {
-            Carrier::Own(stream) => stream.message().await,
-            Carrier::Shared(stream) => {
-                let decoded = stream.next().await.transpose()?.map(T::decode).transpose();
+    pub fn message(&mut self) -> impl Future<Output = Result<Option<T>, Status>> {
+        std::future::poll_fn(|cx| match &mut self.0 {
+            Carrier::Own(stream) => stream.poll_next_unpin(cx).map(Option::transpose),
+            Carrier::Shared(stream) => stream.poll_next_unpin(cx).map(|next| {
+                let decoded = next.transpose()?.map(T::decode).transpose();
                 decoded.map_err(|error| Status::internal(error.to_string()))
-            }
-        }
+            }),
+        })
     }
 }
 

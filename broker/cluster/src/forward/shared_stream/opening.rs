@@ -20,9 +20,9 @@ use super::{
     Inbound, PARCEL_BYTES_MAX, Parcel, Parcels, SHARED_STREAM_PATH, SharedStream, SubstreamMessage,
     SubstreamReader, SubstreamSource, ended,
 };
-use crate::api::cluster::Cluster;
 use crate::base::caller::{Caller, headers};
 use crate::base::tasks::{Kind, Tasks};
+use crate::forward::ForwardLayer;
 use crate::forward::pool::Line;
 
 /// The gRPC method of a consumer's stream.
@@ -118,7 +118,7 @@ impl Line {
     }
 }
 
-impl Cluster {
+impl ForwardLayer {
     /// Serves the shared stream of another node, and returns the parcels for it. `accept` returns
     /// the replies of a substream. Only for calls that have shown the cluster's token at the peer
     /// port; each substream has to show it again, because the token can change.

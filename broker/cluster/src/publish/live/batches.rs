@@ -12,7 +12,7 @@ use millrace_node::CatalogueView;
 use millrace_proto::v1;
 use millrace_types::{Address, Refusal};
 
-use crate::api::cluster::Cluster;
+use crate::publish::PublishLayer;
 
 /// Upper bound of the batches that a node remembers; each takes about 300 bytes.
 const BATCHES_MAX: usize = 32_768;
@@ -80,7 +80,7 @@ impl PassedBatches {
     }
 }
 
-impl Cluster {
+impl PublishLayer {
     /// Sends entries to subscribers, in order. Waits only while a lane is full.
     pub(crate) async fn pass_entries(
         &self,

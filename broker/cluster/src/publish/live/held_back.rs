@@ -15,9 +15,8 @@ use millrace_types::Refusal;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::publisher::AdmittedLive;
-use crate::api::cluster::Cluster;
 use crate::base::tasks::{Kind, draining};
-use crate::publish::unanswered;
+use crate::publish::{PublishLayer, unanswered};
 
 /// Upper bound of the messages of one publisher, in bytes. A larger message goes alone.
 const PUBLISHER_BYTES_MAX: u32 = 4 << 20;
@@ -27,7 +26,7 @@ pub(super) const NODE_BYTES_MAX: u32 = 64 << 20;
 const MESSAGE_OVERHEAD_BYTES: usize = 512;
 
 pub(super) struct HeldBack {
-    cluster: Cluster,
+    cluster: PublishLayer,
     exchange: LiveExchange,
     memory: Arc<Semaphore>,
     /// `None` while no task runs.
@@ -43,7 +42,7 @@ struct HeldMessage {
 }
 
 impl HeldBack {
-    pub(super) fn new(cluster: &Cluster, exchange: &LiveExchange) -> Arc<Self> {
+    pub(super) fn new(cluster: &PublishLayer, exchange: &LiveExchange) -> Arc<Self> {
         Arc::new(Self {
             cluster: cluster.clone(),
             exchange: exchange.clone(),

@@ -12,18 +12,17 @@ use millrace_types::{Address, Refusal};
 
 use super::LiveOptions;
 use super::held_back::HeldBack;
-use crate::admin::health::RoutedCounts;
-use crate::api::cluster::Cluster;
 use crate::auth::authorize::subjects::SubjectRights;
 use crate::base::caller::Caller;
 use crate::catalogue::exchanges::entrance::Entrance;
-use crate::publish::Amount;
 use crate::publish::repeating::RepeatingPublisher;
+use crate::publish::routed_counts::RoutedCounts;
+use crate::publish::{Amount, PublishLayer};
 
 /// Publishes single messages to the subscribers and bindings of an exchange.
 #[derive(Debug)]
 pub struct LivePublisher {
-    cluster: Cluster,
+    cluster: PublishLayer,
     exchange: LiveExchange,
     rights: SubjectRights,
     /// `None` if the connection has no client session.
@@ -54,8 +53,9 @@ struct BoundCopies {
     further: Vec<Address>,
 }
 
-impl Cluster {
+impl PublishLayer {
     /// Creates a publisher. Rights are checked for each message.
+    #[crate::boxed]
     pub async fn live_publisher(&self, caller: &Caller, exchange: &Address) -> LivePublisher {
         LivePublisher {
             cluster: self.clone(),
@@ -127,28 +127,18 @@ impl LivePublisher {
     /// `FORBIDDEN`, `INVALID_ARGUMENT`, `MESSAGE_TOO_LARGE`, `QUOTA_EXCEEDED`, `NO_SUCH_TOPIC`, or
     /// that of the last values, after which nothing was routed. After the refusal of a queue,
     /// others may have the message.
-    #[expect(
-        clippy::manual_async_fn,
-        clippy::async_yields_async,
-        reason = "an async fn keeps the large message twice"
-    )]
-    pub fn send(
-        &mut self,
-        mut message: v1::Message,
-        options: LiveOptions,
-    ) -> impl Future<Output = LiveConfirm> + Send {
-        async move {
-            let (view, admitted) = match self.admit(&mut message, options).await {
-                Ok(admitted) => admitted,
-                Err(refusal) => return LiveConfirm::ready(Err(refusal)),
-            };
-            let (cluster, exchange) = (&self.cluster, &self.exchange);
-            if !admitted.live.retain && self.held_back.as_ref().is_none_or(|it| it.is_empty()) {
-                return cluster.route_live(&view, exchange, admitted).await;
-            }
-            let new = || HeldBack::new(cluster, exchange);
-            Box::pin(self.held_back.get_or_insert_with(new).push(admitted)).await
+    #[crate::boxed]
+    pub async fn send(&mut self, mut message: v1::Message, options: LiveOptions) -> LiveConfirm {
+        let (view, admitted) = match self.admit(&mut message, options).await {
+            Ok(admitted) => admitted,
+            Err(refusal) => return LiveConfirm::ready(Err(refusal)),
+        };
+        let (cluster, exchange) = (&self.cluster, &self.exchange);
+        if !admitted.live.retain && self.held_back.as_ref().is_none_or(|it| it.is_empty()) {
+            return cluster.route_live(&view, exchange, admitted).await;
         }
+        let new = || HeldBack::new(cluster, exchange);
+        Box::pin(self.held_back.get_or_insert_with(new).push(admitted)).await
     }
 
     /// Checks a message and counts it against the quotas, for a caller that sends it in another
@@ -156,6 +146,7 @@ impl LivePublisher {
     ///
     /// # Errors
     /// As `send`.
+    #[crate::boxed]
     pub async fn prepare(
         &mut self,
         mut message: v1::Message,
@@ -166,12 +157,14 @@ impl LivePublisher {
     }
 
     /// Replaces the client's credentials. Messages that were taken before are not checked again.
+    #[crate::boxed]
     pub async fn renew(&mut self, caller: &Caller) {
         self.rights = self.cluster.subject_rights(caller, self.exchange.address());
     }
 
     /// Waits until the messages that were sent before have arrived, so that a will does not
     /// overtake them. Cancel-safe.
+    #[crate::boxed]
     pub async fn flushed(&self) {
         if let Some(held_back) = &self.held_back {
             held_back.emptied().await;

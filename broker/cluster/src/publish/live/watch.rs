@@ -4,10 +4,10 @@ use millrace_access::Verb;
 use millrace_node::{LiveDelivery, WatchOptions, Watcher, cluster_held};
 use millrace_types::{Address, Qos, Refusal, SubjectFilter, SubjectSubscription};
 
-use crate::api::cluster::Cluster;
 use crate::auth::authorize::Lapse;
 use crate::auth::authorize::subjects::SubjectRights;
 use crate::base::caller::Caller;
+use crate::publish::PublishLayer;
 
 /// The messages of an exchange from now on, each with the QoS and the retain flag of its publish.
 /// It ends as a [`Watcher`] does, and when the right `consume` or the credential ends.
@@ -20,12 +20,13 @@ pub struct SubjectWatch {
     undecided: Option<LiveDelivery>,
 }
 
-impl Cluster {
+impl PublishLayer {
     /// Subscribes to filters. When this returns, they hold for the publishes at all nodes.
     ///
     /// # Errors
     /// `FORBIDDEN`, `LIMIT_REACHED`; `PAUSED` while a restored cluster is held; otherwise
     /// as `live_exchange`.
+    #[crate::boxed]
     pub async fn watch_subjects(
         &self,
         caller: &Caller,
@@ -64,6 +65,7 @@ impl SubjectWatch {
     ///
     /// # Errors
     /// The end of the watch.
+    #[crate::boxed]
     pub async fn next(&mut self) -> Result<LiveDelivery, Refusal> {
         loop {
             if let Some(delivery) = self.try_next()? {

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{Decided, Decision, Publisher};
+use crate::base::reply_address::AnswerAddress;
 use crate::publish::Entries;
-use crate::publish::replies::AnswerAddress;
 
 /// Number of addresses from which on those without a publish under way are forgotten.
 const FORGOTTEN_FROM: usize = 64;
@@ -29,6 +29,7 @@ impl Turns {
 impl Publisher {
     /// Publishes answers to a client, as soon as earlier ones of the stream to the same address
     /// have results. Never breaks the stream.
+    #[crate::boxed]
     pub async fn answer(&self, address: AnswerAddress, entries: Entries) -> Decision {
         let turn = self.0.turns.of(address).lock_owned().await;
         let publisher = self.clone();
@@ -41,6 +42,6 @@ impl Publisher {
                 results,
                 broken: None,
             }
-        })
+        }) as Decision
     }
 }

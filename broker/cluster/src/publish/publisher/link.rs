@@ -15,13 +15,12 @@ use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
 use crate::base::tasks::{Kind, Stop, Tasks, draining};
 use crate::base::wire;
 use crate::forward::remote::{GRACE, Remote, not_applied};
 use crate::forward::shared_stream::{Inbound, PUBLISH_METHOD};
-use crate::publish::{Amount, Published};
+use crate::publish::{Amount, PublishLayer, Published};
 
 /// Upper bound for frames that wait for credit or the transport. Meanwhile the next one can be
 /// prepared.
@@ -51,7 +50,7 @@ impl Ship {
 
 impl Link {
     /// Opens the stream in a task of its own.
-    pub(super) fn open(cluster: &Cluster, caller: &Caller, remote: Remote) -> Self {
+    pub(super) fn open(cluster: &PublishLayer, caller: &Caller, remote: Remote) -> Self {
         let (sender, ships) = mpsc::channel(WAITING_MAX);
         let (caller, tasks) = (caller.clone(), cluster.tasks());
         let own_tasks = tasks.clone();

@@ -10,13 +10,11 @@ use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal};
 use prost::Message;
 
-use crate::api::cluster::Cluster;
-use crate::base::argument;
 use crate::base::caller::Caller;
 use crate::base::content::ProducedTally;
-use crate::base::failed;
+use crate::base::{argument, failed};
 use crate::forward::operation::Operation;
-use crate::publish::Acknowledge;
+use crate::publish::{Acknowledge, PublishLayer};
 
 /// Approximate time until a node knows a new revision of the catalogue.
 const RETRY_AFTER_MS: u64 = 50;
@@ -101,10 +99,15 @@ pub(super) struct RoundResult {
 impl Operation for PublishRound {
     const NAME: &'static str = "PublishRound";
     const IS_READ_ONLY: bool = false;
+    type Layer = PublishLayer;
     type Request = Round;
     type Reply = RoundResults;
 
-    async fn run(cluster: &Cluster, _: &Caller, mut round: Round) -> Result<RoundResults, Refusal> {
+    async fn run(
+        cluster: &PublishLayer,
+        _: &Caller,
+        mut round: Round,
+    ) -> Result<RoundResults, Refusal> {
         round.resolve_copies()?;
         let logs = round.batches.chunk_by(|one, next| one.log == next.log);
         let logs: Vec<&[RoundBatch]> = logs.collect();
@@ -136,7 +139,7 @@ impl Operation for PublishRound {
 /// of a node wait for the round, and a thousand subscribers may have left since it was made. The
 /// sender has seen each queue in the catalogue, so none is sought in the memory of another node.
 async fn start(
-    cluster: &Cluster,
+    cluster: &PublishLayer,
     producer: &[u8],
     batches: &[RoundBatch],
     began: Instant,

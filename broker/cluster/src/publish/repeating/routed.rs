@@ -11,10 +11,10 @@ use millrace_proto::v1;
 use millrace_types::{Address, Refusal};
 
 use super::{Confirmation, RepeatingPublisher, Targets};
-use crate::admin::health::RoutedCounts;
 use crate::base::argument::invalid;
 use crate::base::content;
 use crate::catalogue::exchanges::entrance::Entrance;
+use crate::publish::routed_counts::RoutedCounts;
 
 /// Resolves to the number of queues and topics that have stored a message, plus one if subscribers
 /// have taken it; 0 if it has no route. Dropping it does not stop the message.
@@ -74,6 +74,7 @@ impl RepeatingPublisher {
     ///
     /// The refusal is `NO_SUCH_TOPIC` if the exchange does not exist, and `NOT_ALLOWED` if it is
     /// internal. After the refusal of one target, others may have their copies.
+    #[crate::boxed]
     pub async fn send_routed(
         &self,
         exchange: &Address,

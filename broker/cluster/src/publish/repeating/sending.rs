@@ -16,13 +16,12 @@ use super::lane::{Gathered, ShardLane, TargetLog, WaitingCopy};
 use super::round::{PublishRound, Round, RoundBatch};
 use super::targets::is_missing;
 use super::{PATIENCE, PAUSE};
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
 use crate::base::failed;
 use crate::base::tasks::{Kind, draining};
-use crate::forward::operation::Place;
+use crate::forward::operation::{Place, operate};
 use crate::forward::remote::not_applied;
-use crate::publish::unanswered;
+use crate::publish::{PublishLayer, unanswered};
 
 /// How long a node that stops repeats a round: enough to hand its shards over. A node without
 /// peers cannot pass the round on, and must not wait for its whole drain.
@@ -43,7 +42,7 @@ pub(super) struct NodeLanes {
 /// Fills and empties the lanes of a node. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct RoundSender {
-    pub(super) cluster: Cluster,
+    pub(super) cluster: PublishLayer,
     /// The id in `NodeLanes::producer`.
     pub(super) producer: Bytes,
 }
@@ -135,9 +134,7 @@ impl RoundSender {
         let request = Round::new(self.producer.clone(), batches);
         // Rights and quotas were checked when the messages were taken.
         let (caller, place) = (Caller::anyone(), Place::LeaderOf(shard));
-        let sent = self
-            .cluster
-            .operate::<PublishRound>(&caller, place, request);
+        let sent = operate::<PublishRound>(&self.cluster, &caller, place, request);
         match sent.await {
             Ok(reply) if reply.results.len() == round.len() => {
                 let errors = reply.results.into_iter().map(|result| result.error);

@@ -13,12 +13,11 @@ use tokio::time::timeout;
 use tonic::{Code, Status, Streaming};
 
 use super::{AnswerAddress, AnswerEvent, AnswerSource, AnswerStream, Ownership, expired, gone};
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
 use crate::base::failed::{connect_error, refusal_in};
 use crate::base::wire;
 use crate::forward::pool::Line;
-use crate::publish::{Entries, Published, unanswered};
+use crate::publish::{Entries, PublishLayer, Published, unanswered};
 
 /// Time limit for the node that has the address. It only looks into its memory, but it may be busy,
 /// and a publish can have thousands of answers.
@@ -36,7 +35,7 @@ pub(super) struct RemoteAnswers {
     _line: Line,
 }
 
-impl Cluster {
+impl PublishLayer {
     /// Publishes answers at the node that has their address.
     pub(super) async fn answer_elsewhere(
         &self,

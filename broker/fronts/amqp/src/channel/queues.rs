@@ -115,14 +115,14 @@ impl Channel {
         let dead = parent.and_then(|parent| parent.ok()?.dead_letter());
         let addresses: Vec<Address> = std::iter::once(queue.clone()).chain(dead).collect();
         let caller = client.caller();
-        let found = client.cluster.declaration(&caller, &addresses, |_| true);
+        let found = client.cluster.declaration(&caller, &addresses, &|_| true);
         let mut refusal = match found.await {
             Ok(found) => return Ok(found),
             Err(refusal) => refusal,
         };
         if is_missing(&refusal) {
             // A client without any right to the name must not learn whether the queue exists.
-            let checked = Box::pin(client.cluster.queue_counts(&caller, &queue)).await;
+            let checked = client.cluster.queue_counts(&caller, &queue).await;
             refusal = checked.err().unwrap_or(refusal);
         }
         Err(client.refused(&queue, &refusal))
@@ -173,7 +173,7 @@ async fn create(
         };
         if refusal.code == ErrorCode::DeclaredDifferently {
             // RabbitMQ's text is better, if the arguments explain the difference.
-            let found = cluster.declaration(&caller, std::slice::from_ref(queue), |_| true);
+            let found = cluster.declaration(&caller, std::slice::from_ref(queue), &|_| true);
             found.await.map_or(Ok(()), |existing| compare(&existing))?;
         }
         if repeats == REPEATS_MAX || !(refusal.code == ErrorCode::InUse || is_missing(&refusal)) {

@@ -85,7 +85,7 @@ impl Subscription {
         if self.post.outlet.client.lost.is_cancelled() {
             self.consumer.vanished();
         } else {
-            let closing = Box::pin(self.consumer.close());
+            let closing = self.consumer.close();
             // A session that cannot be closed ends after its time to live.
             drop(timeout(SESSION_TTL, closing).await);
         }
@@ -122,7 +122,7 @@ impl Subscription {
                     }
                 }
                 Ok(()) = callers.changed() => {
-                    let renewed = Box::pin(self.consumer.renew(&client.caller())).await;
+                    let renewed = self.consumer.renew(&client.caller()).await;
                     renewed.map_err(|refusal| self.failed(&refusal))?;
                 }
                 event = self.consumer.next(&room), if !self.is_draining => {
@@ -171,7 +171,7 @@ impl Subscription {
                 self.flushes.push(done);
                 self.is_cancelled = true;
                 self.send_gathered()?;
-                if let Err(refusal) = Box::pin(self.consumer.cancel()).await {
+                if let Err(refusal) = self.consumer.cancel().await {
                     return Err(self.ended(refusal).await);
                 }
             }
@@ -267,7 +267,7 @@ impl Subscription {
         let client = &self.post.outlet.client;
         if refusal.code == ErrorCode::SessionExpired {
             let (caller, queue) = (client.caller(), &self.wishes.queue.address);
-            let found = Box::pin(client.cluster.queue_counts(&caller, queue)).await;
+            let found = client.cluster.queue_counts(&caller, queue).await;
             refusal = found.err().unwrap_or(refusal);
         }
         if is_missing(&refusal) || refusal.code == ErrorCode::Orphaned {

@@ -153,7 +153,7 @@ impl AdminService {
             change(spec, &request);
             Ok(())
         };
-        let changed = self.0.cluster.change_topic(&caller, &address, change);
+        let changed = self.0.cluster.change_topic(&caller, &address, &change);
         changed.await.map_err(status)?;
         Ok(Response::new(v1::ChangeTopicResponse {}))
     }

@@ -100,10 +100,10 @@ impl ConsumerService {
         // Memory is taken later, because the first message may arrive after a long time.
         unread.ready().await.map_err(status)?;
         let mut room = None;
-        let take = |bytes| room.insert(unread.take_some(bytes)).bytes();
+        let take = &mut |bytes| room.insert(unread.take_some(bytes)).bytes();
         let (cluster, queue) = (&self.0.cluster, wanted.address.clone());
         let (mut delivered, ready) = if request.count_ready {
-            let received = Box::pin(cluster.receive_counting(caller, wanted, take)).await;
+            let received = cluster.receive_counting(caller, wanted, take).await;
             received.map(|it| (it.messages, it.ready)).map_err(status)?
         } else {
             (

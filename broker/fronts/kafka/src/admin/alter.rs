@@ -159,8 +159,8 @@ impl Alteration {
         };
         let (cluster, caller) = (&call.cluster, &call.caller);
         Ok(match self.is_trial {
-            true => cluster.check_topic_change(caller, &address, change).await,
-            false => cluster.change_topic(caller, &address, change).await,
+            true => cluster.check_topic_change(caller, &address, &change).await,
+            false => cluster.change_topic(caller, &address, &change).await,
         }?)
     }
 }

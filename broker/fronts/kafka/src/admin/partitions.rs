@@ -65,8 +65,8 @@ impl Growth {
             Ok(())
         };
         Ok(match self.is_trial {
-            true => cluster.check_topic_change(caller, &address, change).await,
-            false => cluster.change_topic(caller, &address, change).await,
+            true => cluster.check_topic_change(caller, &address, &change).await,
+            false => cluster.change_topic(caller, &address, &change).await,
         }?)
     }
 }

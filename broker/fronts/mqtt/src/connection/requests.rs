@@ -279,7 +279,7 @@ impl Admission {
             }
         };
         if options.qos == Qos::ExactlyOnce && self.ids == IdStore::Session {
-            let checked = Box::pin(publisher.prepare(message, options)).await?;
+            let checked = publisher.prepare(message, options).await?;
             let call = SessionCall::PublishOnce(packet_id, ticket, Box::new(checked), memory);
             return Ok(Admitted::Checked(call));
         }

@@ -152,7 +152,7 @@ pub(super) async fn change(
 ) -> Result<Value, Fault> {
     let cluster = &call.front.cluster;
     cluster
-        .redeclare(&call.caller, &queue.address, change)
+        .redeclare(&call.caller, &queue.address, &change)
         .await?;
     Ok(Value::Null)
 }

@@ -150,7 +150,7 @@ impl Page<'_> {
         };
         let cluster = &call.front.cluster;
         let mut found = cluster
-            .declarations(&call.caller, &search, is_wanted)
+            .declarations(&call.caller, &search, &is_wanted)
             .await?;
         let is_last = found.len() <= queues_max;
         found.truncate(queues_max);

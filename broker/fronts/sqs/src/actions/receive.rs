@@ -70,14 +70,14 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
     };
     call.unread.ready().await?;
     let mut memory = None;
-    let room = |bytes: u64| {
+    let mut room = |bytes: u64| {
         let portion = memory.insert(call.unread.take_some(bytes.saturating_mul(GROWTH)));
         portion.bytes() / GROWTH
     };
     let cluster = &call.front.cluster;
     let stop = cluster.tasks().stop();
     let delivered = tokio::select! {
-        delivered = cluster.receive(&call.caller, receive, room) => delivered?,
+        delivered = cluster.receive(&call.caller, receive, &mut room) => delivered?,
         // The node stops, so the answer is empty, and the client asks again at another node.
         () = stop.draining() => Vec::new(),
     };

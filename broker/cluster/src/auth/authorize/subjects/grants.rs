@@ -7,10 +7,7 @@ use millrace_access::{Principal, fits};
 use millrace_engine::exchange::SubjectRule;
 use millrace_types::{FilterWord, SubjectFilter};
 
-/// The word that stands for the name of the user.
-pub(crate) const USER: &str = "{user}";
-/// The word that stands for the `CN` of a certificate, and otherwise for the name of the user.
-pub(crate) const NAME: &str = "{name}";
+use crate::base::topology::subjects::{NAME, USER};
 
 /// A set of subjects, as patterns.
 #[derive(Debug, Default)]

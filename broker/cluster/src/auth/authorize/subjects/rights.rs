@@ -11,7 +11,7 @@ use millrace_types::{Address, ErrorCode, Refusal, SubjectFilter};
 use tokio::sync::watch;
 
 use super::SubjectScope;
-use crate::api::cluster::Cluster;
+use crate::auth::AuthLayer;
 use crate::auth::authorize::next_look;
 use crate::base::caller::Caller;
 
@@ -30,7 +30,7 @@ pub struct SubjectRights {
 
 #[derive(Debug)]
 struct Client {
-    cluster: Cluster,
+    cluster: AuthLayer,
     caller: Caller,
     exchange: Address,
 }
@@ -54,7 +54,7 @@ impl Grant {
     }
 }
 
-impl Cluster {
+impl AuthLayer {
     /// Prepares the checks of a client at an exchange. Checks nothing yet.
     #[must_use]
     pub fn subject_rights(&self, caller: &Caller, exchange: &Address) -> SubjectRights {
@@ -87,6 +87,7 @@ impl SubjectRights {
     /// # Errors
     /// `FORBIDDEN`, whether or not the exchange exists; `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`,
     /// `AUTHORIZATION_UNAVAILABLE`; `NO_SUCH_TOPIC`.
+    #[crate::boxed]
     pub async fn check_publish(&mut self, subject: &str) -> Result<(), Refusal> {
         if !self.knows(self.publish) {
             Box::pin(self.decide(Verb::Publish)).await?;
@@ -96,7 +97,10 @@ impl SubjectRights {
 
     /// Like `check_publish`, and checks the subject at which the message asks for replies.
     pub(crate) async fn check_message(&mut self, message: &v1::Message) -> Result<(), Refusal> {
-        self.check_publish(&message.subject).await?;
+        match self.knows(self.publish) {
+            true => self.scope.check_publish(&message.subject)?,
+            false => self.check_publish(&message.subject).await?,
+        }
         self.scope.check_reply(&message.reply_to)
     }
 
@@ -104,6 +108,7 @@ impl SubjectRights {
     ///
     /// # Errors
     /// As `check_publish`.
+    #[crate::boxed]
     pub async fn check_filter(&mut self, filter: &SubjectFilter) -> Result<(), Refusal> {
         if !self.knows(self.consume) {
             Box::pin(self.decide(Verb::Consume)).await?;
@@ -115,6 +120,7 @@ impl SubjectRights {
     ///
     /// # Errors
     /// As `check_publish`, if the client may receive nothing at present. Its messages must be kept.
+    #[crate::boxed]
     pub async fn may_receive(&mut self, subject: &str) -> Result<bool, Refusal> {
         if !self.knows(self.consume) {
             Box::pin(self.decide(Verb::Consume)).await?;

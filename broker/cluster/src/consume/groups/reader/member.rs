@@ -14,9 +14,9 @@ use tokio::time::sleep;
 
 use super::holdings::{NextRead, PartitionOffsets};
 use super::{PAUSE, ReadInGroup, may_pass};
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
-use crate::forward::leader::LeaderWait;
+use crate::base::leader_wait::LeaderWait;
+use crate::consume::ConsumeLayer;
 
 /// Time that a client has to release a partition: the default of Kafka's clients.
 const RELEASE_MS: u32 = 5 * 60_000;
@@ -27,7 +27,7 @@ const CLIENT: &str = "millrace";
 
 /// What does not change while a stream lasts.
 pub(super) struct ReadingMember {
-    cluster: Cluster,
+    cluster: ConsumeLayer,
     /// Its rights are checked in each call about the group.
     caller: Caller,
     /// The caller that was admitted to the topic. It waits for no leader, since the other
@@ -40,7 +40,7 @@ pub(super) struct ReadingMember {
 
 impl ReadingMember {
     pub(super) async fn new(
-        cluster: &Cluster,
+        cluster: &ConsumeLayer,
         caller: &Caller,
         reading: &Caller,
         wanted: ReadInGroup,

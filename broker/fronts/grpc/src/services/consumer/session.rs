@@ -283,7 +283,7 @@ impl<'a> Session<'a> {
                 () = stopped.happened() => return Ok(Err(self.unfinished())),
                 () = self.outbox.closed() => return Err(Gone),
                 () = has_had_time(self.told), if is_idle => return Ok(Err(draining())),
-                event = self.consumer.next(room), if !is_full => match event {
+                event = self.consumer.next(&room), if !is_full => match event {
                     Some(event) => match self.tell(event).await? {
                         Ok(()) => {}
                         Err(refusal) => return Ok(Err(refusal)),

@@ -7,14 +7,12 @@
 //! same name, which takes all later messages. Those in memory are delivered first.
 
 mod calls;
-mod consumer;
 mod home;
 mod listing;
-mod publisher;
-mod queue;
-mod round;
-mod state;
-mod tag;
+pub(crate) mod queue;
+pub(crate) mod round;
+pub(crate) mod state;
+pub(crate) mod tag;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -24,14 +22,12 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, NodeId, Refusal};
 
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
 use crate::base::topology;
+use crate::catalogue::CatalogueLayer;
 use crate::catalogue::lookup::QueueDeclaration;
-pub use consumer::QueueConsumer;
 use home::SilentNodes;
 pub(crate) use listing::ListMemoryQueue;
-pub use publisher::{QueueConfirmation, QueuePublisher};
 use queue::MemoryQueue;
 use round::LastRounds;
 pub(crate) use round::PublishToMemory;
@@ -68,7 +64,7 @@ struct QueueIndexes {
     by_owner: HashMap<u64, HashMap<u64, Arc<MemoryQueue>>>,
 }
 
-impl Cluster {
+impl CatalogueLayer {
     /// Lets this node keep queues in memory, and find those of other nodes. `lend` takes that many
     /// bytes from the node's budget, if it has them.
     pub fn keep_memory_queues(
@@ -127,7 +123,11 @@ impl Cluster {
     }
 
     /// A queue in memory that belongs to the caller's connection.
-    fn own_memory_queue(&self, caller: &Caller, address: &Address) -> Option<Arc<MemoryQueue>> {
+    pub(crate) fn own_memory_queue(
+        &self,
+        caller: &Caller,
+        address: &Address,
+    ) -> Option<Arc<MemoryQueue>> {
         let owner = caller.owner()?;
         home_of(address)?;
         let queue = self.memory_queues().table.find(address)?;
@@ -135,7 +135,7 @@ impl Cluster {
     }
 
     /// True if the catalogue has the queue, as far as this node knows.
-    fn is_in_catalogue(&self, address: &Address) -> bool {
+    pub(crate) fn is_in_catalogue(&self, address: &Address) -> bool {
         self.broker().catalogue().borrow().lookup(address).is_some()
     }
 }
@@ -213,7 +213,7 @@ impl fmt::Debug for MemoryQueues {
 }
 
 /// The node that may have a queue of this name in memory.
-fn home_of(address: &Address) -> Option<NodeId> {
+pub(crate) fn home_of(address: &Address) -> Option<NodeId> {
     let Address::Queue { name, .. } = address else {
         return None;
     };
@@ -225,7 +225,7 @@ fn home_of(address: &Address) -> Option<NodeId> {
     node.ok().map(NodeId::new)
 }
 
-fn random() -> Result<u128, Refusal> {
+pub(crate) fn random() -> Result<u128, Refusal> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|error| {
         let text = format!("the system gives no random numbers: {error}");
@@ -235,6 +235,6 @@ fn random() -> Result<u128, Refusal> {
 }
 
 /// No code panics while it holds one of these locks.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

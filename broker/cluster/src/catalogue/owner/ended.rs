@@ -9,8 +9,8 @@ use millrace_types::Address;
 use tokio::sync::oneshot;
 
 use super::{delete, owner_of, with_log};
-use crate::api::cluster::Cluster;
 use crate::base::tasks::Kind;
+use crate::catalogue::CatalogueLayer;
 
 /// The connections that wait for the next deletion; `None` while no task deletes.
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ impl EndedConnections {
     }
 }
 
-impl Cluster {
+impl CatalogueLayer {
     /// Begins to delete the queues of a connection. The channel closes when that has ended.
     pub(super) fn delete_ended(
         &self,

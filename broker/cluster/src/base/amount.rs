@@ -1,11 +1,17 @@
 //! Number and size of the messages in a stream of publishes, as credit counts them.
 
+use millrace_node::Batch;
 use millrace_proto::v1;
 use millrace_proto::v1::record_batch::Codec;
 use millrace_types::BATCH_MESSAGES_MAX;
 use prost::Message as _;
 
-use super::OutgoingBatch;
+/// A batch for the broker. `wire` is its original encoding if a client sent it as a batch.
+#[derive(Clone, Debug)]
+pub(crate) struct OutgoingBatch {
+    pub(crate) batch: Batch,
+    pub(crate) wire: Option<v1::RecordBatch>,
+}
 
 /// A number of messages and their size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -31,7 +31,7 @@ const LOG: LogId = LogId::new(1);
 const TICKS_MAX: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(crate) enum Phase {
     /// Takes messages.
     Open,
     /// Has refused a message, and so refuses all later ones, which must not overtake it.
@@ -41,10 +41,10 @@ pub(super) enum Phase {
     Deleted,
 }
 
-pub(super) struct MemoryState {
-    pub(super) phase: Phase,
+pub(crate) struct MemoryState {
+    pub(crate) phase: Phase,
     /// True while a task ends what is due.
-    pub(super) has_timer: bool,
+    pub(crate) has_timer: bool,
     shard: Shard,
     began: (Instant, Wall),
     bodies: BTreeMap<Offset, MemoryBody>,
@@ -62,7 +62,7 @@ struct MemoryBody {
 impl MemoryState {
     /// `None` unless the queue is exclusive, delivers in order of arrival, and has no limits and no
     /// target for dead letters. Other settings would have to span the listed queue, too.
-    pub(super) fn new(declared: &Declared) -> Option<Self> {
+    pub(crate) fn new(declared: &Declared) -> Option<Self> {
         let spec = plain_spec(declared)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let wall = Wall::from_millis(millis(now.unwrap_or_default()));
@@ -88,7 +88,7 @@ impl MemoryState {
     }
 
     /// Stores a message, and returns false if the listed queue has to take it.
-    pub(super) fn publish(
+    pub(crate) fn publish(
         &mut self,
         message: Bytes,
         ttl_ms: Option<u64>,
@@ -126,7 +126,7 @@ impl MemoryState {
         self.phase == Phase::Open
     }
 
-    pub(super) fn open(&mut self, open: &OpenConsumer, window: u32) -> Result<SessionId, Refusal> {
+    pub(crate) fn open(&mut self, open: &OpenConsumer, window: u32) -> Result<SessionId, Refusal> {
         let session = self.new_holder();
         let command = Command::OpenSession {
             session,
@@ -145,14 +145,14 @@ impl MemoryState {
         self.apply(command).map(|_| session)
     }
 
-    pub(super) fn set_window(&mut self, session: SessionId, messages: u32) {
+    pub(crate) fn set_window(&mut self, session: SessionId, messages: u32) {
         let window = of_messages(messages);
         // A session that has ended needs no window.
         self.apply(Command::SetWindow { session, window }).ok();
     }
 
     /// Stops the deliveries to a session, and takes back those that its client has not got.
-    pub(super) fn cancel(&mut self, session: SessionId) {
+    pub(crate) fn cancel(&mut self, session: SessionId) {
         let (queue, usage) = (LOG, Some(Usage::Cancelled(session)));
         // The commands fail only if the queue is gone.
         self.apply(Command::NoteUse { queue, usage }).ok();
@@ -167,13 +167,13 @@ impl MemoryState {
         self.apply(Command::Settle { queue, settlements }).ok();
     }
 
-    pub(super) fn close(&mut self, session: SessionId) {
+    pub(crate) fn close(&mut self, session: SessionId) {
         self.apply(Command::CloseSession { session }).ok();
         self.unsent.remove(&session);
     }
 
     /// Takes deliveries of a session, as `Consumer::next` does. `queue` is the number for the tags.
-    pub(super) fn take(
+    pub(crate) fn take(
         &mut self,
         (queue, session): (u64, SessionId),
         room: impl Fn(u64) -> u64,
@@ -198,7 +198,7 @@ impl MemoryState {
         taken
     }
 
-    pub(super) fn receive(&mut self, queue: u64, receive: &Receive) -> Vec<Delivered> {
+    pub(crate) fn receive(&mut self, queue: u64, receive: &Receive) -> Vec<Delivered> {
         let owner = self.new_holder();
         let acquired = self.apply(Command::Acquire {
             queue: LOG,
@@ -216,7 +216,7 @@ impl MemoryState {
         deliveries.iter().filter_map(delivered).collect()
     }
 
-    pub(super) fn settle(&mut self, tag: MemoryTag, wanted: &SettleTag) -> Result<(), Refusal> {
+    pub(crate) fn settle(&mut self, tag: MemoryTag, wanted: &SettleTag) -> Result<(), Refusal> {
         let settlements = vec![Settlement {
             owner: tag.holder,
             held: tag.held,
@@ -231,7 +231,7 @@ impl MemoryState {
     }
 
     /// Returns the number of messages that were removed.
-    pub(super) fn purge(&mut self) -> u64 {
+    pub(crate) fn purge(&mut self) -> u64 {
         let (queue, change) = (LOG, Some(Change::Purge));
         match self.apply(Command::Manage { queue, change }) {
             Ok(Outcome::Numbered(removed)) => removed,
@@ -239,18 +239,18 @@ impl MemoryState {
         }
     }
 
-    pub(super) fn delete(&mut self) {
+    pub(crate) fn delete(&mut self) {
         self.phase = Phase::Deleted;
         (self.bodies, self.unsent) = Default::default();
         self.bytes = 0;
     }
 
     /// Ends the leases and messages that are due.
-    pub(super) fn tick(&mut self) {
+    pub(crate) fn tick(&mut self) {
         self.apply(Command::Tick).ok();
     }
 
-    pub(super) fn counts(&self) -> QueueCounts {
+    pub(crate) fn counts(&self) -> QueueCounts {
         let stats = self.shard.queue(LOG).map(|queue| queue.stats());
         stats.map_or_else(QueueCounts::default, |stats| QueueCounts {
             ready: stats.ready,
@@ -259,23 +259,23 @@ impl MemoryState {
     }
 
     /// Number of messages that are not settled.
-    pub(super) fn messages(&self) -> usize {
+    pub(crate) fn messages(&self) -> usize {
         self.bodies.len()
     }
 
     /// Number of messages that a session has in flight.
-    pub(super) fn held(&self, session: SessionId) -> usize {
+    pub(crate) fn held(&self, session: SessionId) -> usize {
         let queue = self.shard.queue(LOG);
         queue.and_then(|it| it.session_holds(session)).unwrap_or(0)
     }
 
     /// True if there is no message, and none will come.
-    pub(super) fn is_spent(&self) -> bool {
+    pub(crate) fn is_spent(&self) -> bool {
         matches!(self.phase, Phase::Listed | Phase::Deleted) && self.bodies.is_empty()
     }
 
     /// True if something will end by time.
-    pub(super) fn has_deadline(&self) -> bool {
+    pub(crate) fn has_deadline(&self) -> bool {
         let deadline = self.shard.next_deadline();
         !self.bodies.is_empty() && deadline.is_some_and(|at| at.as_millis() < u64::MAX / 2)
     }
@@ -373,7 +373,7 @@ impl MemoryState {
     }
 }
 
-pub(super) fn deleted() -> Refusal {
+pub(crate) fn deleted() -> Refusal {
     Refusal::new(ErrorCode::NoSuchQueue, "the queue was deleted")
 }
 
@@ -425,6 +425,6 @@ const fn cost(message: &Bytes) -> u64 {
     message.len() as u64 + OVERHEAD_BYTES
 }
 
-pub(super) fn millis(duration: Duration) -> u64 {
+pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -4,10 +4,7 @@
 
 use std::fmt;
 
-use millrace_types::{Address, Refusal};
-
-use crate::base::argument::{Destination, invalid};
-use crate::publish::Entries;
+use millrace_types::Address;
 
 const PREFIX: &str = "reply/topic/";
 /// AMQP writes the slashes of a reply address as dots, so the parts may contain neither.
@@ -33,18 +30,6 @@ impl ReplySubject {
             exchange: format!("topic/{namespace}/{name}").parse().ok()?,
             subject: words.join("."),
         })
-    }
-
-    /// Gives the messages this subject, and returns where they are to be published.
-    ///
-    /// # Errors
-    /// `INVALID_ARGUMENT` for encoded batches.
-    pub fn direct(self, entries: &mut Entries) -> Result<Destination, Refusal> {
-        if !entries.batches().is_empty() {
-            return Err(invalid("batches", "cannot be replies; send messages"));
-        }
-        entries.set_subject(&self.subject);
-        Ok(Destination::Declared(self.exchange))
     }
 }
 

@@ -15,10 +15,10 @@ use prost::Message;
 use tokio::time::sleep;
 
 use super::{delete, owner_of, with_log};
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
 use crate::base::tasks::Kind;
-use crate::forward::operation::{Operation, Place};
+use crate::catalogue::CatalogueLayer;
+use crate::forward::operation::{Operation, Place, operate};
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// Time that a node has for its reply.
@@ -38,7 +38,7 @@ struct OwnerWatch {
     silent: BTreeMap<NodeId, (Instant, u32)>,
 }
 
-impl Cluster {
+impl CatalogueLayer {
     /// Starts the task that deletes the queues of ended connections while this node leads the
     /// catalogue.
     pub fn watch_owners(&self) {
@@ -82,10 +82,7 @@ impl Cluster {
             numbers: owners.iter().map(|owner| owner.number).collect(),
         };
         let caller = Caller::anyone().within(REPLY_WITHIN);
-        match self
-            .operate::<FindEnded>(&caller, Place::Node(node), asked)
-            .await
-        {
+        match operate::<FindEnded>(self, &caller, Place::Node(node), asked).await {
             Ok(reply) => {
                 let replies = owners.into_iter().zip(reply.has_ended);
                 Ok(replies.filter(|it| it.1).map(|it| it.0).collect())
@@ -101,7 +98,7 @@ impl Cluster {
 }
 
 impl OwnerWatch {
-    async fn look(&mut self, cluster: &Cluster) {
+    async fn look(&mut self, cluster: &CatalogueLayer) {
         if !cluster.leads_catalogue() || cluster.broker().is_held() {
             *self = Self::default();
             return;
@@ -184,11 +181,12 @@ pub(crate) struct EndedOwners {
 impl Operation for FindEnded {
     const NAME: &'static str = "FindEnded";
     const IS_READ_ONLY: bool = true;
+    type Layer = CatalogueLayer;
     type Request = AskedOwners;
     type Reply = EndedOwners;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &CatalogueLayer,
         _: &Caller,
         asked: AskedOwners,
     ) -> Result<EndedOwners, Refusal> {

@@ -11,17 +11,17 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_access::Verb;
-use millrace_node::{ConsumerEvent, Credit, OpenConsumer, SettleResults, SettleTag};
+use millrace_node::{ConsumerEvent, Credit, OpenConsumer, Receive, SettleResults, SettleTag};
 use millrace_types::{Refusal, SessionId};
 
-use super::queue::MemoryQueue;
-use super::state::{Phase, deleted};
-use super::tag::MemoryTag;
-use crate::api::cluster::Cluster;
 use crate::auth::authorize::Lapse;
 use crate::base::caller::Caller;
+use crate::catalogue::memory_queue::queue::MemoryQueue;
+use crate::catalogue::memory_queue::state::{Phase, deleted};
+use crate::catalogue::memory_queue::tag::MemoryTag;
+use crate::consume::ConsumeLayer;
 use crate::consume::consumer::{Consumer, LeaderChange, in_flight};
-use crate::consume::receive::check_settle;
+use crate::consume::receive::{Received, check_settle};
 
 /// A consumer that only its window limits. Its methods are those of [`Consumer`].
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct QueueConsumer {
 }
 
 struct MemorySession {
-    cluster: Cluster,
+    cluster: ConsumeLayer,
     caller: Caller,
     open: OpenConsumer,
     queue: Arc<MemoryQueue>,
@@ -54,12 +54,13 @@ const ENDLESS: Credit = Credit {
     bytes: 0,
 };
 
-impl Cluster {
+impl ConsumeLayer {
     /// Opens a new session that goes on at another leader, and finds the queues that the caller's
     /// connection has in memory. Its credit is endless, whatever `open` says.
     ///
     /// # Errors
-    /// As [`Cluster::consume`].
+    /// As [`Self::consume`].
+    #[crate::boxed]
     pub async fn consume_own(
         &self,
         caller: &Caller,
@@ -93,6 +94,68 @@ impl Cluster {
         };
         consumer.open_listed().await?;
         Ok(consumer)
+    }
+
+    /// Like [`Self::receive_counting`], and finds the messages that the caller's connection has
+    /// in memory. These are settled with [`Self::settle_own`].
+    ///
+    /// # Errors
+    /// The refusal.
+    #[crate::boxed]
+    pub async fn receive_own(
+        &self,
+        caller: &Caller,
+        receive: Receive,
+    ) -> Result<Received, Refusal> {
+        if let Some(queue) = self.own_memory_queue(caller, &receive.address) {
+            self.admit(caller, Verb::Consume, &receive.address).await?;
+            let (messages, mut ready, phase) = queue.change(|state| {
+                let messages = state.receive(queue.number, &receive);
+                (messages, state.counts().ready, state.phase)
+            });
+            if !messages.is_empty() && phase == Phase::Listed {
+                // The messages are leased, so they are returned also without this number.
+                let listed = self.use_queue(caller, &receive.address).await;
+                ready += listed.map_or(0, |counts| counts.ready);
+            }
+            // A call that waits has the queue listed.
+            if !messages.is_empty() || phase != Phase::Listed && receive.wait.is_zero() {
+                return Ok(Received { messages, ready });
+            }
+        }
+        self.receive_counting(caller, receive, &mut |bytes| bytes)
+            .await
+    }
+
+    /// Like [`Self::settle`] without an address, also for tags of [`Self::receive_own`].
+    ///
+    /// # Errors
+    /// As `settle`.
+    #[crate::boxed]
+    pub async fn settle_own(
+        &self,
+        caller: &Caller,
+        tags: Vec<SettleTag>,
+    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        check_settle(tags.len())?;
+        let (mut results, mut others) = (Vec::new(), Vec::new());
+        for wanted in tags {
+            match MemoryTag::decode(&wanted.tag) {
+                Some(tag) => results.push(Some(self.settle_in_memory(caller, tag, &wanted).await)),
+                None => {
+                    results.push(None);
+                    others.push(wanted);
+                }
+            }
+        }
+        let mut settled = match others.is_empty() {
+            true => Vec::new().into_iter(),
+            false => self.settle(caller, None, others).await?.into_iter(),
+        };
+        let results = results.into_iter();
+        Ok(results
+            .filter_map(|result| result.or_else(|| settled.next()))
+            .collect())
     }
 }
 
@@ -141,7 +204,20 @@ impl QueueConsumer {
     }
 
     /// See [`Consumer::next`]. Cancel-safe.
-    pub async fn next(&mut self, room: impl Fn(u64) -> u64 + Sync) -> Option<ConsumerEvent> {
+    pub fn next<'a>(
+        &'a mut self,
+        room: &'a (dyn Fn(u64) -> u64 + Sync),
+    ) -> BoxFuture<'a, Option<ConsumerEvent>> {
+        match self {
+            Self {
+                memory: None,
+                listed: Some(listed),
+            } => listed.next(room),
+            _ => Box::pin(self.next_of_both(room)),
+        }
+    }
+
+    async fn next_of_both(&mut self, room: &(dyn Fn(u64) -> u64 + Sync)) -> Option<ConsumerEvent> {
         while let Some(memory) = &mut self.memory {
             let queue = Arc::clone(&memory.queue);
             let mut changed = pin!(queue.changed.notified());
@@ -149,14 +225,14 @@ impl QueueConsumer {
             if let Some(refusal) = memory.lapse.ended().now_or_never() {
                 return Some(ConsumerEvent::Closed(refusal));
             }
-            if let Some(event) = memory.event(&room) {
+            if let Some(event) = memory.event(room) {
                 return Some(event);
             }
             if memory.follow(&mut self.listed) {
                 self.memory = None;
                 break;
             }
-            let listed = self.listed.as_mut().map(|it| Box::pin(it.next(&room)));
+            let listed = self.listed.as_mut().map(|it| it.next(room));
             let opened = tokio::select! {
                 biased;
                 refusal = memory.lapse.ended() => Err(refusal),
@@ -170,13 +246,14 @@ impl QueueConsumer {
                 Err(refusal) => return Some(ConsumerEvent::Closed(refusal)),
             }
         }
-        self.listed.as_mut()?.next(&room).await
+        self.listed.as_mut()?.next(room).await
     }
 
     /// See [`Consumer::renew`].
     ///
     /// # Errors
     /// If the caller may not consume the queue.
+    #[crate::boxed]
     pub async fn renew(&mut self, caller: &Caller) -> Result<(), Refusal> {
         self.open_listed().await?;
         if let Some(memory) = &mut self.memory {
@@ -195,6 +272,7 @@ impl QueueConsumer {
     ///
     /// # Errors
     /// If the leader of a listed queue does not confirm it.
+    #[crate::boxed]
     pub async fn cancel(&mut self) -> Result<(), Refusal> {
         self.open_listed().await?;
         if let Some(memory) = &mut self.memory {
@@ -216,6 +294,7 @@ impl QueueConsumer {
     ///
     /// # Errors
     /// If the leader of a listed queue does not confirm it.
+    #[crate::boxed]
     pub async fn close(mut self) -> Result<(), Refusal> {
         self.open_listed().await?;
         self.memory = None;

@@ -18,8 +18,8 @@ use millrace_types::{Address, ErrorCode, LogId, Refusal};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
+use crate::catalogue::CatalogueLayer;
 use ended::EndedConnections;
 
 pub(crate) use watch::FindEnded;
@@ -34,7 +34,7 @@ const DELETE_AGAIN_AFTER: Duration = Duration::from_millis(50);
 /// Stands for a connection that may own queues. Dropping it deletes them in the background.
 #[derive(Debug)]
 pub struct QueueOwner {
-    cluster: Cluster,
+    cluster: CatalogueLayer,
     number: NonZeroU64,
 }
 
@@ -68,7 +68,7 @@ impl Owners {
     }
 }
 
-impl Cluster {
+impl CatalogueLayer {
     /// Registers a connection that may own queues. Its calls need [`Caller::with_owner`].
     #[must_use]
     pub fn queue_owner(&self) -> QueueOwner {
@@ -139,12 +139,18 @@ impl Cluster {
     }
 }
 
-impl QueueOwner {
-    pub(crate) const fn number(&self) -> NonZeroU64 {
-        self.number
+impl Caller {
+    /// Lets the caller declare and use the queues of this connection.
+    #[must_use]
+    pub const fn with_owner(mut self, owner: &QueueOwner) -> Self {
+        self.owner = Some(owner.number);
+        self
     }
+}
 
+impl QueueOwner {
     /// Deletes the connection's queues. If that fails, the catalogue's leader deletes them later.
+    #[crate::boxed]
     pub async fn close(self) {
         let queues = self.end();
         if !queues.is_empty() {
@@ -175,7 +181,7 @@ impl Drop for QueueOwner {
     }
 }
 
-async fn delete(cluster: &Cluster, queues: &[(Address, LogId)]) {
+async fn delete(cluster: &CatalogueLayer, queues: &[(Address, LogId)]) {
     let until = Instant::now() + DELETE_WITHIN;
     while let Err(refusal) = cluster.broker().delete_seen(queues).await {
         if !refusal.code.is_retryable() || Instant::now() >= until {

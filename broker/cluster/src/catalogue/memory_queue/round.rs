@@ -10,8 +10,8 @@ use millrace_types::{Address, Refusal};
 use prost::{Enumeration, Message};
 
 use super::lock;
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
+use crate::catalogue::CatalogueLayer;
 use crate::forward::operation::Operation;
 
 /// The results of a round are kept for longer than its publisher repeats it.
@@ -22,7 +22,7 @@ const PUBLISHERS_MAX: usize = 1 << 17;
 /// What has happened to a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
-pub(super) enum Placement {
+pub(crate) enum Placement {
     NoQueue = 0,
     Stored = 1,
     /// The queue in the catalogue has to take the message.
@@ -32,24 +32,24 @@ pub(super) enum Placement {
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct MemoryRound {
     #[prost(bytes = "vec", tag = "1")]
-    pub(super) publisher: Vec<u8>,
+    pub(crate) publisher: Vec<u8>,
     /// Grows with each round of the publisher.
     #[prost(uint64, tag = "2")]
-    pub(super) number: u64,
+    pub(crate) number: u64,
     #[prost(message, repeated, tag = "3")]
-    pub(super) letters: Vec<MemoryLetter>,
+    pub(crate) letters: Vec<MemoryLetter>,
 }
 
 /// A message that has passed all checks.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct MemoryLetter {
+pub(crate) struct MemoryLetter {
     #[prost(string, tag = "1")]
-    pub(super) address: String,
+    pub(crate) address: String,
     /// A `millrace.v1.Message`.
     #[prost(bytes = "bytes", tag = "2")]
-    pub(super) encoded: Bytes,
+    pub(crate) encoded: Bytes,
     #[prost(uint64, optional, tag = "3")]
-    pub(super) ttl_ms: Option<u64>,
+    pub(crate) ttl_ms: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -61,7 +61,7 @@ pub(crate) struct RoundPlacements {
 
 /// The last round of each publisher.
 #[derive(Debug, Default)]
-pub(super) struct LastRounds(Mutex<RoundGenerations>);
+pub(crate) struct LastRounds(Mutex<RoundGenerations>);
 
 #[derive(Debug, Default)]
 struct RoundGenerations {
@@ -72,7 +72,7 @@ struct RoundGenerations {
 }
 
 impl RoundPlacements {
-    pub(super) fn placement(&self, at: usize) -> Option<Placement> {
+    pub(crate) fn placement(&self, at: usize) -> Option<Placement> {
         Placement::try_from(*self.placements.get(at)?).ok()
     }
 }
@@ -104,9 +104,9 @@ impl LastRounds {
     }
 }
 
-impl Cluster {
+impl CatalogueLayer {
     /// Stores a message in a queue of this node.
-    pub(super) fn place(&self, address: &Address, letter: &MemoryLetter) -> Placement {
+    pub(crate) fn place(&self, address: &Address, letter: &MemoryLetter) -> Placement {
         let queues = self.memory_queues();
         let Some(queue) = queues.table.find(address) else {
             return match self.is_in_catalogue(address) {
@@ -129,11 +129,12 @@ pub(crate) struct PublishToMemory;
 impl Operation for PublishToMemory {
     const NAME: &'static str = "PublishToMemory";
     const IS_READ_ONLY: bool = false;
+    type Layer = CatalogueLayer;
     type Request = MemoryRound;
     type Reply = RoundPlacements;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &CatalogueLayer,
         _: &Caller,
         round: MemoryRound,
     ) -> Result<RoundPlacements, Refusal> {

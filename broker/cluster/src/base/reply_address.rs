@@ -17,9 +17,9 @@ const TOKEN_DIGITS: usize = 32;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AnswerAddress {
     /// The node that keeps the answers.
-    pub(super) node: NodeId,
+    pub(crate) node: NodeId,
     /// Random number that names the address on that node.
-    pub(super) token: u128,
+    pub(crate) token: u128,
 }
 
 impl AnswerAddress {

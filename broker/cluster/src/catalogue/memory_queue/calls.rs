@@ -2,15 +2,14 @@
 //! has messages in memory, a call concerns both parts.
 
 use millrace_access::Verb;
-use millrace_node::{Deletion, QueueCounts, Receive, SettleTag};
+use millrace_node::{Deletion, QueueCounts, SettleTag};
 use millrace_types::{Address, ErrorCode, Refusal};
 
 use super::state::{MemoryState, Phase, deleted};
 use super::tag::MemoryTag;
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
+use crate::catalogue::CatalogueLayer;
 use crate::catalogue::lookup::QueueDeclaration;
-use crate::consume::receive::{Received, check_settle};
 
 /// The result of a call for the part of a queue that is in memory.
 #[derive(Clone, Copy, Debug)]
@@ -20,67 +19,8 @@ pub(crate) struct InMemory<T> {
     pub(crate) is_all: bool,
 }
 
-impl Cluster {
-    /// Like [`Cluster::receive_counting`], and finds the messages that the caller's connection has
-    /// in memory. These are settled with [`Cluster::settle_own`].
-    ///
-    /// # Errors
-    /// The refusal.
-    pub async fn receive_own(
-        &self,
-        caller: &Caller,
-        receive: Receive,
-    ) -> Result<Received, Refusal> {
-        if let Some(queue) = self.own_memory_queue(caller, &receive.address) {
-            self.admit(caller, Verb::Consume, &receive.address).await?;
-            let (messages, mut ready, phase) = queue.change(|state| {
-                let messages = state.receive(queue.number, &receive);
-                (messages, state.counts().ready, state.phase)
-            });
-            if !messages.is_empty() && phase == Phase::Listed {
-                // The messages are leased, so they are returned also without this number.
-                let listed = self.use_queue(caller, &receive.address).await;
-                ready += listed.map_or(0, |counts| counts.ready);
-            }
-            // A call that waits has the queue listed.
-            if !messages.is_empty() || phase != Phase::Listed && receive.wait.is_zero() {
-                return Ok(Received { messages, ready });
-            }
-        }
-        self.receive_counting(caller, receive, |bytes| bytes).await
-    }
-
-    /// Like [`Cluster::settle`] without an address, also for tags of [`Cluster::receive_own`].
-    ///
-    /// # Errors
-    /// As `settle`.
-    pub async fn settle_own(
-        &self,
-        caller: &Caller,
-        tags: Vec<SettleTag>,
-    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        check_settle(tags.len())?;
-        let (mut results, mut others) = (Vec::new(), Vec::new());
-        for wanted in tags {
-            match MemoryTag::decode(&wanted.tag) {
-                Some(tag) => results.push(Some(self.settle_in_memory(caller, tag, &wanted).await)),
-                None => {
-                    results.push(None);
-                    others.push(wanted);
-                }
-            }
-        }
-        let mut settled = match others.is_empty() {
-            true => Vec::new().into_iter(),
-            false => self.settle(caller, None, others).await?.into_iter(),
-        };
-        let results = results.into_iter();
-        Ok(results
-            .filter_map(|result| result.or_else(|| settled.next()))
-            .collect())
-    }
-
-    async fn settle_in_memory(
+impl CatalogueLayer {
+    pub(crate) async fn settle_in_memory(
         &self,
         caller: &Caller,
         tag: MemoryTag,

@@ -16,23 +16,23 @@ use tokio::time::sleep;
 
 use super::state::MemoryState;
 use super::{LentMemory, QueueTable, lock};
-use crate::api::cluster::Cluster;
 use crate::base::tasks::{Kind, Tasks};
+use crate::catalogue::CatalogueLayer;
 use crate::catalogue::lookup::QueueDeclaration;
 
 /// Interval at which a queue that is not used ends what is due. Each use does that, too.
 const TICK_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) struct MemoryQueue {
+pub(crate) struct MemoryQueue {
     /// Number of the connection.
-    pub(super) owner: NonZeroU64,
+    pub(crate) owner: NonZeroU64,
     /// Unique on this node.
-    pub(super) number: u64,
-    pub(super) declared: Declared,
+    pub(crate) number: u64,
+    pub(crate) declared: Declared,
     /// Notified after each change.
-    pub(super) changed: Notify,
+    pub(crate) changed: Notify,
     /// Held while the catalogue gets the queue.
-    pub(super) listing: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) listing: Arc<tokio::sync::Mutex<()>>,
     state: Mutex<MemoryState>,
     table: Weak<QueueTable>,
     tasks: Tasks,
@@ -40,8 +40,8 @@ pub(super) struct MemoryQueue {
 }
 
 impl MemoryQueue {
-    pub(super) fn new(
-        cluster: &Cluster,
+    pub(crate) fn new(
+        cluster: &CatalogueLayer,
         (owner, number): (NonZeroU64, u64),
         declared: Declared,
         state: MemoryState,
@@ -60,11 +60,11 @@ impl MemoryQueue {
         })
     }
 
-    pub(super) const fn address(&self) -> &Address {
+    pub(crate) const fn address(&self) -> &Address {
         &self.declared.address
     }
 
-    pub(super) fn declaration(&self) -> Result<QueueDeclaration, Refusal> {
+    pub(crate) fn declaration(&self) -> Result<QueueDeclaration, Refusal> {
         let object = v1::TopologyObject::decode(self.declared.wire.clone());
         let Ok(Some(Spec::Queue(spec))) = object.map(|object| object.spec) else {
             let text = format!("the declaration of {} cannot be read", self.address());
@@ -78,12 +78,12 @@ impl MemoryQueue {
     }
 
     /// The state, for what concerns no other task.
-    pub(super) fn state(&self) -> MutexGuard<'_, MemoryState> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, MemoryState> {
         lock(&self.state)
     }
 
     /// Changes the state, and wakes the consumers. A queue that is spent leaves the table.
-    pub(super) fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut MemoryState) -> T) -> T {
+    pub(crate) fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut MemoryState) -> T) -> T {
         let mut state = self.state();
         let result = change(&mut state);
         let is_spent = state.is_spent();

@@ -19,14 +19,15 @@ use millrace_types::{Address, MESSAGE_BYTES_MAX, NodeId, Refusal};
 use prost::Message as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::round::{MemoryLetter, MemoryRound, Placement, PublishToMemory};
-use super::state::millis;
-use super::{home_of, lock, random};
-use crate::api::cluster::Cluster;
 use crate::base::content::{self, Rules};
 use crate::base::tasks::{Kind, draining};
+use crate::catalogue::memory_queue::round::{
+    MemoryLetter, MemoryRound, Placement, PublishToMemory,
+};
+use crate::catalogue::memory_queue::state::millis;
+use crate::catalogue::memory_queue::{home_of, lock, random};
 use crate::publish::repeating::{Confirmation, Confirmed, RepeatingPublisher};
-use crate::publish::{Amount, unanswered};
+use crate::publish::{Amount, PublishLayer, unanswered};
 
 /// A larger message has its queue listed.
 const LARGE_BYTES: usize = 1 << 20;
@@ -43,7 +44,7 @@ pub type QueueConfirmation = Either<Confirmation, BoxFuture<'static, Result<Conf
 pub struct QueuePublisher(Arc<QueueSender>);
 
 struct QueueSender {
-    cluster: Cluster,
+    cluster: PublishLayer,
     repeating: RepeatingPublisher,
     id: u128,
     last_round: AtomicU64,
@@ -59,7 +60,7 @@ struct Travelling {
     _memory: OwnedSemaphorePermit,
 }
 
-impl Cluster {
+impl PublishLayer {
     /// Creates a publisher that checks rights with `repeating`, and sends it all other messages.
     ///
     /// # Errors
@@ -81,6 +82,7 @@ impl Cluster {
 
 impl QueuePublisher {
     /// As [`RepeatingPublisher::send`]. If a queue in memory is gone, `routed` is 0.
+    #[crate::boxed]
     pub async fn send(&self, address: &Address, message: v1::Message) -> QueueConfirmation {
         let Some(node) = home_of(address) else {
             return Either::Left(self.0.repeating.send(address, message).await);

@@ -9,9 +9,9 @@ use millrace_types::{ErrorCode, NodeId, Refusal};
 use tokio::time::sleep;
 
 use super::lock;
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
-use crate::forward::operation::{Operation, Place};
+use crate::catalogue::CatalogueLayer;
+use crate::forward::operation::{Operation, Place, operate};
 
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Time limit of one attempt, which is longer than any operation waits.
@@ -32,9 +32,9 @@ struct Silence {
     last_failure: Instant,
 }
 
-impl Cluster {
+impl CatalogueLayer {
     /// Executes an operation that can be repeated and does not fail. `None` if the node is gone.
-    pub(super) async fn ask_home<O: Operation>(
+    pub(crate) async fn ask_home<O: Operation<Layer = Self>>(
         &self,
         node: NodeId,
         request: O::Request,
@@ -44,7 +44,7 @@ impl Cluster {
         // A node that was found gone is asked, too: it may be back, with new queues.
         loop {
             let (caller, place) = (Caller::anyone().within(REPLY_WITHIN), Place::Node(node));
-            let refusal = match self.operate::<O>(&caller, place, request.clone()).await {
+            let refusal = match operate::<O>(self, &caller, place, request.clone()).await {
                 Ok(reply) => {
                     lock(&silent.0).remove(&node);
                     return Ok(Some(reply));

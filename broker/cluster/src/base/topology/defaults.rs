@@ -59,7 +59,7 @@ pub(crate) fn complete(
 }
 
 /// The fields of `base`, with those that `over` sets in their place.
-pub(super) fn layered(
+pub(crate) fn layered(
     base: &v1::QueueSpec,
     over: &v1::QueueSpec,
 ) -> Result<v1::QueueSpec, Refusal> {
@@ -115,7 +115,7 @@ fn decoded(like: &Spec, bytes: &[u8]) -> Result<Spec, prost::DecodeError> {
 }
 
 /// The refusal if a stored declaration is malformed.
-pub(super) fn unreadable(error: prost::DecodeError) -> Refusal {
+pub(crate) fn unreadable(error: prost::DecodeError) -> Refusal {
     let text = format!("a declaration cannot be read: {error}");
     Refusal::new(ErrorCode::Internal, text)
 }

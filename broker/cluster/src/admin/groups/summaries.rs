@@ -11,12 +11,12 @@ use millrace_types::{ErrorCode, Refusal, ShardId};
 use prost::Message;
 use tokio::time::timeout;
 
-use super::WireName;
-use super::cursors::live_cursors;
 use super::shown::summary;
-use super::views::topics;
-use crate::api::cluster::Cluster;
+use super::topics;
+use crate::admin::AdminLayer;
 use crate::base::caller::Caller;
+use crate::consume::groups::WireName;
+use crate::consume::groups::cursors::live_cursors;
 use crate::forward::operation::Operation;
 
 /// Time that the shards of topics have to tell their ends.
@@ -45,11 +45,12 @@ impl SummarizeGroups {
 impl Operation for SummarizeGroups {
     const NAME: &'static str = "SummarizeGroups";
     const IS_READ_ONLY: bool = true;
+    type Layer = AdminLayer;
     type Request = NamedGroups;
     type Reply = v1::ListGroupsResponse;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &AdminLayer,
         _: &Caller,
         request: NamedGroups,
     ) -> Result<v1::ListGroupsResponse, Refusal> {

@@ -18,24 +18,23 @@ use tokio::time::{sleep, timeout};
 use super::home_of;
 use super::queue::MemoryQueue;
 use super::state::{MemoryState, Phase};
-use crate::api::cluster::Cluster;
-use crate::auth::owner::in_use;
-use crate::base::argument;
 use crate::base::caller::Caller;
-use crate::base::failed;
 use crate::base::tasks::{Kind, draining};
+use crate::base::{argument, failed};
+use crate::catalogue::CatalogueLayer;
+use crate::catalogue::owner::in_use;
 use crate::forward::operation::Operation;
 
 /// How long a call waits for the catalogue. The listing goes on without it.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 
-impl Cluster {
+impl CatalogueLayer {
     pub(super) fn list_unknown_queues(&self) {
-        let cluster = self.downgrade();
+        let cluster = Arc::downgrade(&self.0);
         self.broker().list_unknown_queues(move |address| {
             home_of(address)?;
-            let (cluster, address) = (cluster.upgrade()?, address.clone());
+            let (cluster, address) = (Self(cluster.upgrade()?), address.clone());
             Some(async move { cluster.list_memory_queue(&address).await }.boxed())
         });
     }
@@ -43,7 +42,7 @@ impl Cluster {
     /// Lists a queue if some node has it in memory. Returns true if it is listed now.
     ///
     /// # Errors
-    /// As [`Cluster::declare`].
+    /// As [`Self::declare`].
     pub(crate) async fn list_memory_queue(&self, address: &Address) -> Result<bool, Refusal> {
         let Some(node) = home_of(address) else {
             return Ok(false);
@@ -132,10 +131,15 @@ impl Operation for ListMemoryQueue {
     const NAME: &'static str = "ListMemoryQueue";
     // A queue that is listed twice is listed once.
     const IS_READ_ONLY: bool = true;
+    type Layer = CatalogueLayer;
     type Request = String;
     type Reply = ListingReply;
 
-    async fn run(cluster: &Cluster, _: &Caller, address: String) -> Result<ListingReply, Refusal> {
+    async fn run(
+        cluster: &CatalogueLayer,
+        _: &Caller,
+        address: String,
+    ) -> Result<ListingReply, Refusal> {
         let address = argument::address(&address)?;
         let result = match cluster.memory_queues().table.find(&address) {
             Some(queue) => timeout(WAIT_MAX, cluster.list_here(queue)).await,

@@ -1,5 +1,9 @@
 //! Lists and describes groups, with their lag. Changes nothing.
 
+mod reset;
+mod shown;
+pub(crate) mod summaries;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
@@ -11,15 +15,15 @@ use millrace_proto::v1;
 use millrace_types::{Address, GROUPS_LEVEL, Offset, Refusal, ShardId};
 use prost::Message;
 
-use super::cursors::{LiveCursor, live_cursors};
-use super::shown::{members, summary};
-use super::{LOOKING, WireName};
+use crate::admin::AdminLayer;
 use crate::admin::health::{ActivityDetail, INFLOWS_MAX, WatchedName};
 use crate::admin::overview::{ReplyBudget, conceal_figures, keep_inflows, unreported};
-use crate::api::cluster::Cluster;
 use crate::base::argument::{self, Bounded, invalid};
 use crate::base::caller::Caller;
-use crate::forward::operation::{Operation, Place};
+use crate::consume::groups::cursors::{LiveCursor, live_cursors};
+use crate::consume::groups::{LOOKING, WireName};
+use crate::forward::operation::{Operation, Place, operate};
+use shown::{members, summary};
 
 const PAGE_SIZE: Bounded = Bounded {
     field: "page_size",
@@ -44,11 +48,12 @@ pub(crate) struct ShardListRequest {
 impl Operation for DescribeGroup {
     const NAME: &'static str = "DescribeGroup";
     const IS_READ_ONLY: bool = true;
+    type Layer = AdminLayer;
     type Request = v1::DescribeGroupRequest;
     type Reply = v1::DescribeGroupResponse;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &AdminLayer,
         _: &Caller,
         request: v1::DescribeGroupRequest,
     ) -> Result<v1::DescribeGroupResponse, Refusal> {
@@ -79,11 +84,12 @@ impl Operation for DescribeGroup {
 impl Operation for ListGroups {
     const NAME: &'static str = "ListGroups";
     const IS_READ_ONLY: bool = true;
+    type Layer = AdminLayer;
     type Request = ShardListRequest;
     type Reply = v1::ListGroupsResponse;
 
     async fn run(
-        cluster: &Cluster,
+        cluster: &AdminLayer,
         _: &Caller,
         request: ShardListRequest,
     ) -> Result<v1::ListGroupsResponse, Refusal> {
@@ -124,11 +130,12 @@ impl Operation for ListGroups {
     }
 }
 
-impl Cluster {
+impl AdminLayer {
     /// Describes a group. Topics that the caller may not read are left out of its cursors.
     ///
     /// # Errors
     /// `NO_SUCH_GROUP`, `FORBIDDEN`, `NOT_LEADER`, `SHARD_UNAVAILABLE`.
+    #[crate::boxed]
     pub async fn describe_group(
         &self,
         caller: &Caller,
@@ -149,6 +156,7 @@ impl Cluster {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT`; `NOT_LEADER` or `SHARD_UNAVAILABLE` if a shard does not answer.
+    #[crate::boxed]
     pub async fn list_groups(
         &self,
         caller: &Caller,
@@ -191,6 +199,7 @@ impl Cluster {
 
     /// For metrics: at most `groups_max` of the groups that this node coordinates, those with
     /// members first, and the number of the others. Shards that do not answer are left out.
+    #[crate::boxed]
     pub async fn coordinated_groups(&self, groups_max: usize) -> (Vec<v1::GroupSummary>, usize) {
         let broker = self.broker();
         if broker.feature_level() < GROUPS_LEVEL {
@@ -216,15 +225,15 @@ impl Cluster {
     }
 
     /// Describes a group in full, for a caller that was admitted.
-    pub(super) async fn described(
+    async fn described(
         &self,
         caller: &Caller,
         group: &GroupName,
     ) -> Result<v1::DescribeGroupResponse, Refusal> {
         let WireName { namespace, name } = WireName::of(group);
         let request = v1::DescribeGroupRequest { namespace, name };
-        self.at_coordinator::<DescribeGroup>(caller, group, request)
-            .await
+        let place = Place::LeaderOf(self.group_shard(group).await?);
+        operate::<DescribeGroup>(self, caller, place, request).await
     }
 
     /// The first `page_size` groups of all shards together, whatever the caller's rights.
@@ -240,7 +249,12 @@ impl Cluster {
                 shard: shard.get(),
                 list: list.clone(),
             };
-            asked.push(self.operate::<ListGroups>(caller, Place::LeaderOf(*shard), request));
+            asked.push(operate::<ListGroups>(
+                self,
+                caller,
+                Place::LeaderOf(*shard),
+                request,
+            ));
         }
         let pages = try_join_all(asked).await?.into_iter();
         let mut groups: Vec<_> = pages.flat_map(|page| page.groups).collect();
@@ -292,11 +306,7 @@ impl Cluster {
         }
     }
 
-    pub(super) async fn with_lag(
-        &self,
-        shard: ShardId,
-        groups: &[GroupFacts],
-    ) -> Vec<v1::GroupSummary> {
+    async fn with_lag(&self, shard: ShardId, groups: &[GroupFacts]) -> Vec<v1::GroupSummary> {
         let view = self.broker().catalogue().borrow().clone();
         let live = groups.iter().map(|it| live_cursors(&it.group, &view));
         let live: Vec<_> = live.collect();
@@ -327,7 +337,7 @@ fn partitions<'a>(
     live.map(|it| (it.shard, it.cursor.log)).collect()
 }
 
-pub(super) fn topics(live: &[LiveCursor<'_>], ends: &PartitionEnds) -> Vec<v1::GroupTopic> {
+fn topics(live: &[LiveCursor<'_>], ends: &PartitionEnds) -> Vec<v1::GroupTopic> {
     let mut lags = BTreeMap::<&Address, Option<u64>>::new();
     for one in live {
         let sum = lags.entry(one.topic).or_insert(Some(0));

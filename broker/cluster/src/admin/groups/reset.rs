@@ -2,20 +2,21 @@
 
 use millrace_access::Verb;
 use millrace_engine::group::{GroupFault, GroupName};
-use millrace_node::{NewCursor, Position, Read};
+use millrace_node::{NewCursor, Position};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
 
-use crate::api::cluster::Cluster;
+use crate::admin::AdminLayer;
 use crate::base::argument::{self, invalid};
 use crate::base::caller::Caller;
 
-impl Cluster {
+impl AdminLayer {
     /// Sets cursors to `to`, all in one command; `request.to` is ignored.
     ///
     /// # Errors
     /// `IN_USE` if the group has members, also in a dry run; `OFFSET_OUT_OF_RANGE` beyond the end;
     /// `NO_SUCH_TOPIC`, `NO_SUCH_PARTITION`; `NO_SUCH_GROUP` if no topic is named.
+    #[crate::boxed]
     pub async fn reset_group(
         &self,
         caller: &Caller,
@@ -71,7 +72,8 @@ impl Cluster {
     /// Sets cursors to exactly the offsets that a dry run has reported, all in one command.
     ///
     /// # Errors
-    /// As [`Cluster::reset_group`]; `IN_USE` also if a cursor has moved since the dry run.
+    /// As [`Self::reset_group`]; `IN_USE` also if a cursor has moved since the dry run.
+    #[crate::boxed]
     pub async fn reset_group_as_planned(
         &self,
         caller: &Caller,
@@ -130,23 +132,5 @@ impl Cluster {
         Ok(all
             .filter(|it| named.is_empty() || named.contains(it))
             .collect())
-    }
-
-    /// The offset of the first message at a position; the partition's end if there is none.
-    pub(super) async fn offset_of(
-        &self,
-        caller: &Caller,
-        (topic, partition): (&Address, u32),
-        from: Position,
-    ) -> Result<Offset, Refusal> {
-        let read = Read {
-            address: topic.clone(),
-            partition,
-            from,
-            messages_max: 1,
-            bytes_max: 1,
-        };
-        let answer = self.read(caller, read).await?;
-        Ok(answer.records.first().map_or(answer.next, |it| it.offset))
     }
 }

@@ -1,16 +1,14 @@
 //! The clients of sessions and `Receive` calls: their protocol and address, which the node that
-//! they are connected to passes on to the leader, and their form in the protocol.
+//! they are connected to passes on to the leader.
 
 use std::sync::Arc;
 
-use millrace_node::{ConsumerClient, ConsumerFacts};
-use millrace_proto::v1;
+use millrace_node::ConsumerClient;
 
-use crate::api::cluster::Cluster;
 use crate::base::caller::Caller;
-use crate::base::wire::{timestamp, wall};
+use crate::consume::ConsumeLayer;
 
-impl Cluster {
+impl ConsumeLayer {
     /// The caller with the protocol and address of its connection, and the client that it is.
     pub(crate) fn introduced(&self, caller: &Caller) -> (Caller, ConsumerClient) {
         let own = || {
@@ -35,41 +33,4 @@ pub(crate) fn telling_name<'a>(consumer: &'a str, caller: &'a Caller) -> &'a str
     let origin = caller.origin().filter(|it| !it.name.is_empty());
     let origin = origin.filter(|_| own.is_empty() || own.starts_with("ctag"));
     origin.map_or(consumer, |origin| &origin.name)
-}
-
-/// Converts a session for the protocol.
-#[must_use]
-pub fn consumer_info(facts: ConsumerFacts) -> v1::ConsumerInfo {
-    let since = facts.client.as_ref().map(|client| timestamp(client.since));
-    let client = facts.client.unwrap_or_default();
-    v1::ConsumerInfo {
-        name: facts.name,
-        in_flight: facts.in_flight,
-        connected: facts.connected,
-        waiting: facts.waiting,
-        protocol: client.protocol,
-        principal: client.principal,
-        client_address: client.address,
-        since,
-        last_settled_at: client.last_settled.map(timestamp),
-    }
-}
-
-/// Converts a session that another node has described.
-#[must_use]
-pub fn consumer_facts(info: v1::ConsumerInfo) -> ConsumerFacts {
-    let client = ConsumerClient {
-        protocol: info.protocol,
-        principal: info.principal,
-        address: info.client_address,
-        since: wall(info.since),
-        last_settled: info.last_settled_at.map(|at| wall(Some(at))),
-    };
-    ConsumerFacts {
-        name: info.name,
-        in_flight: info.in_flight,
-        connected: info.connected,
-        waiting: info.waiting,
-        client: info.since.and(Some(client)),
-    }
 }

@@ -9,15 +9,15 @@ const MARK: u8 = 0x80;
 const TAG_BYTES: usize = 1 + 8 + 8 + 8 + 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct MemoryTag {
+pub(crate) struct MemoryTag {
     /// Number of the queue on its node.
-    pub(super) queue: u64,
-    pub(super) holder: SessionId,
-    pub(super) held: LeaseId,
+    pub(crate) queue: u64,
+    pub(crate) holder: SessionId,
+    pub(crate) held: LeaseId,
 }
 
 impl MemoryTag {
-    pub(super) fn encode(self) -> Bytes {
+    pub(crate) fn encode(self) -> Bytes {
         let mut bytes = Vec::with_capacity(TAG_BYTES);
         bytes.put_u8(MARK);
         bytes.put_u64(self.queue);
@@ -28,7 +28,7 @@ impl MemoryTag {
     }
 
     /// `None` for any other tag.
-    pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         (bytes.len() == TAG_BYTES && bytes.get_u8() == MARK).then(|| Self {
             queue: bytes.get_u64(),
             holder: SessionId::new(bytes.get_u64()),
