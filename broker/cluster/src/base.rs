@@ -9,6 +9,7 @@ pub(crate) mod leader_wait;
 pub(crate) mod reply_address;
 pub(crate) mod reply_subject;
 pub(crate) mod rules;
+pub(crate) mod system;
 pub(crate) mod tasks;
 pub mod topology;
 pub(crate) mod wire;

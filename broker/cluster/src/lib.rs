@@ -26,7 +26,7 @@ pub use admin::backups::encoded_backup_run;
 pub use admin::describe::encoded::{encoded_origin, encoded_warnings};
 pub use admin::health::{
     ActivityDetail, Watched, WatchedName, WatchedNamespace, WatchedObject, WatchedShard,
-    activity_rank, add_activity, add_totals,
+    add_activity,
 };
 pub use admin::manage::Purged;
 pub use api::cluster::Cluster;
@@ -50,7 +50,6 @@ pub use base::reply_address::AnswerAddress;
 pub use base::reply_subject::ReplySubject;
 pub use base::rules::paused;
 pub use base::tasks::{Kind, Stop, Tasks, draining};
-pub use base::wire::facts::{consumer_facts, consumer_info};
 pub use base::{argument, topology};
 pub use catalogue::CatalogueLayer;
 pub use catalogue::declare::queue::DeclareQueue;
@@ -107,16 +106,13 @@ pub use millrace_node::{
 /// Arguments and results of the calls.
 pub use millrace_engine::command::{Settle, Window};
 pub use millrace_engine::shared_subscription::SharedTarget;
-pub use millrace_node::LastValueFigures;
 pub use millrace_node::{
-    Acknowledged, BindingFacts, ConsumerEvent, ConsumerFacts, Credit, DeclaredBy, Deletion,
-    Delivered, Description, FailurePolicy, Handover, List, Listed, MESSAGES_MAX, Map, MapChanges,
-    NodeAddress, OpenConsumer, PartitionFacts, Paused, Peek, PeekAnswer, Peeked, PeekedState,
-    Position, QueueCondition, QueueFacts, RETRY_DELAY_MS_MAX, Read, ReadAnswer, Receive, Record,
-    Resume, SettleResults, SettleTag, Summary, SummaryKind, Taken, TopicFacts, WAIT_MAX, Warning,
+    Acknowledged, BindingFacts, ConsumerClient, ConsumerEvent, ConsumerFacts, ConsumerOptions,
+    Credit, DeclaredBy, Deletion, Delivered, Description, Exit, ExitCounts, FailurePolicy,
+    Guarantee, Handover, LastValueFigures, List, Listed, LiveConfirm, LiveDelivery, LiveFigures,
+    LiveMessage, MESSAGES_MAX, Map, MapChanges, NodeAddress, OpenConsumer, PartitionFacts, Paused,
+    Peek, PeekAnswer, Peeked, PeekedState, Position, PurgeOptions, QueueCondition, QueueCounts,
+    QueueFacts, RETRY_DELAY_MS_MAX, Read, ReadAnswer, Receive, Record, Resume, Routed,
+    SettleResults, SettleTag, Summary, SummaryKind, Taken, Times, TimesSeen, TopicFacts, WAIT_MAX,
+    Warning,
 };
-pub use millrace_node::{ConsumerClient, ConsumerOptions, QueueCounts};
-pub use millrace_node::{Exit, ExitCounts, PurgeOptions};
-pub use millrace_node::{Guarantee, Routed};
-pub use millrace_node::{LiveConfirm, LiveDelivery, LiveFigures, LiveMessage};
-pub use millrace_node::{Times, TimesSeen};

@@ -8,12 +8,13 @@ mod polls;
 mod trigger;
 
 use futures::future::try_join_all;
-use millrace_access::{ConsumerGroup, Credential, Verb};
+use millrace_access::{Credential, Verb};
 use millrace_engine::group::GroupName;
 use millrace_node::{Position, Read};
 use millrace_types::{Address, ErrorCode, OPERATIONS_LEVEL, Refusal, ShardId, Wall};
 
 use crate::admin::AdminLayer;
+use crate::auth::authorize::groups::protected;
 use crate::auth::authorize::{Lapse, READING};
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
@@ -227,12 +228,5 @@ impl AdminLayer {
                 lapses
             }
         }
-    }
-}
-
-fn protected(group: &GroupName) -> ConsumerGroup {
-    ConsumerGroup {
-        namespace: group.namespace().to_owned(),
-        name: group.name().to_owned(),
     }
 }

@@ -18,18 +18,12 @@ use prost::Message;
 use crate::admin::AdminLayer;
 use crate::admin::health::{ActivityDetail, INFLOWS_MAX, WatchedName};
 use crate::admin::overview::{ReplyBudget, conceal_figures, keep_inflows, unreported};
-use crate::base::argument::{self, Bounded, invalid};
+use crate::base::argument::{self, PAGE_SIZE, invalid};
 use crate::base::caller::Caller;
 use crate::consume::groups::cursors::{LiveCursor, live_cursors};
 use crate::consume::groups::{LOOKING, WireName};
 use crate::forward::operation::{Operation, Place, operate};
 use shown::{members, summary};
-
-const PAGE_SIZE: Bounded = Bounded {
-    field: "page_size",
-    default: 100,
-    max: 1_000,
-};
 
 /// Describes a group with all its cursors.
 pub(crate) struct DescribeGroup;

@@ -26,8 +26,8 @@ mod verdict;
 mod words;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use millrace_engine::spec::MetricsChoice;
 use millrace_proto::v1;
@@ -35,12 +35,14 @@ use millrace_types::{Address, ShardId, Wall};
 use tokio::sync::watch;
 
 use crate::admin::AdminLayer;
+use crate::base::system::{lock, wall_now};
 use crate::base::tasks::Kind;
 pub use namespace::{WatchedNamespace, WatchedShard};
 pub use object::{ActivityDetail, WatchedName, WatchedObject};
 pub(crate) use observation::INFLOWS_MAX;
 pub(crate) use queues::declared_inflows;
-pub use sums::{activity_rank, add_activity, add_totals};
+pub use sums::add_activity;
+pub(crate) use sums::{activity_rank, add_totals};
 use timing::Timing;
 
 /// The last sample of this node.
@@ -117,8 +119,7 @@ impl AdminLayer {
     #[must_use]
     pub fn metrics_choices(&self) -> Arc<BTreeMap<Address, v1::QueueMetrics>> {
         let view = self.broker().catalogue().borrow().clone();
-        let known = self.samples().choices.lock();
-        let mut known = known.unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.samples().choices);
         if let Ok(topology) = view.topology()
             && known.0 != view.revision()
         {
@@ -132,11 +133,6 @@ impl AdminLayer {
         }
         Arc::clone(&known.1)
     }
-}
-
-fn wall_now() -> Wall {
-    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    Wall::from_millis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
 fn earlier(time: Wall, by_ms: u64) -> Wall {

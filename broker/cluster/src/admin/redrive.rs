@@ -17,12 +17,13 @@ use millrace_access::Verb;
 use millrace_node::SummaryKind;
 use millrace_proto::v1;
 use millrace_proto::v1::redrive::State;
-use millrace_types::{Address, AddressError, ErrorCode, NOTE_BYTES_MAX, NodeId, Refusal};
+use millrace_types::{Address, AddressError, NOTE_BYTES_MAX, NodeId, Refusal};
 
 use crate::admin::AdminLayer;
 use crate::auth::authorize::{OBSERVING, SENDING};
 use crate::base::argument::{self, invalid, length};
 use crate::base::caller::Caller;
+use crate::base::system::random;
 use crate::forward::operation::{Operation, Place, operate};
 pub(crate) use choose::{ChooseLetters, is_movable};
 use run::Run;
@@ -71,10 +72,7 @@ impl AdminLayer {
                 return Err(table::occupied(&source, 1));
             }
         }
-        let random = getrandom::u64().map_err(|error| {
-            let text = format!("the system gives no random numbers: {error}");
-            Refusal::new(ErrorCode::Internal, text)
-        })?;
+        let random = u64::from_le_bytes(random()?);
         let report = v1::Redrive {
             id: format!("{}-{random:016x}", self.broker().node_id()),
             request: Some(request),

@@ -5,7 +5,7 @@
 //! at least as strictly. Only the peer port believes that ([`crate::headers`]).
 
 mod auditing;
-mod groups;
+pub(crate) mod groups;
 mod offers;
 pub(crate) mod subjects;
 

@@ -21,6 +21,7 @@ use prost::Message;
 use crate::auth::AuthLayer;
 use crate::base::argument::{invalid, over};
 use crate::base::caller::Caller;
+use crate::base::system::random;
 use crate::forward::operation::{Operation, Place, operate};
 use expiring::Expiring;
 pub(crate) use forms::SpendFormTicket;
@@ -359,15 +360,6 @@ impl Operation for KeepBrowserSession {
 fn node_in(text: &str) -> Option<NodeId> {
     let number = u64::from_str_radix(text.get(..16)?, 16);
     number.ok().map(NodeId::new)
-}
-
-fn random<const BYTES: usize>() -> Result<[u8; BYTES], Refusal> {
-    let mut random = [0; BYTES];
-    getrandom::fill(&mut random).map_err(|error| {
-        let text = format!("the system gives no random numbers: {error}");
-        Refusal::new(ErrorCode::Internal, text)
-    })?;
-    Ok(random)
 }
 
 fn random_text() -> Result<String, Refusal> {

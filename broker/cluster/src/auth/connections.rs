@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -19,6 +19,7 @@ use tracing::info;
 
 use crate::auth::AuthLayer;
 use crate::base::caller::{Caller, ClientOrigin};
+use crate::base::system::lock;
 
 pub(crate) use everywhere::{ConnectionSearch, EndConnection, FindConnections};
 
@@ -107,7 +108,7 @@ impl AuthLayer {
             front: AtomicWaker::new(),
             wakers: Default::default(),
         });
-        let mut rows = table.rows();
+        let mut rows = lock(&table.rows);
         let same_address = rows.by_client.entry(arrival.client).or_default();
         same_address.push(Arc::clone(&row));
         rows.by_number.insert(row.id, Arc::clone(&row));
@@ -122,7 +123,7 @@ impl AuthLayer {
         let Some(client) = caller.source().address.filter(|_| !caller.is_of_node()) else {
             return;
         };
-        let rows = self.connection_table().rows();
+        let rows = lock(&self.connection_table().rows);
         for row in rows.by_client.get(&client).into_iter().flatten() {
             if row.user.get().is_none() && row.user.set(principal.user().to_owned()).is_ok() {
                 row.wakers[Direction::Read as usize].wake();
@@ -193,7 +194,7 @@ impl Drop for OpenConnection {
     fn drop(&mut self) {
         let client = self.row.arrival.client;
         self.cluster.forget_connection(client);
-        let mut rows = self.cluster.connection_table().rows();
+        let mut rows = lock(&self.cluster.connection_table().rows);
         rows.by_number.remove(&self.row.id);
         if let Some(same_address) = rows.by_client.get_mut(&client) {
             same_address.retain(|row| row.id != self.row.id);
@@ -226,17 +227,12 @@ impl Default for ConnectionTable {
 impl ConnectionTable {
     /// The newest connection from an address.
     pub(crate) fn origin_of(&self, address: SocketAddr) -> Option<ClientOrigin> {
-        let row = Arc::clone(self.rows().by_client.get(&address)?.last()?);
+        let row = Arc::clone(lock(&self.rows).by_client.get(&address)?.last()?);
         Some(ClientOrigin {
             protocol: row.arrival.protocol.to_owned(),
             address,
             name: row.client_name.get().cloned().unwrap_or_default(),
         })
-    }
-
-    fn rows(&self) -> MutexGuard<'_, ConnectionRows> {
-        // No code panics while it holds this lock.
-        self.rows.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

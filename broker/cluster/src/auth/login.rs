@@ -12,6 +12,7 @@ use crate::auth::AuthLayer;
 use crate::auth::authorize::Lapse;
 use crate::base::argument::over;
 use crate::base::caller::Caller;
+use crate::base::system::random;
 
 /// Upper bound for a name, which is the id of an access key at most: a namespace, a dot and the
 /// name of a Secret. Names of users in the access file fit many times.
@@ -99,13 +100,8 @@ impl AuthLayer {
         hash: ScramHash,
         client_first: &[u8],
     ) -> Result<(ScramExchange, Vec<u8>), Refusal> {
-        let mut random = [0; 24];
-        getrandom::fill(&mut random).map_err(|error| {
-            let text = format!("the system gives no random numbers: {error}");
-            Refusal::new(ErrorCode::Internal, text)
-        })?;
         let (exchange, reply) =
-            ScramExchange::begin(hash, client_first, random).map_err(malformed)?;
+            ScramExchange::begin(hash, client_first, random()?).map_err(malformed)?;
         Ok((exchange, reply.into_bytes()))
     }
 

@@ -53,6 +53,12 @@ pub struct Bounded {
     pub max: u32,
 }
 
+pub(crate) const PAGE_SIZE: Bounded = Bounded {
+    field: "page_size",
+    default: 100,
+    max: 1_000,
+};
+
 impl Bounded {
     /// Returns the number, or the default in place of 0.
     ///

@@ -17,12 +17,13 @@ pub(crate) mod tag;
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use millrace_proto::v1;
-use millrace_types::{Address, ErrorCode, NodeId, Refusal};
+use millrace_types::{Address, NodeId, Refusal};
 
 use crate::base::caller::Caller;
+pub(crate) use crate::base::system::lock;
 use crate::base::topology;
 use crate::catalogue::CatalogueLayer;
 use crate::catalogue::lookup::QueueDeclaration;
@@ -226,15 +227,5 @@ pub(crate) fn home_of(address: &Address) -> Option<NodeId> {
 }
 
 pub(crate) fn random() -> Result<u128, Refusal> {
-    let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).map_err(|error| {
-        let text = format!("the system gives no random numbers: {error}");
-        Refusal::new(ErrorCode::Internal, text)
-    })?;
-    Ok(u128::from_le_bytes(bytes))
-}
-
-/// No code panics while it holds one of these locks.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    crate::base::system::random().map(u128::from_le_bytes)
 }

@@ -8,8 +8,8 @@ mod watch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::num::NonZeroU64;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use millrace_engine::spec::ConnectionId;
@@ -19,6 +19,7 @@ use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 use crate::base::caller::Caller;
+use crate::base::system::lock;
 use crate::catalogue::CatalogueLayer;
 use ended::EndedConnections;
 
@@ -61,20 +62,13 @@ impl Default for Owners {
     }
 }
 
-impl Owners {
-    fn open(&self) -> MutexGuard<'_, BTreeMap<u64, BTreeSet<Address>>> {
-        // No code panics while it holds this lock.
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl CatalogueLayer {
     /// Registers a connection that may own queues. Its calls need [`Caller::with_owner`].
     #[must_use]
     pub fn queue_owner(&self) -> QueueOwner {
         let before = self.owners().opened.fetch_add(1, Ordering::Relaxed);
         let number = NonZeroU64::MIN.saturating_add(before);
-        self.owners().open().insert(number.get(), BTreeSet::new());
+        lock(&self.owners().open).insert(number.get(), BTreeSet::new());
         let cluster = self.clone();
         QueueOwner { cluster, number }
     }
@@ -104,7 +98,7 @@ impl CatalogueLayer {
     pub(crate) fn claim_for(&self, number: NonZeroU64, queue: &Address) -> Option<ConnectionId> {
         let connection = self.connection(number);
         let view = self.broker().catalogue().borrow().clone();
-        let mut open = self.owners().open();
+        let mut open = lock(&self.owners().open);
         let queues = open.get_mut(&connection.number)?;
         if queues.len() >= FORGOTTEN_FROM && queues.len().is_power_of_two() {
             queues.retain(|queue| owner_of(&view, queue) == Some(connection));
@@ -115,7 +109,7 @@ impl CatalogueLayer {
 
     /// True until the connection with this number has ended.
     pub(crate) fn is_open(&self, number: NonZeroU64) -> bool {
-        self.owners().open().contains_key(&number.get())
+        lock(&self.owners().open).contains_key(&number.get())
     }
 
     /// Deletes a queue of the catalogue if it belongs to the connection with this number.
@@ -161,7 +155,7 @@ impl QueueOwner {
 
     /// Ends the connection, and returns its queues at the first call.
     fn end(&self) -> Vec<Address> {
-        let queues = self.cluster.owners().open().remove(&self.number.get());
+        let queues = lock(&self.cluster.owners().open).remove(&self.number.get());
         self.cluster.memory_queues().forget(self.number.get());
         let view = self.cluster.broker().catalogue().borrow().clone();
         let connection = Some(self.cluster.connection(self.number));

@@ -7,13 +7,14 @@ mod reader;
 
 use std::borrow::Cow;
 
-use millrace_access::{ConsumerGroup, Verb};
+use millrace_access::Verb;
 use millrace_engine::group::GroupName;
 use millrace_node::{MemberCall, MemberReply};
 use millrace_types::{Address, ErrorCode, Refusal, ShardId};
 use prost::Message;
 
 use crate::auth::authorize::READING;
+use crate::auth::authorize::groups::protected;
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
 use crate::consume::ConsumeLayer;
@@ -164,10 +165,7 @@ impl ConsumeLayer {
         verbs: &[Verb],
         group: &GroupName,
     ) -> Result<Cow<'a, Caller>, Refusal> {
-        let group = ConsumerGroup {
-            namespace: group.namespace().to_owned(),
-            name: group.name().to_owned(),
-        };
+        let group = protected(group);
         self.admit_group(caller, verbs, &group).await
     }
 

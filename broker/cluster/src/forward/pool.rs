@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use millrace_node::{NodeFacts, Peer};
@@ -19,6 +19,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::base::caller::headers::{self, Door, Token};
 use crate::base::caller::{Caller, Recipient};
+use crate::base::system::lock;
 use crate::forward::shared_stream::SharedSlot;
 
 /// Number of connections to one node. Calls are spread over them, so that a lost packet or a full
@@ -81,8 +82,7 @@ pub(crate) struct Line {
 impl Line {
     /// Lets another call take the place of this one.
     pub(crate) fn end_call(&self) {
-        // No code panics while it holds this lock.
-        *self.permit.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *lock(&self.permit) = None;
     }
 
     /// Builds a request on behalf of a caller.
@@ -148,8 +148,7 @@ impl Pool {
             Some(facts) => (&*facts.peer_address, Door::Peers(self.token())),
             None => (&*peer.client, Door::Clients),
         };
-        // No code panics while it holds this lock.
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = lock(&self.entries);
         let known = entries.get(&peer.node);
         if known.is_none_or(|entry| entry.address != address || entry.is_outdated()) {
             let recipient = Recipient::new(&self.cluster_id, peer.node);
@@ -195,8 +194,7 @@ impl Pool {
 
     /// The cluster's token as the value of a header; `None` if the cluster has none.
     pub(crate) fn token(&self) -> Option<Token> {
-        // The value is only replaced as a whole, so a panic cannot damage it.
-        let mut known = self.token.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.token);
         if let Some((read, token)) = &*known
             && read.elapsed() < TOKEN_KEPT
         {

@@ -15,7 +15,7 @@ mod tests;
 use std::collections::HashMap;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use futures::stream::SelectAll;
@@ -30,6 +30,8 @@ pub use opening::{CONSUME_METHOD, PUBLISH_METHOD, SubstreamCall};
 pub use parcel::Parcel;
 use parcel::{ParcelPiece, SubstreamOpen};
 use substream::{Side, Substream, SubstreamWriter};
+
+use crate::base::system::lock;
 pub use substream::{SubstreamMessage, SubstreamReader, SubstreamSource};
 
 /// The gRPC method of the shared stream, which has parcels in both directions.
@@ -81,7 +83,7 @@ impl SharedStream {
         open: SubstreamOpen,
         source: SubstreamSource,
     ) -> Result<SubstreamReader, (SubstreamOpen, SubstreamSource)> {
-        let mut table = self.table();
+        let mut table = lock(&self.table);
         if table.is_closed {
             return Err((open, source));
         }
@@ -100,17 +102,17 @@ impl SharedStream {
         for mut piece in parcel.pieces {
             if let Some(open) = piece.open.take() {
                 let substream = Substream::new(piece.substream, Side::Callee);
-                let has_room = self.table().open.len() < SUBSTREAMS_MAX;
+                let has_room = lock(&self.table).open.len() < SUBSTREAMS_MAX;
                 let accepted = match has_room {
                     true => accept(*open, substream.reader()),
                     false => Err(too_many()),
                 };
                 let refused = |status| futures::stream::iter([Err(status)]).boxed();
                 let source = accepted.unwrap_or_else(refused);
-                self.table().add(&substream, None, source);
+                lock(&self.table).add(&substream, None, source);
             }
             // The pieces of a substream that has ended at this end are dropped.
-            let substream = self.table().open.get(&piece.substream).cloned();
+            let substream = lock(&self.table).open.get(&piece.substream).cloned();
             if let Some(substream) = substream {
                 substream.receive(piece);
             }
@@ -118,14 +120,14 @@ impl SharedStream {
     }
 
     fn end_when_idle(&self) {
-        let mut table = self.table();
+        let mut table = lock(&self.table);
         table.ends_when_idle = true;
         table.wake();
     }
 
     /// Ends the shared stream, and fails its substreams.
     fn fail(&self, status: &Status) {
-        let mut table = self.table();
+        let mut table = lock(&self.table);
         table.is_closed = true;
         let (open, added) = (
             std::mem::take(&mut table.open),
@@ -135,11 +137,6 @@ impl SharedStream {
         drop((table, added));
         open.values().for_each(|substream| substream.fail(status));
         self.closed.cancel();
-    }
-
-    fn table(&self) -> MutexGuard<'_, SubstreamTable> {
-        // No code panics while it holds this lock.
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -173,7 +170,9 @@ impl Parcels {
             && let Poll::Ready(Some(written)) = self.writers.poll_next_unpin(context)
         {
             if written.is_last {
-                self.shared.table().open.remove(&written.piece.substream);
+                lock(&self.shared.table)
+                    .open
+                    .remove(&written.piece.substream);
             }
             if !written.piece.is_empty() {
                 bytes += prost::Message::encoded_len(&written.piece);
@@ -189,7 +188,7 @@ impl Stream for Parcels {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Parcel>> {
         let this = self.get_mut();
-        let mut table = this.shared.table();
+        let mut table = lock(&this.shared.table);
         if table.is_closed {
             drop(table);
             this.writers.clear();
@@ -202,7 +201,7 @@ impl Stream for Parcels {
         if !pieces.is_empty() {
             return Poll::Ready(Some(Parcel { pieces }));
         }
-        let mut table = this.shared.table();
+        let mut table = lock(&this.shared.table);
         if !(table.ends_when_idle && table.open.is_empty()) {
             return Poll::Pending;
         }

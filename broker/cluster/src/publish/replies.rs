@@ -24,6 +24,7 @@ use crate::auth::authorize::Lapse;
 use crate::base::caller::Caller;
 use crate::base::content::{self, Rules};
 use crate::base::reply_address::AnswerAddress;
+use crate::base::system::random;
 use crate::base::tasks::{Kind, Stop, draining};
 use crate::publish::{Entries, PublishLayer, Published};
 use forwarding::RemoteAnswers;
@@ -122,9 +123,9 @@ impl PublishLayer {
             let owned = Ownership {
                 address: AnswerAddress {
                     node: here,
-                    token: random()?,
+                    token: u128::from_le_bytes(random()?),
                 },
-                secret: random()?,
+                secret: u128::from_le_bytes(random()?),
             };
             // A team can make any number of ServiceAccounts, so they have one share together.
             let owner = caller.principal().map(|it| match it.namespace() {
@@ -211,15 +212,6 @@ fn gone(address: AnswerAddress) -> Refusal {
 fn expired() -> Refusal {
     let text = "the address for answers is gone; open a new one";
     Refusal::new(ErrorCode::SessionExpired, text).with("field", "session")
-}
-
-fn random() -> Result<u128, Refusal> {
-    let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).map_err(|error| {
-        let text = format!("the system gives no random numbers: {error}");
-        Refusal::new(ErrorCode::Internal, text)
-    })?;
-    Ok(u128::from_be_bytes(bytes))
 }
 
 impl AnswerStream {

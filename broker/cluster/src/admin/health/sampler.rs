@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -18,6 +18,7 @@ use super::shard::ShardTrackers;
 use super::timing::Timing;
 use super::{Watched, WatchedShard, earlier, wall_now, words};
 use crate::admin::AdminLayer;
+use crate::base::system::lock;
 
 /// Upper bound of the time until a new leader takes its first sample.
 const TICK_MAX: Duration = Duration::from_millis(500);
@@ -153,8 +154,7 @@ impl NodeSampler {
     }
 
     fn sample_exchanges(&mut self, round: &SampleRound<'_>, now: Wall) -> WatchedShard {
-        let routed = self.cluster.exchange_counts().lock();
-        let mut routed = std::mem::take(&mut *routed.unwrap_or_else(PoisonError::into_inner));
+        let mut routed = std::mem::take(&mut *lock(self.cluster.exchange_counts()));
         let trackers = &mut self.exchanges;
         let time = trackers.time(self.timing, now);
         for exchange in trackers.due(now).1 {

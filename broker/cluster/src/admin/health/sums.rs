@@ -9,7 +9,7 @@ use millrace_proto::v1::verdict::Kind;
 const EVENTS_MAX: usize = 16;
 
 /// Adds the totals of other objects.
-pub fn add_totals(sum: &mut v1::Totals, part: &v1::Totals) {
+pub(crate) fn add_totals(sum: &mut v1::Totals, part: &v1::Totals) {
     sum.rates = add_rates(sum.rates, part.rates);
     add_history(&mut sum.history, part.history.as_ref());
     sum.ready = sum.ready.saturating_add(part.ready);
@@ -39,8 +39,7 @@ pub fn add_activity(sum: &mut v1::Activity, part: &v1::Activity) {
 }
 
 /// Sorts the worst verdict first, and then the busiest object.
-#[must_use]
-pub fn activity_rank(activity: &v1::Activity) -> impl Ord + use<> {
+pub(crate) fn activity_rank(activity: &v1::Activity) -> impl Ord + use<> {
     let kind = activity.verdict.as_ref().map(v1::Verdict::kind);
     rank(kind.unwrap_or(Kind::Unspecified), activity.rates)
 }

@@ -1,7 +1,7 @@
 //! The state of each broker, which it reports itself and without any leader.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use futures::future::join_all;
@@ -11,11 +11,11 @@ use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
 use prost::Message;
 
 use super::reporters::Reporters;
-use super::syncs::SyncWindow;
 use super::{everything_in, hurried, undecided_rights};
 use crate::admin::AdminLayer;
 use crate::auth::connections::ConnectionSearch;
 use crate::base::caller::Caller;
+use crate::base::system::lock;
 use crate::base::wire;
 use crate::catalogue::layout::broker_name;
 use crate::forward::operation::Operation;
@@ -62,7 +62,9 @@ impl Operation for ReportVitals {
             disk_size_bytes: broker.disk_size_bytes(),
             disk_free_bytes: disk.free_bytes,
             disk_reserve_bytes: disk.reserve_bytes,
-            sync_p99: cluster.sync_window().p99(&syncs).map(wire::duration),
+            sync_p99: lock(&cluster.overviews().syncs)
+                .p99(&syncs)
+                .map(wire::duration),
             connections: connections.values().sum(),
             started_at: Some(cluster.overviews().started_at.into()),
         };
@@ -125,7 +127,7 @@ impl AdminLayer {
     /// Moves the window of `sync_p99` on. It has to be called at least once a minute.
     pub(crate) fn note_syncs(&self) {
         let syncs = self.broker().journal_facts().syncs;
-        self.sync_window().note(syncs, Instant::now());
+        lock(&self.overviews().syncs).note(syncs, Instant::now());
     }
 
     /// Asks all nodes, unless another call has just done so.
@@ -167,10 +169,5 @@ impl AdminLayer {
         let user = caller.principal().map_or("the caller", |it| it.user());
         let text = format!("{user} may not see the brokers: that needs browse in all namespaces");
         Err(Refusal::new(ErrorCode::Forbidden, text).with("verb", "browse"))
-    }
-
-    fn sync_window(&self) -> MutexGuard<'_, SyncWindow> {
-        let window = self.overviews().syncs.lock();
-        window.unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join;
 use millrace_access::Mode;
-use millrace_node::{List, MESSAGES_MAX, Summary};
+use millrace_node::{List, Summary};
 use millrace_proto::v1;
 use millrace_proto::v1::list_request::Kind;
 use millrace_types::{Address, NAME_BYTES_MAX, Refusal, ShardId};
@@ -19,14 +19,9 @@ use super::sight::Sight;
 use crate::admin::AdminLayer;
 use crate::admin::describe::encoded;
 use crate::admin::health::ActivityDetail;
-use crate::base::argument::{Bounded, invalid, length};
+use crate::base::argument::{PAGE_SIZE, invalid, length};
 use crate::base::caller::Caller;
 
-const PAGE_SIZE: Bounded = Bounded {
-    field: "page_size",
-    default: 100,
-    max: MESSAGES_MAX,
-};
 /// A shard refuses reads while its leader hands over, so it is asked again for this long. A silent
 /// shard uses this time up in the first attempt.
 const FIGURES_WITHIN: Duration = Duration::from_millis(1_500);

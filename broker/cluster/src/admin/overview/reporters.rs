@@ -2,7 +2,7 @@
 //! is not asked again, so a frozen node delays the call once.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use millrace_types::{NodeId, ShardId};
@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::admin::AdminLayer;
 use crate::base::caller::Caller;
+use crate::base::system::lock;
 use crate::forward::operation::{Operation, Place, operate};
 
 const REPLY_WITHIN: Duration = Duration::from_millis(800);
@@ -69,7 +70,7 @@ impl<'a> Reporters<'a> {
     }
 
     pub(super) fn give_up(&self, node: NodeId) {
-        self.silent().insert(node);
+        lock(&self.silent).insert(node);
     }
 
     /// The data shards that a node leads.
@@ -91,10 +92,6 @@ impl<'a> Reporters<'a> {
     }
 
     fn is_silent(&self, node: NodeId) -> bool {
-        self.silent().contains(&node)
-    }
-
-    fn silent(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
-        self.silent.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.silent).contains(&node)
     }
 }

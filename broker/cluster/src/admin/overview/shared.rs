@@ -1,11 +1,13 @@
 //! Shares the result of a computation among equal calls, while it runs and for a second afterwards.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
+
+use crate::base::system::lock;
 
 const SHARED_FOR: Duration = Duration::from_secs(1);
 /// Upper bound for the results that are kept. Further calls compute their own.
@@ -36,7 +38,7 @@ impl<T: Clone> SharedResults<T> {
     }
 
     fn cell(&self, key: Vec<u8>) -> SharedCell<T> {
-        let mut cells = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cells = lock(&self.0);
         cells.retain(|_, cell| match cell.get() {
             Some((at, _)) => at.elapsed() < SHARED_FOR,
             None => Arc::strong_count(cell) > 1,

@@ -1,7 +1,7 @@
 //! The redrives that one node runs, and the last ones that have ended.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use millrace_proto::v1;
 use millrace_proto::v1::redrive::State;
@@ -9,6 +9,7 @@ use millrace_types::{Address, ErrorCode, Refusal};
 use tokio_util::sync::CancellationToken;
 
 use crate::base::caller::Caller;
+use crate::base::system::lock;
 
 /// Upper bound for the tasks of one queue, running or ended. SQS remembers as many.
 pub(super) const PER_QUEUE_MAX: usize = 10;
@@ -27,11 +28,6 @@ pub(super) struct Task {
     /// The client that has started the task; without its credential once the task has ended.
     owner: Mutex<Caller>,
     pub(super) cancelled: CancellationToken,
-}
-
-/// Each change is a single step, so a panic cannot leave half of one.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 pub(super) fn is_running(report: &v1::Redrive) -> bool {

@@ -1,7 +1,7 @@
 //! Keeps searches from slowing a node: few run at a time, together they read at a limited rate, and
 //! each stops at a bound.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use millrace_node::{Browser, PageSize, Peeked};
@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::half_of;
 use super::tally::SharedTallies;
 use crate::base::caller::Caller;
+use crate::base::system::lock;
 
 /// Upper bound for the scans that run on a node. Each holds a page and its findings.
 const RUNNING_MAX: usize = 4;
@@ -129,7 +130,7 @@ impl SearchLimits {
         let cost = Duration::from_micros(cost.saturating_mul(1_000_000) / BYTES_PER_SECOND);
         let now = Instant::now();
         let paid = {
-            let mut paid = self.paid.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut paid = lock(&self.paid);
             *paid = (*paid).max(now.checked_sub(BURST).unwrap_or(now)) + cost;
             *paid
         };

@@ -4,7 +4,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use millrace_node::{LogContent, Peeked};
 use millrace_proto::v1;
@@ -12,6 +12,7 @@ use millrace_types::{Address, LogId, Offset, Term};
 use prost::Message;
 
 use crate::admin::redrive::is_movable;
+use crate::base::system::lock;
 
 /// A count ends when it has met this many causes, as it does if each note names its message.
 const DISTINCT_MAX: usize = 5_000;
@@ -49,7 +50,7 @@ struct DeathField {
 
 impl SharedTallies {
     pub(super) fn of(&self, queue: &Address) -> SharedTally {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = lock(&self.0);
         let known = kept.iter().position(|(address, _)| address == queue);
         let known = known.and_then(|at| kept.remove(at));
         let tally = known.map(|(_, tally)| tally).unwrap_or_default();

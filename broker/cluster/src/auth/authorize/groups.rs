@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use millrace_access::{ConsumerGroup, Mode, Verb};
+use millrace_engine::group::GroupName;
 use millrace_types::{Address, AddressError, Refusal};
 
 use super::Lapse;
@@ -76,5 +77,13 @@ fn check_namespace(namespace: &str) -> Result<(), Refusal> {
             let error = AddressError::Namespace(namespace.chars().take(64).collect());
             Err(invalid("group", error.to_string()))
         }
+    }
+}
+
+/// A group as the object of rights.
+pub(crate) fn protected(group: &GroupName) -> ConsumerGroup {
+    ConsumerGroup {
+        namespace: group.namespace().to_owned(),
+        name: group.name().to_owned(),
     }
 }

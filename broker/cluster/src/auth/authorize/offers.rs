@@ -1,13 +1,14 @@
 //! Tells what a caller would be allowed to do, so that a page offers only that. No answer replaces
 //! the decision about the call itself, and none reaches the audit log.
 
-use millrace_access::{ConsumerGroup, Mode, Names, Protected, Verb};
+use millrace_access::{Mode, Names, Protected, Verb};
 use millrace_engine::group::GroupName;
 use millrace_types::Address;
 use tokio::time::Instant;
 
 use super::{may, patience};
 use crate::auth::AuthLayer;
+use crate::auth::authorize::groups::protected;
 use crate::base::caller::Caller;
 
 impl AuthLayer {
@@ -26,10 +27,7 @@ impl AuthLayer {
     /// The same for the rights by which the cursors of a group are reset.
     #[crate::boxed]
     pub async fn would_let_reset(&self, caller: &Caller, group: &GroupName) -> bool {
-        let group = ConsumerGroup {
-            namespace: group.namespace().to_owned(),
-            name: group.name().to_owned(),
-        };
+        let group = protected(group);
         let verbs = [Verb::Consume, Verb::Manage];
         self.would_admit(caller, &verbs, &group).await
     }

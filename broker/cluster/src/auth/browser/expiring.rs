@@ -2,7 +2,9 @@
 //! so that no user can push out those of others.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
+
+use crate::base::system::lock;
 
 /// Upper bound for the entries. With the largest tokens they take 6 MiB.
 const ENTRIES_MAX: usize = 2_048;
@@ -31,8 +33,7 @@ impl<V> Default for Expiring<V> {
 impl<V> Expiring<V> {
     /// The entries that are valid at `now`, in seconds since 1970.
     pub(super) fn lock(&self, now: u64) -> MutexGuard<'_, ExpiringEntries<V>> {
-        // Each change is a single step, so a panic cannot leave half of one.
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = lock(&self.0);
         if entries.swept != now {
             entries.swept = now;
             entries.by_key.retain(|_, entry| entry.until > now);

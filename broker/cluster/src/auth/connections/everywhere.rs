@@ -14,6 +14,7 @@ use super::ConnectionRow;
 use crate::auth::AuthLayer;
 use crate::base::argument::{Bounded, invalid, length};
 use crate::base::caller::Caller;
+use crate::base::system::lock;
 use crate::forward::operation::{Operation, Place, operate};
 
 const PAGE: Bounded = Bounded {
@@ -146,7 +147,7 @@ impl AuthLayer {
         search: &ConnectionSearch,
     ) -> BTreeMap<String, u64> {
         let mut counts = BTreeMap::<&str, u64>::new();
-        let rows = self.connection_table().rows();
+        let rows = lock(&self.connection_table().rows);
         for row in rows.by_number.values().filter(|row| search.selects(row)) {
             *counts.entry(row.arrival.protocol).or_default() += 1;
         }
@@ -273,7 +274,7 @@ impl Operation for FindConnections {
     ) -> Result<Self::Reply, Refusal> {
         let (node, rows) = (
             cluster.broker().node_id(),
-            cluster.connection_table().rows(),
+            lock(&cluster.connection_table().rows),
         );
         let later = rows.by_number.range(search.after.saturating_add(1)..);
         let selected = later.map(|(_, row)| row).filter(|row| search.selects(row));
@@ -302,7 +303,7 @@ impl Operation for EndConnection {
     ) -> Result<Self::Reply, Refusal> {
         let number = parse(&request.id).map_or(0, |(_, number)| number);
         let table = cluster.connection_table();
-        let row = table.rows().by_number.get(&number).cloned();
+        let row = lock(&table.rows).by_number.get(&number).cloned();
         let closed = row.map(|row| row.close(request.reason)).is_some();
         Ok(v1::CloseConnectionResponse { closed })
     }

@@ -126,8 +126,7 @@ fn unexpected(what: &str) -> Refusal {
 }
 
 /// Converts a session for the protocol.
-#[must_use]
-pub fn consumer_info(facts: ConsumerFacts) -> v1::ConsumerInfo {
+pub(crate) fn consumer_info(facts: ConsumerFacts) -> v1::ConsumerInfo {
     let since = facts.client.as_ref().map(|client| timestamp(client.since));
     let client = facts.client.unwrap_or_default();
     v1::ConsumerInfo {
@@ -144,8 +143,7 @@ pub fn consumer_info(facts: ConsumerFacts) -> v1::ConsumerInfo {
 }
 
 /// Converts a session that another node has described.
-#[must_use]
-pub fn consumer_facts(info: v1::ConsumerInfo) -> ConsumerFacts {
+pub(crate) fn consumer_facts(info: v1::ConsumerInfo) -> ConsumerFacts {
     let client = ConsumerClient {
         protocol: info.protocol,
         principal: info.principal,

@@ -2,7 +2,7 @@
 //! once. The time of day is that of the declaration plus the time since, so no clock can jump.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millrace_engine::catalogue::{Declared, DeclaredSpec};
@@ -20,6 +20,7 @@ use millrace_types::{
 
 use super::LentMemory;
 use super::tag::MemoryTag;
+pub(crate) use crate::base::system::{millis, wall_now};
 
 /// Upper bound for the messages of one queue in memory, with their overhead.
 const BYTES_MAX: u64 = 4 << 20;
@@ -64,8 +65,7 @@ impl MemoryState {
     /// target for dead letters. Other settings would have to span the listed queue, too.
     pub(crate) fn new(declared: &Declared) -> Option<Self> {
         let spec = plain_spec(declared)?;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let wall = Wall::from_millis(millis(now.unwrap_or_default()));
+        let wall = wall_now();
         let mut state = Self {
             phase: Phase::Open,
             has_timer: false,
@@ -423,8 +423,4 @@ const fn lease_of(delivery: &Delivery) -> LeaseId {
 
 const fn cost(message: &Bytes) -> u64 {
     message.len() as u64 + OVERHEAD_BYTES
-}
-
-pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

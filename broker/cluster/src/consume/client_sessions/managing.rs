@@ -15,17 +15,12 @@ use millrace_proto::v1;
 use millrace_proto::v1::list_client_sessions_request::State;
 use millrace_types::{Address, ErrorCode, Refusal, ShardId, SubjectSubscription};
 
-use crate::base::argument::{self, Bounded};
+use crate::base::argument::{self, PAGE_SIZE};
 use crate::base::caller::Caller;
 use crate::base::wire::{duration, timestamp};
 use crate::catalogue::layout::broker_name;
 use crate::consume::ConsumeLayer;
 
-const PAGE_SIZE: Bounded = Bounded {
-    field: "page_size",
-    default: 100,
-    max: 1_000,
-};
 /// Upper bound of a user's name in a search.
 const USER_BYTES_MAX: usize = 1_024;
 

@@ -2,7 +2,7 @@
 //! only settlements take memory, and their sender limits how many are undecided.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures::{Stream, stream};
@@ -11,6 +11,7 @@ use millrace_proto::v1;
 use millrace_proto::v1::consume_frame::Frame;
 use tokio::sync::Notify;
 
+use crate::base::system::lock;
 use crate::base::wire;
 use crate::consume::receive::SETTLE_TAGS_MAX;
 
@@ -81,7 +82,7 @@ impl Frames {
         stream::unfold(self, |frames| async move {
             loop {
                 let (frame, ended) = {
-                    let mut said = frames.lock();
+                    let mut said = lock(&frames.said);
                     (said.next_frame(), said.ended)
                 };
                 match frame {
@@ -102,7 +103,7 @@ impl Frames {
 
     /// Notes that the leader has used credit for this many messages.
     pub(super) fn delivered(&self, messages: usize) {
-        let mut said = self.lock();
+        let mut said = lock(&self.said);
         said.at_leader = said.at_leader.saturating_sub(messages as u64);
         if said.due_credit().messages > 0 {
             self.more.notify_one();
@@ -167,13 +168,8 @@ impl Frames {
     }
 
     fn say(&self, change: impl FnOnce(&mut Said)) {
-        change(&mut self.lock());
+        change(&mut lock(&self.said));
         self.more.notify_one();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Said> {
-        // A panic cannot leave the value half changed.
-        self.said.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
@@ -21,6 +21,7 @@ use super::{
     SubstreamReader, SubstreamSource, ended,
 };
 use crate::base::caller::{Caller, headers};
+use crate::base::system::lock;
 use crate::base::tasks::{Kind, Tasks};
 use crate::forward::ForwardLayer;
 use crate::forward::pool::Line;
@@ -77,8 +78,7 @@ impl Line {
         source: SubstreamSource,
         tasks: &Tasks,
     ) -> Result<SubstreamReader, Status> {
-        // No code panics while it holds this lock.
-        let mut slot = self.shared.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = lock(&self.shared.0);
         let opened = match slot.upgrade() {
             Some(shared) => shared.open(open, source),
             None => Err((open, source)),

@@ -5,11 +5,13 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use millrace_types::{ErrorCode, Refusal};
 use tokio::sync::Notify;
+
+use crate::base::system::lock;
 
 /// Upper bound for the addresses of a node. A client needs only one for all its requests.
 const ADDRESSES_MAX: usize = 200_000;
@@ -96,7 +98,7 @@ impl Mailboxes {
         secret: u128,
         owner: Option<Owner>,
     ) -> Result<MailboxKey, Refusal> {
-        let mut shelf = self.shelf();
+        let mut shelf = lock(&self.0);
         if shelf.mailboxes.len() >= ADDRESSES_MAX {
             let text = format!("this node has {ADDRESSES_MAX} addresses for answers, and no more");
             return Err(Refusal::new(ErrorCode::LimitReached, text)
@@ -129,7 +131,7 @@ impl Mailboxes {
 
     /// Gives the answers of a mailbox to another stream. `None` if there is no such mailbox.
     pub(super) fn resume(&self, token: u128, secret: u128) -> Option<MailboxKey> {
-        let mut shelf = self.shelf();
+        let mut shelf = lock(&self.0);
         let mailbox = shelf.mailboxes.get_mut(&token);
         let mailbox = mailbox.filter(|mailbox| mailbox.secret == secret)?;
         mailbox.reader += 1;
@@ -142,7 +144,7 @@ impl Mailboxes {
     /// # Errors
     /// `QUEUE_FULL`, `OVERLOADED`; the error is `None` if there is no such mailbox.
     pub(super) fn put(&self, token: u128, answers: Vec<Bytes>) -> Result<(), Option<Refusal>> {
-        let mut shelf = self.shelf();
+        let mut shelf = lock(&self.0);
         let Shelf {
             mailboxes,
             bytes,
@@ -178,7 +180,7 @@ impl Mailboxes {
 
     /// Takes the next answer out.
     pub(super) fn take(&self, key: &MailboxKey) -> NextAnswer {
-        let mut shelf = self.shelf();
+        let mut shelf = lock(&self.0);
         let Shelf {
             mailboxes,
             bytes,
@@ -201,7 +203,7 @@ impl Mailboxes {
 
     /// Removes a mailbox, unless another stream gets its answers.
     pub(super) fn remove(&self, key: &MailboxKey) {
-        let mut shelf = self.shelf();
+        let mut shelf = lock(&self.0);
         let mailbox = shelf.mailboxes.get(&key.token);
         if mailbox.is_some_and(|mailbox| mailbox.reader == key.reader)
             && let Some(mailbox) = shelf.mailboxes.remove(&key.token)
@@ -217,11 +219,6 @@ impl Mailboxes {
                 }
             }
         }
-    }
-
-    fn shelf(&self) -> MutexGuard<'_, Shelf> {
-        // No code panics while it holds this lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -351,6 +348,6 @@ mod tests {
         mailboxes.take(&keys[0]);
         mailboxes.put(keys[0].token, large()).unwrap();
         keys.iter().for_each(|key| mailboxes.remove(key));
-        assert_eq!(mailboxes.shelf().shares.len(), 1);
+        assert_eq!(lock(&mailboxes.0).shares.len(), 1);
     }
 }
