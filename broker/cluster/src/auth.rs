@@ -1,4 +1,4 @@
-//! Who a caller is and what it may use: logins, rights, connections and quotas.
+//! Authenticates and authorizes callers, and keeps their connections and quotas.
 
 pub(crate) mod authorize;
 pub(crate) mod browser;

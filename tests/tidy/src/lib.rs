@@ -5,6 +5,7 @@ mod chance;
 mod commits;
 mod dependencies;
 mod edges;
+mod layers;
 mod layout;
 mod links;
 mod source;
@@ -15,6 +16,7 @@ pub use chance::chance_and_time;
 pub use commits::{long_subjects, unclear_subjects};
 pub use dependencies::{dependencies, foreign_sources, refused_licences, several_versions};
 pub use edges::{forbidden_edges, packages};
+pub use layers::{unboxed_futures, upward_paths};
 pub use layout::{foreign_entries, misplaced_modules, mutants_without_code, untested_examples};
 pub use links::{broken_links, missing_pages};
 pub use source::{

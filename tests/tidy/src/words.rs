@@ -191,7 +191,9 @@ fn types(file: &File) -> impl Iterator<Item = (usize, &str)> {
         let mut words = line.trim_start().split(' ');
         let keyword = words.find(|word| *word != "pub" && !word.starts_with("pub("))?;
         let is_type = ["struct", "enum", "trait"].contains(&keyword) || is_alias(keyword);
-        is_type.then(|| (index, name(words.next().unwrap_or_default())))
+        // In a macro, the name is a parameter.
+        let word = words.next().filter(|word| !word.starts_with('$'))?;
+        is_type.then(|| (index, name(word)))
     })
 }
 

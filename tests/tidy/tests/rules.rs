@@ -94,6 +94,16 @@ fn comments_and_type_names_are_clear() {
 }
 
 #[test]
+fn a_folder_of_cluster_uses_only_those_below_it() {
+    none(tidy::upward_paths(&tree()));
+}
+
+#[test]
+fn public_futures_of_cluster_are_boxed() {
+    none(tidy::unboxed_futures(&tree()));
+}
+
+#[test]
 fn crates_depend_only_along_the_arrows() {
     let packages = tidy::packages(&cargo_metadata(&["--no-deps", "--offline"])).unwrap();
     none(tidy::forbidden_edges(&packages));
