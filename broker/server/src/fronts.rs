@@ -11,13 +11,20 @@ use crate::config::Config;
 use crate::start_error::StartError;
 use crate::tls::Tls;
 
-/// The front of each protocol in `millrace_crds::listeners::LISTENERS`.
+/// The front of each protocol in `millrace_crds::listeners::LISTENERS`, as far as the cargo
+/// feature with the name of the protocol is on.
 pub(crate) const FRONTS: &[Mount] = &[
+    #[cfg(feature = "sqs")]
     millrace_sqs::MOUNT,
+    #[cfg(feature = "kafka")]
     millrace_kafka::MOUNT,
+    #[cfg(feature = "amqp")]
     millrace_amqp::MOUNT,
+    #[cfg(feature = "mqtt")]
     millrace_mqtt::MOUNT,
+    #[cfg(feature = "rabbithttp")]
     millrace_rabbithttp::MOUNT,
+    #[cfg(feature = "ui")]
     millrace_ui::MOUNT,
 ];
 
@@ -50,8 +57,7 @@ pub(crate) fn check(config: &Config) -> Result<(), StartError> {
             )));
         }
         if !config.fronts.iter().any(|it| it.protocol == protocol) {
-            let text = format!("the listener {name} has no front for the protocol {protocol}");
-            return Err(StartError::Internal(text));
+            return Err(StartError::FrontMissing { name, protocol });
         }
         names.push(name);
     }
@@ -85,7 +91,10 @@ mod tests {
         config.listeners = LISTENERS.iter().map(ListenerConfig::local).collect();
         check(&config).unwrap();
         config.fronts.clear();
-        let error = check(&config).unwrap_err().to_string();
-        assert!(error.contains("sqs has no front"), "{error}");
+        let error = check(&config).unwrap_err();
+        assert_eq!(error.exit_code(), crate::exit::USAGE);
+        for part in ["--sqs-listen", "--features sqs"] {
+            assert!(error.to_string().contains(part), "{error}");
+        }
     }
 }

@@ -38,6 +38,17 @@ pub enum StartError {
     /// The certificate for clients cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// A listener needs a front that is not compiled in.
+    #[error(
+        "this program was built without the front for {protocol}: leave out --{name}-listen, or \
+         build it with --features {protocol}"
+    )]
+    FrontMissing {
+        /// Name of the listener.
+        name: &'static str,
+        /// Protocol of the listener, and name of the cargo feature.
+        protocol: &'static str,
+    },
     /// A listener cannot be opened.
     #[error("cannot listen on {address} for {purpose}")]
     Listen {
@@ -78,6 +89,7 @@ impl StartError {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::ControlOpen { .. }
+            | Self::FrontMissing { .. }
             | Self::Peering(_)
             | Self::Token(_)
             | Self::Access(_)
