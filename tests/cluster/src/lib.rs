@@ -1,7 +1,6 @@
 //! Runs real broker processes, kills them under load, and records what they acknowledged. The crash
 //! run (`cargo xtask cluster`) and the integration tests share this crate.
 
-pub mod cache;
 pub mod conformance;
 pub mod fault;
 pub mod gaps;
@@ -12,8 +11,9 @@ pub mod load;
 pub mod node_rounds;
 pub mod npm;
 pub mod patterns;
-pub mod python;
 pub mod recording;
 pub mod rounds;
 pub mod versions;
 mod work;
+
+pub use millrace_test_kit::{cache, python};

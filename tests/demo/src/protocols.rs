@@ -7,11 +7,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use millrace_cluster_tests::cache;
-use millrace_cluster_tests::python::Environment;
 use millrace_test_kit::broker::Node;
 use millrace_test_kit::nodes::Nodes;
-use millrace_test_kit::{ports, program};
+use millrace_test_kit::python::Environment;
+use millrace_test_kit::{cache, ports, program};
 
 use crate::command_line::CommandLine;
 use crate::output::{show, tell};

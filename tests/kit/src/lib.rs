@@ -5,6 +5,7 @@
 //! whether it was also synced.
 
 pub mod broker;
+pub mod cache;
 pub mod chance;
 #[cfg(feature = "fronts")]
 pub mod fronts;
@@ -16,6 +17,7 @@ pub mod piped;
 pub mod ports;
 pub mod process;
 pub mod program;
+pub mod python;
 pub mod small_disk;
 pub mod volume;
 pub mod wait;

@@ -151,10 +151,7 @@ const ALLOWED: [(&str, &[&str]); 29] = [
             "millrace-types",
         ],
     ),
-    (
-        "millrace-demo",
-        &["millrace-cluster-tests", "millrace-test-kit"],
-    ),
+    ("millrace-demo", &["millrace-test-kit"]),
     ("millrace-tidy", &[]),
     ("millrace-xtask", &[]),
 ];

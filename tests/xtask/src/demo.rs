@@ -14,6 +14,11 @@ use crate::needs::Need;
 use crate::report::Report;
 use crate::tally::Tally;
 
+/// The fronts besides gRPC that the demonstration uses.
+const FRONTS: &[&str] = &["ui"];
+/// The same with `--protocols`.
+const PROTOCOL_FRONTS: &[&str] = &["amqp", "kafka", "sqs", "ui"];
+
 /// Options of `cargo xtask demo`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -30,33 +35,70 @@ pub(crate) struct Options {
 /// # Errors
 /// When something is missing, does not build, or cannot be started.
 pub(crate) fn run(house: &House, options: &Options) -> Result<()> {
-    if options.protocols {
+    let fronts = if options.protocols {
         Machine::of(house).require(Need::Python)?;
-    }
-    let mut demo = command(house)?;
+        PROTOCOL_FRONTS
+    } else {
+        FRONTS
+    };
+    let mut demo = command(house, fronts)?;
     demo.args(options.stay.then_some("--stay"));
     demo.args(options.protocols.then_some("--protocols"));
     Err(demo.exec()).context("cannot start the demonstration")
 }
 
-/// The area `demo` of the long tests: both demonstrations, each also with `--stay`.
+/// The area `demo` of the long tests: a broker without fronts, and both demonstrations, each also
+/// with `--stay`.
 pub(crate) fn test(house: &House, report: &mut Report) {
-    for (flag, needs) in [(None, &[][..]), (Some("--protocols"), &[Need::Python][..])] {
+    report.run("without fronts", &[], || {
+        without_fronts(house).map(|()| Tally::of(true))
+    });
+    for (flag, fronts, needs) in [
+        (None, FRONTS, &[][..]),
+        (Some("--protocols"), PROTOCOL_FRONTS, &[Need::Python][..]),
+    ] {
         let name = flag.map_or_else(|| "demo".to_owned(), |flag| format!("demo {flag}"));
         report.run(&name, needs, || {
-            let mut tally = Tally::count(command(house)?.args(flag))?;
-            let stayed = stay_and_interrupt(house, command(house)?.args(flag));
+            let mut tally = Tally::count(command(house, fronts)?.args(flag))?;
+            let stayed = stay_and_interrupt(house, command(house, fronts)?.args(flag));
             tally += Tally::check(&format!("{name} --stay"), stayed);
             Ok(tally)
         });
     }
 }
 
-fn command(house: &House) -> Result<Command> {
-    house.build(&["millrace", "millrace-demo"])?;
+/// Builds only the demonstration and a broker with these fronts, and shows cargo's progress. Cargo
+/// keeps the results beside those of the tests, and shares dependencies that have equal features.
+fn build(house: &House, fronts: &[&str]) -> Result<()> {
+    let mut cargo = house.cargo(["build", "--package=millrace", "--package=millrace-demo"]);
+    cargo.arg("--no-default-features");
+    cargo.args(fronts.iter().map(|it| format!("--features=millrace/{it}")));
+    cargo.env("CARGO_INCREMENTAL", "0");
+    succeed(cargo.env("CARGO_PROFILE_DEV_DEBUG", "false"))
+}
+
+fn command(house: &House, fronts: &[&str]) -> Result<Command> {
+    eprintln!("building the broker and the demonstration (the first time takes minutes)");
+    build(house, fronts)?;
     let mut demo = house.command(house.binary("millrace-demo"));
     demo.env("MILLRACE_BIN", house.binary("millrace"));
     Ok(demo)
+}
+
+/// Builds the broker with no front but gRPC, as `cargo profiling` does, though not optimised. It
+/// has to refuse the listener of another front.
+fn without_fronts(house: &House) -> Result<()> {
+    build(house, &[])?;
+    let data = house.cache().join("without-fronts");
+    // A broker that has the front would not end by itself.
+    let mut serve = house.command("timeout");
+    serve.arg("60").arg(house.binary("millrace"));
+    serve.args(["serve", "--kafka-listen=127.0.0.1:0", "--data-dir"]);
+    let ended = serve.arg(data).output().context("cannot start timeout")?;
+    let (status, text) = (ended.status, String::from_utf8_lossy(&ended.stderr));
+    let is_refused = status.code() == Some(2) && text.contains("--features kafka");
+    ensure!(is_refused, "the broker ended with {status}: {text}");
+    Ok(())
 }
 
 /// Checks that the page stays until Ctrl-C, and that neither it nor any data is left afterwards.

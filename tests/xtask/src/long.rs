@@ -44,7 +44,7 @@ pub(crate) enum Area {
     Versions,
     /// Every conformance scenario with each of the five clients
     Clients,
-    /// `demo` and `demo --protocols`, each also with `--stay` and Ctrl-C
+    /// `demo` and `demo --protocols`, each also with `--stay` and Ctrl-C; a build without fronts
     Demo,
     /// Kafka's own tools, and its clients in other languages
     Kafka,

@@ -1,13 +1,12 @@
-//! Python with packages, for clients and programs in that language. `python/requirements` has the
-//! version of every package.
+//! Python with packages, for clients and programs in that language.
+//! `tests/cluster/python/requirements` has the version of every package.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Result;
-use millrace_test_kit::program;
 
-use crate::cache;
+use crate::{cache, program};
 
 /// A virtual environment.
 #[derive(Clone, Copy, Debug)]
