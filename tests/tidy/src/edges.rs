@@ -2,6 +2,8 @@
 
 use serde::Deserialize;
 
+use crate::targets::Target;
+
 /// Each crate of the workspace with the crates that it may depend on. Dependencies of tests are not
 /// restricted.
 const ALLOWED: [(&str, &[&str]); 29] = [
@@ -177,6 +179,8 @@ pub struct Package {
     #[serde(default)]
     manifest_path: String,
     dependencies: Vec<Dependency>,
+    #[serde(default)]
+    pub(crate) targets: Vec<Target>,
 }
 
 #[derive(Clone, Debug, Deserialize)]

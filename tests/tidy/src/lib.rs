@@ -9,6 +9,7 @@ mod layers;
 mod layout;
 mod links;
 mod source;
+mod targets;
 mod tree;
 mod words;
 
@@ -23,5 +24,6 @@ pub use source::{
     banned_words, control_characters, functions_too_long, lines_too_long, missing_headers,
     sources_too_long,
 };
+pub use targets::skipped_tests;
 pub use tree::{File, Tree};
 pub use words::unclear_words;

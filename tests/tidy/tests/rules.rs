@@ -110,6 +110,12 @@ fn crates_depend_only_along_the_arrows() {
 }
 
 #[test]
+fn no_test_is_in_a_target_that_runs_none() {
+    let packages = tidy::packages(&cargo_metadata(&["--no-deps", "--offline"])).unwrap();
+    none(tidy::skipped_tests(&tree(), root(), &packages));
+}
+
+#[test]
 fn crates_of_other_projects_have_accepted_licences_and_sources() {
     let metadata = cargo_metadata(&["--locked", "--filter-platform", "host-tuple"]);
     let dependencies = tidy::dependencies(&metadata).unwrap();
