@@ -14,6 +14,7 @@ use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::rt::TokioExecutor;
 use kube::client::{Body, ConfigExt as _};
 use kube::{Client, Config};
+use percent_encoding::percent_decode_str;
 use tower::{BoxError, ServiceBuilder};
 
 /// The variables about proxies; empty if they are not set.
@@ -83,20 +84,9 @@ fn tunnel(proxy: &Uri) -> Result<Tunnel<HttpConnector>, BoxError> {
     if login.is_empty() {
         return Ok(tunnel);
     }
-    let basic = format!("Basic {}", STANDARD.encode(percent_decoded(login)));
+    let login: Vec<u8> = percent_decode_str(login).collect();
+    let basic = format!("Basic {}", STANDARD.encode(login));
     Ok(tunnel.with_auth(HeaderValue::try_from(basic)?))
-}
-
-fn percent_decoded(text: &str) -> Vec<u8> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
-    for part in parts {
-        match part.get(..2).and_then(|it| u8::from_str_radix(it, 16).ok()) {
-            Some(byte) => bytes.extend([byte].into_iter().chain(part.bytes().skip(2))),
-            None => bytes.extend([b'%'].into_iter().chain(part.bytes())),
-        }
-    }
-    bytes
 }
 
 /// True if an entry of `NO_PROXY` names a server, by the rules of Go: `*`, a range of addresses, a
@@ -158,7 +148,8 @@ mod tests {
     async fn calls_go_through_a_tunnel_of_the_proxy_with_its_login() {
         let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut config = Config::new("http://api.invalid:6443".parse().unwrap());
-        let url = format!("http://ann:p%40ss@{}", proxy.local_addr().unwrap());
+        // `%+1` is no escape, although `+1` is a number.
+        let url = format!("http://ann:p%40ss%+1@{}", proxy.local_addr().unwrap());
         config.proxy_url = Some(url.parse().unwrap());
         let client = client(config, &ProxyVariables::default()).unwrap();
         let serving = async {
@@ -176,7 +167,7 @@ mod tests {
         let (heads, text) = tokio::join!(serving, client.request_text(request));
 
         assert_eq!(text.unwrap(), "ok");
-        let login = format!("Basic {}", STANDARD.encode("ann:p@ss"));
+        let login = format!("Basic {}", STANDARD.encode("ann:p@ss%+1"));
         for part in ["CONNECT api.invalid:6443 ", &login, "GET /version "] {
             assert!(heads.contains(part), "no {part} in {heads}");
         }

@@ -1,6 +1,7 @@
 //! Decodes the path and the query of a request. Pure.
 
 use hyper::Uri;
+use millrace_types::percent_decoded;
 
 use crate::fault::HttpFault;
 
@@ -39,19 +40,7 @@ impl Target {
 }
 
 fn decode(text: &str) -> Result<String, HttpFault> {
-    let wrong = || HttpFault::bad("the URL is not percent-encoded UTF-8");
-    let (mut bytes, mut rest) = (Vec::new(), text.bytes());
-    while let Some(byte) = rest.next() {
-        bytes.push(match byte {
-            b'%' => {
-                let mut digit = || char::from(rest.next()?).to_digit(16);
-                let value = digit().zip(digit()).map(|(high, low)| high * 16 + low);
-                value.and_then(|it| it.try_into().ok()).ok_or_else(wrong)?
-            }
-            other => other,
-        });
-    }
-    String::from_utf8(bytes).map_err(|_| wrong())
+    percent_decoded(text).ok_or_else(|| HttpFault::bad("the URL is not percent-encoded UTF-8"))
 }
 
 #[cfg(test)]
