@@ -1,62 +1,48 @@
 //! Reads the attributes of a distinguished name, by which a certificate names its owner (RFC 5280
 //! §4.1.2.4).
 
+use der::asn1::{AnyRef, BmpString};
+use der::{Reader as _, SliceReader, Tag, Tagged as _};
+
 /// Type of the attribute `CN`: 2.5.4.3.
 pub(crate) const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 /// Type of the attribute `O`: 2.5.4.10.
 pub(crate) const ORGANIZATION: &[u8] = &[0x55, 4, 10];
 
-const SEQUENCE: u8 = 0x30;
-const SET: u8 = 0x31;
-const OBJECT_IDENTIFIER: u8 = 6;
-/// `UTF8String`, `PrintableString` and `IA5String`. All of them are UTF-8.
-const TEXTS: [u8; 3] = [12, 19, 22];
-/// Upper bound of the bytes in which a length is written. No name has 64 KiB.
-const LENGTH_BYTES_MAX: usize = 2;
-
 /// The values of all attributes of a type, in order. `name` is the content of the name's sequence.
-/// `None` if the name cannot be read, or a value is in another encoding than Unicode or ASCII.
-pub(crate) fn values(mut name: &[u8], attribute_type: &[u8]) -> Option<Vec<String>> {
+/// `None` if the name or one of these values cannot be read.
+pub(crate) fn values(name: &[u8], attribute_type: &[u8]) -> Option<Vec<String>> {
+    let mut name = SliceReader::new(name).ok()?;
     let mut found = Vec::new();
-    while !name.is_empty() {
-        let mut set = expect(&mut name, SET)?;
-        while !set.is_empty() {
-            let mut attribute = expect(&mut set, SEQUENCE)?;
-            let is_wanted = expect(&mut attribute, OBJECT_IDENTIFIER)? == attribute_type;
-            let (tag, value) = element(&mut attribute)?;
-            if is_wanted {
-                let text = TEXTS.contains(&tag).then_some(value)?;
-                found.push(std::str::from_utf8(text).ok()?.to_owned());
+    while !name.is_finished() {
+        let mut set = SliceReader::new(content(&mut name, Tag::Set)?).ok()?;
+        while !set.is_finished() {
+            let mut attribute = SliceReader::new(content(&mut set, Tag::Sequence)?).ok()?;
+            if content(&mut attribute, Tag::ObjectIdentifier)? == attribute_type {
+                found.push(text(attribute.decode().ok()?)?);
             }
         }
     }
     Some(found)
 }
 
-/// Takes the next element if it has this tag, and returns its content.
-fn expect<'a>(rest: &mut &'a [u8], wanted: u8) -> Option<&'a [u8]> {
-    let (tag, content) = element(rest)?;
-    (tag == wanted).then_some(content)
+/// The content of the next element, if it has this tag.
+fn content<'a>(reader: &mut SliceReader<'a>, tag: Tag) -> Option<&'a [u8]> {
+    let element: AnyRef<'a> = reader.decode().ok()?;
+    (element.tag() == tag).then_some(element.value())
 }
 
-/// Takes the next element in DER: its tag and its content.
-fn element<'a>(rest: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
-    let (tag, after) = rest.split_first()?;
-    let (first, after) = after.split_first()?;
-    let (length, after) = match usize::from(*first) {
-        short @ 0..=0x7f => (short, after),
-        long => {
-            let digits = Some(long - 0x80).filter(|it| (1..=LENGTH_BYTES_MAX).contains(it))?;
-            let (digits, after) = after.split_at_checked(digits)?;
-            let length = digits
-                .iter()
-                .fold(0, |all, digit| all << 8 | usize::from(*digit));
-            (length, after)
+fn text(value: AnyRef<'_>) -> Option<String> {
+    let bytes = value.value();
+    match value.tag() {
+        Tag::Utf8String | Tag::PrintableString | Tag::Ia5String => {
+            String::from_utf8(bytes.to_vec()).ok()
         }
-    };
-    let (content, after) = after.split_at_checked(length)?;
-    *rest = after;
-    Some((*tag, content))
+        // OpenSSL writes and reads these as Latin-1.
+        Tag::TeletexString => Some(bytes.iter().copied().map(char::from).collect()),
+        Tag::BmpString => Some(BmpString::from_ucs2(bytes).ok()?.to_string()),
+        _ => None,
+    }
 }
 
 #[cfg(test)]
@@ -76,6 +62,21 @@ mod tests {
     }
 
     #[test]
+    fn the_encodings_of_older_authorities_are_read() {
+        let read = |value: &[u8; 6]| {
+            let name = [&b"\x31\x0d\x30\x0b\x06\x03\x55\x04\x03"[..], value].concat();
+            values(&name, COMMON_NAME)
+        };
+        assert_eq!(read(b"\x14\x04Ren\xe9").unwrap(), ["René"]);
+        assert_eq!(read(b"\x1e\x04\x01\x41\x00a").unwrap(), ["Ła"]);
+        assert_eq!(
+            read(b"\x1e\x04\xd8\x00\x00a"),
+            None,
+            "half of a surrogate pair"
+        );
+    }
+
+    #[test]
     fn a_name_that_is_cut_off_or_in_another_encoding_has_no_values() {
         for end in 1..NAME.len() {
             if end != 14 {
@@ -83,7 +84,8 @@ mod tests {
             }
         }
         let mut other = NAME.to_vec();
-        other[9] = 30;
+        // A `UniversalString`.
+        other[9] = 28;
         assert_eq!(values(&other, COMMON_NAME), None);
         assert_eq!(values(&other, ORGANIZATION).unwrap(), ["staff"]);
         assert_eq!(values(b"\x31\x89", COMMON_NAME), None);

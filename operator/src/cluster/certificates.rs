@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 mod apply;
 mod authority;
 mod certificate;
-mod der;
 mod observe;
 
 pub use authority::{Authority, BrokerIdentity, SignError};

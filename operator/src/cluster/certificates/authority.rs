@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use der::asn1::BitStringRef;
 use k8s_openapi::ByteString;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use rcgen::{
@@ -12,8 +13,7 @@ use rcgen::{
 };
 use sha2::{Digest as _, Sha256};
 
-use super::certificate::Certificate;
-use super::der::{BIT_STRING, Elements, INTEGER, SEQUENCE};
+use super::certificate::{Certificate, elements, signed_fields};
 use crate::{hash, names};
 
 /// Life of an authority: ten years.
@@ -157,17 +157,15 @@ struct RequestedKey {
 
 impl RequestedKey {
     fn read(request: &[u8]) -> Option<Self> {
-        let mut fields = Elements(request).enter()?.enter()?;
-        let _version = fields.expect(INTEGER)?;
-        let _subject = fields.expect(SEQUENCE)?;
-        let mut key = fields.enter()?;
-        let algorithm = match key.expect(SEQUENCE)?.content {
+        let [_version, _subject, key] = *signed_fields(request)?.first_chunk()?;
+        let [algorithm, point] = *elements(key)?.first_chunk()?;
+        let algorithm = match algorithm.value() {
             curve if curve == P256 => &rcgen::PKCS_ECDSA_P256_SHA256,
             curve if curve == P384 => &rcgen::PKCS_ECDSA_P384_SHA384,
             _ => return None,
         };
-        let (unused_bits, point) = key.expect(BIT_STRING)?.content.split_first()?;
-        (*unused_bits == 0).then(|| Self {
+        let point = point.decode_as::<BitStringRef<'_>>().ok()?.as_bytes()?;
+        Some(Self {
             algorithm,
             point: point.to_vec(),
         })

@@ -5,13 +5,11 @@ use std::net::IpAddr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use der::asn1::AnyRef;
+use der::{Decode as _, SliceReader, Tag, Tagged as _};
 use k8s_openapi::jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
 
-use super::der::{
-    DNS_NAME, EXTENSIONS, Element, Elements, GENERALIZED_TIME, INTEGER, IP_ADDRESS, SEQUENCE,
-    UTC_TIME, VERSION,
-};
 use crate::hash;
 
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
@@ -20,8 +18,12 @@ const END: &str = "-----END CERTIFICATE-----";
 const LINE: usize = 64;
 /// Beginning of the extension with the alternative names: its object identifier, 2.5.29.17.
 const ALTERNATIVE_NAMES: [u8; 5] = [0x06, 0x03, 0x55, 0x1d, 0x11];
-/// Tag of the value of an extension.
-const OCTET_STRING: u8 = 0x04;
+/// Tags of the version and of the extensions in a certificate.
+const VERSION: u8 = 0xa0;
+const EXTENSIONS: u8 = 0xa3;
+/// Tags of a DNS name and of an IP address among the alternative names.
+const DNS_NAME: u8 = 0x82;
+const IP_ADDRESS: u8 = 0x87;
 
 /// A certificate, with the fields that the operator decides by. Nothing in it is verified.
 #[derive(Clone, PartialEq, Eq)]
@@ -41,20 +43,17 @@ impl Certificate {
     /// Reads a certificate; `None` if the bytes are something else.
     #[must_use]
     pub fn from_der(der: &[u8]) -> Option<Self> {
-        let mut fields = Elements(der).enter()?.enter()?;
-        let first = fields.next()?;
-        if first.tag == VERSION {
-            fields.expect(INTEGER)?;
-        }
-        let _algorithm = fields.expect(SEQUENCE)?;
-        let issuer = fields.expect(SEQUENCE)?.whole.to_vec();
-        let mut validity = fields.enter()?;
+        let mut fields = signed_fields(der)?;
+        fields.retain(|field| field.tag().octet() != VERSION);
+        let [_serial, _algorithm, issuer, validity, subject] = *fields.first_chunk()?;
+        let [begins, ends] = *elements(validity)?.first_chunk()?;
+        let name = |it: AnyRef<'_>| (it.tag() == Tag::Sequence).then(|| it.value().to_vec());
         Some(Self {
             der: der.to_vec(),
-            issuer,
-            begins: time(validity.next()?)?,
-            ends: time(validity.next()?)?,
-            subject: fields.expect(SEQUENCE)?.whole.to_vec(),
+            issuer: name(issuer)?,
+            subject: name(subject)?,
+            begins: time(begins)?,
+            ends: time(ends)?,
         })
     }
 
@@ -118,18 +117,19 @@ impl Certificate {
             Ok(IpAddr::V6(address)) => (IP_ADDRESS, address.octets().to_vec()),
             Err(_) => (DNS_NAME, host.as_bytes().to_vec()),
         };
-        let is_host = |name: &Element<'_>| name.tag == tag && name.content == content;
+        let is_host = |name: &AnyRef<'_>| name.tag().octet() == tag && name.value() == content;
         let names = self.alternative_names();
-        names.is_some_and(|mut names| names.find(is_host).is_some())
+        names.is_some_and(|names| names.iter().any(is_host))
     }
 
-    fn alternative_names(&self) -> Option<Elements<'_>> {
-        let mut fields = Elements(&self.der).enter()?.enter()?;
-        let extensions = fields.find(|it| it.tag == EXTENSIONS)?;
-        let mut extensions = Elements(extensions.content).enter()?;
-        let names = extensions.find(|it| it.content.starts_with(&ALTERNATIVE_NAMES))?;
-        let value = Elements(names.content).find(|it| it.tag == OCTET_STRING)?;
-        Elements(value.content).enter()
+    fn alternative_names(&self) -> Option<Vec<AnyRef<'_>>> {
+        let fields = signed_fields(&self.der)?;
+        let extensions = fields.iter().find(|it| it.tag().octet() == EXTENSIONS)?;
+        let mut extensions = Vec::<AnyRef<'_>>::from_der(extensions.value())
+            .ok()?
+            .into_iter();
+        let names = extensions.find(|it| it.value().starts_with(&ALTERNATIVE_NAMES))?;
+        Vec::from_der(elements(names)?.last()?.value()).ok()
     }
 
     /// Whether the owner's name ends with this text.
@@ -145,14 +145,26 @@ impl fmt::Debug for Certificate {
     }
 }
 
-/// Reads a time in the form that certificates must have: to the second, in UTC.
-fn time(element: Element<'_>) -> Option<Timestamp> {
-    let text = std::str::from_utf8(element.content).ok()?;
-    let text = match element.tag {
+/// The fields of the signed part of a certificate or signing request. They are not decoded, so that
+/// a CA is not refused for a field that nobody needs.
+pub(super) fn signed_fields(der: &[u8]) -> Option<Vec<AnyRef<'_>>> {
+    let whole = AnyRef::decode(&mut SliceReader::new(der).ok()?).ok()?;
+    elements(*elements(whole)?.first()?)
+}
+
+pub(super) fn elements(sequence: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
+    sequence.decode_as().ok()
+}
+
+/// Reads a time in the form that certificates must have: to the second, in UTC. The types of `der`
+/// refuse times before 1970.
+fn time(element: AnyRef<'_>) -> Option<Timestamp> {
+    let text = std::str::from_utf8(element.value()).ok()?;
+    let text = match element.tag() {
         // As RFC 5280 defines the century.
-        UTC_TIME if text < "50" => format!("20{text}"),
-        UTC_TIME => format!("19{text}"),
-        GENERALIZED_TIME => text.to_owned(),
+        Tag::UtcTime if text < "50" => format!("20{text}"),
+        Tag::UtcTime => format!("19{text}"),
+        Tag::GeneralizedTime => text.to_owned(),
         _ => return None,
     };
     let digits = text.strip_suffix('Z')?;
