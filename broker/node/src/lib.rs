@@ -87,6 +87,7 @@ pub use broker::{
     Broker, Compare, Deletion, Failure, Map, MapChanges, NodeFacts, NodePlace, NodeState, Peer,
     PublishFuture, Registered, Registration, Route, ShardLeader, TopologyDelta, Wanted,
 };
+pub use catalogue::convert::encoded_binding;
 pub use catalogue::placement::standing::{Blocker, BlockerReason, MemberStanding, ShardStanding};
 pub use catalogue::restored::cluster_held;
 pub use catalogue::routing::{MessageRoutes, header_value};

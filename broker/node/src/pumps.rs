@@ -29,6 +29,7 @@ use crate::node::concurrency::PUMPS;
 use crate::node::options::NodeOptions;
 
 pub use message::has_header;
+pub(crate) use message::timestamp;
 pub(super) use transfer::SKIPPED_MIN;
 
 /// Number of tables among which the shards are divided, so that workers rarely want the same lock.

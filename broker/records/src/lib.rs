@@ -1,4 +1,4 @@
-//! Converts between record batches of Kafka and messages. Pure.
+//! Checks messages, and converts between them and record batches of Kafka. Pure.
 //!
 //! A topic stores a batch *packed*, as it came, and its records are converted when they are read.
 //!
@@ -11,6 +11,7 @@ mod error;
 mod message;
 mod packed;
 mod record;
+pub mod rules;
 #[cfg(test)]
 mod tests;
 mod wire;

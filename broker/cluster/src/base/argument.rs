@@ -1,12 +1,14 @@
 //! Refusals of arguments. Each names the wrong field and the limit that it breaks. Fronts use these
 //! functions for fields that only their protocol has.
 
-use std::fmt::Display;
 use std::time::Duration;
 
-use millrace_types::{Address, ErrorCode, Refusal, Wall};
+use millrace_types::{Address, Refusal, Wall};
 
 use crate::base::reply_address::AnswerAddress;
+
+pub(crate) use millrace_types::argument::over;
+pub use millrace_types::argument::{invalid, length};
 
 /// Parses an address that a client wrote.
 ///
@@ -73,18 +75,6 @@ impl Bounded {
     }
 }
 
-/// Checks the length of a text field.
-///
-/// # Errors
-/// `INVALID_ARGUMENT` if the text has more than `bytes_max` bytes.
-pub fn length(field: impl Display, text: &str, bytes_max: usize) -> Result<(), Refusal> {
-    if text.len() <= bytes_max {
-        Ok(())
-    } else {
-        Err(over(field, bytes_max, text.len()))
-    }
-}
-
 /// Converts a protobuf duration to whole milliseconds.
 ///
 /// # Errors
@@ -122,20 +112,6 @@ pub fn wall(field: &str, time: prost_types::Timestamp) -> Result<Wall, Refusal> 
     Ok(Wall::from_millis(millis))
 }
 
-/// Refusal of a request because of the value of one field.
-#[must_use]
-pub fn invalid(field: impl Display, text: impl AsRef<str>) -> Refusal {
-    let text = format!("{field}: {}", text.as_ref());
-    Refusal::new(ErrorCode::InvalidArgument, text).with("field", field.to_string())
-}
-
-pub(crate) fn over(field: impl Display, limit: impl ToString, actual: impl ToString) -> Refusal {
-    let (limit, actual) = (limit.to_string(), actual.to_string());
-    invalid(field, format!("is {actual}; want 1 to {limit}"))
-        .with("limit", limit)
-        .with("actual", actual)
-}
-
 /// The beginning of a text from a client, so that error texts have an upper bound.
 fn shortened(text: &str) -> String {
     const CHARS_MAX: usize = 200;
@@ -144,6 +120,8 @@ fn shortened(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use millrace_types::ErrorCode;
+
     use super::*;
 
     #[test]

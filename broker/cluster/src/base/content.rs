@@ -1,23 +1,21 @@
 //! Checks messages and batches before they are stored; these rules apply to every protocol. A
 //! refusal names the field and the limit that it breaks. Pure.
 
-mod headers;
 mod keys;
 mod level;
-mod message;
 mod produced;
 
 use std::fmt::Display;
 
 use bytes::{Buf as _, Bytes};
 use millrace_proto::v1;
+use millrace_records::rules::{content, counted_bytes};
 use millrace_types::{
     BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ErrorCode, MESSAGE_FRAMING_BYTES_MAX, Refusal,
 };
 use prost::Message as _;
 use prost::encoding::decode_varint;
 
-use self::message::{content, counted_bytes};
 use crate::base::argument::{invalid, over};
 
 pub(crate) use keys::{missing_key, require_keys};
@@ -250,6 +248,30 @@ mod tests {
 
     pub(super) fn field_of(refusal: &Refusal) -> &str {
         &refusal.metadata["field"]
+    }
+
+    #[test]
+    fn a_message_of_just_the_stated_size_is_taken_and_one_byte_more_is_refused() {
+        let rules = Rules {
+            message_bytes_max: 100,
+            ..rules()
+        };
+        let sized = |payload: usize| v1::Message {
+            payload: vec![0; payload].into(),
+            binary_key: Some(vec![0xff; 5].into()),
+            r#type: "type".into(),
+            origin: Some(v1::Origin {
+                protocol: "p".into(),
+                header: "abc".into(),
+            }),
+            headers: vec![header("name")],
+            ..Default::default()
+        };
+        message("m", &sized(83), rules).unwrap();
+        let refusal = message("m", &sized(84), rules).unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::MessageTooLarge);
+        assert_eq!(refusal.metadata["limit"], "100");
+        assert_eq!(refusal.metadata["actual"], "101");
     }
 
     #[test]

@@ -206,7 +206,7 @@ fn past(stored_at: Wall, dead: &DeadLetter, before: Option<&Death>) -> Death {
     }
 }
 
-fn timestamp(at: Wall) -> prost_types::Timestamp {
+pub(crate) fn timestamp(at: Wall) -> prost_types::Timestamp {
     let millis = at.as_millis();
     prost_types::Timestamp {
         seconds: i64::try_from(millis / 1000).unwrap_or(i64::MAX),

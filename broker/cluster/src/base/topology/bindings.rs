@@ -10,7 +10,6 @@ use millrace_types::{
 };
 
 use crate::base::argument::{self, invalid, length};
-use crate::base::wire::timestamp;
 
 /// Decodes the bindings of a declaration; `field` is their place in it.
 pub(super) fn bindings(field: &str, all: &[v1::Binding]) -> Result<Vec<DeclaredBinding>, Refusal> {
@@ -100,41 +99,6 @@ fn start(field: &str, binding: &v1::Binding) -> Result<BindingStart, Refusal> {
     }
 }
 
-/// Encodes a binding.
-#[must_use]
-pub fn encoded_binding(binding: &DeclaredBinding) -> v1::Binding {
-    let DeclaredBinding {
-        topic,
-        filter,
-        start,
-    } = binding;
-    let headers = filter.headers.iter().map(|condition| v1::HeaderMatch {
-        name: condition.name.clone(),
-        value: condition.value.clone(),
-        typed: None,
-    });
-    let joint = match filter.any {
-        true => v1::binding::Match::Any,
-        false => v1::binding::Match::All,
-    };
-    v1::Binding {
-        topic: topic.to_string(),
-        pattern: filter.pattern.clone(),
-        headers: headers.collect(),
-        r#match: joint.into(),
-        start: match start {
-            BindingStart::Earliest => v1::binding::Start::Earliest,
-            BindingStart::Now => v1::binding::Start::Now,
-            BindingStart::At(_) => v1::binding::Start::At,
-        }
-        .into(),
-        start_at: match start {
-            BindingStart::At(at) => Some(timestamp(*at)),
-            BindingStart::Earliest | BindingStart::Now => None,
-        },
-    }
-}
-
 fn header(field: &str, condition: &v1::HeaderMatch) -> Result<HeaderCondition, Refusal> {
     let name = format!("{field}.name");
     if condition.name.is_empty() {
@@ -156,6 +120,8 @@ fn header(field: &str, condition: &v1::HeaderMatch) -> Result<HeaderCondition, R
 
 #[cfg(test)]
 mod tests {
+    use millrace_node::encoded_binding;
+
     use super::*;
 
     #[test]

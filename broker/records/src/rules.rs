@@ -1,17 +1,16 @@
 //! The rules for one message, and which of its parts count towards its size.
 
+mod headers;
+
 use std::fmt::Display;
 
 use millrace_proto::v1;
+use millrace_types::argument::{invalid, length, over};
 use millrace_types::{
     HEADERS_MAX, KEY_BYTES_MAX, MESSAGE_PRIORITY_MAX, NAME_BYTES_MAX, NAMESPACE_BYTES_MAX,
     PROPERTY_BYTES_MAX, Refusal, SUBJECT_BYTES_MAX, TEXT_BYTES_MAX,
 };
-
 use prost::Message as _;
-
-use super::headers;
-use crate::base::argument::{invalid, length, over};
 
 /// The times that protobuf defines: the years 1 to 9999, in seconds since 1970.
 const SECONDS: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
@@ -25,7 +24,8 @@ const _: () = assert!(KEY_BYTES_MAX == v1::Message::TEXT_KEY_BYTES_MAX);
 
 /// Size of a message as its limit counts it: everything that the publisher wrote, without the
 /// framing of the encoding.
-pub(super) fn counted_bytes(message: &v1::Message) -> usize {
+#[must_use]
+pub fn counted_bytes(message: &v1::Message) -> usize {
     let texts = [
         &message.key,
         &message.subject,
@@ -54,7 +54,10 @@ pub(super) fn counted_bytes(message: &v1::Message) -> usize {
 }
 
 /// Checks everything but the size of a message. `field` is the name of the message.
-pub(super) fn content(field: &dyn Display, message: &v1::Message) -> Result<(), Refusal> {
+///
+/// # Errors
+/// `INVALID_ARGUMENT`, naming the field.
+pub fn content(field: &dyn Display, message: &v1::Message) -> Result<(), Refusal> {
     let texts = [
         ("key", &message.key, KEY_BYTES_MAX),
         ("id", &message.id, PROPERTY_BYTES_MAX),
@@ -158,9 +161,18 @@ fn newer_fields(field: &dyn Display, message: &v1::Message) -> Result<(), Refusa
 mod tests {
     use millrace_types::{ErrorCode, MESSAGE_FRAMING_BYTES_MAX};
 
-    use super::super::tests::{field_of, header, rules};
-    use super::super::{Rules, message};
     use super::*;
+
+    pub(super) fn header(name: &str) -> v1::Header {
+        v1::Header {
+            name: name.to_owned(),
+            value: Some(v1::header::Value::Text(String::new())),
+        }
+    }
+
+    pub(super) fn field_of(refusal: &Refusal) -> &str {
+        &refusal.metadata["field"]
+    }
 
     #[test]
     fn each_wrong_field_of_a_message_is_named() {
@@ -205,7 +217,7 @@ mod tests {
         for (field, change) in table {
             let mut wrong = v1::Message::default();
             change(&mut wrong);
-            let refusal = message("m", &wrong, rules()).unwrap_err();
+            let refusal = content(&"m", &wrong).unwrap_err();
             assert_eq!(refusal.code, ErrorCode::InvalidArgument);
             assert_eq!(field_of(&refusal), field);
         }
@@ -255,11 +267,7 @@ mod tests {
 
     #[test]
     fn a_message_at_every_limit_is_taken() {
-        let rules = Rules {
-            message_bytes_max: 32 << 20,
-            ..rules()
-        };
-        message("m", &full(), rules).unwrap();
+        content(&"m", &full()).unwrap();
         let without = v1::Message {
             key: String::new(),
             binary_key: Some(vec![0xff; 100_000].into()),
@@ -267,7 +275,7 @@ mod tests {
             no_payload: true,
             ..full()
         };
-        message("m", &without, rules).unwrap();
+        content(&"m", &without).unwrap();
     }
 
     #[test]
@@ -280,27 +288,6 @@ mod tests {
         };
         let framing = full.encoded_len() - counted_bytes(&full);
         assert!(framing <= MESSAGE_FRAMING_BYTES_MAX as usize, "{framing}");
-    }
-
-    #[test]
-    fn a_message_of_just_the_stated_size_is_taken_and_one_byte_more_is_refused() {
-        let rules = Rules {
-            message_bytes_max: 100,
-            ..rules()
-        };
-        let sized = |payload: usize| v1::Message {
-            payload: vec![0; payload].into(),
-            binary_key: Some(vec![0xff; 5].into()),
-            r#type: "type".into(),
-            origin: Some(origin("p")),
-            headers: vec![header("name")],
-            ..Default::default()
-        };
-        message("m", &sized(83), rules).unwrap();
-        let refusal = message("m", &sized(84), rules).unwrap_err();
-        assert_eq!(refusal.code, ErrorCode::MessageTooLarge);
-        assert_eq!(refusal.metadata["limit"], "100");
-        assert_eq!(refusal.metadata["actual"], "101");
     }
 
     fn duration(seconds: i64, nanos: i32) -> prost_types::Duration {

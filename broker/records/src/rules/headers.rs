@@ -4,10 +4,9 @@ use std::fmt::Display;
 
 use millrace_proto::v1::header::Value;
 use millrace_proto::v1::{Header, HeaderList};
+use millrace_types::argument::{invalid, length};
 use millrace_types::{HEADER_DEPTH_MAX, HEADER_ENTRIES_MAX, HEADER_NAME_BYTES_MAX, Refusal};
 use prost::Message as _;
-
-use crate::base::argument::{invalid, length};
 
 /// Size of the headers as the limit of their message counts it.
 pub(super) fn counted_bytes(headers: &[Header]) -> usize {
