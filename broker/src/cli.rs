@@ -1,14 +1,11 @@
 //! The command line: parses it and runs the command.
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use millrace_crds::Span;
+use millrace_cli::{ClusterCommand, EXIT_CODES, Failure, import, topology};
 
-use crate::cluster_command::ClusterCommand;
-use crate::exit::{EXIT_CODES, Failure};
-use crate::{import, serve, topology};
+use crate::serve;
 
 /// Millrace, a message broker for Kubernetes: the broker itself, and commands to use it.
 #[derive(Debug, Parser)]
@@ -32,16 +29,8 @@ enum Verb {
     Import(import::ImportVerb),
 }
 
-/// Parses a duration such as `250ms`, `10s`, `5m` or `1h30m`, in the same form as the Kubernetes
-/// resources.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let duration = Span::new(text).duration();
-    duration.map_err(|error| error.to_string())
-}
-
 /// Runs the command that the arguments name, and returns the exit code of the process.
-#[must_use]
-pub fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let outcome = match Cli::parse().verb {
         Verb::Serve(args) => return serve::run(*args),
         Verb::Topology(verb) => topology::run(verb),
@@ -68,8 +57,8 @@ fn run(verb: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Port;
     use clap::CommandFactory as _;
+    use millrace_cli::Port;
 
     #[test]
     fn the_command_tree_is_consistent() {
@@ -93,15 +82,6 @@ mod tests {
             ("backup cancel --forget", None),
         ] {
             assert_eq!(port(&format!("millrace {line}")), needed, "{line}");
-        }
-    }
-
-    #[test]
-    fn durations_are_read_with_their_units() {
-        assert_eq!(duration("250ms"), Ok(Duration::from_millis(250)));
-        assert_eq!(duration("1h30m"), Ok(Duration::from_secs(5400)));
-        for wrong in ["", "5", "s", "-1s", "99999999999999999999s"] {
-            assert!(duration(wrong).is_err(), "{wrong:?} was taken");
         }
     }
 }

@@ -1,5 +1,8 @@
-//! The binary `millrace`.
+//! The binary `millrace`: `serve`, and the commands of `millrace_cli`.
+
+mod cli;
+mod serve;
 
 fn main() -> std::process::ExitCode {
-    millrace::main()
+    cli::main()
 }

@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use millrace_cli::{duration, tell};
 use millrace_crds::listeners::ListenerKind;
 use millrace_server::config::{
     AccessSource, CONTROL_LISTEN_DEFAULT, ClientQuotas, DRAIN_TIMEOUT_DEFAULT, EmptyTopology,
@@ -26,8 +27,6 @@ use millrace_server::{Addresses, Config, Running, Server, exit, report};
 use settings::Settings;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-
-use crate::{cli, tell};
 
 /// How long a node stays after an order to restart, so that its reply to the order can leave.
 const REPLY_TIME: Duration = Duration::from_secs(1);
@@ -161,7 +160,7 @@ pub(crate) struct Args {
         value_name = "DURATION",
         hide = true,
         env = "MILLRACE_VERDICT_HOLD",
-        value_parser = cli::duration
+        value_parser = duration
     )]
     verdict_hold: Option<Duration>,
     /// Format of the log on stderr. The environment variable `MILLRACE_LOG` sets the level, such as
@@ -186,7 +185,7 @@ pub(crate) struct Args {
         long,
         value_name = "DURATION",
         env = "MILLRACE_DRAIN_TIMEOUT",
-        value_parser = cli::duration
+        value_parser = duration
     )]
     drain_timeout: Option<Duration>,
     /// How long the client port stays open after a stop began, if other nodes serve: Services and
@@ -196,7 +195,7 @@ pub(crate) struct Args {
         long,
         value_name = "DURATION",
         env = "MILLRACE_DEREGISTRATION_DELAY",
-        value_parser = cli::duration
+        value_parser = duration
     )]
     deregistration_delay: Option<Duration>,
     /// File to write when the node is ready: its addresses, as JSON
@@ -216,7 +215,7 @@ pub(crate) fn run(args: Args) -> ExitCode {
     let log = match log::start(args.log_format) {
         Ok(log) => log,
         Err(error) => {
-            tell::line(format_args!("error: {error}"));
+            tell(format_args!("error: {error}"));
             return ExitCode::from(exit::USAGE);
         }
     };
@@ -247,7 +246,7 @@ pub(crate) fn run(args: Args) -> ExitCode {
     let runtime = match started {
         Ok(runtime) => runtime,
         Err(error) => {
-            tell::line(format_args!("error: cannot start: {error}"));
+            tell(format_args!("error: cannot start: {error}"));
             return ExitCode::from(exit::FAILURE);
         }
     };
@@ -265,7 +264,7 @@ async fn serve(config: Config, mut settings: Settings) -> u8 {
     let (mut signals, hangup) = match listening {
         Ok(signals) => signals,
         Err(error) => {
-            tell::line(format_args!("error: cannot listen for signals: {error}"));
+            tell(format_args!("error: cannot listen for signals: {error}"));
             return exit::FAILURE;
         }
     };
@@ -279,7 +278,7 @@ async fn serve(config: Config, mut settings: Settings) -> u8 {
     let running = match started {
         Ok(running) => running,
         Err(error) => {
-            tell::line(format_args!("error: {}", report(&error)));
+            tell(format_args!("error: {}", report(&error)));
             return error.exit_code();
         }
     };
@@ -457,7 +456,7 @@ fn print_addresses(addresses: Addresses) {
         Some(format!("{clients} on {scheme}://{address}, "))
     });
     let others: String = others.collect();
-    tell::line(format_args!(
+    tell(format_args!(
         "ready: clients on http://{clients}, {others}control on http://{control}, metrics on \
          http://{metrics}/metrics; Ctrl-C stops"
     ));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
-use millrace::{Failure, table, tell};
+use millrace_cli::{Failure, table, tell};
 use millrace_crds::{BACKUP_REQUEST, BrokerBackup, BrokerBackupStatus};
 use serde_json::json;
 

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::ListParams;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config, ResourceExt as _};
-use millrace::{ClusterCommand, Endpoint, Failure, Port, Respondent};
+use millrace_cli::{ClusterCommand, Endpoint, Failure, Port, Respondent};
 use millrace_client::{Admin, Client as BrokerClient, ClientOptions, Control};
 use millrace_crds::BrokerCluster;
 

@@ -24,7 +24,7 @@ use clap::parser::ValueSource;
 use clap::{
     ArgMatches, Args as _, Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
 };
-use millrace::{ClusterCommand, EXIT_CODES, Failure};
+use millrace_cli::{ClusterCommand, EXIT_CODES, Failure};
 
 use crate::backup::NowArgs;
 use crate::cluster::ClusterOptions;

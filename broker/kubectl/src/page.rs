@@ -1,6 +1,6 @@
 //! Says what to change if a cluster has no web page that a forwarded port can reach.
 
-use millrace::Failure;
+use millrace_cli::Failure;
 use millrace_crds::Listeners;
 use millrace_crds::listeners::TlsMode;
 

@@ -16,7 +16,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Event, Node, PersistentVolumeClaim, 
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{ListParams, LogParams};
 use kube::{Api, Resource, ResourceExt as _};
-use millrace::{Failure, tell};
+use millrace_cli::{Failure, tell};
 use millrace_client::{ClientOptions, Control};
 use millrace_crds::{BrokerBackup, BrokerCluster, Queue, Topic};
 use serde::Serialize;
@@ -278,12 +278,12 @@ async fn standing(
     let forward = cluster.control().await.map_err(|why| why.to_string())?;
     let control = Control::connect(ClientOptions::new(forward.url()), token);
     let control = control.map_err(|error| error.to_string())?;
-    let told = millrace::nodes_as_json(&control).await;
+    let told = millrace_cli::nodes_as_json(&control).await;
     told.map_err(|error| error.to_string())
 }
 
 async fn backlogs(cluster: &Cluster) -> Result<serde_json::Value, String> {
     let listing = cluster.listing().await.map_err(|why| why.to_string())?;
-    let told = millrace::list_as_json(&listing.admin).await;
+    let told = millrace_cli::list_as_json(&listing.admin).await;
     told.map_err(|error| error.to_string())
 }

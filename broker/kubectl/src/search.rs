@@ -7,7 +7,7 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::ListParams;
 use kube::{Api, Client, Resource, ResourceExt as _};
-use millrace::Failure;
+use millrace_cli::Failure;
 use millrace_crds::{BrokerCluster, ClusterRef, Queue, Topic};
 use serde::de::DeserializeOwned;
 

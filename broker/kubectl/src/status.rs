@@ -2,7 +2,7 @@
 //! topics.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use millrace::{Failure, table, tell};
+use millrace_cli::{Failure, table, tell};
 use millrace_crds::{BrokerClusterStatus, NodeStatus};
 
 use crate::cluster::Cluster;
@@ -33,13 +33,13 @@ async fn list(cluster: &Cluster) -> Result<(), Failure> {
     let listing = cluster.listing().await?;
     let url = listing.forward.url();
     match listing.admin.overview(Default::default()).await {
-        Ok(overview) => println!("{}", millrace::findings_text(&overview)),
+        Ok(overview) => println!("{}", millrace_cli::findings_text(&overview)),
         Err(error) if error.is_unreachable() => {
             return Err(Failure::call("cannot list", &url, &error));
         }
         Err(error) => tell(Failure::call("findings are not shown", &url, &error)),
     }
-    millrace::list_all(&listing.admin, &url).await
+    millrace_cli::list_all(&listing.admin, &url).await
 }
 
 fn text(title: &str, wanted: i32, status: &BrokerClusterStatus) -> String {

@@ -13,7 +13,7 @@ use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::ServiceAccount;
 use kube::Api;
 use kube::api::PostParams;
-use millrace::{Failure, tell};
+use millrace_cli::{Failure, tell};
 use millrace_crds::access::Mode;
 use tokio::task::JoinHandle;
 

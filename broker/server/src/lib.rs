@@ -42,7 +42,7 @@ mod vouching;
 pub use access_file::AccessFileError;
 pub use config::Config;
 pub use founding::restoring::RestoreFailure;
-pub use founding::restoring::preview::{RestorePreview, backup_topology, preview_restore};
+pub use founding::restoring::preview::{RestorePreview, preview_restore};
 pub use founding::settings::{PeeringError, check_zone, listener_address};
 pub use lifecycle::{Addresses, Running, Server};
 pub use millrace_cluster::check_message;

@@ -4,10 +4,9 @@ use std::path::PathBuf;
 
 use jiff::Timestamp;
 use millrace_bucket::{BucketCredentials, BucketSettings};
+use millrace_cli::{bytes_text, print, tell};
 use millrace_server::config::RestoreConfig;
 use millrace_server::{Config, RestorePreview, StartError, exit, preview_restore, report};
-
-use crate::{output, table, tell};
 
 /// Upper bound of the queues and topics that the dry run lists as losing messages.
 const EXPIRING_LINES_MAX: usize = 50;
@@ -108,8 +107,8 @@ impl RestoreFlags {
 pub(super) async fn dry_run(config: Config) -> u8 {
     let refusal = match preview_restore(&config).await {
         Ok(preview) => {
-            if let Err(failure) = output::text(&describe(&preview, &config)) {
-                tell::line(format_args!("error: {failure}"));
+            if let Err(failure) = print(&describe(&preview, &config)) {
+                tell(format_args!("error: {failure}"));
                 return exit::FAILURE;
             }
             preview.refusal
@@ -117,7 +116,7 @@ pub(super) async fn dry_run(config: Config) -> u8 {
         Err(failure) => Some(failure),
     };
     refusal.map(StartError::from).map_or(exit::OK, |error| {
-        tell::line(format_args!("error: {}", report(&error)));
+        tell(format_args!("error: {}", report(&error)));
         error.exit_code()
     })
 }
@@ -126,7 +125,7 @@ fn describe(preview: &RestorePreview, config: &Config) -> String {
     let (manifest, forecast) = (preview.backup.manifest(), &preview.forecast);
     let moment = i64::try_from(manifest.moment.as_millis()).ok();
     let moment = moment.and_then(|millis| Timestamp::from_millisecond(millis).ok());
-    let free = preview.free_bytes.map(table::bytes);
+    let free = preview.free_bytes.map(bytes_text);
     let free = free
         .map(|free| format!(", {free} free"))
         .unwrap_or_default();
@@ -137,7 +136,7 @@ fn describe(preview: &RestorePreview, config: &Config) -> String {
         format!("queues:    {}", forecast.queues),
         format!("topics:    {}", forecast.topics),
         format!("messages:  {}", manifest.messages()),
-        format!("disk:      {}{free}", table::bytes(forecast.disk_bytes)),
+        format!("disk:      {}{free}", bytes_text(forecast.disk_bytes)),
     ];
     let expiring = &forecast.expiring;
     let counts = expiring.iter().map(|it| it.messages);

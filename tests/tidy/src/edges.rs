@@ -1,12 +1,14 @@
 //! Checks the dependencies between the crates of the workspace against the architecture.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 
 use crate::targets::Target;
 
 /// Each crate of the workspace with the crates that it may depend on. Dependencies of tests are not
 /// restricted.
-const ALLOWED: [(&str, &[&str]); 29] = [
+const ALLOWED: [(&str, &[&str]); 30] = [
     ("millrace-types", &[]),
     ("millrace-engine", &["millrace-types"]),
     ("millrace-storage", &["millrace-types"]),
@@ -76,20 +78,31 @@ const ALLOWED: [(&str, &[&str]); 29] = [
         ],
     ),
     (
-        "millrace",
+        "millrace-cli",
         &[
             "millrace-backup",
             "millrace-bucket",
             "millrace-client",
             "millrace-crds",
+            "millrace-engine",
+            "millrace-node",
             "millrace-proto",
-            "millrace-server",
+            "millrace-records",
             "millrace-types",
         ],
     ),
     (
+        "millrace",
+        &[
+            "millrace-bucket",
+            "millrace-cli",
+            "millrace-crds",
+            "millrace-server",
+        ],
+    ),
+    (
         "millrace-kubectl",
-        &["millrace", "millrace-client", "millrace-crds"],
+        &["millrace-cli", "millrace-client", "millrace-crds"],
     ),
     (
         "millrace-operator",
@@ -223,6 +236,26 @@ pub fn forbidden_edges(packages: &[Package]) -> Vec<String> {
         }
     }
     broken
+}
+
+/// The server, the cluster and the fronts, as far as building the package `name` compiles them.
+#[must_use]
+pub fn serving_crates_of(packages: &[Package], name: &str) -> Vec<String> {
+    let (mut open, mut seen, mut found) = (vec![name], BTreeSet::new(), Vec::new());
+    while let Some(name) = open.pop() {
+        let package = packages.iter().find(|it| it.name == name);
+        let Some(package) = package.filter(|_| seen.insert(name)) else {
+            continue;
+        };
+        let is_front = package.manifest_path.contains(FRONTS);
+        if is_front || ["millrace-server", "millrace-cluster"].contains(&name) {
+            found.push(name.to_owned());
+        }
+        let edges = package.dependencies.iter();
+        let built = edges.filter(|edge| edge.kind.as_deref() != Some("dev"));
+        open.extend(built.map(|edge| edge.name.as_str()));
+    }
+    found
 }
 
 #[cfg(test)]

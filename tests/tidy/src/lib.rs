@@ -16,7 +16,7 @@ mod words;
 pub use chance::chance_and_time;
 pub use commits::{long_subjects, unclear_subjects};
 pub use dependencies::{dependencies, foreign_sources, refused_licences, several_versions};
-pub use edges::{forbidden_edges, packages};
+pub use edges::{forbidden_edges, packages, serving_crates_of};
 pub use layers::{unboxed_futures, upward_paths};
 pub use layout::{foreign_entries, misplaced_modules, mutants_without_code, untested_examples};
 pub use links::{broken_links, missing_pages};

@@ -110,6 +110,16 @@ fn crates_depend_only_along_the_arrows() {
 }
 
 #[test]
+fn the_plugin_compiles_neither_server_nor_cluster_nor_fronts() {
+    let packages = tidy::packages(&cargo_metadata(&["--no-deps", "--offline"])).unwrap();
+    none(tidy::serving_crates_of(&packages, "millrace-kubectl"));
+    let of_broker = tidy::serving_crates_of(&packages, "millrace");
+    for name in ["millrace-server", "millrace-cluster", "millrace-kafka"] {
+        assert!(of_broker.iter().any(|it| it == name), "{of_broker:?}");
+    }
+}
+
+#[test]
 fn no_test_is_in_a_target_that_runs_none() {
     let packages = tidy::packages(&cargo_metadata(&["--no-deps", "--offline"])).unwrap();
     none(tidy::skipped_tests(&tree(), root(), &packages));

@@ -10,10 +10,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use millrace_backup::{Backup, Host, SystemHost, choose};
+use millrace_cli::backup_topology;
 use millrace_proto::v1;
 use millrace_proto::v1::backups_client::BackupsClient;
 use millrace_server::config::{BucketSettings, RestoreConfig};
-use millrace_server::{Config, Server, backup_topology, exit, preview_restore, report};
+use millrace_server::{Config, Server, exit, preview_restore, report};
 use tempfile::TempDir;
 use tokio::sync::OnceCell;
 

@@ -1,12 +1,12 @@
-//! The command line of Millrace: `serve`, and commands that call a cluster. It is a library so that
-//! `kubectl millrace` can offer the same commands for a cluster that it finds in Kubernetes.
+//! The commands of `millrace` other than `serve`. `kubectl millrace` offers them too, for a cluster
+//! that it finds in Kubernetes, and so this crate does not depend on the server.
 
 mod activity;
+mod argument;
 mod backup;
 mod bind;
 mod call;
 mod change;
-mod cli;
 mod cluster_command;
 mod connection;
 mod connections;
@@ -18,7 +18,7 @@ mod describe;
 mod exit;
 mod export;
 mod groups;
-mod import;
+pub mod import;
 mod input;
 mod interrupt;
 mod json;
@@ -38,7 +38,6 @@ mod restore;
 mod resume;
 mod route;
 mod search;
-mod serve;
 mod sessions;
 mod stdout;
 mod subjects;
@@ -46,16 +45,18 @@ mod table;
 mod target;
 mod tell;
 mod terminal;
-mod topology;
+pub mod topology;
 mod trim;
 mod ui;
 mod watch;
 
-pub use cli::main;
+pub use argument::duration;
+pub use backup::topology::backup_topology;
 pub use cluster_command::{ClusterCommand, Endpoint, Port, Respondent};
 pub use exit::{EXIT_CODES, Failure};
 pub use list::{all as list_all, as_json as list_as_json};
 pub use nodes::as_json as nodes_as_json;
+pub use output::text as print;
 pub use overview::findings_text;
-pub use table::table;
+pub use table::{bytes as bytes_text, table};
 pub use tell::line as tell;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millrace_client::{Error, Header, Message};
 
-use crate::cli::duration;
+use crate::argument::duration;
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::output::{self, MessageFormat};

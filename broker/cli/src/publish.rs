@@ -11,7 +11,7 @@ use millrace_client::{
     Ack, Applied, Durability, Error, Header, Message, Publisher, PublisherOptions, text_header,
 };
 
-use crate::cli::duration;
+use crate::argument::duration;
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::interrupt::Interrupts;
@@ -269,7 +269,7 @@ impl Args {
             ..Message::default()
         };
         self.complete(&mut message);
-        millrace_server::check_message(&message)
+        millrace_records::rules::content(&"message", &message)
             .map_err(|refusal| Failure::failed(format_args!("nothing was sent: {refusal}")))
     }
 

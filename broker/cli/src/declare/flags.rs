@@ -7,7 +7,7 @@ use millrace_types::Address;
 
 use super::CompactionOptions;
 use super::setting::{Setting, flag, older_flag, span_text};
-use crate::cli::duration;
+use crate::argument::duration;
 use crate::exit::Failure;
 use crate::target;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use millrace_crds::Size;
 use millrace_proto::v1::{ChangeTopicRequest, Label};
 
-use crate::cli::duration;
+use crate::argument::duration;
 use crate::connection::Connection;
 use crate::declare::{CompactionOptions, KeyHash, span};
 use crate::exit::Failure;

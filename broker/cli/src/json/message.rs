@@ -132,7 +132,7 @@ fn moment(name: &str, value: Raw<'_>) -> Result<prost_types::Timestamp, String> 
 /// Parses a duration as a message shows it, to the nanosecond, or as the options of the command
 /// line have it.
 fn duration(text: &str) -> Option<prost_types::Duration> {
-    let given = || crate::cli::duration(text).ok()?.try_into().ok();
+    let given = || crate::argument::duration(text).ok()?.try_into().ok();
     text.parse().ok().or_else(given)
 }
 

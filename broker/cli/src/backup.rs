@@ -7,6 +7,7 @@ mod prune;
 pub(crate) mod shown;
 mod status;
 mod stored;
+pub(crate) mod topology;
 mod verify;
 
 use clap::Subcommand;

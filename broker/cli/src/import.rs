@@ -28,7 +28,7 @@ use crate::output;
 
 /// The brokers whose definitions can be read.
 #[derive(Debug, clap::Subcommand)]
-pub(crate) enum ImportVerb {
+pub enum ImportVerb {
     /// Read the file of `rabbitmqctl export_definitions`, or of the management page
     #[command(after_help = EXIT_CODES)]
     Rabbitmq(Args),
@@ -55,7 +55,7 @@ enum ImportedPart {
 
 /// Options of `millrace import rabbitmq`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub struct Args {
     /// The definitions in JSON; - reads stdin
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -71,7 +71,7 @@ pub(crate) struct Args {
 }
 
 /// Prints the YAML and the list.
-pub(crate) fn run(verb: ImportVerb) -> Result<(), Failure> {
+pub fn run(verb: ImportVerb) -> Result<(), Failure> {
     let ImportVerb::Rabbitmq(args) = verb;
     let definitions = Definitions::read(&args.file)?;
     let mut findings = Findings::default();

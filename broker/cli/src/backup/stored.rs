@@ -7,6 +7,7 @@ use millrace_types::Wall;
 use serde_json::{Value, json};
 
 use super::bucket::{Source, failure, host};
+use super::topology::backup_topology;
 use crate::describe::FieldTable;
 use crate::exit::Failure;
 use crate::output::{self, TableOrJson};
@@ -70,7 +71,7 @@ pub(super) async fn show(args: ShowArgs) -> Result<(), Failure> {
     let chosen = choose(&host(), &args.source.open()?, &args.backup).await;
     let backup = chosen.map_err(failure)?;
     if args.topology {
-        let yaml = millrace_server::backup_topology(&backup).await;
+        let yaml = backup_topology(&backup).await;
         return output::text(&yaml.map_err(Failure::failed)?);
     }
     let manifest = backup.manifest();

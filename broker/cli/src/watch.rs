@@ -8,7 +8,7 @@ use millrace_client::{Client, Error, WatchEvent};
 use millrace_proto::v1::WatchRequest;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::cli::duration;
+use crate::argument::duration;
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::interrupt::Interrupts;

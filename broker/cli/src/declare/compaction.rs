@@ -6,7 +6,7 @@ use millrace_proto::v1::topic_spec::Compaction;
 
 use super::setting::{Setting, older_flag, span_text};
 use super::span;
-use crate::cli::duration;
+use crate::argument::duration;
 
 /// Each of the options switches compaction on.
 #[derive(Debug, clap::Args)]

@@ -12,7 +12,7 @@ use millrace_client::{Consumer, ConsumerOptions, Delivery, Error, Settle};
 use millrace_types::Address;
 use tokio::time::Instant;
 
-use crate::cli::duration;
+use crate::argument::duration;
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::interrupt::Interrupts;

@@ -8,7 +8,7 @@ use millrace_proto::v1::{Cause, FoundMessage, SearchRequest};
 use millrace_types::Address;
 use serde_json::Value;
 
-use crate::cli::duration;
+use crate::argument::duration;
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::output::{self, Reader, TableOrJson};

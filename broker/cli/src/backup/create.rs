@@ -8,7 +8,7 @@ use millrace_proto::v1::{BackupPhase, BackupRun, BackupStatus, StartBackupReques
 use super::bucket::BucketAccess;
 use super::meter::Meter;
 use super::shown;
-use crate::cli::duration;
+use crate::argument::duration;
 use crate::connection::ControlPort;
 use crate::exit::Failure;
 use crate::interrupt::Interrupts;

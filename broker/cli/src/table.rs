@@ -35,7 +35,7 @@ pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
 }
 
 /// Formats a number of bytes: `512`, `1.5Ki`, `20Mi`.
-pub(crate) fn bytes(bytes: u64) -> String {
+pub fn bytes(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["", "Ki", "Mi", "Gi", "Ti", "Pi"];
     let mut unit = 0;
     // Compute in tenths, so that small numbers keep one digit after the point.

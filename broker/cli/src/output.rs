@@ -80,6 +80,6 @@ pub(crate) fn message(
 }
 
 /// Writes a text with any number of lines.
-pub(crate) fn text(text: &str) -> Result<(), Failure> {
+pub fn text(text: &str) -> Result<(), Failure> {
     line(text.trim_end().as_bytes()).map(drop)
 }

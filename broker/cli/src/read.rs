@@ -15,7 +15,7 @@ use millrace_proto::v1::summary::Stats;
 use millrace_types::Address;
 use tokio::time::{Instant, sleep_until};
 
-use crate::cli::duration;
+use crate::argument::duration;
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::interrupt::Interrupts;

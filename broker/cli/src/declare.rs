@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use millrace_proto::v1::DeclareRequest;
 
-use crate::cli::duration;
+use crate::argument::duration;
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::{call, target, tell};

@@ -12,7 +12,7 @@ use millrace_proto::v1::{
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::cli::duration;
+use crate::argument::duration;
 use crate::connection::ControlPort;
 use crate::exit::Failure;
 use crate::list::ListFormat;

@@ -12,7 +12,7 @@ use crate::{output, tell};
 
 /// Commands for topology files.
 #[derive(Debug, clap::Subcommand)]
-pub(crate) enum TopologyVerb {
+pub enum TopologyVerb {
     /// Check files as a cluster would, without a cluster
     #[command(after_help = EXIT_CODES)]
     Check(Args),
@@ -35,7 +35,7 @@ enum ReportFormat {
 
 /// Options of `millrace topology check`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub struct Args {
     /// YAML files with BrokerClusters, BrokerBackups, Queues and Topics; - reads stdin
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
@@ -48,7 +48,7 @@ pub(crate) struct Args {
 }
 
 /// Runs a command for topology files.
-pub(crate) fn run(verb: TopologyVerb) -> Result<(), Failure> {
+pub fn run(verb: TopologyVerb) -> Result<(), Failure> {
     let TopologyVerb::Check(args) = verb;
     let mut is_accepted = true;
     let mut verdicts = Vec::new();

@@ -8,7 +8,7 @@ use millrace_client::{Client, Error, Header, Message};
 use millrace_proto::v1::{ListLastValuesRequest, PublishLastValueRequest, WatchedMessage};
 use millrace_types::{Address, SubjectFilter};
 
-use crate::cli::duration;
+use crate::argument::duration;
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::output::{self, MessageFormat, Reader};
