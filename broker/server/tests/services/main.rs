@@ -22,6 +22,7 @@ mod control;
 mod declare;
 mod elsewhere;
 mod encryption;
+mod entrances;
 mod errors;
 mod exchanges;
 mod failure_policy;

@@ -30,7 +30,7 @@ const FRAMES: usize = 64;
 /// A node on free ports with its own data directory.
 pub(crate) struct Node {
     running: Option<Running>,
-    config: Config,
+    pub(crate) config: Config,
     pub(crate) dir: TempDir,
 }
 
