@@ -130,6 +130,15 @@ async fn with_a_full_disk() {
     node.restart().await;
     node.has_every_feature().await;
     let mut clients = open(&node, Caller::anyone()).await;
+    // A session takes messages until a poll of its leader has told it of the full disk.
+    for client in clients.iter_mut().filter(|it| it.row.entrance == "once") {
+        poll(async || {
+            // All attempts share a packet id, which the client after the restart does not use.
+            client.sent = 100;
+            (client.send(BEFORE).await != "ok").then_some(())
+        })
+        .await;
+    }
     let results = attempt("disk", &mut clients, async {}).await;
     let mut volatile = Vec::new();
     for client in clients {

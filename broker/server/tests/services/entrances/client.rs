@@ -28,7 +28,8 @@ pub(super) struct Client {
     named: QueuePublisher,
     live: LivePublisher,
     session: Option<ClientSession>,
-    sent: u16,
+    /// Number of the last message, and its packet id.
+    pub(super) sent: u16,
     _owner: QueueOwner,
 }
 
