@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 
 use crate::tree::{File, Tree};
 
+const INDEX: &str = "docs/README.md";
+
 /// Links of Markdown pages to files or headings that do not exist.
 #[must_use]
 pub fn broken_links(tree: &Tree) -> Vec<String> {
     let pages = tree.files.iter().filter(|file| is_page(&file.path));
     let links = pages.flat_map(|page| targets(page).map(move |target| (page, target)));
-    let broken = links.filter(|(page, target)| !leads_somewhere(tree, page, target));
+    let broken = links.filter(|(page, target)| !leads_somewhere(tree, &page.path, target));
     broken
         .map(|(page, target)| format!("{}: {target}", page.path))
         .collect()
@@ -33,6 +35,35 @@ pub fn missing_pages(tree: &Tree) -> Vec<String> {
     missing
 }
 
+/// Links that released versions print and that lead to no file or heading. They start at the top
+/// of the clone.
+#[must_use]
+pub fn broken_released_links(tree: &Tree, released: &[&str]) -> Vec<String> {
+    let broken = released.iter().filter(|it| !leads_somewhere(tree, "", it));
+    broken.map(ToString::to_string).collect()
+}
+
+/// Pages below `docs/` that the index does not link to. A page that a released version names may
+/// be left out if it forwards: it has links, and they all lead to one page.
+#[must_use]
+pub fn unlisted_pages(tree: &Tree, released: &[&str]) -> Vec<String> {
+    let index = tree.files.iter().find(|file| file.path == INDEX);
+    let listed = index.map(linked_files).unwrap_or_default();
+    let forwards =
+        |page: &File| released.contains(&page.path.as_str()) && linked_files(page).len() == 1;
+    tree.files
+        .iter()
+        .filter(|file| file.path.starts_with("docs/") && is_page(&file.path))
+        .filter(|page| page.path != INDEX && !listed.contains(&page.path) && !forwards(page))
+        .map(|page| format!("{}: {INDEX} has no link to it", page.path))
+        .collect()
+}
+
+fn linked_files(page: &File) -> BTreeSet<String> {
+    let paths = targets(page).filter_map(|target| target.split('#').next());
+    paths.map(|path| resolve(&page.path, path)).collect()
+}
+
 fn is_comment(line: &str) -> bool {
     let line = line.trim_start();
     line.starts_with("//") || line.starts_with('#')
@@ -49,12 +80,12 @@ fn targets(page: &File) -> impl Iterator<Item = &str> {
     targets.filter(|target| !target.contains("://"))
 }
 
-fn leads_somewhere(tree: &Tree, page: &File, target: &str) -> bool {
+fn leads_somewhere(tree: &Tree, page: &str, target: &str) -> bool {
     let (path, heading) = target.split_once('#').unwrap_or((target, ""));
     let path = if path.is_empty() {
-        page.path.clone()
+        page.to_owned()
     } else {
-        resolve(&page.path, path)
+        resolve(page, path)
     };
     if heading.is_empty() {
         return exists(tree, &path);
@@ -126,6 +157,29 @@ mod tests {
         let tree = tree(&[("a.md", heading), ("docs/page.md", page)]);
         let broken = ["docs/page.md: b.md", "docs/page.md: ../a.md#no-log"];
         assert_eq!(broken_links(&tree), broken);
+    }
+
+    #[test]
+    fn a_released_link_without_its_page_or_heading_is_found() {
+        let tree = tree(&[("docs/a.md", "## Go back\n")]);
+        let released = ["docs/a.md#go-back", "docs/a.md#gone", "docs/b.md"];
+        assert_eq!(broken_released_links(&tree, &released), released[1..]);
+    }
+
+    #[test]
+    fn a_page_that_the_index_lacks_is_found_unless_it_forwards() {
+        let tree = tree(&[
+            (INDEX, "[a](guides/a.md#top)"),
+            ("docs/a.md", "[a](guides/a.md)"),
+            ("docs/b.md", "text"),
+            ("docs/guides/a.md", ""),
+            ("docs/guides/c.md", "[a](a.md)"),
+        ]);
+        let unlisted = [
+            "docs/b.md: docs/README.md has no link to it",
+            "docs/guides/c.md: docs/README.md has no link to it",
+        ];
+        assert_eq!(unlisted_pages(&tree, &["docs/a.md", "docs/b.md"]), unlisted);
     }
 
     #[test]

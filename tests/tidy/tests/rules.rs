@@ -79,6 +79,21 @@ fn pages_that_sources_name_exist() {
 }
 
 #[test]
+fn links_that_released_versions_print_lead_somewhere() {
+    none(tidy::broken_released_links(&tree(), &released_links()));
+}
+
+#[test]
+fn the_index_links_to_every_page() {
+    none(tidy::unlisted_pages(&tree(), &released_links()));
+}
+
+fn released_links() -> Vec<&'static str> {
+    let lines = include_str!("../released-links.txt").lines();
+    lines.filter(|line| !line.starts_with('#')).collect()
+}
+
+#[test]
 fn every_example_is_tested() {
     none(tidy::untested_examples(&tree()));
 }
