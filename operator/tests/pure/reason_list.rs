@@ -23,7 +23,7 @@ const REASONS: &str = "
 
 const EVENTS: &str = "
 A Queue or Topic also shows the problems that its brokers report: `TopicNotFound`,
-[`SubscriptionNotAllowed`](../guides/topics.md#subscribers-in-other-namespaces),
+[`SubscriptionNotAllowed`](../guides/bindings.md#subscribers-in-other-namespaces),
 `DeadLetterQueueNotFound`, `DeadLetterCycle`, `SubjectNeverMatches`, `DedupWindowNotCovered`,
 `TargetFull`, `Stalled`, `ShardUnavailable`, and `ReplicationUnchanged` if it has another number of
 replicas than it asks for. The message says more.

@@ -161,5 +161,5 @@ rabbitmq_definitions() {
 END
 }
 
-# The file that security.md shows under "Without Kubernetes".
-access_file() { sed -n '/^## Without Kubernetes/,/^```$/p' "$MANUAL/operate/security.md" | sed '1,/^```yaml/d;$d' >access.yaml; }
+# The file that access-file.md shows first.
+access_file() { sed -n '1,/^```$/p' "$MANUAL/operate/access-file.md" | sed '1,/^```yaml/d;$d' >access.yaml; }

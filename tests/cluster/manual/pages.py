@@ -6,6 +6,7 @@ from pathlib import Path
 
 KINDS = ("not run", "given", "until", "then", "exits", "replace", "varies", "repeated")
 MARK = re.compile(rf"<!-- ({'|'.join(KINDS)})(?: `([^`]+)`)?: (.+) -->")
+CONTINUES = "<!-- continues -->"
 
 
 class ManualError(Exception):
@@ -24,6 +25,7 @@ class Block:
     place: str
     comments: list[str]
     lines: list[str]
+    sequels: list["Block"] = field(default_factory=list)
 
     def commands(self) -> list[Command]:
         """The commands, each with the output that the page shows and the marks that apply."""
@@ -39,7 +41,7 @@ class Block:
                 commands[-1].shown.append(line)
         for comment in self.comments:
             apply_mark(comment, commands)
-        return commands
+        return commands + [command for block in self.sequels for command in block.commands()]
 
 
 def is_unfinished(command: str) -> bool:
@@ -79,6 +81,10 @@ def blocks(page: Path) -> list[Block]:
                 if inner.strip() == "```":
                     break
                 found[-1].lines.append(inner[line.index("`") :])
+            if CONTINUES in comments and len(found) > 1:
+                sequel = found.pop()
+                sequel.comments.remove(CONTINUES)
+                found[-1].sequels.append(sequel)
         comments = []
     return found
 

@@ -1,4 +1,4 @@
-"""RabbitMQ's own shovel moves messages to Millrace, set up as in docs/guides/rabbitmq.md."""
+"""RabbitMQ's own shovel moves messages to Millrace, as in docs/guides/migrating-rabbitmq.md."""
 
 from typing import Any
 

@@ -60,7 +60,10 @@ const MENTIONS: [Mentions; 9] = [
         files: &[
             "README.md",
             "charts/millrace/README.md",
+            "docs/examples/docker/compose.yaml",
+            "docs/start/docker.md",
             "docs/start/install.md",
+            "docs/start/tutorial.md",
             "proto/clients/go/README.md",
             "proto/clients/java/README.md",
             "proto/clients/node/README.md",

@@ -162,9 +162,13 @@ impl<'a> Admin<'a> {
         shell::run(peek.env("NO_PROXY", "*")).map(drop)
     }
 
-    /// Runs the `kubectl` commands of `docs/operate/access.md`, and uses what they grant.
+    /// Runs the `kubectl` commands of the manual's pages on access, and uses what they grant.
     fn follows_the_recipes(&self) -> Result<()> {
-        let manual = fs::read_to_string(cache::source("docs/operate/access.md"))?;
+        let manual = [
+            fs::read_to_string(cache::source("docs/operate/access.md"))?,
+            fs::read_to_string(cache::source("docs/operate/permissions.md"))?,
+        ]
+        .concat();
         let commands = manual
             .lines()
             .filter_map(|it| it.strip_prefix("$ kubectl "));
