@@ -511,7 +511,7 @@ async fn watch_over<O: Protected>(
 }
 
 /// Time until a stream checks its right again: a minute, or less if the credential expires before.
-fn next_look(caller: &Caller) -> Duration {
+pub(crate) fn next_look(caller: &Caller) -> Duration {
     let until = caller.principal().and_then(|principal| principal.until);
     let end = until.map(|until| until.saturating_add(TOLERANCE.as_secs()));
     match end.map(|end| end.saturating_sub(Moment::now().wall)) {

@@ -21,7 +21,7 @@ mod rate;
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -32,8 +32,9 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::auth::AuthLayer;
-use crate::base::amount::{Amount, OutgoingBatch};
+use crate::base::amount::Amount;
 use crate::base::caller::Caller;
+use crate::base::system::lock;
 use book::{QuotaBook, Verdict};
 use debt::Debts;
 use gauge::Knowledge;
@@ -53,6 +54,19 @@ const CALL_MESSAGES_MIN: u64 = 10;
 const PARTS_A_SECOND: u64 = 4;
 /// Upper bound of the namespaces in one answer.
 const NAMESPACES_MAX: usize = 1_000;
+
+/// What happens to a publish that alone has more messages than a second of its quota allows.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Payment {
+    /// It is refused.
+    AtOnce,
+    /// It waits until it has paid in parts. A stream that split its batch would lose the order.
+    InParts,
+    /// It pays after it is stored, and is refused if an earlier one is still unpaid at this time.
+    Afterwards(tokio::time::Instant),
+    /// Whatever its size, it was charged before, for a queue in memory that has not taken it.
+    Paid,
+}
 
 /// The quotas, and what this node knows of their use. Cheap to clone.
 #[derive(Clone, Default)]
@@ -85,8 +99,7 @@ impl Quotas {
     }
 
     fn book(&self) -> MutexGuard<'_, QuotaBook> {
-        // No code panics while it holds this lock.
-        self.0.book.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.book)
     }
 
     /// What clients do at this node, for the other nodes.
@@ -145,6 +158,23 @@ impl Quotas {
             }
             _ => unpaid,
         }
+    }
+
+    /// Like `part`, for a call that has to pay for all its messages at once.
+    fn at_once(&self, namespace: &str, messages: u32) -> Result<u32, Refusal> {
+        let limit = self.book().rate_limit(namespace);
+        let Some(limit) = limit.filter(|it| u64::from(messages) > CALL_MESSAGES_MIN.max(*it))
+        else {
+            return Ok(messages);
+        };
+        let text = format!(
+            "namespace {namespace} may publish {limit} messages a second, and this call alone has \
+             {messages}; none was stored: send smaller calls, or use a stream"
+        );
+        Err(Refusal::new(ErrorCode::InvalidArgument, text)
+            .with("namespace", namespace)
+            .with("limit", limit.to_string())
+            .with("actual", messages.to_string()))
     }
 
     /// Pays for messages in parts. The limit is read for each, so that a higher one ends the wait.
@@ -217,105 +247,38 @@ impl AuthLayer {
         self.quotas().book().uses(Instant::now())
     }
 
-    /// Counts the valid batches of a publish against the quotas of its namespace. An invalid batch
-    /// must not count, because it can claim any number of messages.
+    /// Counts a publish against the quotas of its namespace. An invalid batch must not be in
+    /// `amount`, because it can claim any number of messages.
     ///
     /// # Errors
     /// `QUOTA_EXCEEDED`, with `retry_after` if the namespace only publishes too fast.
-    /// `INVALID_ARGUMENT` if the call alone has more messages than a second allows.
+    /// `INVALID_ARGUMENT` if the publish is too large to pay at once.
     pub(crate) async fn charge(
         &self,
         caller: &Caller,
         address: &Address,
-        batches: &[OutgoingBatch],
-    ) -> Result<(), Refusal> {
-        // The node that forwarded a call has counted it.
-        if !self.quotas().are_enforced() || caller.is_of_node() {
-            return Ok(());
-        }
-        let amount = self.amount_with_copies(address, batches);
-        let (namespace, messages) = (address.namespace(), u64::from(amount.messages));
-        let limit = self.quotas().book().rate_limit(namespace);
-        if let Some(limit) = limit.filter(|limit| messages > CALL_MESSAGES_MIN.max(*limit)) {
-            let text = format!(
-                "namespace {namespace} may publish {limit} messages a second, and this call alone \
-                 has {messages}; none was stored: send smaller calls, or use a stream"
-            );
-            return Err(Refusal::new(ErrorCode::InvalidArgument, text)
-                .with("namespace", namespace)
-                .with("limit", limit.to_string())
-                .with("actual", messages.to_string()));
-        }
-        let charged = self.quotas().charge(namespace, amount, patience(caller));
-        charged.await
-    }
-
-    /// Like `charge`, for a frame of a stream. A frame with more messages than a second allows is
-    /// not refused, because clients that split a batch lose the order of its messages. It waits
-    /// until it has paid for all of them, or with `until` pays afterwards.
-    ///
-    /// # Errors
-    /// `QUOTA_EXCEEDED`.
-    pub(crate) async fn charge_frame(
-        &self,
-        caller: &Caller,
-        address: &Address,
-        batches: &[OutgoingBatch],
-        until: Option<tokio::time::Instant>,
-    ) -> Result<(), Refusal> {
-        if !self.quotas().are_enforced() || caller.is_of_node() {
-            return Ok(());
-        }
-        let amount = self.amount_with_copies(address, batches);
-        match until {
-            Some(until) => Box::pin(self.charge_afterwards(caller, address, amount, until)).await,
-            None => self.charge_amount(caller, address, amount).await,
-        }
-    }
-
-    /// Like `charge_frame`, for messages that are not batches yet.
-    ///
-    /// # Errors
-    /// `QUOTA_EXCEEDED`.
-    pub(crate) async fn charge_amount(
-        &self,
-        caller: &Caller,
-        address: &Address,
-        whole: Amount,
+        amount: Amount,
+        payment: Payment,
     ) -> Result<(), Refusal> {
         let (quotas, namespace) = (self.quotas(), address.namespace());
-        if !quotas.are_enforced() || caller.is_of_node() {
-            return Ok(());
-        }
-        let messages = quotas.part(namespace, whole.messages);
-        let first = Amount { messages, ..whole };
+        let messages = match payment {
+            // The node that forwarded a call has counted it.
+            _ if caller.is_of_node() => return Ok(()),
+            Payment::Paid => return Ok(()),
+            Payment::Afterwards(until) => {
+                return self.charge_afterwards(caller, address, amount, until).await;
+            }
+            Payment::InParts => quotas.part(namespace, amount.messages),
+            Payment::AtOnce => quotas.at_once(namespace, amount.messages)?,
+        };
+        let first = Amount { messages, ..amount };
         quotas.charge(namespace, first, patience(caller)).await?;
-        quotas.pay(namespace, whole.messages - messages).await
+        quotas.pay(namespace, amount.messages - messages).await
     }
 
     /// False if no publish has to be charged.
     pub(crate) fn has_quotas(&self) -> bool {
         self.quotas().are_enforced()
-    }
-
-    /// Like `charge`, for messages of a client of this node that are checked already.
-    ///
-    /// # Errors
-    /// `QUOTA_EXCEEDED`.
-    pub(crate) async fn charge_patiently(
-        &self,
-        address: &Address,
-        amount: Amount,
-    ) -> Result<(), Refusal> {
-        let quotas = self.quotas();
-        match quotas.are_enforced() {
-            true => {
-                quotas
-                    .charge(address.namespace(), amount, Duration::MAX)
-                    .await
-            }
-            false => Ok(()),
-        }
     }
 
     /// Refuses a new binding in a namespace that keeps more than its quota: copies for bound queues

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use millrace_access::{ClientCertificate, Credential, Mode, Principal, Proof, Source};
 
-use crate::base::leader_wait::LeaderWait;
+use crate::base::retry::RetryPolicy;
 pub use recipient::Recipient;
 pub use time_left::time_left;
 
@@ -47,7 +47,7 @@ pub struct Caller {
     action: Option<&'static str>,
     trace: Trace,
     until: Option<Instant>,
-    leader_wait: Option<LeaderWait>,
+    retry_policy: Option<RetryPolicy>,
     /// Number of the client's connection at this node, if it may own queues.
     pub(crate) owner: Option<NonZeroU64>,
     hops: u8,
@@ -164,15 +164,15 @@ impl Caller {
     /// Lets each call wait for a leader as `wait` says. Without this, a call is refused after about
     /// the time of an election, which suits clients that find leaders by themselves.
     #[must_use]
-    pub const fn awaiting_leader(mut self, wait: LeaderWait) -> Self {
-        self.leader_wait = Some(wait);
+    pub const fn awaiting_leader(mut self, wait: RetryPolicy) -> Self {
+        self.retry_policy = Some(wait);
         self
     }
 
     /// The same caller for a call that does harm if it is applied twice.
     #[must_use]
     pub fn at_most_once(mut self) -> Self {
-        self.leader_wait = self.leader_wait.map(LeaderWait::at_most_once);
+        self.retry_policy = self.retry_policy.map(RetryPolicy::at_most_once);
         self
     }
 
@@ -180,8 +180,8 @@ impl Caller {
         self.owner
     }
 
-    pub(crate) const fn leader_wait(&self) -> Option<LeaderWait> {
-        self.leader_wait
+    pub(crate) const fn retry_policy(&self) -> Option<RetryPolicy> {
+        self.retry_policy
     }
 
     /// Time until the deadline; `None` if the call has no deadline.

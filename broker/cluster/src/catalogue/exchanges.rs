@@ -2,7 +2,6 @@
 //! it is published.
 
 mod bindings;
-pub(crate) mod entrance;
 
 use bytes::Bytes;
 use millrace_engine::catalogue::{ExchangeCommand, Origin};

@@ -23,7 +23,7 @@ use millrace_proto::v1;
 use millrace_types::{Address, NodeId, Refusal};
 
 use crate::base::caller::Caller;
-pub(crate) use crate::base::system::lock;
+use crate::base::system::{lock, random};
 use crate::base::topology;
 use crate::catalogue::CatalogueLayer;
 use crate::catalogue::lookup::QueueDeclaration;
@@ -82,7 +82,7 @@ impl CatalogueLayer {
     /// # Errors
     /// `INTERNAL` if the system gives no random numbers.
     pub fn memory_queue_name(&self) -> Result<String, Refusal> {
-        let (node, random) = (self.broker().node_id(), random()?);
+        let (node, random) = (self.broker().node_id(), u128::from_le_bytes(random()?));
         Ok(format!("{PREFIX}{node}{random:0RANDOM_DIGITS$x}"))
     }
 
@@ -224,8 +224,4 @@ pub(crate) fn home_of(address: &Address) -> Option<NodeId> {
     }
     let node = u64::from_str_radix(digits.get(..NODE_DIGITS)?, 16);
     node.ok().map(NodeId::new)
-}
-
-pub(crate) fn random() -> Result<u128, Refusal> {
-    crate::base::system::random().map(u128::from_le_bytes)
 }

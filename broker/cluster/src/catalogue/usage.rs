@@ -8,7 +8,7 @@ use prost::Message;
 
 use crate::base::argument;
 use crate::base::caller::Caller;
-use crate::base::leader_wait::LeaderWait;
+use crate::base::retry::RetryPolicy;
 use crate::catalogue::CatalogueLayer;
 use crate::forward::operation::{Operation, Place, operate};
 
@@ -68,7 +68,7 @@ impl CatalogueLayer {
         session: SessionId,
         how: Leaving,
     ) -> Result<(), Refusal> {
-        let wait = LeaderWait::up_to(LEAVE_WAIT_MAX).at_least_once();
+        let wait = RetryPolicy::up_to(LEAVE_WAIT_MAX).at_least_once();
         let caller = &Caller::anyone().awaiting_leader(wait);
         let request = LeaveRequest {
             address: address.to_string(),

@@ -6,9 +6,9 @@ use millrace_node::{SettleTag, TagGroup};
 use millrace_types::{Address, Applied, ErrorCode, Refusal};
 
 use crate::base::caller::Caller;
+use crate::base::retry::Retry;
 use crate::consume::ConsumeLayer;
 use crate::consume::receive::check_settle;
-use crate::forward::leader::WaitTimer;
 
 /// The result for each tag, in order.
 type TagResults = Vec<Result<(), Refusal>>;
@@ -68,28 +68,27 @@ impl ConsumeLayer {
         }
     }
 
-    /// Settles tags, and repeats those without a leader as the caller's `LeaderWait` says.
+    /// Settles tags, and repeats those without a leader as the caller's `RetryPolicy` says.
     async fn settle_admitted(
         &self,
         caller: &Caller,
         address: Option<&Address>,
         tags: Vec<SettleTag>,
     ) -> TagResults {
-        if caller.leader_wait().is_none() {
+        if caller.retry_policy().is_none() {
             return self.broker().settle(address, tags).await;
         }
-        let mut waiting = WaitTimer::new(self, caller);
+        let mut retry = Retry::of(caller, self.tasks().stop());
         let mut results = self.broker().settle(address, tags.clone()).await;
         loop {
             let refused = results.iter().enumerate();
             let refused = refused.filter_map(|(at, it)| Some((at, it.as_ref().err()?)));
             let open: Vec<(usize, Refusal)> = refused
-                .filter(|(_, refusal)| waiting.is_extended(refusal))
+                .filter(|(_, refusal)| retry.policy.covers(refusal))
                 .map(|(at, refusal)| (at, refusal.clone()))
                 .collect();
-            match open.first() {
-                Some((_, refusal)) if waiting.again(refusal).await => {}
-                _ => return results,
+            if open.is_empty() || !retry.pause().await {
+                return results;
             }
             let again = open.iter().map(|(at, _)| tags[*at].clone()).collect();
             let later = self.broker().settle(address, again).await;

@@ -3,10 +3,10 @@
 //!
 //! Promises: a call is forwarded at most twice, with its caller and the rest of its time. A call
 //! that was not applied is repeated by its first node, for about as long as an election takes, or
-//! as the caller's [`LeaderWait`] says. After that it is refused with the leader's address, if that
+//! as the caller's retry policy says. After that it is refused with the leader's address, if that
 //! is known. A call that may have been applied is repeated only if the caller asks for that.
 
-mod wait;
+mod catalogue;
 
 use std::future::Future;
 use std::time::Duration;
@@ -15,12 +15,10 @@ use millrace_node::{Broker, Route};
 use millrace_types::{Refusal, ShardId};
 
 use crate::base::caller::Caller;
+use crate::base::retry::{PAUSE, Retry};
 use crate::forward::ForwardLayer;
 use crate::forward::remote::Remote;
-pub(crate) use wait::{CatalogueTurns, WaitTimer};
-
-/// Pause between two attempts. It ends early if the leader changes.
-const PAUSE: Duration = Duration::from_millis(50);
+pub(crate) use catalogue::CatalogueTurns;
 
 /// The node that executes a call.
 #[derive(Debug)]
@@ -94,18 +92,18 @@ pub(crate) struct Attempts<'a> {
     cluster: &'a ForwardLayer,
     caller: &'a Caller,
     shard: ShardId,
-    waiting: WaitTimer<'a>,
+    retry: Retry<'a>,
     /// Route of the last attempt.
     route: Route,
 }
 
 impl<'a> Attempts<'a> {
-    pub(crate) const fn new(cluster: &'a ForwardLayer, caller: &'a Caller, shard: ShardId) -> Self {
+    pub(crate) fn new(cluster: &'a ForwardLayer, caller: &'a Caller, shard: ShardId) -> Self {
         Self {
             cluster,
             caller,
             shard,
-            waiting: WaitTimer::new(cluster, caller),
+            retry: Retry::of(caller, cluster.tasks().stop()),
             route: Route::Nobody,
         }
     }
@@ -116,7 +114,7 @@ impl<'a> Attempts<'a> {
     pub(crate) fn of_call(cluster: &'a ForwardLayer, caller: &'a Caller, shard: ShardId) -> Self {
         let mut attempts = Self::new(cluster, caller, shard);
         if caller.is_passed_on() {
-            attempts.waiting.end();
+            attempts.retry.policy = attempts.retry.policy.within(Duration::ZERO);
         }
         attempts
     }
@@ -130,7 +128,7 @@ impl<'a> Attempts<'a> {
         let broker = self.cluster.broker();
         self.route = broker.route_of_shard(self.shard);
         if self.route == Route::Nobody {
-            let left = self.waiting.left();
+            let left = self.retry.left();
             broker.rerouted(self.shard, &Route::Nobody, left).await;
             self.route = broker.route_of_shard(self.shard);
         }
@@ -138,8 +136,8 @@ impl<'a> Attempts<'a> {
             Route::Here | Route::Nobody => Ok(Executor::Here),
             Route::There(_) if !self.caller.may_go_on() => Err(broker.not_leader(self.shard)),
             Route::There(peer) => match self.cluster.remote(peer.clone(), self.shard) {
-                Err(refusal) if self.waiting.queues_for(&refusal) => {
-                    let left = self.waiting.left();
+                Err(refusal) if self.retry.queues_for(&refusal) => {
+                    let left = self.retry.left();
                     let turn = self.cluster.remote_within(peer.clone(), self.shard, left);
                     Box::pin(turn).await.map(Executor::There)
                 }
@@ -153,12 +151,13 @@ impl<'a> Attempts<'a> {
         self.route == Route::Nobody && !self.cluster.tasks().stop().is_draining()
     }
 
-    /// Whether to repeat a refused call. Returns when it is time for the next attempt.
+    /// Whether to repeat a refused call. Returns when it is time for the next attempt, which is
+    /// at once if the leader changes.
     pub(crate) async fn again(&mut self, refusal: &Refusal) -> bool {
         if !self.is_repeated(refusal) {
             return false;
         }
-        let left = self.waiting.left();
+        let left = self.retry.left();
         if left.is_zero() {
             return false;
         }
@@ -171,6 +170,6 @@ impl<'a> Attempts<'a> {
 
     /// True if a call with this refusal is repeated while there is time.
     pub(crate) fn is_repeated(&self, refusal: &Refusal) -> bool {
-        self.waiting.is_repeated(refusal)
+        self.retry.policy.covers(refusal)
     }
 }

@@ -14,14 +14,11 @@ use millrace_types::{Address, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ErrorCode, Re
 use prost::Message as _;
 use prost::encoding::encoded_len_varint;
 
+use super::prepare::Router;
 use super::tally::Tally;
-use super::{Acknowledge, Amount, Entries, Partitioning, Publish, dedup};
-use crate::auth::authorize::subjects::SubjectScope;
+use super::{Acknowledge, Amount, Entries, Partitioning, Publish};
 use crate::base::argument::invalid;
-use crate::base::content;
-use crate::catalogue::exchanges::entrance::Entrance;
 use crate::publish::live::batches::{BatchKey, ListenedEntry, ListenedMessage};
-use crate::publish::routed_counts::RoutedCounts;
 
 /// Upper bound of the copies that one publish makes.
 const COPIES_MAX: usize = 1_000_000;
@@ -42,7 +39,6 @@ pub(crate) struct Fanout {
     pub(crate) listened: Vec<ListenedEntry>,
     /// The messages once, and the bytes of all copies.
     amount: Amount,
-    pub(crate) counts: RoutedCounts,
 }
 
 /// A publish to one target.
@@ -64,19 +60,11 @@ struct Piece {
 
 impl Fanout {
     /// Checks and routes all entries. The tally has the refusals of single entries.
-    ///
-    /// # Errors
-    /// If the exchange takes no publish.
-    pub(crate) fn new(
-        view: &Arc<CatalogueView>,
-        publish: Publish,
-        scope: &SubjectScope,
-    ) -> Result<(Self, Tally), Refusal> {
-        let entrance = Entrance::open(view, &publish.address)?;
+    pub(super) fn new(router: &mut Router<'_>, publish: &Publish) -> (Self, Tally) {
         let entries = &publish.entries;
         let mut tally = Tally::new(entries.len());
         let mut fanout = Self {
-            view: Arc::clone(view),
+            view: Arc::clone(router.view),
             exchange: publish.address.clone(),
             acknowledge: publish.acknowledge,
             batches: entries.batches().to_vec(),
@@ -85,26 +73,29 @@ impl Fanout {
             copies: 0,
             listened: Vec::new(),
             amount: Amount::default(),
-            counts: RoutedCounts::default(),
         };
         for entry in 0..entries.len() {
-            let added = checked(&entrance, entries, entry).and_then(|messages| {
-                for message in &messages {
-                    scope.check_publish(&message.subject)?;
-                    scope.check_reply(&message.reply_to)?;
+            let checked = match entries.messages().get(entry) {
+                Some(message) => {
+                    let (field, mut message) = (format!("messages[{entry}]"), message.clone());
+                    router
+                        .admit_message(&field, &mut message, &[], None)
+                        .map(|()| vec![message])
                 }
-                fanout.add(entry, messages, entries)
-            });
+                None => router.admit_batch(&format!("batches[{entry}]"), &entries.batches()[entry]),
+            };
+            let added = checked.and_then(|messages| fanout.add(router, entry, messages, entries));
             if let Err(refusal) = added {
                 tally.refuse(entry, refusal);
             }
         }
-        Ok((fanout, tally))
+        (fanout, tally)
     }
 
     /// Routes the messages of an entry: all of them, or none.
     fn add(
         &mut self,
+        router: &mut Router<'_>,
         entry: usize,
         all: Vec<v1::Message>,
         entries: &Entries,
@@ -112,8 +103,7 @@ impl Fanout {
         let (mut routes, mut copies) = (Vec::with_capacity(all.len()), self.copies);
         let mut listened = Vec::new();
         for message in &all {
-            let keys = [message.subject.as_str()];
-            let found = self.view.routes(&self.exchange, &keys, &message.headers)?;
+            let found = router.routes(message, &[])?;
             let (targets, has_listeners) = (found.targets, !found.listened.is_empty());
             let needs_subscriber = targets.is_empty() && entries.requires_route();
             if has_listeners {
@@ -123,8 +113,8 @@ impl Fanout {
                     if_missed: needs_subscriber.then(|| unroutable(&self.exchange, message)),
                 });
             } else if needs_subscriber {
-                self.counts.messages += 1;
-                self.counts.unroutable += 1;
+                router.counts.messages += 1;
+                router.counts.unroutable += 1;
                 return Err(unroutable(&self.exchange, message));
             }
             copies += targets.len();
@@ -144,8 +134,8 @@ impl Fanout {
             });
         }
         for (message, (targets, has_listeners)) in all.into_iter().zip(routes) {
-            self.counts.messages += 1;
-            self.counts.unroutable += u64::from(targets.is_empty() && !has_listeners);
+            router.counts.messages += 1;
+            router.counts.unroutable += u64::from(targets.is_empty() && !has_listeners);
             self.amount.messages = self.amount.messages.saturating_add(1);
             self.amount.bytes += (message.encoded_len() * targets.len()) as u64;
             let at = u32::try_from(self.messages.len()).unwrap_or(u32::MAX);
@@ -172,17 +162,9 @@ impl Fanout {
         Some([&id[..], &number].concat().into())
     }
 
-    pub(crate) fn view(&self) -> &CatalogueView {
-        &self.view
-    }
-
     /// What the publish counts as in quotas.
     pub(crate) const fn amount(&self) -> Amount {
         self.amount
-    }
-
-    pub(crate) const fn exchange(&self) -> &Address {
-        &self.exchange
     }
 
     /// Each target with its messages.
@@ -319,35 +301,6 @@ impl Fanout {
             ..producer.clone()
         }
     }
-}
-
-/// The messages of one entry, checked and stamped.
-fn checked(
-    entrance: &Entrance<'_>,
-    entries: &Entries,
-    entry: usize,
-) -> Result<Vec<v1::Message>, Refusal> {
-    let mut messages = Vec::new();
-    if let Some(message) = entries.messages().get(entry) {
-        content::message(&format!("messages[{entry}]"), message, entrance.rules)?;
-        messages.push(message.clone());
-    }
-    if let Some(batch) = entries.batches().get(entry) {
-        let field = format!("batches[{entry}]");
-        let checked = content::batch(&field, batch, entrance.rules)?;
-        if batch.producer.as_ref().is_some_and(|it| it.order.is_some()) {
-            let text = "counts the messages of one queue or partition, which an exchange is not";
-            return Err(invalid(format!("{field}.producer.order"), text));
-        }
-        dedup::of_batch(&field, batch, checked.dedup_id.as_deref())?;
-        let mut records = batch.records.clone();
-        for _ in 0..batch.count {
-            let message = v1::Message::decode_length_delimited(&mut records);
-            messages.push(message.map_err(|error| invalid(&field, error.to_string()))?);
-        }
-    }
-    messages.iter_mut().for_each(|it| entrance.stamp(it));
-    Ok(messages)
 }
 
 fn unroutable(exchange: &Address, message: &v1::Message) -> Refusal {

@@ -2,23 +2,17 @@
 //! the messages; this module decides what may go, and adds the copies for bound queues.
 
 pub(crate) mod batches;
-mod held_back;
 mod publisher;
 mod watch;
-
-use std::sync::{Arc, Mutex};
 
 use millrace_node::LiveMessage;
 use millrace_proto::v1;
 use millrace_types::{Address, AddressError, LIVE_LEVEL, Qos, Refusal, Wall};
-use tokio::sync::Semaphore;
 
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
-use crate::base::content;
-use crate::catalogue::exchanges::entrance::Entrance;
 use crate::publish::PublishLayer;
-use batches::PassedBatches;
+use crate::publish::prepare::{Entrance, PublishRights, Router};
 
 pub use publisher::LivePublisher;
 pub use watch::SubjectWatch;
@@ -39,20 +33,20 @@ pub struct LiveOptions {
     pub sender: Option<String>,
 }
 
-/// What the publishers of a node share.
-#[derive(Debug)]
-pub(crate) struct LivePublishing {
-    /// Memory of the messages that wait for a last value.
-    held_back: Arc<Semaphore>,
-    batches: Mutex<PassedBatches>,
-}
-
-impl Default for LivePublishing {
-    fn default() -> Self {
-        Self {
-            held_back: Arc::new(Semaphore::new(held_back::NODE_BYTES_MAX as usize)),
-            batches: Mutex::default(),
+impl LiveOptions {
+    /// Encodes a checked message for subscribers.
+    pub(super) fn encode(self, message: &v1::Message, now: Wall) -> Result<LiveMessage, Refusal> {
+        if self.retain && LiveMessage::is_delayed(message, now) {
+            let text = "is in the future, but a last value holds from its publish on";
+            return Err(invalid("message.deliver_at", text));
         }
+        Ok(LiveMessage::new(
+            message,
+            self.qos,
+            self.retain,
+            self.sender,
+            now,
+        ))
     }
 }
 
@@ -99,11 +93,17 @@ impl PublishLayer {
         mut message: v1::Message,
         options: LiveOptions,
     ) -> Result<LiveMessage, Refusal> {
-        let mut rights = self.subject_rights(caller, exchange);
-        rights.check_message(&message).await?;
+        let rights = PublishRights::new(caller.clone().undecided(), 1);
+        let entrance = &mut Entrance::Live(&rights);
+        self.authorize_publish(entrance, exchange).await?;
         self.find_live_exchange(caller, exchange).await?;
         let view = self.broker().catalogue().borrow().clone();
-        self.checked_live(&Entrance::open(&view, exchange)?, &mut message, options)
+        let scope = self
+            .subject_scope(entrance.caller(), &view, exchange)
+            .await?;
+        let router = Router::open(&view, exchange, Some(&scope))?;
+        router.admit_message("message", &mut message, &[], None)?;
+        options.encode(&message, self.live_time())
     }
 
     pub(crate) async fn find_live_exchange(
@@ -114,29 +114,5 @@ impl PublishLayer {
         self.require_level(LIVE_LEVEL, FEATURE).await?;
         let find = || self.broker().find_watchable(exchange);
         self.awaiting_catalogue(caller, find).await
-    }
-
-    /// Checks and stamps a message, and encodes it for subscribers.
-    fn checked_live(
-        &self,
-        entrance: &Entrance<'_>,
-        message: &mut v1::Message,
-        options: LiveOptions,
-    ) -> Result<LiveMessage, Refusal> {
-        content::message("message", message, entrance.rules)?;
-        entrance.stamp(message);
-        let (
-            LiveOptions {
-                qos,
-                retain,
-                sender,
-            },
-            now,
-        ) = (options, self.broker().live_time());
-        if retain && LiveMessage::is_delayed(message, now) {
-            let text = "is in the future, but a last value holds from its publish on";
-            return Err(invalid("message.deliver_at", text));
-        }
-        Ok(LiveMessage::new(message, qos, retain, sender, now))
     }
 }

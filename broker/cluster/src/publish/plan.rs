@@ -47,16 +47,16 @@ enum Slot {
 
 /// The properties of a queue or topic that a publish depends on.
 #[derive(Clone, Copy, Debug)]
-struct AddressRules {
+pub(super) struct AddressRules {
     /// Number of partitions of a topic; `None` for a queue.
-    partitions: Option<u32>,
+    pub(super) partitions: Option<u32>,
     partitioning: Partitioning,
     partitioner: Partitioner,
     is_compacted: bool,
     content: Rules,
     /// Limits of the queue. A batch that is formed here stays below them, because a larger one
     /// would be refused as a whole.
-    capacity: Capacity,
+    pub(super) capacity: Capacity,
     /// Whether a priority is refused, because the queue orders messages by key.
     is_ordered: bool,
 }
@@ -69,7 +69,7 @@ impl Plan {
         entries: &Entries,
         partitioning: Partitioning,
     ) -> Self {
-        match target(view, address, partitioning) {
+        match AddressRules::of(view, address, partitioning) {
             Ok(target) if entries.batches().is_empty() => {
                 Self::of_messages(address, target, entries.messages())
             }
@@ -97,18 +97,11 @@ impl Plan {
         let mut open: Vec<Open> = Vec::new();
         for (n, message) in messages.iter().enumerate() {
             let field = format!("messages[{n}]");
-            let checked = content::message(&field, message, target.content);
-            plan.slots.push(match checked {
-                // The queue would refuse the whole batch for this message.
-                Ok(()) if target.is_ordered && message.priority.is_some_and(|it| it > 0) => {
-                    Slot::Refused(priority_in_order(address))
-                }
-                Ok(()) if target.is_compacted && message.key_bytes().is_none() => {
-                    Slot::Refused(content::missing_key(&field))
-                }
-                Ok(()) => place(&mut open, &target, message),
-                Err(refusal) => Slot::Refused(refusal),
-            });
+            plan.slots
+                .push(match target.check_message(&field, address, message) {
+                    Ok(()) => place(&mut open, &target, message),
+                    Err(refusal) => Slot::Refused(refusal),
+                });
         }
         let made = open.into_iter().map(|open| OutgoingBatch {
             batch: open.finish(&target),
@@ -148,51 +141,75 @@ impl Plan {
     }
 }
 
-/// Looks the destination up in the catalogue.
-fn target(
-    view: &CatalogueView,
-    address: &Address,
-    partitioning: Partitioning,
-) -> Result<AddressRules, Refusal> {
-    if let Address::DeadLetter { .. } = address {
-        let text = format!("{address} is filled by the broker alone; publish to its queue");
-        return Err(Refusal::new(ErrorCode::WrongKind, text).with("address", address.to_string()));
-    }
-    let object = view.require(address)?;
-    if object.is_exchange() {
-        return Err(not_stored(address));
-    }
-    let feature_level = view.roster().feature_level();
-    if let Partitioning::All(_) = partitioning {
-        let (level, field) = (MESSAGE_LEVEL, "ignore_keys");
-        check_level(feature_level, Needs { level, field })?;
-    }
-    Ok(AddressRules {
-        partitions: object.partition_count(),
-        partitioning,
-        partitioner: object.partitioner,
-        is_compacted: object.is_compacted,
-        content: Rules {
-            message_bytes_max: object.message_bytes_max,
-            feature_level,
-        },
-        is_ordered: matches!(
-            object.kind,
-            ObjectKind::Queue {
-                ordering: Ordering::Key,
-                ..
-            }
-        ),
-        capacity: match object.kind {
-            ObjectKind::Queue { capacity, .. } => capacity,
-            ObjectKind::Topic { .. } => Capacity::default(),
-        },
-    })
-}
-
 impl AddressRules {
+    /// Looks the destination up in the catalogue.
+    pub(super) fn of(
+        view: &CatalogueView,
+        address: &Address,
+        partitioning: Partitioning,
+    ) -> Result<Self, Refusal> {
+        if let Address::DeadLetter { .. } = address {
+            let text = format!("{address} is filled by the broker alone; publish to its queue");
+            return Err(
+                Refusal::new(ErrorCode::WrongKind, text).with("address", address.to_string())
+            );
+        }
+        let object = view.require(address)?;
+        if object.is_exchange() {
+            return Err(not_stored(address));
+        }
+        let feature_level = view.roster().feature_level();
+        if let Partitioning::All(_) = partitioning {
+            let (level, field) = (MESSAGE_LEVEL, "ignore_keys");
+            check_level(feature_level, Needs { level, field })?;
+        }
+        Ok(Self {
+            partitions: object.partition_count(),
+            partitioning,
+            partitioner: object.partitioner,
+            is_compacted: object.is_compacted,
+            content: Rules {
+                message_bytes_max: object.message_bytes_max,
+                feature_level,
+            },
+            is_ordered: matches!(
+                object.kind,
+                ObjectKind::Queue {
+                    ordering: Ordering::Key,
+                    ..
+                }
+            ),
+            capacity: match object.kind {
+                ObjectKind::Queue { capacity, .. } => capacity,
+                ObjectKind::Topic { .. } => Capacity::default(),
+            },
+        })
+    }
+
+    /// Checks a single message for the queue or topic with this address.
+    pub(super) fn check_message(
+        &self,
+        field: &str,
+        address: &Address,
+        message: &v1::Message,
+    ) -> Result<(), Refusal> {
+        content::message(field, message, self.content)?;
+        // The queue would refuse the whole batch for this message.
+        if self.refuses_priority(message) {
+            return Err(priority_in_order(address));
+        }
+        if self.is_compacted && message.key_bytes().is_none() {
+            return Err(content::missing_key(&field));
+        }
+        Ok(())
+    }
+
+    pub(super) fn refuses_priority(&self, message: &v1::Message) -> bool {
+        self.is_ordered && message.priority.is_some_and(|it| it > 0)
+    }
+
     /// Partition for the key of a message; `None` if the broker may choose.
-    fn partition_of(&self, key: Option<&[u8]>) -> Option<u32> {
+    pub(super) fn partition_of(&self, key: Option<&[u8]>) -> Option<u32> {
         match (self.partitioning, key) {
             _ if self.partitions.is_none() => None,
             (Partitioning::All(partition), _) | (Partitioning::Unkeyed(partition), None) => {

@@ -14,23 +14,27 @@ use std::collections::{BTreeMap, btree_map};
 use std::fmt;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use futures::future::{BoxFuture, join_all};
-use millrace_access::Verb;
 use millrace_node::{Batch, Pipeline};
 use millrace_proto::v1;
-use millrace_types::{Address, ErrorCode, NodeId, Refusal, ShardId};
+use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
 use tokio::sync::Notify;
-use tokio::time::{Duration, Instant};
+use tokio::time::Instant;
 
 use crate::auth::authorize::Lapse;
+use crate::auth::quotas::Payment;
 use crate::base::caller::Caller;
+use crate::base::retry::RetryPolicy;
+use crate::base::system::lock;
 use crate::forward::leader::{Attempts, Executor};
 use crate::forward::remote::Remote;
+use crate::publish::prepare::{Entrance, Prepared, PublishRights};
+use crate::publish::request::{Planned, RequestPlan};
 use crate::publish::{
-    Answers, OutgoingBatch, Pace, Plan, Publish, PublishLayer, Published, Target, Unplanned, aim,
-    set, unanswered, wire_batch,
+    Answers, OutgoingBatch, Publish, PublishLayer, Published, Target, aim, set, unanswered,
+    wire_batch,
 };
 use answering::Turns;
 use link::Link;
@@ -39,21 +43,17 @@ use link::Link;
 #[derive(Clone)]
 pub struct Publisher(Arc<StreamState>);
 
-/// Time after which the right to publish to a queue or topic is checked again. It is also checked
-/// when rights change.
-const ADMITTED_FOR: Duration = Duration::from_secs(60);
+/// Upper bound of the addresses whose rights a stream remembers.
+const ADDRESSES_MAX: usize = 8;
 
 /// Approximate time that a client needs to open its stream again.
 const RETRY_AFTER_MS: u64 = 50;
 
 struct StreamState {
     cluster: PublishLayer,
-    /// The client as it opened the stream, before any decision about its rights.
-    client: Caller,
+    rights: PublishRights,
     /// The client after the first check, as this node presents it to other nodes.
     caller: Caller,
-    /// The queue or topic that the last frame was for.
-    admitted: Mutex<Option<Admitted>>,
     /// Whether a publish was refused that the client will send again. Later ones must not overtake
     /// it.
     is_broken: AtomicBool,
@@ -63,15 +63,6 @@ struct StreamState {
     links: Mutex<BTreeMap<NodeId, Link>>,
     /// Order of the answers to requests.
     turns: Turns,
-}
-
-/// The queue or topic for which the right to publish was checked last.
-#[derive(Debug)]
-struct Admitted {
-    address: Address,
-    /// Revision of the access rules when the right was checked.
-    revision: u64,
-    at: Instant,
 }
 
 /// The lane of a shard: the frames of this stream for that shard which have no results yet. They
@@ -118,8 +109,7 @@ impl PublishLayer {
         Ok(Publisher(Arc::new(StreamState {
             cluster: self.clone(),
             caller: self.admit_known(caller).await?.into_owned(),
-            client: caller.clone(),
-            admitted: Mutex::default(),
+            rights: PublishRights::new(caller.clone(), ADDRESSES_MAX),
             is_broken: AtomicBool::new(false),
             shards: Mutex::default(),
             left: Notify::new(),
@@ -179,33 +169,31 @@ impl Publisher {
     /// one is still unpaid at `until`. With `None`, it waits until it has paid for itself.
     #[crate::boxed]
     pub async fn send_until(&self, publish: Publish, until: Option<Instant>) -> Decision {
-        let cluster = &self.0.cluster;
-        let count = publish.entries.len();
-        if let Err(refusal) = self.admit(&publish).await {
-            return self.refuse(refusal, count);
+        let (count, address) = (publish.entries.len(), publish.address.clone());
+        if self.0.is_broken.load(Ordering::Relaxed) {
+            let text = "a message before this one of the stream was refused for now; send this \
+                        one after it";
+            let refusal = Refusal::new(ErrorCode::NotLeader, text);
+            return self.refuse(refusal.retry_after_millis(RETRY_AFTER_MS), count);
         }
-        let (plan, target, mut entries) = match cluster.plan(publish, Pace::PATIENT).await {
-            Ok(planned) => planned,
-            Err(Unplanned::Exchange(publish)) => return Box::pin(self.send_routed(*publish)).await,
-            Err(Unplanned::Decided(results)) => {
-                let decided = Decided {
-                    results,
-                    broken: None,
-                };
-                return Box::pin(std::future::ready(decided));
+        let (cluster, entrance) = (&self.0.cluster, &mut Entrance::Stream(&self.0.rights));
+        let payment = until.map_or(Payment::InParts, Payment::Afterwards);
+        let prepared = cluster.prepare(entrance, &address, publish, payment);
+        match prepared.await.map(Prepared::into_parts) {
+            Ok((RequestPlan::Stored(planned), _)) => self.send_planned(planned).await,
+            Ok((RequestPlan::Routed(fanout, tally), view)) => {
+                let sending = Box::pin(self.send_routed(&view, &fanout, tally));
+                cluster.broker().bundled(sending).await
             }
-        };
-        let charged = cluster.charge_frame(&self.0.client, &target.address, &entries, until);
-        if let Err(refusal) = charged.await {
-            return self.refuse(refusal, count);
+            Err(refusal) => self.refuse(refusal, count),
         }
-        let mut answers: Answers = vec![None; entries.len()];
-        let sent = self.dispatch(&target, &mut entries, &mut answers).await;
-        self.decision(plan, sent, answers)
     }
 
-    /// The future result of batches that were dispatched.
-    fn decision(&self, plan: Plan, sent: Sent, mut answers: Answers) -> Decision {
+    /// Sends the batches for one queue or topic, and returns their future result.
+    async fn send_planned(&self, mut planned: Planned) -> Decision {
+        let mut answers: Answers = vec![None; planned.batches.len()];
+        let sent = self.dispatch(&planned.target, &mut planned.batches, &mut answers);
+        let (sent, plan) = (sent.await, planned.plan);
         let publisher = self.clone();
         Box::pin(async move {
             let broken = collect(sent, &mut answers).await;
@@ -227,54 +215,11 @@ impl Publisher {
     fn refuse(&self, refusal: Refusal, count: usize) -> Decision {
         // The client will send this publish again, if the refusal is temporary. No later
         // message may overtake it, so the stream ends.
-        let is_brief =
-            refusal.code == ErrorCode::AuthorizationUnavailable || Pipeline::is_broken_by(&refusal);
+        let is_brief = RetryPolicy::PATIENT.covers(&refusal);
         let broken = is_brief.then(|| refusal.clone());
         self.0.is_broken.fetch_or(is_brief, Ordering::Relaxed);
         let results = vec![Err(refusal); count];
         Box::pin(std::future::ready(Decided { results, broken }))
-    }
-
-    /// Checks that the stream can continue, and that the client has the right to publish.
-    async fn admit(&self, publish: &Publish) -> Result<(), Refusal> {
-        if self.0.is_broken.load(Ordering::Relaxed) {
-            let text = "a message before this one of the stream was refused for now; send this \
-                        one after it";
-            let refusal = Refusal::new(ErrorCode::NotLeader, text);
-            return Err(refusal.retry_after_millis(RETRY_AFTER_MS));
-        }
-        self.admit_to(&publish.address).await
-    }
-
-    /// Checks that the client may publish to a queue or topic. If the last frame had the same
-    /// address and no rights have changed, this costs almost nothing.
-    async fn admit_to(&self, address: &Address) -> Result<(), Refusal> {
-        let StreamState {
-            cluster,
-            client,
-            admitted,
-            ..
-        } = &*self.0;
-        if client.was_decided(cluster.access().mode()) {
-            return Ok(());
-        }
-        let revision = cluster.access().revision();
-        let known = || admitted.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_known = known().as_ref().is_some_and(|known| {
-            known.address == *address
-                && known.revision == revision
-                && known.at.elapsed() < ADMITTED_FOR
-        });
-        if is_known {
-            return Ok(());
-        }
-        cluster.admit(client, Verb::Publish, address).await?;
-        *known() = Some(Admitted {
-            address: address.clone(),
-            revision,
-            at: Instant::now(),
-        });
-        Ok(())
     }
 
     /// Sends the batches, and refuses those that cannot be sent.
@@ -416,7 +361,7 @@ impl Publisher {
             .get(&shard)
             .is_none_or(|lane| lane.undecided <= 1);
         let links = &self.0.links;
-        let mut links = links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = lock(links);
         let node = remote.node();
         if let Some(link) = links.get(&node).filter(|link| link.is_open()) {
             return Some(link.clone());
@@ -430,8 +375,7 @@ impl Publisher {
     }
 
     fn shards(&self) -> MutexGuard<'_, BTreeMap<ShardId, Lane>> {
-        // No code panics while it holds this lock.
-        self.0.shards.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.shards)
     }
 }
 

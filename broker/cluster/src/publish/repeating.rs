@@ -9,39 +9,41 @@
 //! idle publisher has no task, and no call to another node.
 
 mod confirmation;
+mod held_back;
 mod lane;
-mod rights;
 mod round;
-mod routed;
 mod sending;
-mod targets;
+mod single;
+mod to_memory;
 
 use std::fmt;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::{Arc, Mutex, OnceLock};
 
-use bytes::Bytes;
-use millrace_node::Pipeline;
+use millrace_node::{CatalogueView, LiveConfirm};
 use millrace_proto::v1;
-use millrace_types::{Address, ErrorCode, OPERATIONS_LEVEL, Refusal};
+use millrace_types::{Address, OPERATIONS_LEVEL, Refusal};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep};
 
+use crate::auth::quotas::Payment;
+use crate::base::argument::invalid;
 use crate::base::caller::Caller;
-use crate::base::tasks::draining;
-use crate::publish::{Amount, PublishLayer};
-use confirmation::Receipt;
+use crate::base::system::lock;
+use crate::catalogue::memory_queue::home_of;
+use crate::publish::PublishLayer;
+use crate::publish::prepare::{Entrance, Prepared, PublishRights};
+use confirmation::{Receipt, StoredSender};
+use held_back::HeldBack;
 use lane::WaitingCopy;
-use rights::Rights;
-use sending::{NodeLanes, RoundSender};
-use targets::Aimed;
+use sending::NodeLanes;
+use single::{ShardCopies, SingleMessage};
+use to_memory::MemoryLanes;
 
-pub use confirmation::{Confirmation, Confirmed};
+pub use confirmation::Confirmation;
 pub(crate) use round::PublishRound;
-pub use routed::RoutedConfirm;
-pub(crate) use targets::Targets;
+pub(super) use single::{Destinations, LiveTarget, Sending};
 
-/// Upper bound of the undecided messages of one publisher, in bytes. A larger message goes alone.
+/// Upper bound of the messages in one buffer of a publisher, in bytes. A larger one goes alone.
 const PUBLISHER_BYTES_MAX: u32 = 4 << 20;
 /// The same for all publishers of a node, including those whose connection has ended.
 const NODE_BYTES_MAX: u32 = 64 << 20;
@@ -49,11 +51,8 @@ const NODE_BYTES_MAX: u32 = 64 << 20;
 const MESSAGE_BYTES_MIN: usize = 256;
 /// Each copy of a message counts as this many bytes, because all copies share the body.
 const COPY_BYTES: usize = 64;
-/// Messages are refused when their shard has decided nothing for this long, so that a shard that
-/// is lost for good does not hold the node's memory.
-const PATIENCE: Duration = Duration::from_secs(300);
-/// Pause before a step is repeated.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Upper bound of the addresses whose rights a publisher remembers.
+const ADDRESSES_MAX: usize = 1_024;
 
 /// Publishes single messages to any queues and topics, and repeats them until they are decided.
 /// Cheap to clone.
@@ -62,27 +61,23 @@ pub struct RepeatingPublisher(Arc<Repeating>);
 
 struct Repeating {
     cluster: PublishLayer,
-    sender: RoundSender,
     /// A random number that chooses the partition of messages without a key.
     spread: u32,
-    rights: Mutex<Rights>,
-    memory: Arc<Semaphore>,
+    rights: Mutex<Arc<PublishRights>>,
+    /// The messages that wait for shards.
+    memory: Allowance<PUBLISHER_BYTES_MAX>,
+    /// Made for the first last value.
+    held_back: OnceLock<Box<HeldBack>>,
+    /// Made for the first message to a queue in another node's memory.
+    to_memory: OnceLock<Box<MemoryLanes>>,
 }
 
 /// The memory and the lanes that all repeating publishers of a node share.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Gathering {
-    memory: Arc<Semaphore>,
+    memory: Allowance<NODE_BYTES_MAX>,
+    held_back: Allowance<NODE_BYTES_MAX>,
     lanes: NodeLanes,
-}
-
-impl Default for Gathering {
-    fn default() -> Self {
-        Self {
-            memory: Arc::new(Semaphore::new(NODE_BYTES_MAX as usize)),
-            lanes: NodeLanes::default(),
-        }
-    }
 }
 
 impl PublishLayer {
@@ -98,172 +93,186 @@ impl PublishLayer {
         self.admit_known(caller).await?;
         self.require_level(OPERATIONS_LEVEL, "a publisher that repeats")
             .await?;
-        self.new_repeating_publisher(caller)
-    }
-
-    /// Like `repeating_publisher`, without any check.
-    pub(crate) fn new_repeating_publisher(
-        &self,
-        caller: &Caller,
-    ) -> Result<RepeatingPublisher, Refusal> {
-        let mut random = [0; 16];
-        getrandom::fill(&mut random).map_err(|error| {
-            let text = format!("the system gives no random numbers: {error}");
-            Refusal::new(ErrorCode::Internal, text)
-        })?;
-        let producer = &self.gathering().lanes.producer;
-        let producer = producer.get_or_init(|| Bytes::copy_from_slice(&random));
-        let [a, b, c, d, ..] = random;
-        Ok(RepeatingPublisher(Arc::new(Repeating {
-            cluster: self.clone(),
-            sender: RoundSender {
-                cluster: self.clone(),
-                producer: producer.clone(),
-            },
-            spread: u32::from_le_bytes([a, b, c, d]),
-            rights: Mutex::new(Rights::of(caller)),
-            memory: Arc::new(Semaphore::new(PUBLISHER_BYTES_MAX as usize)),
-        })))
-    }
-
-    /// Repeats a step before the sending for as long as its refusal is temporary.
-    pub(crate) async fn patiently<T, F>(&self, step: impl Fn() -> F) -> Result<T, Refusal>
-    where
-        F: Future<Output = Result<T, Refusal>>,
-    {
-        let mut since = None;
-        loop {
-            let refusal = match step().await {
-                Ok(done) => return Ok(done),
-                Err(refusal) => refusal,
-            };
-            let passes = Pipeline::is_broken_by(&refusal)
-                || refusal.code == ErrorCode::AuthorizationUnavailable;
-            let is_late = since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE;
-            if !passes || is_late || self.tasks().stop().is_draining() {
-                return Err(refusal);
-            }
-            sleep(PAUSE).await;
-        }
+        Ok(RepeatingPublisher::new(self, caller.clone()))
     }
 }
 
 impl RepeatingPublisher {
+    pub(super) fn new(cluster: &PublishLayer, client: Caller) -> Self {
+        let [a, b, c, d, ..] = random_id();
+        Self(Arc::new(Repeating {
+            cluster: cluster.clone(),
+            spread: u32::from_le_bytes([a, b, c, d]),
+            rights: Mutex::new(Arc::new(PublishRights::new(client, ADDRESSES_MAX))),
+            memory: Allowance::default(),
+            held_back: OnceLock::new(),
+            to_memory: OnceLock::new(),
+        }))
+    }
+
     /// Takes a message for a queue or topic. Waits while too many messages are undecided, or the
-    /// namespace publishes too fast. If this call is dropped, the message is not sent.
+    /// namespace publishes too fast. If this call is dropped, no queue gets the message.
     ///
     /// The outcome of a refusal is unknown only if the shard has had no leader for half of the
-    /// dedup window, or if this node stops.
+    /// dedup window, or if this node stops. A queue in memory that is gone confirms with 0.
     #[crate::boxed]
-    pub async fn send(&self, address: &Address, message: v1::Message) -> Confirmation {
-        match self.admit(address).await {
-            Ok(()) => self.send_to(address, Targets::Named, message).await,
-            Err(refusal) => Confirmation::ready(Err(refusal)),
-        }
+    pub async fn send(&self, address: &Address, mut message: v1::Message) -> Confirmation {
+        let sending = match home_of(address) {
+            Some(node) => self.way_to_memory(node, address, &message).await,
+            None => Sending::Keys(&[]),
+        };
+        let prepared = self.prepare(address, &mut message, sending, Payment::InParts);
+        self.dispatch(prepared.await).await
     }
 
-    /// Waits until all messages that were sent before are decided. Cancel-safe.
+    /// Like `send`, for an exchange or a stored topic. An exchange routes by the subject and by
+    /// `more_keys`. Also waits while this node may have missed a binding.
+    ///
+    /// The refusal is `NO_SUCH_TOPIC` if the exchange does not exist, and `NOT_ALLOWED` if it is
+    /// internal. After the refusal of one target, others may have their copies.
     #[crate::boxed]
-    pub async fn flushed(&self) {
-        // The semaphore is never closed.
-        drop(self.0.memory.acquire_many(PUBLISHER_BYTES_MAX).await);
-    }
-
-    /// Like `send`, without a check of rights. The message counts once against the quotas of
-    /// `address`, and the bytes of each copy.
-    pub(crate) async fn send_to(
-        &self,
-        address: &Address,
-        targets: Targets,
-        message: v1::Message,
-    ) -> Confirmation {
-        let taken = self.take(address, &targets, &message).await;
-        taken.unwrap_or_else(|refusal| Confirmation::ready(Err(refusal)))
-    }
-
-    /// Like `send_to`, for routed copies that the caller has counted against the quotas.
-    pub(crate) async fn send_paid(
+    pub async fn send_routed(
         &self,
         exchange: &Address,
-        targets: Vec<Address>,
-        message: &v1::Message,
+        mut message: v1::Message,
+        more_keys: &[String],
     ) -> Confirmation {
-        let targets = Targets::Routed(targets);
-        let taken = async {
-            let aim = || self.aim(exchange, &targets, message);
-            let aimed = self.0.cluster.patiently(aim).await?;
-            let memory = self.reserve(aimed.memory_bytes()).await?;
-            Ok(self.enqueue(aimed, &targets, message, memory))
-        };
-        let taken = taken.await;
-        taken.unwrap_or_else(|refusal| Confirmation::ready(Err(refusal)))
+        if exchange.is_queue() {
+            return Confirmation::refused(invalid("address", format!("{exchange} is no topic")));
+        }
+        let sending = Sending::Keys(more_keys);
+        let prepared = self.prepare(exchange, &mut message, sending, Payment::InParts);
+        self.dispatch(prepared.await).await
     }
 
-    async fn take(
+    /// Replaces the client's credentials. Messages that were taken before are not checked again.
+    pub fn renew(&self, caller: &Caller) {
+        *lock(&self.0.rights) = Arc::new(PublishRights::new(caller.clone(), ADDRESSES_MAX));
+    }
+
+    /// Waits until shards have decided all messages that were sent to them before. Cancel-safe.
+    #[crate::boxed]
+    pub async fn flushed(&self) {
+        if let Some(held_back) = self.0.held_back.get() {
+            held_back.memory.emptied().await;
+        }
+        self.0.memory.emptied().await;
+    }
+
+    pub(super) async fn prepare(
         &self,
         address: &Address,
-        targets: &Targets,
-        message: &v1::Message,
-    ) -> Result<Confirmation, Refusal> {
-        let cluster = &self.0.cluster;
-        let aim = || self.aim(address, targets, message);
-        let aimed = self.0.cluster.patiently(aim).await?;
-        let bytes = aimed.copies.first().map_or(0, |copy| copy.record.len());
-        if !aimed.copies.is_empty() {
-            let stores = match targets {
-                Targets::Named => std::slice::from_ref(address),
-                Targets::Routed(all) => all.as_slice(),
-            };
-            let copied = stores.iter().map(|it| cluster.copied_bytes(it, [message]));
-            let copied: u64 = copied.sum();
-            let amount = Amount {
-                messages: 1,
-                bytes: (bytes * aimed.copies.len()) as u64 + copied,
-            };
-            let charge = || cluster.charge_patiently(address, amount);
-            self.0.cluster.patiently(charge).await?;
-        }
-        let memory = self.reserve(aimed.memory_bytes()).await?;
-        Ok(self.enqueue(aimed, targets, message, memory))
+        message: &mut v1::Message,
+        sending: Sending<'_>,
+        payment: Payment,
+    ) -> Result<Prepared<Destinations>, Refusal> {
+        let (cluster, rights) = (&self.0.cluster, Arc::clone(&lock(&self.0.rights)));
+        let entrance = &mut match sending {
+            Sending::Live(..) => Entrance::Live(&rights),
+            Sending::Keys(_) | Sending::Memory(_) => Entrance::Repeating(&rights),
+        };
+        let single = SingleMessage {
+            address,
+            message,
+            sending,
+            spread: self.0.spread,
+        };
+        cluster.prepare(entrance, address, single, payment).await
     }
 
-    #[inline]
-    fn enqueue(
+    /// Sends a message to all its destinations. A last value is stored before the others get it.
+    pub(super) async fn dispatch(
         &self,
-        aimed: Aimed,
-        targets: &Targets,
-        message: &v1::Message,
-        memory: [OwnedSemaphorePermit; 2],
+        prepared: Result<Prepared<Destinations>, Refusal>,
     ) -> Confirmation {
-        let (receipt, confirmation) = Receipt::new(aimed.copies.len(), aimed.refusal, memory);
-        let dedup_id: Option<Arc<str>> = Some(&*message.dedup_id)
-            .filter(|id| !id.is_empty())
-            .map(Into::into);
-        for copy in aimed.copies {
+        let (mut all, view) = match prepared {
+            Ok(prepared) => prepared.into_parts(),
+            Err(refusal) => return Confirmation::refused(refusal),
+        };
+        let is_behind = self
+            .0
+            .held_back
+            .get()
+            .is_some_and(|it| !it.memory.is_empty());
+        if let Some(copy) = all.memory.take() {
+            Box::pin(self.send_to_memory(*copy)).await
+        } else if is_behind || all.live.as_ref().is_some_and(|it| it.message.retain) {
+            Box::pin(self.hold_back(all)).await
+        } else {
+            self.deliver(&view, all).await
+        }
+    }
+
+    /// Sends a message to shards and subscribers. `view` says where the subscribers are.
+    async fn deliver(&self, view: &CatalogueView, all: Destinations) -> Confirmation {
+        let (broker, mut confirmation) = (self.0.cluster.broker(), Confirmation::default());
+        if !all.shards.copies.is_empty() || all.shards.refusal.is_some() {
+            self.enqueue(all.shards, confirmation.expect_stored()).await;
+        }
+        let mut taken = LiveConfirm::ready(Ok(false));
+        if let Some(message) = all.message {
+            let exchanges: Vec<&Address> = all.listened.iter().collect();
+            taken = Box::pin(broker.pass_to_listeners(view, &exchanges, &message)).await;
+        } else if let Some(live) = all.live.filter(|it| !it.is_delayed) {
+            taken = live.exchange.publish(view, Arc::clone(&live.message)).await;
+            for address in &all.listened {
+                let further = broker.live_exchange(address);
+                taken = taken.and(further.publish(view, Arc::clone(&live.message)).await);
+            }
+        }
+        confirmation.with_subscribers(taken)
+    }
+
+    /// Waits for memory, and puts the copies into the lanes of their shards.
+    async fn enqueue(&self, all: ShardCopies, result: StoredSender) {
+        let (cluster, bytes) = (&self.0.cluster, all.memory_bytes().max(MESSAGE_BYTES_MIN));
+        let own = self.0.memory.reserve(bytes).await;
+        let memory = [own, cluster.gathering().memory.reserve(bytes).await];
+        let receipt = Receipt::new(all.copies.len(), all.refusal.map(|it| *it), result, memory);
+        for copy in all.copies {
             let waiting = WaitingCopy {
                 record: copy.record,
-                dedup_id: dedup_id.clone(),
-                is_routed: matches!(targets, Targets::Routed(_)),
+                dedup_id: all.dedup_id.clone(),
+                is_routed: all.is_routed,
                 receipt: Arc::clone(&receipt),
             };
-            self.0.sender.enqueue(copy.shard, copy.log, waiting);
+            cluster.enqueue_copy(copy.shard, copy.log, waiting);
         }
-        confirmation
+    }
+}
+
+/// Bounds the messages that wait in a buffer to `BYTES`.
+#[derive(Debug)]
+struct Allowance<const BYTES: u32>(Arc<Semaphore>);
+
+impl<const BYTES: u32> Default for Allowance<BYTES> {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(BYTES as usize)))
+    }
+}
+
+impl<const BYTES: u32> Allowance<BYTES> {
+    async fn reserve(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let bytes = u32::try_from(bytes).map_or(BYTES, |bytes| bytes.min(BYTES));
+        let reserved = Arc::clone(&self.0).acquire_many_owned(bytes).await;
+        reserved.expect("the semaphore is never closed")
     }
 
-    /// Waits for memory, of this publisher and of the node.
-    async fn reserve(&self, bytes: usize) -> Result<[OwnedSemaphorePermit; 2], Refusal> {
-        let bytes = u32::try_from(bytes.max(MESSAGE_BYTES_MIN)).unwrap_or(u32::MAX);
-        let own = Arc::clone(&self.0.memory);
-        let own = own.acquire_many_owned(bytes.min(PUBLISHER_BYTES_MAX)).await;
-        let shared = Arc::clone(&self.0.cluster.gathering().memory);
-        let shared = shared.acquire_many_owned(bytes.min(NODE_BYTES_MAX)).await;
-        // Neither semaphore is ever closed.
-        Ok([
-            own.map_err(|_| draining())?,
-            shared.map_err(|_| draining())?,
-        ])
+    fn is_empty(&self) -> bool {
+        self.0.available_permits() == BYTES as usize
     }
+
+    /// Waits until all earlier reservations have ended. Cancel-safe.
+    async fn emptied(&self) {
+        drop(self.0.acquire_many(BYTES).await);
+    }
+}
+
+/// An id that no other publisher or process has. The hasher has keys of 128 random bits from the
+/// system, and different ones at each call.
+fn random_id() -> [u8; 16] {
+    let hasher = RandomState::new();
+    (u128::from(hasher.hash_one(0)) << 64 | u128::from(hasher.hash_one(1))).to_le_bytes()
 }
 
 impl fmt::Debug for RepeatingPublisher {

@@ -5,9 +5,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use millrace_cluster::{
-    Caller, Cluster, Kind, LeaderWait, QueueOwner, QueuePublisher, RepeatingPublisher,
-};
+use millrace_cluster::{Caller, Cluster, Kind, QueueOwner, RepeatingPublisher, RetryPolicy};
 use millrace_front::Link;
 use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::sync::{Notify, watch};
@@ -22,7 +20,7 @@ use crate::pacer::Pacer;
 use crate::wire::Reply;
 
 /// Clients of AMQP repeat no method, so a call waits this long for a leader.
-const LEADER_WAIT: LeaderWait = LeaderWait::up_to(Duration::from_secs(60)).at_least_once();
+const LEADER_WAIT: RetryPolicy = RetryPolicy::up_to(Duration::from_secs(60)).at_least_once();
 
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -31,8 +29,6 @@ pub(crate) struct Client {
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) terms: Terms,
     pub(crate) publisher: RepeatingPublisher,
-    /// For the default exchange; it sends through `publisher`.
-    pub(crate) queues: QueuePublisher,
     pub(crate) locks: Locks,
     pub(crate) pacer: Pacer,
     /// Changes when the client sends a new secret.

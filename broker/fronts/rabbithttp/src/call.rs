@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::header::AUTHORIZATION;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
-use millrace_cluster::{Caller, Cluster, LeaderWait, List, Login};
+use millrace_cluster::{Caller, Cluster, List, Login, RetryPolicy};
 use millrace_front::Link;
 use millrace_types::{Address, ErrorCode, Refusal};
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ use crate::target::Target;
 use crate::{connections, exchanges, listing, queues};
 
 /// KEDA gives a request three seconds.
-const LEADER_WAIT: LeaderWait = LeaderWait::up_to(Duration::from_secs(2));
+const LEADER_WAIT: RetryPolicy = RetryPolicy::up_to(Duration::from_secs(2));
 /// Upper bound of the time that a list waits for its turn.
 const TURN_WITHIN: Duration = Duration::from_secs(5);
 

@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 use hyper::header::{HOST, USER_AGENT};
 use hyper::http::request;
 use hyper::{Method, Request, Response};
-use millrace_cluster::{Caller, LeaderWait, Peek, QueueDeclaration, draining};
+use millrace_cluster::{Caller, Peek, QueueDeclaration, RetryPolicy, draining};
 use millrace_front::{Link, Unread};
 use millrace_proto::v1::Message;
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
@@ -30,7 +30,7 @@ use crate::signature::{Payload, Presigned, Signature};
 /// after which the SDK for Java gives up.
 ///
 /// A call that a lost leader may have applied is repeated, as an SDK would do.
-const LEADER_WAIT: LeaderWait = LeaderWait::up_to(Duration::from_secs(8)).at_least_once();
+const LEADER_WAIT: RetryPolicy = RetryPolicy::up_to(Duration::from_secs(8)).at_least_once();
 /// Region of clients whose requests name none.
 const REGION: &str = "us-east-1";
 

@@ -12,7 +12,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
-use millrace_cluster::{Kind, LeaderWait};
+use millrace_cluster::{Kind, RetryPolicy};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -30,7 +30,7 @@ const CALLS_WITHIN: Duration = Duration::from_secs(20);
 /// A page that takes longer gives up its turn.
 const PAGE_WITHIN: Duration = Duration::from_secs(25);
 /// An action outlasts an election.
-const LEADER_WAIT: LeaderWait = LeaderWait::up_to(Duration::from_secs(10));
+const LEADER_WAIT: RetryPolicy = RetryPolicy::up_to(Duration::from_secs(10));
 
 pub(crate) fn answer(
     browser: Arc<Browser>,

@@ -53,8 +53,7 @@ repeating  queue     denied  quota  wait:s    full      disk     large  large   
 routed     topic     denied  quota  wait:s    ok:s      disk     large  large      wait:s
 routed     exchange  denied  quota  wait:s    full      disk     large  large      wait:s
 routed     watched   denied  quota  wait:sw   full?:w   disk?:w  large  large?:w   wait:sw
-named      queue     denied  quota  wait:s    full      disk     large  large      wait:s
-named      memory    denied  quota  rate      ok:s      ok:s     large  ok:s       ok:s
+repeating  memory    denied  quota  wait:s    ok:s      ok:s     large  ok:s       ok:s
 live       exchange  denied  quota  wait:s    full      disk     large  large      wait:s
 live       watched   denied  quota  wait:sw   full?:w   disk?:w  large  large?:w   wait:sw
 retained   exchange  denied  quota  wait:sv   full:v    disk     large  large:v    wait:sv

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::join_all;
-use millrace_cluster::{Acknowledge, Caller, Entries, LeaderWait, Partitioning, Publish};
+use millrace_cluster::{Acknowledge, Caller, Entries, Partitioning, Publish, RetryPolicy};
 use millrace_types::{Applied, ErrorCode, Refusal};
 use serde_json::json;
 
@@ -32,7 +32,7 @@ async fn a_patient_call_outlasts_a_time_without_leaders_and_others_are_refused()
         routing(&last).await.leaders.is_empty()
     })
     .await;
-    let patient = Caller::anyone().awaiting_leader(LeaderWait::UNTIL_DEADLINE.at_least_once());
+    let patient = Caller::anyone().awaiting_leader(RetryPolicy::UNTIL_DEADLINE.at_least_once());
     {
         let mut waiting = pin!(publish(&last, patient.clone()));
         let mut sending = pin!(done(

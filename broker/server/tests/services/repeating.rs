@@ -23,7 +23,7 @@ async fn send(publisher: &RepeatingPublisher, to: &str, message: v1::Message) ->
 /// The number of targets that have stored each message, or why it was refused.
 async fn outcomes(sent: Vec<Confirmation>) -> Vec<Result<u32, ErrorCode>> {
     let results = within(join_all(sent)).await.into_iter();
-    let outcomes = results.map(|result| result.map(|it| it.routed).map_err(|it| it.code));
+    let outcomes = results.map(|result| result.map_err(|it| it.code));
     outcomes.collect()
 }
 

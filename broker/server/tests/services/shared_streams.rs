@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::{StreamExt as _, stream};
 use millrace_cluster::{
     Caller, Cluster, Consumer, ConsumerEvent, ConsumerOptions, Credit, FailurePolicy, LeaderChange,
-    LeaderWait, OpenConsumer, Settle, SettleTag, Window,
+    OpenConsumer, RetryPolicy, Settle, SettleTag, Window,
 };
 use millrace_proto::v1;
 
@@ -33,7 +33,7 @@ async fn with_window(cluster: &Cluster, messages: u64, window: u32) -> Consumer 
         policy: FailurePolicy::Requeue,
         options: ConsumerOptions::default(),
     };
-    let caller = Caller::anyone().awaiting_leader(LeaderWait::up_to(LIMIT).at_least_once());
+    let caller = Caller::anyone().awaiting_leader(RetryPolicy::up_to(LIMIT).at_least_once());
     let opened = cluster.consume(&caller, open, LeaderChange::GoesOn).await;
     opened.unwrap()
 }

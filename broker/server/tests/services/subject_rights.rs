@@ -174,5 +174,33 @@ async fn a_connection_follows_changes_of_rules_and_rights() {
     using(&node, &RIGHTS.replace("consume, ", ""));
     let refusal = rights.may_receive("d.d1.cmd.close").await.unwrap_err();
     assert_eq!(refusal.code, ErrorCode::Forbidden);
-    rights.check_publish("d.d1.up").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_publisher_follows_changes_of_rules_and_groups() {
+    let node = fleet().await;
+    let cluster = node.running().cluster();
+    let publisher = cluster.repeating_publisher(&user("d1")).await.unwrap();
+    let send = async || {
+        publisher
+            .send_routed(&at(X), about("d.d1.up"), &[])
+            .await
+            .await
+    };
+    assert_eq!(send().await, Ok(1));
+
+    using(&node, &RIGHTS.replace("[devices]", "[retired]"));
+    assert_eq!(outside(send().await), "d.d1.up");
+    using(&node, &RIGHTS.replace("consume, ", ""));
+    assert_eq!(send().await, Ok(1));
+
+    let others = v1::SubjectRule {
+        users: vec!["other".to_owned()],
+        publish: vec!["#".to_owned()],
+        ..v1::SubjectRule::default()
+    };
+    let mut narrower = exchange_with("x", |it| it.subjects = vec![others]);
+    narrower.generation += 1;
+    node.declare(vec![narrower]).await;
+    assert_eq!(outside(send().await), "d.d1.up");
 }

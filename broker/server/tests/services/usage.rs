@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use millrace_cluster::{
     Caller, Cluster, Consumer, ConsumerEvent, ConsumerOptions, Credit, DeclareQueue, Deletion,
-    FailurePolicy, LeaderChange, LeaderWait, OpenConsumer, QueueCounts, Receive, Settle, SettleTag,
-    Window,
+    FailurePolicy, LeaderChange, OpenConsumer, QueueCounts, Receive, RetryPolicy, Settle,
+    SettleTag, Window,
 };
 use millrace_proto::v1;
 use millrace_server::Config;
@@ -40,7 +40,7 @@ fn cluster(node: &Node) -> &Cluster {
 }
 
 fn client() -> Caller {
-    Caller::anyone().awaiting_leader(LeaderWait::UNTIL_DEADLINE.at_least_once())
+    Caller::anyone().awaiting_leader(RetryPolicy::UNTIL_DEADLINE.at_least_once())
 }
 
 fn at(address: &str) -> Address {

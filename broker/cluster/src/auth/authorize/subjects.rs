@@ -8,6 +8,7 @@ mod rights;
 use std::fmt;
 
 use millrace_access::{Access, Mode, Moment, Principal, Verb};
+use millrace_engine::exchange::DeclaredExchange;
 use millrace_node::CatalogueView;
 use millrace_types::{Address, ErrorCode, Refusal, SubjectFilter};
 
@@ -103,6 +104,17 @@ impl SubjectScope {
 }
 
 impl AuthLayer {
+    /// False if `subject_scope` leaves all subjects to every caller.
+    pub(crate) fn limits_subjects(
+        &self,
+        view: &CatalogueView,
+        exchange: &Address,
+    ) -> Result<bool, Refusal> {
+        let has_rules = |it: &DeclaredExchange| !it.subjects.is_empty();
+        Ok(self.access().mode() != Mode::Open
+            && view.topology()?.exchange(exchange).is_some_and(has_rules))
+    }
+
     /// The subjects that the rules in `view` leave to a caller. Does not check its verbs.
     ///
     /// # Errors

@@ -42,21 +42,8 @@ impl AuthLayer {
         })
     }
 
-    /// What one message counts as that an exchange routes to these targets.
-    pub(crate) fn routed_amount<'a>(
-        &self,
-        targets: impl IntoIterator<Item = &'a Address>,
-        message: &v1::Message,
-    ) -> Amount {
-        let stored = |it| message.encoded_len() as u64 + self.copied_bytes(it, [message]);
-        Amount {
-            messages: 1,
-            bytes: targets.into_iter().map(stored).sum(),
-        }
-    }
-
     /// What checked batches count as, with the bytes of their copies.
-    pub(super) fn amount_with_copies(
+    pub(crate) fn amount_with_copies(
         &self,
         address: &Address,
         batches: &[OutgoingBatch],

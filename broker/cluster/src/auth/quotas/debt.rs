@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::sync::Semaphore;
@@ -16,6 +16,7 @@ use super::patience;
 use crate::auth::AuthLayer;
 use crate::base::amount::Amount;
 use crate::base::caller::Caller;
+use crate::base::system::lock;
 use crate::base::tasks::Kind;
 
 /// The pause that a client is asked to make when its batch has waited in vain.
@@ -27,8 +28,7 @@ pub(super) struct Debts(Mutex<HashMap<String, Weak<Semaphore>>>);
 
 impl Debts {
     fn of(&self, namespace: &str) -> Arc<Semaphore> {
-        // No code panics while it holds this lock.
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         all.retain(|_, permits| permits.strong_count() > 0);
         let known = all.get(namespace).and_then(Weak::upgrade);
         known.unwrap_or_else(|| {
@@ -40,7 +40,7 @@ impl Debts {
 }
 
 impl AuthLayer {
-    /// Like `charge_amount`, but only the first part of a large batch is paid before this returns.
+    /// Like `charge`, but only the first part of a large batch is paid before this returns.
     ///
     /// # Errors
     /// `QUOTA_EXCEEDED`, also if an earlier large batch is still unpaid at `until`.

@@ -128,7 +128,7 @@ fn read(headers: &HeaderMap, authorization: &str) -> Caller {
             state: value(TRACE_STATE),
         },
         until: None,
-        leader_wait: None,
+        retry_policy: None,
         owner: None,
         // A call with an unreadable number of hops is not forwarded again.
         hops: hops.map_or(0, |hops| hops.parse().unwrap_or(HOPS_MAX)),

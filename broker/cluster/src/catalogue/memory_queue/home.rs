@@ -6,19 +6,16 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use millrace_types::{ErrorCode, NodeId, Refusal};
-use tokio::time::sleep;
 
 use super::lock;
 use crate::base::caller::Caller;
+use crate::base::retry::{Retry, RetryPolicy};
 use crate::catalogue::CatalogueLayer;
 use crate::forward::operation::{Operation, Place, operate};
 
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Time limit of one attempt, which is longer than any operation waits.
 const REPLY_WITHIN: Duration = Duration::from_secs(15);
-/// A call is refused if it can neither reach the node nor find it gone within this time.
-const PATIENCE: Duration = Duration::from_secs(300);
-const PAUSE: Duration = Duration::from_millis(100);
 /// A failure after this much time without a call begins a new silence.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
@@ -39,7 +36,8 @@ impl CatalogueLayer {
         node: NodeId,
         request: O::Request,
     ) -> Result<Option<O::Reply>, Refusal> {
-        let (silent, began) = (&self.memory_queues().silent, Instant::now());
+        let silent = &self.memory_queues().silent;
+        let mut retry = Retry::new(RetryPolicy::PATIENT, self.tasks().stop()).started();
         let mut is_connected = false;
         // A node that was found gone is asked, too: it may be back, with new queues.
         loop {
@@ -66,10 +64,9 @@ impl CatalogueLayer {
                 _ if is_connected => break,
                 _ => is_connected = self.is_current().await,
             }
-            if began.elapsed() >= PATIENCE || self.tasks().stop().is_draining() {
+            if !retry.pause().await {
                 return Err(refusal);
             }
-            sleep(PAUSE).await;
         }
         Ok(None)
     }

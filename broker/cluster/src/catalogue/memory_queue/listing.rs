@@ -13,12 +13,13 @@ use millrace_proto::v1;
 use millrace_types::{Address, Applied, ErrorCode, Refusal};
 use prost::Message;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::home_of;
 use super::queue::MemoryQueue;
 use super::state::{MemoryState, Phase};
 use crate::base::caller::Caller;
+use crate::base::retry::{Obstacle, Retry, RetryPolicy};
 use crate::base::tasks::{Kind, draining};
 use crate::base::{argument, failed};
 use crate::catalogue::CatalogueLayer;
@@ -27,7 +28,8 @@ use crate::forward::operation::Operation;
 
 /// How long a call waits for the catalogue. The listing goes on without it.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(100);
+/// Consumers have to learn whether the catalogue has the queue, however long that takes.
+const UNTIL_KNOWN: RetryPolicy = RetryPolicy::PATIENT.within(Duration::MAX);
 
 impl CatalogueLayer {
     pub(super) fn list_unknown_queues(&self) {
@@ -97,20 +99,16 @@ impl CatalogueLayer {
             compare: Arc::new(compare),
         }];
         self.claim_for(queue.owner, queue.address());
+        let mut retry = Retry::new(UNTIL_KNOWN, self.tasks().stop());
         loop {
             let Err(refusal) = self.broker().declare(&wanted, &quotas).await else {
                 return Ok(());
             };
-            let is_open = refusal.applied != Applied::No
-                || matches!(
-                    refusal.code,
-                    ErrorCode::NotLeader | ErrorCode::ShardUnavailable | ErrorCode::Overloaded
-                );
+            let is_open = refusal.applied != Applied::No || Obstacle::of(&refusal).is_some();
             let is_deleted = queue.state().phase == Phase::Deleted;
-            if !is_open || is_deleted || self.tasks().stop().is_draining() {
+            if !is_open || is_deleted || !retry.pause().await {
                 return Err(refusal);
             }
-            sleep(PAUSE).await;
         }
     }
 }

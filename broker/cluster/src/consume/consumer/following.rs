@@ -19,11 +19,10 @@ use super::contact::Contact;
 use super::ledger::Ledger;
 use super::{Opened, expired};
 use crate::base::caller::Caller;
+use crate::base::retry::{Retry, RetryPolicy};
 use crate::consume::ConsumeLayer;
 use crate::consume::receive::SETTLE_TAGS_MAX;
 
-/// Pause between two attempts to reach a leader. Each attempt also waits for an election.
-const PAUSE: Duration = Duration::from_millis(50);
 /// Lower bound of the time for which a leader is sought. The time to live of a session begins anew
 /// at a new leader, so a short one does not limit this.
 const SEARCH_MIN: Duration = Duration::from_secs(30);
@@ -282,18 +281,10 @@ impl Following {
             ..self.open.clone()
         };
         let (cluster, caller) = (self.cluster.clone(), self.caller.clone());
-        let until = Instant::now() + self.search_max;
+        let policy = RetryPolicy::PATIENT.within(self.search_max);
         self.attaching = Some(Box::pin(async move {
-            loop {
-                let attached = cluster.attach(&caller, &open).await;
-                let is_late = Instant::now() >= until || cluster.tasks().stop().is_draining();
-                match attached {
-                    Err(refusal) if is_doubtful(&refusal) && !is_late => {
-                        tokio::time::sleep(PAUSE).await;
-                    }
-                    attached => return attached.map(|(attached, _)| attached),
-                }
-            }
+            let retry = Retry::new(policy, cluster.tasks().stop()).started();
+            Ok(retry.run(|| cluster.attach(&caller, &open)).await?.0)
         }));
     }
 
@@ -304,24 +295,26 @@ impl Following {
         }
         let (cluster, caller) = (self.cluster.clone(), self.caller.clone());
         let (queue, tags) = (self.open.address.clone(), self.ledger.undecided(sequence));
-        let until = Instant::now() + self.search_max;
+        let limit = self.search_max;
         self.settling.push(Box::pin(async move {
             (
                 sequence,
-                settle(&cluster, &caller, &queue, tags, until).await,
+                settle(&cluster, &caller, &queue, tags, limit).await,
             )
         }));
     }
 }
 
-/// Repeats the settlement until each tag has a result or `until` has passed.
+/// Repeats the settlement until each tag has a result or `limit` has passed.
 async fn settle(
     cluster: &ConsumeLayer,
     caller: &Caller,
     queue: &Address,
     mut tags: Vec<SettleTag>,
-    until: Instant,
+    limit: Duration,
 ) -> Vec<(Bytes, Result<(), Refusal>)> {
+    let policy = RetryPolicy::PATIENT.within(limit).while_draining(limit);
+    let mut retry = Retry::new(policy, cluster.tasks().stop()).started();
     let mut decided = Vec::with_capacity(tags.len());
     loop {
         let results = match cluster.settle(caller, Some(queue), tags.clone()).await {
@@ -331,7 +324,9 @@ async fn settle(
         let mut again = Vec::new();
         for (tag, result) in tags.into_iter().zip(results) {
             match result {
-                Err(refusal) if is_doubtful(&refusal) && Instant::now() < until => again.push(tag),
+                Err(refusal) if policy.covers(&refusal) && !retry.left().is_zero() => {
+                    again.push(tag)
+                }
                 // The lease may have ended because an earlier attempt was applied, so the outcome
                 // is unknown.
                 Err(refusal) if refusal.code == ErrorCode::StaleDelivery => {
@@ -345,7 +340,7 @@ async fn settle(
             return decided;
         }
         tags = again;
-        tokio::time::sleep(PAUSE).await;
+        retry.pause().await;
     }
 }
 

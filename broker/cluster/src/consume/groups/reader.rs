@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::auth::authorize::{Lapse, READING};
 use crate::base::caller::Caller;
+use crate::base::retry::Obstacle;
 use crate::consume::ConsumeLayer;
 use crate::consume::subscription::PartitionRecords;
 use holdings::{Holdings, PartitionOffsets};
@@ -367,9 +368,5 @@ impl std::fmt::Debug for GroupReader {
 
 /// True for the refusals of a change of leader or a busy node, which the stream outlasts.
 const fn may_pass(refusal: &Refusal) -> bool {
-    use ErrorCode::{AuthorizationUnavailable, Draining, NotLeader, Overloaded, ShardUnavailable};
-    matches!(
-        refusal.code,
-        NotLeader | ShardUnavailable | Draining | Overloaded | AuthorizationUnavailable
-    )
+    Obstacle::of(refusal).is_some()
 }

@@ -17,7 +17,7 @@ use millrace_types::{
 
 use crate::auth::authorize::subjects::SubjectRights;
 use crate::base::caller::Caller;
-use crate::base::leader_wait::LeaderWait;
+use crate::base::retry::RetryPolicy;
 use crate::base::topology;
 use crate::consume::ConsumeLayer;
 use crate::consume::consumer::{Consumer, LeaderChange};
@@ -32,7 +32,7 @@ const WINDOW_BYTES_MAX: u64 = 4 << 20;
 /// The messages of a member whose node is lost go to the others after about twice this time.
 pub(super) const SESSION_TTL: Duration = Duration::from_secs(5);
 /// How long a call waits for a leader: several elections.
-const LEADER_WAIT: LeaderWait = LeaderWait::up_to(Duration::from_secs(10));
+const LEADER_WAIT: RetryPolicy = RetryPolicy::up_to(Duration::from_secs(10));
 /// How often a queue is made that is deleted before the member has joined it.
 const ATTEMPTS_MAX: usize = 4;
 

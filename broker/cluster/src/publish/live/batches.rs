@@ -4,7 +4,7 @@
 //! subscribers have it.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
@@ -12,6 +12,7 @@ use millrace_node::CatalogueView;
 use millrace_proto::v1;
 use millrace_types::{Address, Refusal};
 
+use crate::base::system::lock;
 use crate::publish::PublishLayer;
 
 /// Upper bound of the batches that a node remembers; each takes about 300 bytes.
@@ -50,7 +51,7 @@ pub(crate) struct PassedEntry {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct PassedBatches {
+pub(crate) struct PassedBatches {
     hits: HashMap<BatchKey, BatchHits>,
     /// The oldest comes first; each has its number of messages.
     order: VecDeque<(BatchKey, usize)>,
@@ -135,8 +136,6 @@ impl PublishLayer {
     }
 
     fn passed_batches(&self) -> MutexGuard<'_, PassedBatches> {
-        // No code panics while it holds this lock.
-        let batches = self.live_publishing().batches.lock();
-        batches.unwrap_or_else(PoisonError::into_inner)
+        lock(self.live_batches())
     }
 }

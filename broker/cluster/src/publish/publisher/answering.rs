@@ -2,10 +2,11 @@
 //! to different addresses do not wait for each other.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::{Decided, Decision, Publisher};
 use crate::base::reply_address::AnswerAddress;
+use crate::base::system::lock;
 use crate::publish::Entries;
 
 /// Number of addresses from which on those without a publish under way are forgotten.
@@ -17,8 +18,7 @@ pub(super) struct Turns(Mutex<HashMap<AnswerAddress, Arc<tokio::sync::Mutex<()>>
 
 impl Turns {
     fn of(&self, address: AnswerAddress) -> Arc<tokio::sync::Mutex<()>> {
-        // No code panics while it holds this lock.
-        let mut turns = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut turns = lock(&self.0);
         if turns.len() >= FORGOTTEN_FROM {
             turns.retain(|_, turn| Arc::strong_count(turn) > 1);
         }

@@ -6,32 +6,25 @@ use std::pin::pin;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use millrace_node::CatalogueView;
 use millrace_types::Refusal;
 
 use super::{Decided, Decision, Publisher};
-use crate::publish::{Copies, CopyResults, Pace, Publish};
+use crate::publish::fanout::{Copies, Fanout};
+use crate::publish::request::CopyResults;
+use crate::publish::tally::Tally;
 
 /// Resolves to the results of one target, and the reason if the stream cannot continue.
 type CopyDecision = BoxFuture<'static, (CopyResults, Option<Refusal>)>;
 
 impl Publisher {
-    /// `send` for an exchange, after the check of rights.
-    pub(super) async fn send_routed(&self, publish: Publish) -> Decision {
-        let sending = Box::pin(self.send_to_targets(publish));
-        self.0.cluster.broker().bundled(sending).await
-    }
-
-    async fn send_to_targets(&self, publish: Publish) -> Decision {
-        let count = publish.entries.len();
-        let routed = self.0.cluster.fan_out(&self.0.client, publish).await;
-        let (fanout, mut tally) = match routed {
-            Ok(routed) => routed,
-            Err(refusal) => return self.refuse(refusal, count),
-        };
-        let mut passed = Vec::new();
-        if !fanout.listened.is_empty() {
-            passed = Box::pin(self.0.cluster.pass_entries(fanout.view(), &fanout.listened)).await;
-        }
+    pub(super) async fn send_routed(
+        &self,
+        view: &CatalogueView,
+        fanout: &Fanout,
+        mut tally: Tally,
+    ) -> Decision {
+        let passed = self.0.cluster.pass_entries(view, &fanout.listened).await;
         let (mut undecided, mut decided) = (FuturesUnordered::new(), Vec::new());
         for target in fanout.targets() {
             for copies in fanout.copies(target) {
@@ -69,17 +62,9 @@ impl Publisher {
             publish,
             entries,
         } = copies;
-        let planned = cluster.plan_copies(publish, Pace::PATIENT, entries.len());
-        let decision: Decision = match planned.await {
-            Ok((plan, target, mut batches)) => {
-                let mut answers = vec![None; batches.len()];
-                let sent = self.dispatch(&target, &mut batches, &mut answers).await;
-                self.decision(plan, sent, answers)
-            }
-            Err(results) => {
-                let broken = None;
-                Box::pin(std::future::ready(Decided { results, broken }))
-            }
+        let decision = match publish {
+            Ok(copies) => self.send_planned(cluster.plan_copies(copies)).await,
+            Err(refusal) => self.refuse(refusal, entries.len()),
         };
         Box::pin(async move {
             let Decided { results, broken } = decision.await;

@@ -2,49 +2,76 @@
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
+use futures::FutureExt as _;
+use millrace_node::LiveConfirm;
 use millrace_types::Refusal;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::publish::unanswered;
 
-/// A message that no queue or topic has refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Confirmed {
-    /// Number of queues and topics that have stored the message.
-    pub routed: u32,
+/// Takes the number of queues and topics that have stored a message.
+pub(super) type StoredSender = oneshot::Sender<Result<u32, Refusal>>;
+
+/// Resolves to the number of queues and topics that have stored a message, plus one if subscribers
+/// have taken it; 0 if it has no route. Dropping it does not stop the message.
+#[derive(Debug, Default)]
+pub struct Confirmation {
+    stored: Option<oneshot::Receiver<Result<u32, Refusal>>>,
+    subscribers: Option<LiveConfirm>,
 }
 
-/// Resolves to the result of one message. Dropping it does not stop the message.
-#[derive(Debug)]
-pub struct Confirmation(oneshot::Receiver<Result<Confirmed, Refusal>>);
-
 impl Confirmation {
-    pub(crate) fn ready(result: Result<Confirmed, Refusal>) -> Self {
-        let (sender, receiver) = oneshot::channel();
-        // The receiver is alive.
-        sender.send(result).ok();
-        Self(receiver)
+    pub(super) fn refused(refusal: Refusal) -> Self {
+        Self::default().with_subscribers(LiveConfirm::ready(Err(refusal)))
     }
 
-    /// Takes the result if it is known already. The future must not be polled after that.
-    pub fn now(&mut self) -> Option<Result<Confirmed, Refusal>> {
-        match self.0.try_recv() {
-            Ok(result) => Some(result),
-            Err(TryRecvError::Empty) => None,
-            Err(TryRecvError::Closed) => Some(Err(unanswered())),
+    /// Makes the result depend on what is sent to the returned channel.
+    pub(super) fn expect_stored(&mut self) -> StoredSender {
+        let (sender, receiver) = oneshot::channel();
+        self.stored = Some(receiver);
+        sender
+    }
+
+    pub(super) fn with_subscribers(mut self, taken: LiveConfirm) -> Self {
+        self.subscribers = Some(taken);
+        self
+    }
+
+    /// Resolves to true if anything has taken the message.
+    pub(crate) fn into_live(mut self) -> LiveConfirm {
+        let taken = self
+            .subscribers
+            .take()
+            .unwrap_or(LiveConfirm::ready(Ok(false)));
+        match self.stored {
+            Some(_) => LiveConfirm::after(async { Ok(self.await? > 0) }).and(taken),
+            None => taken,
         }
     }
 }
 
 impl Future for Confirmation {
-    type Output = Result<Confirmed, Refusal>;
+    type Output = Result<u32, Refusal>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let received = Pin::new(&mut self.0).poll(context);
-        received.map(|result| result.unwrap_or_else(|_| Err(unanswered())))
+        let taken = match &mut self.subscribers {
+            Some(subscribers) => ready!(subscribers.poll_unpin(context)),
+            None => Ok(false),
+        };
+        let stored = match self.stored.as_mut().map(|it| it.poll_unpin(context)) {
+            Some(Poll::Ready(stored)) => stored.unwrap_or_else(|_| Err(unanswered())),
+            Some(Poll::Pending) => {
+                self.subscribers = Some(LiveConfirm::ready(taken));
+                return Poll::Pending;
+            }
+            None => Ok(0),
+        };
+        Poll::Ready(match taken? {
+            true => stored.map(|copies| copies + 1).map_err(Refusal::unknown),
+            false => stored,
+        })
     }
 }
 
@@ -53,7 +80,7 @@ impl Future for Confirmation {
 #[derive(Debug)]
 pub(super) struct Receipt {
     tally: Mutex<CopyTally>,
-    sender: Option<oneshot::Sender<Result<Confirmed, Refusal>>>,
+    sender: Option<StoredSender>,
     _memory: Option<[OwnedSemaphorePermit; 2]>,
 }
 
@@ -69,10 +96,10 @@ impl Receipt {
     pub(super) fn new(
         copies: usize,
         refusal: Option<Refusal>,
+        sender: StoredSender,
         memory: impl Into<Option<[OwnedSemaphorePermit; 2]>>,
-    ) -> (Arc<Self>, Confirmation) {
-        let (sender, receiver) = oneshot::channel();
-        let receipt = Self {
+    ) -> Arc<Self> {
+        Arc::new(Self {
             tally: Mutex::new(CopyTally {
                 undecided: copies,
                 routed: 0,
@@ -80,8 +107,7 @@ impl Receipt {
             }),
             sender: Some(sender),
             _memory: memory.into(),
-        };
-        (Arc::new(receipt), Confirmation(receiver))
+        })
     }
 
     /// Records the result of one copy: how many targets have stored it, which is 0 or 1.
@@ -104,7 +130,7 @@ impl Drop for Receipt {
         let result = match tally.refusal.take() {
             Some(refusal) => Err(refusal),
             None if tally.undecided > 0 => Err(unanswered()),
-            None => Ok(Confirmed { routed }),
+            None => Ok(routed),
         };
         if let Some(sender) = self.sender.take() {
             // The client may not want a confirmation.

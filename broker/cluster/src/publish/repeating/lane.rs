@@ -14,7 +14,7 @@ use millrace_node::Capacity;
 use millrace_types::{Address, BATCH_MESSAGES_MAX, LogId, Refusal};
 
 use super::confirmation::Receipt;
-use super::targets::is_missing;
+use crate::base::retry::is_missing;
 
 /// A round takes no further batch, and a batch no further message, beyond this many bytes.
 const ROUND_BYTES_MAX: usize = 4 << 20;
@@ -194,6 +194,7 @@ impl Backlog {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
     use millrace_types::ErrorCode;
 
     use super::*;
@@ -211,7 +212,8 @@ mod tests {
             partition: 0,
             capacity,
         };
-        let (receipt, confirmation) = Receipt::new(1, None, None);
+        let mut confirmation = Confirmation::default();
+        let receipt = Receipt::new(1, None, confirmation.expect_stored(), None);
         let message = WaitingCopy {
             record: vec![0; bytes].into(),
             dedup_id: dedup.then(|| "id".into()),
@@ -261,7 +263,7 @@ mod tests {
         let first = lane.gather().remove(0);
         lane.full(first, &Refusal::new(ErrorCode::QueueFull, "full"));
 
-        let is_refused = sent.each_mut().map(|it| it.now().is_some());
+        let is_refused = sent.each_mut().map(|it| it.now_or_never().is_some());
         assert_eq!(is_refused, [true, true, false]);
         assert_eq!(shape(&lane.gather()), [(1, 1)]);
     }

@@ -4,47 +4,38 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_node::Pipeline;
 use millrace_types::{Applied, ErrorCode, Refusal, ShardId};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::lane::{Gathered, ShardLane, TargetLog, WaitingCopy};
+use super::random_id;
 use super::round::{PublishRound, Round, RoundBatch};
-use super::targets::is_missing;
-use super::{PATIENCE, PAUSE};
 use crate::base::caller::Caller;
 use crate::base::failed;
+use crate::base::retry::{Retry, RetryPolicy, after_unknown};
+use crate::base::system::lock;
 use crate::base::tasks::{Kind, draining};
 use crate::forward::operation::{Place, operate};
 use crate::forward::remote::not_applied;
 use crate::publish::{PublishLayer, unanswered};
 
-/// How long a node that stops repeats a round: enough to hand its shards over. A node without
+/// A node that stops repeats a round for long enough to hand its shards over. A node without
 /// peers cannot pass the round on, and must not wait for its whole drain.
-const DRAIN_PATIENCE: Duration = Duration::from_secs(3);
+const ROUNDS: RetryPolicy = RetryPolicy::PATIENT.while_draining(Duration::from_secs(3));
 
 /// The undecided messages of all repeating publishers of a node, which is one producer.
 #[derive(Debug, Default)]
 pub(super) struct NodeLanes {
-    /// Random id under which queues and partitions remember the numbers of the batches. The first
-    /// publisher sets it.
-    pub(super) producer: OnceLock<Bytes>,
+    /// Random id under which queues and partitions remember the numbers of the batches.
+    producer: OnceLock<Bytes>,
     /// The number of the next batch.
     sequence: AtomicU64,
     /// A shard has a lane, and a task that empties it, while it has undecided messages.
     lanes: Mutex<BTreeMap<ShardId, ShardLane>>,
-}
-
-/// Fills and empties the lanes of a node. Cheap to clone.
-#[derive(Clone)]
-pub(super) struct RoundSender {
-    pub(super) cluster: PublishLayer,
-    /// The id in `NodeLanes::producer`.
-    pub(super) producer: Bytes,
 }
 
 /// A batch with its number, which stays the same in all attempts.
@@ -55,18 +46,18 @@ struct Numbered {
     doubtful_since: Option<Instant>,
 }
 
-impl RoundSender {
+impl PublishLayer {
     /// Adds a message to the lane of its shard, and starts the lane's task if it has none.
-    pub(super) fn enqueue(&self, shard: ShardId, log: TargetLog, message: WaitingCopy) {
+    pub(super) fn enqueue_copy(&self, shard: ShardId, log: TargetLog, message: WaitingCopy) {
         let mut lanes = self.lanes();
         let is_running = lanes.contains_key(&shard);
         lanes.entry(shard).or_default().push(log, message);
         drop(lanes);
         if !is_running {
-            let (sender, tasks) = (self.clone(), self.cluster.tasks());
+            let (sender, tasks) = (self.clone(), self.tasks());
             tasks.spawn(Kind::Stream, "repeating publisher", async move {
                 while let Some(round) = sender.next_round(shard) {
-                    sender.finish(shard, round).await;
+                    sender.finish_round(shard, round).await;
                 }
                 Ok::<(), Infallible>(())
             });
@@ -83,58 +74,55 @@ impl RoundSender {
         }
         let number = |batch| Numbered {
             batch,
-            sequence: self.shared().sequence.fetch_add(1, Ordering::Relaxed),
+            sequence: self.node_lanes().sequence.fetch_add(1, Ordering::Relaxed),
             doubtful_since: None,
         };
         Some(round.into_iter().map(number).collect())
     }
 
-    async fn finish(&self, shard: ShardId, mut round: Vec<Numbered>) {
-        let (began, stop) = (Instant::now(), self.cluster.tasks().stop());
+    async fn finish_round(&self, shard: ShardId, mut round: Vec<Numbered>) {
+        let stop = self.tasks().stop();
+        let mut retry = Retry::new(ROUNDS, stop).started();
         let refusal = loop {
             let attempted = Instant::now();
             let results = tokio::select! {
                 biased;
                 () = stop.ended() => break draining().unknown(),
-                results = self.attempt(shard, &round) => results,
+                results = self.send_round(shard, &round) => results,
             };
             let mut last = None;
             for (mut batch, result) in std::mem::take(&mut round).into_iter().zip(results) {
                 match result {
-                    Err(refusal) if is_repeated(&refusal) => {
+                    Err(refusal) if ROUNDS.covers(&refusal) => {
                         if refusal.applied != Applied::No {
                             batch.doubtful_since.get_or_insert(attempted);
                         }
                         round.push(batch);
                         last = Some(refusal);
                     }
-                    result => self.decide(shard, batch, result),
+                    result => self.decide_batch(shard, batch, result),
                 }
             }
-            let patience = if stop.is_draining() {
-                DRAIN_PATIENCE
-            } else {
-                PATIENCE
-            };
-            match last {
-                None => return,
-                Some(refusal) if began.elapsed() >= patience => break refusal,
-                Some(_) => sleep(PAUSE).await,
+            let Some(refusal) = last else { return };
+            if !retry.pause().await {
+                break refusal;
             }
         };
         for batch in round {
-            self.decide(shard, batch, Err(refusal.clone()));
+            self.decide_batch(shard, batch, Err(refusal.clone()));
         }
         self.change_lane(shard, |lane| lane.refuse(&not_applied(refusal)));
     }
 
     /// Sends a round once, and returns a result for each batch.
-    async fn attempt(&self, shard: ShardId, round: &[Numbered]) -> Vec<Result<(), Refusal>> {
+    async fn send_round(&self, shard: ShardId, round: &[Numbered]) -> Vec<Result<(), Refusal>> {
         let batches = round.iter().map(Numbered::encode).collect();
-        let request = Round::new(self.producer.clone(), batches);
+        let new_id = || Bytes::copy_from_slice(&random_id());
+        let producer = self.node_lanes().producer.get_or_init(new_id);
+        let request = Round::new(producer.clone(), batches);
         // Rights and quotas were checked when the messages were taken.
         let (caller, place) = (Caller::anyone(), Place::LeaderOf(shard));
-        let sent = operate::<PublishRound>(&self.cluster, &caller, place, request);
+        let sent = operate::<PublishRound>(self, &caller, place, request);
         match sent.await {
             Ok(reply) if reply.results.len() == round.len() => {
                 let errors = reply.results.into_iter().map(|result| result.error);
@@ -146,14 +134,14 @@ impl RoundSender {
         }
     }
 
-    fn decide(&self, shard: ShardId, numbered: Numbered, result: Result<(), Refusal>) {
+    fn decide_batch(&self, shard: ShardId, numbered: Numbered, result: Result<(), Refusal>) {
         let (batch, is_doubtful) = (numbered.batch, numbered.doubtful_since.is_some());
         let result = match result {
             // A batch is only cut anew if no earlier attempt can still arrive.
             Err(refusal) if refusal.code == ErrorCode::QueueFull && !is_doubtful => {
                 return self.change_lane(shard, |lane| lane.full(batch, &refusal));
             }
-            Err(refusal) if is_doubtful && !excludes_earlier(&refusal) => Err(refusal.unknown()),
+            Err(refusal) if is_doubtful => Err(after_unknown(refusal)),
             result => result,
         };
         for message in batch.messages {
@@ -167,14 +155,12 @@ impl RoundSender {
         }
     }
 
-    fn shared(&self) -> &NodeLanes {
-        &self.cluster.gathering().lanes
+    fn node_lanes(&self) -> &NodeLanes {
+        &self.gathering().lanes
     }
 
     fn lanes(&self) -> MutexGuard<'_, BTreeMap<ShardId, ShardLane>> {
-        // No code panics while it holds this lock.
-        let lanes = self.shared().lanes.lock();
-        lanes.unwrap_or_else(PoisonError::into_inner)
+        lock(&self.node_lanes().lanes)
     }
 }
 
@@ -203,14 +189,4 @@ impl Numbered {
             copy_of: None,
         }
     }
-}
-
-fn is_repeated(refusal: &Refusal) -> bool {
-    refusal.code != ErrorCode::RetryTooLate && Pipeline::is_broken_by(refusal)
-}
-
-/// True if a refusal shows that the target does not have an earlier attempt either: a queue
-/// recognises a stored batch before it looks at its limits.
-const fn excludes_earlier(refusal: &Refusal) -> bool {
-    matches!(refusal.code, ErrorCode::QueueFull | ErrorCode::Paused) || is_missing(refusal)
 }

@@ -158,8 +158,7 @@ fn reply_exchange(incoming: &mut Incoming) -> Option<Address> {
 }
 
 async fn to_queue(client: &Client, queue: &Address, message: v1::Message) -> Copies {
-    let confirmation = client.queues.send(queue, message).await;
-    let copies = confirmation.map(|confirmed| confirmed.map(|it| it.routed));
+    let copies = client.publisher.send(queue, message).await;
     copies.map(unless_missing).boxed()
 }
 

@@ -106,8 +106,6 @@ impl Greeting {
         let caller = patient(visitor.logged_in.caller, &owner);
         let publisher = cluster.repeating_publisher(&caller).await;
         let publisher = publisher.map_err(|refusal| general_fault(&refusal).of(OPEN))?;
-        let queues = cluster.queue_publisher(publisher.clone());
-        let queues = queues.map_err(|refusal| general_fault(&refusal).of(OPEN))?;
         self.link.greeted();
         if let Some(heartbeat) = terms.heartbeat {
             self.outbox.beat_after(heartbeat / 2);
@@ -119,7 +117,6 @@ impl Greeting {
             outbox: self.outbox,
             terms,
             publisher,
-            queues,
             locks: self.front.locks,
             pacer: Pacer::new(self.front.methods),
             callers: watch::Sender::new(caller),

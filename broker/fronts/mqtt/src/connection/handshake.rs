@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_cluster::{
-    ClientSession, ClientWill, ConnectClient, Lapse, LeaderWait, LiveOptions, Login, SessionStart,
+    ClientSession, ClientWill, ConnectClient, Lapse, LiveOptions, Login, RetryPolicy, SessionStart,
     draining,
 };
 use millrace_front::{Connection, Link};
@@ -37,7 +37,7 @@ const CLIENT_ID_BYTES_MAX: usize = 255;
 /// Upper bound for unacknowledged deliveries, whatever the client allows.
 const WINDOW_MAX: u16 = 1_024;
 /// Clients of MQTT repeat nothing on one connection, so a call waits this long for a leader.
-const LEADER_WAIT: LeaderWait = LeaderWait::up_to(Duration::from_secs(30)).at_least_once();
+const LEADER_WAIT: RetryPolicy = RetryPolicy::up_to(Duration::from_secs(30)).at_least_once();
 
 /// A client with its session.
 pub(super) struct Welcome {

@@ -1,9 +1,9 @@
 //! Publishes through one entrance, as the fronts do.
 
 use millrace_cluster::{
-    Acknowledge, Caller, ClientSession, Cluster, ConnectClient, Entries, LeaderWait, LiveOptions,
-    LivePublisher, Partitioning, Publish, Publisher, QueueOwner, QueuePublisher,
-    RepeatingPublisher, SessionStart, Want, argument,
+    Acknowledge, Caller, ClientSession, Cluster, ConnectClient, Entries, LiveOptions,
+    LivePublisher, Partitioning, Publish, Publisher, QueueOwner, RepeatingPublisher, RetryPolicy,
+    SessionStart, Want, argument,
 };
 use millrace_proto::v1;
 use millrace_records::KafkaBatch;
@@ -25,7 +25,6 @@ pub(super) struct Client {
     caller: Caller,
     stream: Option<Publisher>,
     repeating: RepeatingPublisher,
-    named: QueuePublisher,
     live: LivePublisher,
     session: Option<ClientSession>,
     /// Number of the last message, and its packet id.
@@ -38,7 +37,7 @@ impl Client {
         let owner = cluster.queue_owner();
         let mut caller = caller.with_owner(&owner);
         if row.entrance == "patient" {
-            caller = caller.awaiting_leader(LeaderWait::UNTIL_DEADLINE);
+            caller = caller.awaiting_leader(RetryPolicy::UNTIL_DEADLINE);
         }
         let repeating = cluster.repeating_publisher(&caller).await.unwrap();
         Self {
@@ -47,7 +46,6 @@ impl Client {
             padding_bytes: 0,
             cluster: cluster.clone(),
             stream: cluster.publisher(&caller).await.ok(),
-            named: cluster.queue_publisher(repeating.clone()).unwrap(),
             repeating,
             live: cluster.live_publisher(&caller, &row.address("topic")).await,
             session: None,
@@ -96,7 +94,6 @@ impl Client {
                 .await
                 .await
                 .map(drop),
-            "named" => self.named.send(&address(), one).await.await.map(drop),
             "live" | "retained" => {
                 let options = self.options(Qos::AtLeastOnce);
                 self.live.send(one, options).await.await.map(drop)

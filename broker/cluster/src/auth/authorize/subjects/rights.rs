@@ -1,12 +1,11 @@
-//! Remembers what a connection may do at an exchange, so that a message costs no decision. What it
-//! remembers ends when rights or the catalogue change, and after a minute.
+//! Remembers what a connection may receive at an exchange, so that a message costs no decision.
+//! What it remembers ends when rights or the catalogue change, and after a minute.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use millrace_access::{Mode, Verb};
 use millrace_node::CatalogueView;
-use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal, SubjectFilter};
 use tokio::sync::watch;
 
@@ -15,13 +14,12 @@ use crate::auth::AuthLayer;
 use crate::auth::authorize::next_look;
 use crate::base::caller::Caller;
 
-/// The verbs and subjects of one client at one exchange.
+/// The subjects that one client may receive at one exchange.
 #[derive(Debug)]
 pub struct SubjectRights {
     client: Box<Client>,
     rights: watch::Receiver<u64>,
     catalogue: watch::Receiver<Arc<CatalogueView>>,
-    publish: Grant,
     consume: Grant,
     scope: SubjectScope,
     /// False until `scope` belongs to the view that `catalogue` has seen last.
@@ -66,7 +64,6 @@ impl AuthLayer {
             }),
             rights: self.access().changes(),
             catalogue: self.broker().catalogue(),
-            publish: Grant::No,
             consume: Grant::No,
             scope: SubjectScope::default(),
             is_scope_known: false,
@@ -78,40 +75,19 @@ impl SubjectRights {
     /// The answer of `may_receive`, if it is known without waiting.
     #[must_use]
     pub fn receives_now(&self, subject: &str) -> Option<bool> {
-        self.knows(self.consume)
-            .then(|| self.scope.receives(subject))
+        self.knows().then(|| self.scope.receives(subject))
     }
 
-    /// Checks the verb `publish`, and the rules by subject. Cancel-safe, as the other checks.
+    /// Checks the verb `consume`, and that one pattern grants all subjects of the filter.
+    /// Cancel-safe, as the other checks.
     ///
     /// # Errors
     /// `FORBIDDEN`, whether or not the exchange exists; `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`,
     /// `AUTHORIZATION_UNAVAILABLE`; `NO_SUCH_TOPIC`.
     #[crate::boxed]
-    pub async fn check_publish(&mut self, subject: &str) -> Result<(), Refusal> {
-        if !self.knows(self.publish) {
-            Box::pin(self.decide(Verb::Publish)).await?;
-        }
-        self.scope.check_publish(subject)
-    }
-
-    /// Like `check_publish`, and checks the subject at which the message asks for replies.
-    pub(crate) async fn check_message(&mut self, message: &v1::Message) -> Result<(), Refusal> {
-        match self.knows(self.publish) {
-            true => self.scope.check_publish(&message.subject)?,
-            false => self.check_publish(&message.subject).await?,
-        }
-        self.scope.check_reply(&message.reply_to)
-    }
-
-    /// Checks the verb `consume`, and that one pattern grants all subjects of the filter.
-    ///
-    /// # Errors
-    /// As `check_publish`.
-    #[crate::boxed]
     pub async fn check_filter(&mut self, filter: &SubjectFilter) -> Result<(), Refusal> {
-        if !self.knows(self.consume) {
-            Box::pin(self.decide(Verb::Consume)).await?;
+        if !self.knows() {
+            Box::pin(self.decide()).await?;
         }
         self.scope.check_filter(filter)
     }
@@ -119,23 +95,23 @@ impl SubjectRights {
     /// False if the rules by subject keep a message from the client.
     ///
     /// # Errors
-    /// As `check_publish`, if the client may receive nothing at present. Its messages must be kept.
+    /// As `check_filter`, if the client may receive nothing at present. Its messages must be kept.
     #[crate::boxed]
     pub async fn may_receive(&mut self, subject: &str) -> Result<bool, Refusal> {
-        if !self.knows(self.consume) {
-            Box::pin(self.decide(Verb::Consume)).await?;
+        if !self.knows() {
+            Box::pin(self.decide()).await?;
         }
         Ok(self.scope.receives(subject))
     }
 
-    fn knows(&self, verb: Grant) -> bool {
-        let is_open = matches!(verb, Grant::UntilChange);
-        verb.holds()
+    fn knows(&self) -> bool {
+        let is_open = matches!(self.consume, Grant::UntilChange);
+        self.consume.holds()
             && !has_changed(&self.rights)
             && (is_open || (self.is_scope_known && !has_changed(&self.catalogue)))
     }
 
-    async fn decide(&mut self, verb: Verb) -> Result<(), Refusal> {
+    async fn decide(&mut self) -> Result<(), Refusal> {
         let Client {
             cluster,
             caller,
@@ -144,19 +120,18 @@ impl SubjectRights {
         self.is_scope_known = false;
         if has_changed(&self.rights) {
             self.rights.mark_unchanged();
-            (self.publish, self.consume) = (Grant::No, Grant::No);
+            self.consume = Grant::No;
         }
-        let decided = match verb {
-            Verb::Publish => &mut self.publish,
-            _ => &mut self.consume,
-        };
         if cluster.access().mode() == Mode::Open {
-            (*decided, self.scope) = (Grant::UntilChange, SubjectScope::default());
+            (self.consume, self.scope) = (Grant::UntilChange, SubjectScope::default());
             return Ok(());
         }
-        if !decided.holds() {
-            let admitted = cluster.admit(caller, verb, exchange).await.map_err(shown)?;
-            *decided = Grant::Until(Instant::now() + next_look(&admitted));
+        if !self.consume.holds() {
+            let admitted = cluster
+                .admit(caller, Verb::Consume, exchange)
+                .await
+                .map_err(shown)?;
+            self.consume = Grant::Until(Instant::now() + next_look(&admitted));
         }
         // A view without the exchange would have no rules for it.
         let find = || cluster.broker().find(exchange);

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::holdings::{NextRead, PartitionOffsets};
 use super::{PAUSE, ReadInGroup, may_pass};
 use crate::base::caller::Caller;
-use crate::base::leader_wait::LeaderWait;
+use crate::base::retry::RetryPolicy;
 use crate::consume::ConsumeLayer;
 
 /// Time that a client has to release a partition: the default of Kafka's clients.
@@ -48,7 +48,7 @@ impl ReadingMember {
         cluster.broker().find_partition(&wanted.address, 0).await?;
         let view = cluster.broker().catalogue().borrow().clone();
         let (_, log) = view.require_partition(&wanted.address, 0)?;
-        let no_wait = LeaderWait::up_to(Duration::ZERO);
+        let no_wait = RetryPolicy::up_to(Duration::ZERO);
         Ok(Self {
             cluster: cluster.clone(),
             caller: caller.clone(),

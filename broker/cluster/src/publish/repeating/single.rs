@@ -1,0 +1,246 @@
+//! Plans a single message: checks it against each of its targets, and finds all its destinations.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use millrace_node::{CatalogueView, LiveExchange, LiveMessage};
+use millrace_proto::v1;
+use millrace_types::{Address, NodeId, Refusal, ShardId};
+use prost::Message as _;
+
+use super::COPY_BYTES;
+use super::lane::TargetLog;
+use super::to_memory::MemoryCopy;
+use crate::publish::live::LiveOptions;
+use crate::publish::plan::AddressRules;
+use crate::publish::prepare::{Lookup, Publishable, Router};
+use crate::publish::{Amount, Partitioning, PublishLayer};
+
+/// Name of the message in refusals.
+const FIELD: &str = "message";
+
+/// A message before its checks.
+pub(super) struct SingleMessage<'a> {
+    pub(super) address: &'a Address,
+    pub(super) message: &'a mut v1::Message,
+    pub(super) sending: Sending<'a>,
+    /// Chooses the partition if there is no key, so that a publisher's messages keep their order.
+    pub(super) spread: u32,
+}
+
+/// What a protocol says about a message beyond its address.
+pub(crate) enum Sending<'a> {
+    /// An exchange routes it by these keys as well as by its subject.
+    Keys(&'a [String]),
+    /// Its queue may be in the memory of this node.
+    Memory(NodeId),
+    /// It is for the subscribers of an exchange.
+    Live(&'a LiveTarget, LiveOptions),
+}
+
+/// The exchange of a connection that publishes to subscribers.
+#[derive(Debug)]
+pub(crate) struct LiveTarget {
+    pub(crate) exchange: LiveExchange,
+    /// `None` if the connection has no client session.
+    pub(crate) epoch: Option<u64>,
+    /// The reason why this client can store no last value here.
+    pub(crate) barred: Option<Box<Refusal>>,
+    /// False until the exchange was found to be one for subscribers.
+    pub(crate) is_found: bool,
+}
+
+/// All that gets a message.
+#[derive(Default)]
+pub(crate) struct Destinations {
+    pub(super) shards: ShardCopies,
+    pub(super) memory: Option<Box<MemoryCopy>>,
+    /// The exchanges on the way that have subscribers, except for that of `live`.
+    pub(super) listened: Vec<Address>,
+    /// The message for `listened`, unless `live` has it.
+    pub(super) message: Option<Box<v1::Message>>,
+    pub(crate) live: Option<LiveCopy>,
+}
+
+/// The message for the subscribers and the last values of the exchange that it was published to.
+pub(crate) struct LiveCopy {
+    pub(super) exchange: LiveExchange,
+    pub(crate) message: Arc<LiveMessage>,
+    /// A message that is due later reaches no subscriber.
+    pub(super) is_delayed: bool,
+}
+
+/// The copies of a message for queues and partitions.
+#[derive(Default)]
+pub(super) struct ShardCopies {
+    pub(super) copies: Vec<MessageCopy>,
+    pub(super) dedup_id: Option<Arc<str>>,
+    /// True if an exchange has chosen the targets, so that it is no error if one is gone.
+    pub(super) is_routed: bool,
+    /// The first refusal of a target that gets no copy.
+    pub(super) refusal: Option<Box<Refusal>>,
+}
+
+pub(super) struct MessageCopy {
+    pub(super) shard: ShardId,
+    pub(super) log: TargetLog,
+    /// The encoded message, with its length before it.
+    pub(super) record: Bytes,
+}
+
+impl Publishable for SingleMessage<'_> {
+    type Plan = Destinations;
+
+    fn lookup(&self) -> Lookup {
+        match self.sending {
+            Sending::Keys(_) => Lookup::Catalogue(None),
+            Sending::Memory(_) => Lookup::Memory,
+            Sending::Live(target, _) if target.is_found => Lookup::Exchange,
+            Sending::Live(..) => Lookup::Watchable,
+        }
+    }
+
+    fn plan(
+        self,
+        cluster: &PublishLayer,
+        view: &CatalogueView,
+    ) -> Result<(Destinations, Amount), Refusal> {
+        let mut all = Destinations::default();
+        let bytes = if let Sending::Memory(node) = self.sending {
+            let copy = MemoryCopy::checked(view, node, self.address, self.message)?;
+            all.memory = Some(Box::new(copy));
+            self.message.encoded_len() as u64
+        } else {
+            if !self.address.is_queue() {
+                self.message.published_to = self.address.to_string();
+            }
+            self.add_copy(view, self.address, encode(self.message), &mut all.shards)?;
+            all.shards.bytes(cluster, self.message)
+        };
+        Ok((all, Amount { messages: 1, bytes }))
+    }
+
+    fn route(
+        self,
+        cluster: &PublishLayer,
+        router: &mut Router<'_>,
+    ) -> Result<(Destinations, Amount), Refusal> {
+        let (more_keys, name) = match self.sending {
+            Sending::Keys(keys) => (keys, None),
+            Sending::Memory(_) => (&[][..], None),
+            Sending::Live(target, _) => (&[][..], Some(target.exchange.address_text())),
+        };
+        router.admit_message(FIELD, self.message, more_keys, name)?;
+        let mut routes = router.routes(self.message, more_keys)?;
+        let (mut all, mut is_taken) = (Destinations::default(), !routes.listened.is_empty());
+        all.shards.is_routed = true;
+        let mut record = None;
+        for target in &routes.targets {
+            let record = record.get_or_insert_with(|| encode(self.message)).clone();
+            if let Err(refusal) = self.add_copy(router.view, target, record, &mut all.shards) {
+                all.shards.refusal.get_or_insert(Box::new(refusal));
+            }
+        }
+        let bytes = all.shards.bytes(cluster, self.message);
+        if let Sending::Live(target, options) = self.sending {
+            let live = target.copy(cluster, self.message, options)?;
+            routes.listened.retain(|it| *it != self.address);
+            is_taken = (is_taken && !live.is_delayed) || live.message.retain;
+            all.live = Some(live);
+        } else if is_taken {
+            all.message = Some(Box::new(std::mem::take(self.message)));
+        }
+        all.listened = routes.listened.into_iter().cloned().collect();
+        router.counts.messages += 1;
+        router.counts.unroutable += u64::from(!is_taken && routes.targets.is_empty());
+        // A message that goes back to its publisher for want of a route is free.
+        let messages = u32::from(is_taken || all.live.is_some() || !all.shards.copies.is_empty());
+        Ok((all, Amount { messages, bytes }))
+    }
+}
+
+impl SingleMessage<'_> {
+    /// Checks the message for one target. A routed copy loses a priority that the target forbids.
+    fn add_copy(
+        &self,
+        view: &CatalogueView,
+        address: &Address,
+        mut record: Bytes,
+        all: &mut ShardCopies,
+    ) -> Result<(), Refusal> {
+        let rules = AddressRules::of(view, address, Partitioning::ByKey)?;
+        let mut message = &*self.message;
+        let plain;
+        if all.is_routed && rules.refuses_priority(message) {
+            plain = v1::Message {
+                priority: None,
+                ..message.clone()
+            };
+            (message, record) = (&plain, encode(&plain));
+        }
+        rules.check_message(FIELD, address, message)?;
+        let (partition, (shard, id)) = match rules.partitions {
+            None => (0, view.require_queue(address)?),
+            Some(count) => {
+                let keyed = rules.partition_of(message.key_bytes());
+                let partition = keyed.unwrap_or(self.spread % count.max(1));
+                (partition, view.require_partition(address, partition)?)
+            }
+        };
+        let log = TargetLog {
+            id,
+            address: address.clone(),
+            partition,
+            capacity: rules.capacity,
+        };
+        all.copies.push(MessageCopy { shard, log, record });
+        if !message.dedup_id.is_empty() {
+            all.dedup_id
+                .get_or_insert_with(|| message.dedup_id.as_str().into());
+        }
+        Ok(())
+    }
+}
+
+impl LiveTarget {
+    fn copy(
+        &self,
+        cluster: &PublishLayer,
+        message: &v1::Message,
+        options: LiveOptions,
+    ) -> Result<LiveCopy, Refusal> {
+        if let Some(refusal) = &self.barred
+            && options.retain
+            && !message.payload.is_empty()
+        {
+            return Err(Refusal::clone(refusal));
+        }
+        let mut live = options.encode(message, cluster.live_time())?;
+        live.epoch = self.epoch.filter(|_| live.retain);
+        Ok(LiveCopy {
+            exchange: self.exchange.clone(),
+            is_delayed: LiveMessage::is_delayed(message, live.published_at),
+            message: Arc::new(live),
+        })
+    }
+}
+
+impl ShardCopies {
+    /// The memory that the copies take until they are decided.
+    pub(super) fn memory_bytes(&self) -> usize {
+        let body = self.copies.first().map_or(0, |copy| copy.record.len());
+        body + COPY_BYTES * self.copies.len()
+    }
+
+    /// What the copies count as in quotas, with those that bound queues will make of them.
+    fn bytes(&self, cluster: &PublishLayer, message: &v1::Message) -> u64 {
+        let bytes = |it: &MessageCopy| {
+            it.record.len() as u64 + cluster.copied_bytes(&it.log.address, [message])
+        };
+        self.copies.iter().map(bytes).sum()
+    }
+}
+
+fn encode(message: &v1::Message) -> Bytes {
+    message.encode_length_delimited_to_vec().into()
+}
