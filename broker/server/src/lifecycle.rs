@@ -170,10 +170,10 @@ impl Server {
             addresses: addresses.clone(),
             ready_file: config.ready_file.clone(),
         };
+        let stop = cluster.tasks().stop().clone();
         if seat.is_none() {
-            readiness.begin().await?;
+            readiness.begin_alone(&broker, stop, &peers).await?;
         } else {
-            let stop = cluster.tasks().stop().clone();
             let following = readiness.clone().follow(broker.clone(), topology, stop);
             peers.spawn(Kind::Vital, "readiness", following);
         }

@@ -135,13 +135,17 @@ impl Checkpoint {
     /// # Errors
     /// If the checkpoint is damaged or has a later format version, or if a disk operation fails.
     pub fn load(dir: &DataDir, shard: ShardId) -> Result<Option<Self>, OpenError> {
-        let (disk, directory) = (dir.disk(), dir.shard_path(shard));
-        disk.create_dir_all(&directory)
-            .map_err(failed(Action::Create, &directory))?;
-        let (complete, incomplete) = list(dir, &directory)?;
-        for path in incomplete {
-            disk.remove(&path).map_err(failed(Action::Remove, &path))?;
-        }
+        let found = Self::find(dir, shard)?;
+        clean_up(dir, shard, found.as_ref().map(|it| it.covered.index))?;
+        Ok(found)
+    }
+
+    /// Like `load`, but changes no file.
+    ///
+    /// # Errors
+    /// As `load`.
+    pub fn find(dir: &DataDir, shard: ShardId) -> Result<Option<Self>, OpenError> {
+        let (complete, _) = list(dir, &dir.shard_path(shard))?;
         let Some((index, path)) = complete.last() else {
             return Ok(None);
         };
@@ -155,11 +159,6 @@ impl Checkpoint {
         if found.covered.index != *index {
             return Err(corrupt(path, Corruption::Content));
         }
-        // The process that wrote the checkpoint may have been killed before its name was durable.
-        // It has to be durable before the older checkpoints are removed.
-        disk.sync_dir(&directory)
-            .map_err(failed(Action::Sync, &directory))?;
-        remove_older(dir, shard, *index)?;
         Ok(Some(found))
     }
 
@@ -209,6 +208,29 @@ impl Checkpoint {
             manifest,
         }))
     }
+}
+
+/// Removes unfinished checkpoints and those before `newest`. Creates the directory if needed.
+pub(crate) fn clean_up(
+    dir: &DataDir,
+    shard: ShardId,
+    newest: Option<LogIndex>,
+) -> Result<(), DiskFailure> {
+    let (disk, directory) = (dir.disk(), dir.shard_path(shard));
+    disk.create_dir_all(&directory)
+        .map_err(failed(Action::Create, &directory))?;
+    let (_, incomplete) = list(dir, &directory)?;
+    for path in incomplete {
+        disk.remove(&path).map_err(failed(Action::Remove, &path))?;
+    }
+    let Some(index) = newest else {
+        return Ok(());
+    };
+    // The process that wrote the checkpoint may have been killed before its name was durable.
+    // It has to be durable before the older checkpoints are removed.
+    disk.sync_dir(&directory)
+        .map_err(failed(Action::Sync, &directory))?;
+    remove_older(dir, shard, index)
 }
 
 fn corrupt(path: &Path, kind: Corruption) -> OpenError {
@@ -345,10 +367,7 @@ type Complete = Vec<(LogIndex, PathBuf)>;
 
 /// Complete checkpoints and unfinished ones.
 fn list(dir: &DataDir, directory: &Path) -> Result<(Complete, Vec<PathBuf>), DiskFailure> {
-    let names = dir
-        .disk()
-        .list(directory)
-        .map_err(failed(Action::List, directory))?;
+    let names = dir.names(directory)?.unwrap_or_default();
     let (mut complete, mut incomplete) = (Vec::new(), Vec::new());
     for name in names {
         let Some(number) = name.strip_prefix(PREFIX) else {

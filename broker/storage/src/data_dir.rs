@@ -296,11 +296,21 @@ impl DataDir {
         &self.0.links
     }
 
+    /// The sorted names in a directory; `None` if it does not exist.
+    pub(crate) fn names(&self, directory: &Path) -> Result<Option<Vec<String>>, DiskFailure> {
+        match self.disk().list(directory) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            names => names.map(Some).map_err(failed(Action::List, directory)),
+        }
+    }
+
     pub(crate) fn journal_path(&self) -> PathBuf {
         self.0.path.join("journal")
     }
 
-    pub(crate) fn shard_path(&self, shard: ShardId) -> PathBuf {
+    /// The directory with the checkpoint and the segments of a shard.
+    #[must_use]
+    pub fn shard_path(&self, shard: ShardId) -> PathBuf {
         self.0.path.join("shards").join(shard.to_string())
     }
 

@@ -201,6 +201,59 @@ pub struct TornTail {
     pub bytes: u64,
 }
 
+/// A journal that was read, and of which no file has been changed.
+pub struct ReadOnlyJournal {
+    dir: DataDir,
+    options: JournalOptions,
+    found: recovery::ResumePoint,
+    replay: replay::Replay,
+}
+
+impl ReadOnlyJournal {
+    /// Reads the existing files.
+    ///
+    /// # Errors
+    /// As [`Journal::open`].
+    ///
+    /// # Panics
+    /// As [`Journal::open`].
+    pub fn open(dir: &DataDir, options: JournalOptions) -> Result<(Self, Recovery), OpenError> {
+        assert!(
+            options.file_bytes >= FILE_BYTES_MIN,
+            "journal files are too small"
+        );
+        assert!(options.batch_records_max > 0, "a batch needs a record");
+        let (recovery, found, replay) = recovery::recover(dir, options)?;
+        let journal = Self {
+            dir: dir.clone(),
+            options,
+            found,
+            replay,
+        };
+        Ok((journal, recovery))
+    }
+
+    /// See [`Journal::replay`].
+    ///
+    /// # Errors
+    /// If a read fails, or a batch does not read as it did in `open`.
+    pub fn replay(&mut self, each: &mut dyn FnMut(JournalRecord)) -> Result<(), OpenError> {
+        self.replay.run(each)
+    }
+
+    /// Removes what a crash has left, and prepares a file to write to. Nothing tells which retained
+    /// files the `unopened` shards need, so all stay until the files of these shards are removed.
+    ///
+    /// # Errors
+    /// If a disk operation fails.
+    pub fn resume(mut self, unopened: &[ShardId]) -> Result<Journal, OpenError> {
+        let spares = self.found.clean_up(&self.dir, self.options, unopened)?;
+        let writer = writer::JournalWriter::new(self.dir, self.options, self.found, spares)?;
+        let replay = self.replay;
+        Ok(Journal { writer, replay })
+    }
+}
+
 /// An opened journal whose routines have not been started.
 pub struct Journal {
     writer: writer::JournalWriter,
@@ -218,14 +271,8 @@ impl Journal {
     /// # Panics
     /// If `file_bytes` or `batch_records_max` is too small.
     pub fn open(dir: &DataDir, options: JournalOptions) -> Result<(Self, Recovery), OpenError> {
-        assert!(
-            options.file_bytes >= FILE_BYTES_MIN,
-            "journal files are too small"
-        );
-        assert!(options.batch_records_max > 0, "a batch needs a record");
-        let (recovery, found, replay) = recovery::recover(dir, options)?;
-        let writer = writer::JournalWriter::new(dir.clone(), options, found)?;
-        Ok((Self { writer, replay }, recovery))
+        let (journal, recovery) = ReadOnlyJournal::open(dir, options)?;
+        Ok((journal.resume(&[])?, recovery))
     }
 
     /// Calls `each` with every record that counts, in the order in which records were appended,

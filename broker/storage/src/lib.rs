@@ -55,8 +55,8 @@ pub use error::{
 pub use incarnation::{Claim, Draft, Objection, OwnIncarnation, PeerIncarnations};
 pub use journal::{
     Damage, Installed, JOURNAL_RECORD_BYTES_MAX, Journal, JournalHandle, JournalOptions,
-    JournalRecord, JournalStats, NextFile, RecordKind, Recovery, Room, ShardRecovery, SyncTimes,
-    TornTail, Wanted,
+    JournalRecord, JournalStats, NextFile, ReadOnlyJournal, RecordKind, Recovery, Room,
+    ShardRecovery, SyncTimes, TornTail, Wanted,
 };
 pub use links::LinkOptions;
 pub use millrace_types::CLUSTER_ID_BYTES_MAX;
@@ -71,5 +71,7 @@ pub use store::backup::{
     BuildError, CutExport, CutRead, FrameChunk, FrozenCut, LiveOffsets, LogOutline, LogRange,
     ShardBuilder, ShardCheck, ShardOutline,
 };
-pub use store::{BlockCache, Limits, PackedBatch, Store, StoreStats, StoredRecord, Stretch};
+pub use store::{
+    BlockCache, Cleanup, Limits, PackedBatch, Store, StoreStats, StoredRecord, Stretch,
+};
 pub use times::{Times, TimesSeen};

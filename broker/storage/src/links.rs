@@ -2,8 +2,8 @@
 //!
 //! A checkpoint need not copy the large batches of a stream: a linked segment (`store/linked.rs`)
 //! says where they are in the journal. The name of such a segment has the number of its journal
-//! file, so the names alone tell at a start which files are needed, even those of a shard that
-//! cannot be opened. Promises:
+//! file, so the names alone tell at a start which files are needed. A shard that cannot be opened
+//! may lack some of these names, so it keeps all files that were retained then. Promises:
 //!
 //! - A journal file that a segment has linked is never reused. When the journal is done with it, it
 //!   is *retained*, and it is removed with its last segment.
@@ -12,7 +12,6 @@
 //!   copied.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
@@ -22,7 +21,7 @@ use millrace_types::{LogIndex, ShardId, Term};
 
 use crate::data_dir::DataDir;
 use crate::disk::OpenMode;
-use crate::error::{Action, DiskFailure, failed};
+use crate::error::DiskFailure;
 use crate::journal::JournalOptions;
 use crate::journal::files::retained_path;
 use crate::store::{Store, files, linked};
@@ -159,7 +158,8 @@ struct WrittenFile {
 
 #[derive(Default)]
 struct LinkedFile {
-    /// By path. `None` if no open store lists the segment, so that it cannot be copied.
+    /// By path. `None` if no open store lists the segment, so that it cannot be copied. The
+    /// directory of a shard stands for its unknown segments.
     segments: BTreeMap<PathBuf, Option<ListedLink>>,
     is_retained: bool,
     /// When the file was first seen to be thin.
@@ -190,12 +190,14 @@ impl Links {
     }
 
     /// Finds all linked segments, and removes the retained files that have none. Call it before the
-    /// journal reuses any file.
+    /// journal reuses any file. Each of the `unopened` shards keeps all retained files until
+    /// `release`.
     pub(crate) fn load(
         &self,
         dir: &DataDir,
         options: JournalOptions,
         retained: &[u64],
+        unopened: &[ShardId],
     ) -> Result<(), DiskFailure> {
         let found = find_segments(dir)?;
         self.synced.store(0, Ordering::Release);
@@ -210,9 +212,28 @@ impl Links {
         }
         drop(state);
         for file in retained {
-            self.change(dir, *file, |linked| linked.is_retained = true);
+            self.change(dir, *file, |linked| {
+                linked.is_retained = true;
+                let unknown = unopened.iter().map(|shard| (dir.shard_path(*shard), None));
+                linked.segments.extend(unknown);
+            });
         }
         Ok(())
+    }
+
+    /// Notes that a shard has no files any more. Blocks on the disk.
+    pub(crate) fn release(&self, dir: &DataDir, shard: ShardId) {
+        let path = dir.shard_path(shard);
+        let state = self.lock();
+        let kept = state
+            .linked
+            .iter()
+            .filter(|(_, it)| it.segments.contains_key(&path));
+        let kept: Vec<u64> = kept.map(|(number, _)| *number).collect();
+        drop(state);
+        for file in kept {
+            self.change(dir, file, |linked| drop(linked.segments.remove(&path)));
+        }
     }
 
     /// Lets checkpoints link bodies from now on.
@@ -432,10 +453,7 @@ const fn is_short(free_bytes: u64, options: JournalOptions) -> bool {
 /// All linked segments, with the numbers of their journal files. Those that were set aside count,
 /// too.
 fn find_segments(dir: &DataDir) -> Result<Vec<(PathBuf, u64)>, DiskFailure> {
-    let list = |directory: &Path| match dir.disk().list(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        names => names.map_err(failed(Action::List, directory)),
-    };
+    let list = |directory: &Path| dir.names(directory).map(Option::unwrap_or_default);
     let shards = list(&dir.path().join("shards"))?;
     let shards = shards.iter().filter_map(|name| name.parse().ok());
     let shards = shards.map(|shard| files::directory(dir, ShardId::new(shard)));

@@ -52,6 +52,7 @@ mod tests;
 mod thinning;
 mod verify;
 
+pub use self::open::Cleanup;
 use backup::Captures;
 pub use cache::BlockCache;
 use files::Files;
@@ -398,7 +399,7 @@ impl Store {
         shard: ShardId,
         manifest: &Manifest,
     ) -> Result<Arc<Self>, OpenError> {
-        open::open_listed(dir, shard, Some(manifest))
+        open::open_listed(dir, shard, Some(manifest)).map(|(store, _)| store)
     }
 
     /// Removes the segments of a store that another one has replaced, once nothing reads them.

@@ -248,6 +248,24 @@ impl Broker {
         shards.any(|shard| self.node.led(shard) != Led::Nobody)
     }
 
+    /// The damage that keeps this node from serving any queue or topic: that of the catalogue, or
+    /// of all data shards. A shard that another node has does not count, because calls go there.
+    #[must_use]
+    pub fn total_damage(&self) -> Option<String> {
+        let damage = |shard| {
+            let why = self.node.slots.find(shard)?.damage()?;
+            let other = self.node.candidate_after(shard, self.node_id());
+            other.is_none().then_some(why)
+        };
+        if let Some(why) = damage(ShardId::METADATA) {
+            return Some(format!("the catalogue is quarantined: {why}"));
+        }
+        let mut all = (1..=self.node.data_shards()).map(ShardId::new).map(damage);
+        let first = all.next()??;
+        all.all(|why| why.is_some())
+            .then(|| format!("all data shards are quarantined; shard 1: {first}"))
+    }
+
     /// Waits until the route of a shard differs from `from`, at most for `limit`. Returns whether
     /// it does.
     pub async fn rerouted(&self, shard: ShardId, from: &Route, limit: Duration) -> bool {

@@ -6,6 +6,8 @@
 //! from their hard state; the entries behind it are left to Raft.
 
 use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_engine::catalogue::{Catalogue, CatalogueEntry};
@@ -16,7 +18,8 @@ use millrace_replica::{
     ReplicaOptions,
 };
 use millrace_storage::{
-    Checkpoint, DataDir, JournalRecord, OpenError, ShardRecovery, Store, complete_install,
+    Checkpoint, Cleanup, Corruption, DataDir, JournalRecord, OpenError, ShardRecovery, Store,
+    complete_install,
 };
 use millrace_types::{Elapsed, LogIndex, NodeId, ReplicaId, ShardId, Wall};
 
@@ -63,6 +66,9 @@ pub(crate) struct Recovered<T> {
     upto: Upto,
     /// Size of the entries after the checkpoint.
     journal_bytes: u64,
+    /// Where the checkpoint would be, if there is none.
+    absent_checkpoint: Option<PathBuf>,
+    cleanup: Option<Cleanup>,
 }
 
 /// How much of the log is committed.
@@ -85,16 +91,27 @@ pub(crate) struct Opened<T> {
 }
 
 /// Why a shard cannot be used.
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum Unusable {
+    /// A file of the shard is not there, as in an incomplete copy.
+    #[error("{0} is missing")]
+    Missing(PathBuf),
     /// The shard is damaged; other shards can still serve.
+    #[error("{0}")]
     Shard(String),
     /// The whole node cannot start.
+    #[error(transparent)]
     Node(OpenError),
 }
 
 impl From<OpenError> for Unusable {
     fn from(error: OpenError) -> Self {
         match error {
+            OpenError::Corrupt {
+                path,
+                kind: Corruption::Missing,
+                ..
+            } => Self::Missing(path),
             OpenError::Corrupt { .. } => Self::Shard(error.to_string()),
             // The disk has failed, the format is newer, or the directory belongs to another
             // cluster.
@@ -156,6 +173,8 @@ impl<T: Apply> Recovered<T> {
             beyond: VecDeque::new(),
             upto,
             journal_bytes: 0,
+            absent_checkpoint: None,
+            cleanup: None,
         }
     }
 
@@ -176,9 +195,10 @@ impl<T: Apply> Recovered<T> {
     ///
     /// # Errors
     /// Why the shard cannot be used.
-    pub(crate) fn replay(&mut self, record: JournalRecord) -> Result<(), String> {
+    pub(crate) fn replay(&mut self, record: JournalRecord) -> Result<(), Unusable> {
         let index = record.index;
-        match records::read(record).ok_or("a record of the journal cannot be read")? {
+        let unreadable = || Unusable::Shard("a record of the journal cannot be read".into());
+        match records::read(record).ok_or_else(unreadable)? {
             RaftRecord::HardState(state) => {
                 self.hard_state = Some(state);
                 if let Upto::Index(upto) = &mut self.upto {
@@ -187,7 +207,8 @@ impl<T: Apply> Recovered<T> {
             }
             RaftRecord::Install(_) if index <= self.covered() => {}
             RaftRecord::Install(_) => {
-                return Err(format!("the state of a snapshot at {index} is missing"));
+                let why = format!("the state of a snapshot at {index} is missing");
+                return Err(Unusable::Shard(why));
             }
             RaftRecord::Entry(_) if index <= self.covered() => {}
             RaftRecord::Entry(entry) => {
@@ -196,15 +217,33 @@ impl<T: Apply> Recovered<T> {
                     return Ok(());
                 }
                 if index != last.next() {
-                    return Err(format!(
+                    self.check_beginning()?;
+                    return Err(Unusable::Shard(format!(
                         "entries after {last} are missing from the journal: the next one is {index}"
-                    ));
+                    )));
                 }
                 self.journal_bytes += entry.bytes();
                 self.beyond.push_back(entry);
             }
         }
-        self.apply_committed()
+        self.apply_committed().map_err(Unusable::Shard)
+    }
+
+    /// Checks after the last record that the shard's checkpoint is not missing. Of a quiet shard,
+    /// the journal has only the hard state.
+    pub(crate) fn check_complete(&self) -> Result<(), Unusable> {
+        match self.hard_state {
+            Some(state) if state.commit > self.last() => self.check_beginning(),
+            _ => Ok(()),
+        }
+    }
+
+    /// For a shard that lacks entries: fails if they are its first, and it has no checkpoint.
+    fn check_beginning(&self) -> Result<(), Unusable> {
+        match &self.absent_checkpoint {
+            Some(path) if self.last() == self.covered() => Err(Unusable::Missing(path.clone())),
+            _ => Ok(()),
+        }
     }
 
     fn apply_committed(&mut self) -> Result<(), String> {
@@ -240,7 +279,8 @@ impl<T: Apply> Recovered<T> {
         applied.map_err(|error| format!("entry {index} of the journal cannot be read: {error}"))
     }
 
-    /// Finishes the recovery after the last record. `seed` randomises election timeouts.
+    /// Finishes the recovery after the last record and, if the shard is whole, removes what a crash
+    /// has left of its files. `seed` randomises election timeouts.
     ///
     /// # Errors
     /// Why the shard cannot be used.
@@ -250,7 +290,7 @@ impl<T: Apply> Recovered<T> {
         shard: ShardId,
         options: &NodeOptions,
         seed: u64,
-    ) -> Result<Opened<T>, String> {
+    ) -> Result<Opened<T>, Unusable> {
         let (covered, applied) = (self.covered(), self.applied());
         let mut hard_state = self.hard_state;
         if millrace_types::mutant!(QuarantinedVotes)
@@ -281,10 +321,13 @@ impl<T: Apply> Recovered<T> {
             window_bytes_max: window.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX),
             ..ReplicaOptions::new(shard, own)
         };
-        let log = Replica::open(options, recovered, seed);
+        let broken = |error| Unusable::Shard(format!("its log cannot be continued: {error}"));
+        let log = Replica::open(options, recovered, seed).map_err(broken)?;
+        let term = hard_state.unwrap_or_default().term;
+        self.cleanup.map_or(Ok(()), |cleanup| cleanup.run(term))?;
         Ok(Opened {
             state: self.state,
-            log: log.map_err(|error| format!("its log cannot be continued: {error}"))?,
+            log,
             covered,
             plan: CheckpointPlan::new(thresholds, covered, self.journal_bytes),
         })
@@ -297,23 +340,11 @@ pub(crate) fn data(
     id: ShardId,
     recovery: &ShardRecovery,
 ) -> Result<Recovered<DataState>, Unusable> {
-    check(dir, id, recovery)?;
-    let checkpoint = Checkpoint::load(dir, id)?;
-    let point = point(dir, id, checkpoint.as_ref())?;
-    let manifest = checkpoint.as_ref().map(|checkpoint| &checkpoint.manifest);
-    let store = Store::open(dir, id, manifest)?;
-    let shard = match &checkpoint {
-        None => {
-            let mut shard = Shard::new(id);
-            shard.pass(point.mark.index);
-            shard
-        }
-        Some(checkpoint) => {
-            store.set_state_bytes(checkpoint.snapshot.len() as u64);
-            Shard::restore(&checkpoint.snapshot).map_err(bad_snapshot)?
-        }
-    };
-    Ok(Recovered::new(DataState { shard, store }, point, dir, id))
+    load(dir, id, recovery, |snapshot, store| {
+        store.set_state_bytes(snapshot.map_or(0, |it| it.len() as u64));
+        let shard = snapshot.map_or_else(|| Ok(Shard::new(id)), Shard::restore)?;
+        Ok(DataState { shard, store })
+    })
 }
 
 /// Loads the metadata shard from its checkpoint.
@@ -321,27 +352,43 @@ pub(crate) fn metadata(
     dir: &DataDir,
     recovery: &ShardRecovery,
 ) -> Result<Recovered<MetadataState>, Unusable> {
-    let id = ShardId::METADATA;
+    load(dir, ShardId::METADATA, recovery, |snapshot, store| {
+        Ok(MetadataState {
+            catalogue: snapshot.map_or_else(|| Ok(Catalogue::new()), Catalogue::restore)?,
+            wall: Wall::default(),
+            elapsed: Elapsed::default(),
+            store,
+        })
+    })
+}
+
+fn load<T: Apply>(
+    dir: &DataDir,
+    id: ShardId,
+    recovery: &ShardRecovery,
+    restore: impl FnOnce(Option<&[u8]>, Arc<Store>) -> Result<T, DecodeError>,
+) -> Result<Recovered<T>, Unusable> {
     check(dir, id, recovery)?;
-    let checkpoint = Checkpoint::load(dir, id)?;
+    let checkpoint = Checkpoint::find(dir, id)?;
     let point = point(dir, id, checkpoint.as_ref())?;
-    let manifest = checkpoint.as_ref().map(|checkpoint| &checkpoint.manifest);
-    let store = Store::open(dir, id, manifest)?;
-    let catalogue = match &checkpoint {
-        None => {
-            let mut catalogue = Catalogue::new();
-            catalogue.pass(point.mark.index);
-            catalogue
-        }
-        Some(checkpoint) => Catalogue::restore(&checkpoint.snapshot).map_err(bad_snapshot)?,
-    };
-    let state = MetadataState {
-        catalogue,
-        wall: Wall::default(),
-        elapsed: Elapsed::default(),
-        store,
-    };
-    Ok(Recovered::new(state, point, dir, id))
+    let snapshot = checkpoint.as_ref().map(|it| it.snapshot.clone());
+    let (store, cleanup) = Store::open_unchanged(dir, id, checkpoint)?;
+    let state = restore(snapshot.as_deref(), store).map_err(bad_snapshot)?;
+    let mut recovered = Recovered::new(state, point, dir, id);
+    recovered.cleanup = Some(cleanup);
+    if snapshot.is_none() {
+        recovered.state.pass(recovered.covered());
+        recovered.absent_checkpoint = Some(dir.shard_path(id).join("checkpoint-*"));
+    }
+    Ok(recovered)
+}
+
+/// True if this node has the only voter of a shard, as far as its checkpoint tells.
+pub(crate) fn is_only_copy(dir: &DataDir, shard: ShardId) -> bool {
+    dir.replica(shard).is_some_and(|own| {
+        let checkpoint = Checkpoint::find(dir, shard).ok().flatten();
+        point(dir, shard, checkpoint.as_ref()).is_ok_and(|it| it.members.is_only_voter(own))
+    })
 }
 
 /// The position at which the log continues. Without a checkpoint, this is where the shard's first
@@ -447,6 +494,8 @@ mod tests {
             beyond: VecDeque::new(),
             upto,
             journal_bytes: 0,
+            absent_checkpoint: None,
+            cleanup: None,
         }
     }
 
@@ -511,6 +560,9 @@ mod tests {
         assert!(shard.replay(record(RecordKind::Snapshot, 7)).is_err());
         replay(&mut shard, &[(RecordKind::Entry, 1)]);
         let why = shard.replay(record(RecordKind::Entry, 3)).unwrap_err();
-        assert!(why.contains("entries after 1 are missing"), "{why}");
+        assert!(
+            why.to_string().contains("entries after 1 are missing"),
+            "{why}"
+        );
     }
 }

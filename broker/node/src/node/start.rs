@@ -1,5 +1,8 @@
 //! Starts a node from its data directory: opens the directory, replays the journal over the
 //! checkpoints, quarantines shards that are damaged, and starts the routines.
+//!
+//! Nothing is removed before the journal and all shards have been read, and nothing of a shard that
+//! cannot be opened. If files are missing that no other node can replace, the start is refused.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,8 +11,8 @@ use std::time::Instant;
 
 use millrace_storage::{
     Checkpointer, Damaged, DataDir, Disk, DiskFailure, Expect, Finding, Journal, JournalOptions,
-    JournalRecord, OpenError, Reached, ReadError, Recovery, ReserveOptions, Routine, Scrubber,
-    ScrubberHandle, ShardRecovery, Store,
+    JournalRecord, OpenError, Reached, ReadError, ReadOnlyJournal, Recovery, ReserveOptions,
+    Routine, Scrubber, ScrubberHandle, ShardRecovery, Store,
 };
 use millrace_types::{Founding, LogIndex, SHARDS_MAX, ShardId};
 use tokio::sync::watch;
@@ -67,6 +70,9 @@ struct ReplicasOnDisk {
     data: BTreeMap<ShardId, Result<Opened<DataState>, String>>,
 }
 
+/// A shard that was read, or the reason why it cannot be used.
+type Loaded<T> = Result<Recovered<T>, Unusable>;
+
 /// Starts a node on a disk. Blocks on the disk.
 ///
 /// # Errors
@@ -82,8 +88,7 @@ pub(crate) fn start(
     options.fit(dir.capacity_bytes().map_err(OpenError::from)?);
     let cache_bytes = options.memory_bytes_max / BLOCK_CACHE_PARTS;
     dir.block_cache().set_limit(cache_bytes);
-    let (mut journal, recovery) = open_journal(&dir, options.journal)?;
-    let found = recover(&dir, &mut journal, recovery, (&*host, &options))?;
+    let (journal, found) = recover(&dir, &*host, &options)?;
 
     let workers = options.workers.max(1);
     let inboxes: Vec<Arc<Inbox<Input>>> = (0..workers).map(|_| Arc::new(Inbox::new())).collect();
@@ -132,15 +137,17 @@ pub(crate) fn start(
     run_node(node, found, disk_routines)
 }
 
-/// Opens the journal. If files of it are missing, a node among others gives up its replicas, which
-/// get new ones from the others; a node that founded its cluster alone does not start.
-fn open_journal(dir: &DataDir, options: JournalOptions) -> Result<(Journal, Recovery), StartError> {
-    let incomplete = match Journal::open(dir, options) {
+/// Reads the journal. If files of it are missing, a node among others gives up its replicas, which
+/// get new ones from the others; a node with the only copy of a shard does not start.
+fn open_journal(
+    dir: &DataDir,
+    options: JournalOptions,
+) -> Result<(ReadOnlyJournal, Recovery), StartError> {
+    let incomplete = match ReadOnlyJournal::open(dir, options) {
         Err(error @ OpenError::Incomplete { .. }) => error,
         opened => return Ok(opened?),
     };
-    let founding = dir.cluster().and_then(|cluster| cluster.founding);
-    if founding.is_none_or(|founding| founding.founders().len() < 2) {
+    if is_founded_alone(dir) || DataDir::shards().any(|it| recovery::is_only_copy(dir, it)) {
         return Err(incomplete.into());
     }
     tracing::error!(error = %incomplete, "the node gives up all of its replicas");
@@ -148,7 +155,12 @@ fn open_journal(dir: &DataDir, options: JournalOptions) -> Result<(Journal, Reco
     dir.disown(&all.collect::<Vec<_>>())
         .map_err(OpenError::from)?;
     dir.accept_contents().map_err(OpenError::from)?;
-    Ok(Journal::open(dir, options)?)
+    Ok(ReadOnlyJournal::open(dir, options)?)
+}
+
+fn is_founded_alone(dir: &DataDir) -> bool {
+    let founding = dir.cluster().and_then(|cluster| cluster.founding);
+    founding.is_none_or(|founding| founding.founders().len() < 2)
 }
 
 /// The disk space that is reserved for checkpoints.
@@ -270,10 +282,10 @@ fn open(
 /// Loads the checkpoints, and then replays the journal once for all shards.
 fn recover(
     dir: &DataDir,
-    journal: &mut Journal,
-    recovery: Recovery,
-    (host, options): (&dyn Host, &NodeOptions),
-) -> Result<ReplicasOnDisk, StartError> {
+    host: &dyn Host,
+    options: &NodeOptions,
+) -> Result<(Journal, ReplicasOnDisk), StartError> {
+    let (mut journal, recovery) = open_journal(dir, options.journal)?;
     if let Some(torn) = &recovery.torn {
         tracing::info!(path = %torn.path.display(), at = torn.at, bytes = torn.bytes,
             "the journal's torn tail was cut; nothing in it was acknowledged");
@@ -286,9 +298,9 @@ fn recover(
     for shard in DataDir::shards().filter(is_here) {
         let found = take(shard);
         if shard == ShardId::METADATA {
-            metadata = Some(usable(shard, recovery::metadata(dir, &found))?);
+            metadata = Some(usable(recovery::metadata(dir, &found))?);
         } else {
-            data.insert(shard, usable(shard, recovery::data(dir, shard, &found))?);
+            data.insert(shard, usable(recovery::data(dir, shard, &found))?);
         }
     }
     journal.replay(&mut |record| {
@@ -304,59 +316,94 @@ fn recover(
             replay(shard, record);
         }
     })?;
+    metadata.iter_mut().for_each(end_replay);
+    data.values_mut().for_each(end_replay);
+    let journal = journal.resume(&unopened(dir, metadata.as_ref(), &data)?)?;
     let mut found = BTreeMap::new();
     for (shard, recovered) in data {
         found.insert(shard, opened(recovered, dir, shard, (host, options))?);
     }
     let open = |found| opened(found, dir, ShardId::METADATA, (host, options));
-    Ok(ReplicasOnDisk {
+    let found = ReplicasOnDisk {
         metadata: metadata.map(open).transpose()?,
         data: found,
-    })
+    };
+    Ok((journal, found))
 }
 
-/// Opens the log of a shard, unless the shard is quarantined.
+/// The shards that cannot be used.
+///
+/// # Errors
+/// If a single node misses files. Its other shards must not go on, because the rest of a copy
+/// would not fit them any more.
+fn unopened(
+    dir: &DataDir,
+    metadata: Option<&Loaded<MetadataState>>,
+    data: &BTreeMap<ShardId, Loaded<DataState>>,
+) -> Result<Vec<ShardId>, OpenError> {
+    let of_metadata = metadata.and_then(|it| Some((ShardId::METADATA, it.as_ref().err()?)));
+    let of_data = data
+        .iter()
+        .filter_map(|(shard, it)| Some((*shard, it.as_ref().err()?)));
+    let all: BTreeMap<ShardId, &Unusable> = of_data.chain(of_metadata).collect();
+    let is_single = || match metadata {
+        Some(Ok(found)) => found.state.catalogue.roster().nodes().count() == 1,
+        _ => is_founded_alone(dir) && recovery::is_only_copy(dir, ShardId::METADATA),
+    };
+    let mut missing = all.values().filter_map(|why| match why {
+        Unusable::Missing(path) => Some(path),
+        Unusable::Shard(_) | Unusable::Node(_) => None,
+    });
+    match missing.next() {
+        Some(first) if is_single() => Err(OpenError::Incomplete {
+            path: dir.path().into(),
+            missing: first.clone(),
+            others: missing.filter(|path| *path != first).count(),
+        }),
+        _ => Ok(all.into_keys().collect()),
+    }
+}
+
+/// Opens the log of a shard, or quarantines the shard and returns the reason.
 fn opened<T: Apply>(
-    found: Result<Recovered<T>, String>,
+    found: Loaded<T>,
     dir: &DataDir,
     shard: ShardId,
     (host, options): (&dyn Host, &NodeOptions),
 ) -> Result<Result<Opened<T>, String>, StartError> {
-    let recovered = match found {
-        Ok(recovered) => recovered,
-        Err(why) => return Ok(Err(why)),
+    let opened = match found {
+        Ok(recovered) => {
+            let seed = host.random().map_err(StartError::Random)?;
+            usable(recovered.open(dir, shard, options, seed))?
+        }
+        Err(why) => Err(why),
     };
-    let seed = host.random().map_err(StartError::Random)?;
-    let opened = recovered.open(dir, shard, options, seed);
-    if let Err(why) = &opened {
-        quarantine(shard, why);
-    }
-    Ok(opened)
+    let opened = opened.map_err(|why| why.to_string());
+    Ok(opened.inspect_err(|why| quarantine(shard, why)))
 }
 
-/// Hands a record to its shard, unless the shard is quarantined.
-fn replay<T: Apply>(found: &mut Result<Recovered<T>, String>, record: JournalRecord) {
-    let shard = record.shard;
+/// Hands a record to its shard, unless the shard cannot be used.
+fn replay<T: Apply>(found: &mut Loaded<T>, record: JournalRecord) {
     if let Ok(recovered) = found
         && let Err(why) = recovered.replay(record)
     {
-        quarantine(shard, &why);
         *found = Err(why);
     }
 }
 
-/// A recovered shard, or the reason why it is quarantined.
-fn usable<T>(
-    shard: ShardId,
-    recovered: Result<Recovered<T>, Unusable>,
-) -> Result<Result<Recovered<T>, String>, StartError> {
-    match recovered {
-        Ok(recovered) => Ok(Ok(recovered)),
+fn end_replay<T: Apply>(found: &mut Loaded<T>) {
+    if let Ok(recovered) = found
+        && let Err(why) = recovered.check_complete()
+    {
+        *found = Err(why);
+    }
+}
+
+/// Separates failures of the whole node from those of one shard.
+fn usable<T>(found: Result<T, Unusable>) -> Result<Result<T, Unusable>, StartError> {
+    match found {
         Err(Unusable::Node(error)) => Err(error.into()),
-        Err(Unusable::Shard(why)) => {
-            quarantine(shard, &why);
-            Ok(Err(why))
-        }
+        found => Ok(found),
     }
 }
 
@@ -472,19 +519,20 @@ pub(crate) fn open_replica(
     let seed = node.host.random();
     let seed = seed.map_err(|error| format!("no random bits: {error}"))?;
     let nothing = ShardRecovery::default();
-    let unusable = |error| match error {
-        Unusable::Shard(why) => why,
-        Unusable::Node(error) => error.to_string(),
-    };
+    let unusable = |why: Unusable| why.to_string();
     if shard == ShardId::METADATA {
         let recovered = recovery::metadata(dir, &nothing).map_err(unusable)?;
-        let found = recovered.open(dir, shard, &node.options, seed)?;
+        let found = recovered
+            .open(dir, shard, &node.options, seed)
+            .map_err(unusable)?;
         slot.replace(Content::replica(Arc::clone(&found.state.store)));
         let metadata = MetadataShard::new(node, shard, found, now);
         return Ok(OpenedReplica::Metadata(Box::new(metadata)));
     }
     let recovered = recovery::data(dir, shard, &nothing).map_err(unusable)?;
-    let found = recovered.open(dir, shard, &node.options, seed)?;
+    let found = recovered
+        .open(dir, shard, &node.options, seed)
+        .map_err(unusable)?;
     slot.replace(Content::replica(Arc::clone(&found.state.store)));
     let data = DataShard::new(node, shard, found, now);
     Ok(OpenedReplica::Data(Box::new(data)))

@@ -76,6 +76,12 @@ async fn a_damaged_shard_is_quarantined_by_name_and_the_others_serve() {
         .find(|o| o.address == address(&names[0]))
         .unwrap();
     assert_eq!(object.problems[0].reason, "ShardUnavailable");
+    assert_eq!(running.broker.total_damage(), None);
+
+    let last = running.broker.node.slots.owned(shard_of(&running, &sound));
+    last.quarantine("a read has failed".into());
+    let damage = running.broker.total_damage().unwrap();
+    assert!(damage.contains("all data shards"), "{damage}");
 }
 
 /// A node with a queue whose only message has a flipped bit on the disk. Also returns the shard and

@@ -47,8 +47,81 @@ async fn large_messages_of_a_topic_are_linked_and_survive_a_kill() {
     let running = filled(STREAMS_LEVEL, topic(TOPIC, 1), TOPIC).await;
     assert!(links(&running) >= 4);
 
-    let running = running.killed().await;
+    assert_whole(&running.killed().await).await;
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn linked_messages_survive_starts_on_an_incomplete_copy() {
+    let Running {
+        broker,
+        options,
+        dir,
+    } = filled(STREAMS_LEVEL, topic(TOPIC, 1), TOPIC).await;
+    in_time(broker.drain()).await;
+    drop(broker);
+    let (shards, rest) = (dir.path().join("shards"), dir.path().join("rest"));
+    let refusal = || format!("{:?}", Broker::start(options.clone()).err());
+
+    std::fs::rename(&shards, &rest).unwrap();
+    assert!(refusal().contains("shards/0/checkpoint-"));
+
+    let folders = ["0", "1", "2"].map(|shard| shards.join(shard));
+    for folder in &folders {
+        std::fs::create_dir_all(folder).unwrap();
+    }
+    assert!(refusal().contains("shards/0/checkpoint-"));
+
+    // A file that has just begun to arrive looks like damage.
+    for folder in &folders {
+        std::fs::write(folder.join("checkpoint-0"), "").unwrap();
+    }
+    let broker = Broker::start(options.clone()).unwrap();
+    let damage = broker.total_damage().unwrap();
+    assert!(damage.contains("shards/0/checkpoint-0"), "{damage}");
+    in_time(broker.drain()).await;
+    drop(broker);
+
+    std::fs::remove_dir_all(&shards).unwrap();
+    std::fs::rename(&rest, &shards).unwrap();
+    let broker = Broker::start(options.clone()).unwrap();
+    assert_whole(&Running {
+        broker,
+        options,
+        dir,
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn segments_that_arrive_after_a_start_from_the_journal_alone_replace_nothing() {
+    let running = running();
+    running.declare(vec![queue(QUEUE)]).await;
+    running.publish(QUEUE, &["old"]).await;
+    let Running {
+        broker,
+        options,
+        dir,
+    } = running;
+    in_time(broker.drain()).await;
+    drop(broker);
+    let (shards, rest) = (dir.path().join("shards"), dir.path().join("rest"));
+    std::fs::rename(&shards, &rest).unwrap();
+    let broker = Broker::start(options.clone()).unwrap();
+    let running = Running {
+        broker,
+        options,
+        dir,
+    };
+    running.publish(QUEUE, &["new"]).await;
+    let running = running.restarted().await;
+
+    super::older::copy(&rest, &shards);
+
+    let running = running.restarted().await;
+    assert_eq!(texts(&running.receive(QUEUE, 2).await), ["old", "new"]);
+}
+
+async fn assert_whole(running: &Running) {
     running.declare(vec![bound(QUEUE, TOPIC, "#")]).await;
     for number in 0..MESSAGES {
         let delivered = running.receive(QUEUE, 1).await;

@@ -2,6 +2,7 @@
 //! have. `docs/internals/storage.md` describes them. No test here reads the system's clock.
 
 mod features;
+mod incomplete;
 #[path = "../../examples/checksums/replay.rs"]
 mod replay;
 mod serving;

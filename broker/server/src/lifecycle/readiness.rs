@@ -9,6 +9,9 @@
 //! answer. Kubernetes then sends clients to those nodes. Recovery does not depend on readiness:
 //! nodes find each other through a Service that includes pods that are not ready, pods start in
 //! parallel, and the operator restarts no other broker until this one is ready.
+//!
+//! No node is ready while the only copy of the catalogue, or of every data shard, is quarantined on
+//! it. Damage that other replicas can repair does not count.
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -17,7 +20,7 @@ use std::time::Duration;
 
 use millrace_node::{Broker, CatalogueView};
 use millrace_types::ErrorCode;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use tracing::{error, info, warn};
@@ -26,13 +29,15 @@ use super::{Addresses, set_health, write_ready};
 use crate::start_error::StartError;
 use crate::state::{State, StateCell};
 use crate::topology_file::TopologyFile;
-use millrace_cluster::Stop;
+use millrace_cluster::{Kind, Stop, Tasks};
 
 /// A starting node waits this long for leaders of all shards. After that, one leader is enough,
 /// because a shard without a majority must not keep clients from the other shards.
 const ALL_LED_WITHIN: Duration = Duration::from_secs(10);
 /// Pause between two checks whether outdated replicas have been replaced.
 const REPLACED_LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Pause between two checks for damage that reads or the scrubber have found.
+const DAMAGE_LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Longer than an election, so that readiness does not change with each election.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
@@ -44,7 +49,7 @@ pub(super) async fn wait_alone(broker: &Broker) {
         match view.topology() {
             // A new cluster has a feature level once it is founded and its node is registered.
             Ok(_) => view.roster().feature_level() > 0,
-            // A damaged catalogue stays so, and the other shards serve without it.
+            // A damaged catalogue stays so.
             Err(refusal) => refusal.code != ErrorCode::NotLeader,
         }
     };
@@ -112,6 +117,55 @@ impl Readiness {
         }
     }
 
+    /// Reports readiness for a single node, and starts the task that updates it.
+    ///
+    /// # Errors
+    /// As for `begin`.
+    pub(super) async fn begin_alone(
+        &self,
+        broker: &Broker,
+        stop: Stop,
+        tasks: &Tasks,
+    ) -> Result<(), StartError> {
+        if !self.report_damage(broker).await {
+            self.begin().await?;
+            let following = self.clone().follow_alone(broker.clone(), stop);
+            tasks.spawn(Kind::Vital, "readiness", following);
+        }
+        Ok(())
+    }
+
+    /// Reports that a single node is not ready once it can serve nothing. Only a restart ends that.
+    async fn follow_alone(self, broker: Broker, stop: Stop) -> Result<(), StartError> {
+        while !self.report_damage(&broker).await {
+            tokio::select! {
+                biased;
+                () = stop.draining() => return Ok(()),
+                () = sleep(DAMAGE_LOOK_EVERY) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports that the node is not ready if damage lets it serve nothing. True if it does.
+    async fn report_damage(&self, broker: &Broker) -> bool {
+        let Some(why) = broker.total_damage() else {
+            return false;
+        };
+        let state = State::Waiting(why.clone());
+        if self.state.now() != state {
+            error!(%why, "the node can serve nothing");
+            self.tell(state).await;
+        }
+        true
+    }
+
+    async fn wait_for_repair(&self, broker: &Broker) {
+        while self.report_damage(broker).await {
+            sleep(DAMAGE_LOOK_EVERY).await;
+        }
+    }
+
     /// Reports readiness for a node that is one of several, and updates it until the node drains.
     ///
     /// # Errors
@@ -174,6 +228,7 @@ impl Readiness {
         }
         self.wait_for_new_replicas(broker).await;
         self.wait_for_restored_replicas(broker).await;
+        self.wait_for_repair(broker).await;
     }
 
     /// Waits until the shards of a restored cluster have their replicas. Until then, it refuses
@@ -233,6 +288,7 @@ impl Readiness {
         let mut changes = broker.map_changes();
         let mut until = None;
         loop {
+            self.wait_for_repair(broker).await;
             if broker.knows_leaders() {
                 until = None;
                 // A draining node does not become ready again when its shards get new leaders.
@@ -240,7 +296,7 @@ impl Readiness {
                     info!("shards have leaders again");
                     self.tell(State::Serving).await;
                 }
-                changes.next().await;
+                timeout(DAMAGE_LOOK_EVERY, changes.next()).await.ok();
                 continue;
             }
             let patience = *until.get_or_insert_with(|| Instant::now() + LEADERLESS_MAX);

@@ -5,7 +5,6 @@
 //! are removed before the next one begins.
 
 use std::collections::BTreeMap;
-use std::io;
 
 use millrace_types::{FEATURE_LEVEL, Founding, NodeId, ReplicaId, SHARDS_MAX, ShardId};
 use thiserror::Error;
@@ -334,9 +333,8 @@ impl DataDir {
         let _names = self.links().lock_names();
         let directory = self.shard_path(shard);
         for directory in [directory.join("segments"), directory] {
-            let names = match self.disk().list(&directory) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                listed => listed.map_err(failed(Action::List, &directory))?,
+            let Some(names) = self.names(&directory)? else {
+                continue;
             };
             for name in names.iter().filter(|name| *name != "segments") {
                 let path = directory.join(name);
@@ -347,6 +345,7 @@ impl DataDir {
             let synced = self.disk().sync_dir(&directory);
             synced.map_err(failed(Action::Sync, &directory))?;
         }
+        self.links().release(self, shard);
         Ok(())
     }
 }

@@ -29,24 +29,22 @@ pub(crate) struct Listing {
     pub(crate) spares: Vec<PathBuf>,
     /// Numbers of the files that are kept for linked segments.
     pub(crate) retained: Vec<u64>,
+    /// Unfinished files, and spare files of another size.
+    pub(crate) leftovers: Vec<PathBuf>,
     /// Higher than the number in any file name.
     pub(crate) number_next: u64,
 }
 
 impl Listing {
-    /// Lists the directory, and creates it if needed. Removes unfinished files and spare files of
-    /// another size.
+    /// Lists the directory, which may be missing.
     pub(crate) fn read(dir: &DataDir, options: JournalOptions) -> Result<Self, OpenError> {
-        let (disk, directory) = (dir.disk(), dir.journal_path());
-        disk.create_dir_all(&directory)
-            .map_err(failed(Action::Create, &directory))?;
-        let names = disk
-            .list(&directory)
-            .map_err(failed(Action::List, &directory))?;
+        let directory = dir.journal_path();
+        let names = dir.names(&directory)?.unwrap_or_default();
         let mut listing = Self {
             journals: Vec::new(),
             spares: Vec::new(),
             retained: Vec::new(),
+            leftovers: Vec::new(),
             number_next: 1,
         };
         for name in names {
@@ -59,7 +57,7 @@ impl Listing {
                 JOURNAL => listing.journals.push(path),
                 RETAINED => listing.retained.push(number),
                 SPARE if is_reusable(dir, &path, options)? => listing.spares.push(path),
-                _ => disk.remove(&path).map_err(failed(Action::Remove, &path))?,
+                _ => listing.leftovers.push(path),
             }
         }
         Ok(listing)
@@ -114,11 +112,7 @@ pub(crate) fn open_linked(dir: &DataDir, number: u64) -> Result<Arc<dyn DiskFile
 
 /// Numbers of the files that are in use or retained. The journal must not be running.
 pub(crate) fn numbers_kept(dir: &DataDir) -> Result<BTreeSet<u64>, DiskFailure> {
-    let directory = dir.journal_path();
-    let names = match dir.disk().list(&directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        names => names.map_err(failed(Action::List, &directory))?,
-    };
+    let names = dir.names(&dir.journal_path())?.unwrap_or_default();
     let files = names.iter().filter_map(|name| parse(name));
     let kept = files.filter(|(_, extension)| [JOURNAL, RETAINED].contains(extension));
     Ok(kept.map(|(number, _)| number).collect())

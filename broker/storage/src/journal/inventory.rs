@@ -57,11 +57,18 @@ struct Listed {
 }
 
 impl Inventory {
-    /// Compares the list with the files that were found, and begins it if there is none.
+    #[cfg(test)]
+    pub(crate) fn open(dir: &DataDir, found: &BTreeSet<u64>) -> Result<Self, OpenError> {
+        let mut inventory = Self::read(dir, found)?;
+        inventory.begin(found)?;
+        Ok(inventory)
+    }
+
+    /// Compares the list with the files that were found. Writes nothing.
     ///
     /// # Errors
     /// If a file is missing, or a disk operation fails.
-    pub(crate) fn open(dir: &DataDir, found: &BTreeSet<u64>) -> Result<Self, OpenError> {
+    pub(crate) fn read(dir: &DataDir, found: &BTreeSet<u64>) -> Result<Self, OpenError> {
         let path = dir.contents_path();
         let (file, listed) = match dir.disk().open(&path, OpenMode::Write) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => (None, None),
@@ -80,19 +87,21 @@ impl Inventory {
         if let Some(listed) = &listed {
             listed.check(dir, found)?;
         }
-        let listed = listed.unwrap_or_default();
+        let (dir, listed) = (dir.clone(), listed.unwrap_or_default());
+        Ok(Self { dir, file, listed })
+    }
+
+    /// Lists the files that were found. Durable when it returns.
+    pub(crate) fn begin(&mut self, found: &BTreeSet<u64>) -> Result<(), DiskFailure> {
         let next = Listed {
             files: found.clone(),
             ..Listed::default()
         };
         // The process that created a file may have been killed before its name was durable.
-        let journal = dir.journal_path();
-        let synced = dir.disk().sync_dir(&journal);
+        let journal = self.dir.journal_path();
+        let synced = self.dir.disk().sync_dir(&journal);
         synced.map_err(failed(Action::Sync, &journal))?;
-        let dir = dir.clone();
-        let mut inventory = Self { dir, file, listed };
-        inventory.write(next)?;
-        Ok(inventory)
+        self.write(next)
     }
 
     /// Lists a file that is about to be written to. Durable when it returns.

@@ -26,6 +26,7 @@ use super::live::{Live, LiveFile};
 use super::replay::Replay;
 use super::scan::{Scan, ScannedBatch};
 use super::{Damage, JournalOptions, JournalRecord, Recovery, ShardRecovery, TornTail};
+use crate::checkpoint;
 use crate::data_dir::DataDir;
 use crate::disk::{Disk, OpenMode};
 use crate::error::{Action, Corruption, DiskFailure, OpenError, failed};
@@ -34,8 +35,9 @@ use crate::error::{Action, Corruption, DiskFailure, OpenError, failed};
 pub(crate) struct ResumePoint {
     /// Files that hold records, oldest first.
     pub(crate) live: Live,
-    /// Files that can be reused.
-    pub(crate) spares: Vec<PathBuf>,
+    listing: files::Listing,
+    /// Files without batches.
+    unused: Vec<Scan>,
     /// The list of the files that hold records.
     pub(crate) inventory: Inventory,
     /// Higher than any file number used so far.
@@ -48,14 +50,17 @@ pub(crate) struct ResumePoint {
     pub(crate) rewrite: Vec<JournalRecord>,
 }
 
-/// Reads the journal of a data directory. Damage is part of the result, not an error.
+/// Reads the journal of a data directory, and changes no file. Damage is part of the result, not
+/// an error.
 pub(crate) fn recover(
     dir: &DataDir,
     options: JournalOptions,
 ) -> Result<(Recovery, ResumePoint, Replay), OpenError> {
     let listing = files::Listing::read(dir, options)?;
-    let mut inventory = open_inventory(dir, &listing)?;
-    dir.links().load(dir, options, &listing.retained)?;
+    let inventory = Inventory::read(dir, &numbers_in_use(&listing))?;
+    if listing.journals.is_empty() {
+        check_first_start(dir)?;
+    }
     let mut scans = Vec::new();
     for path in &listing.journals {
         if !millrace_types::mutant!(CacheTrusted) {
@@ -87,17 +92,16 @@ pub(crate) fn recover(
         let (path, bytes) = (scan.path.clone(), 0);
         pass.torn.get_or_insert(TornTail { path, at, bytes });
     }
-    let mut spares = listing.spares;
     // If batches are missing, an older file that seems empty may have held them: it is kept.
     let is_unused = |scan: &Scan| pass.pins.is_empty() || number_of(scan) > newest;
     let unused: Vec<Scan> = empty.into_iter().filter(is_unused).collect();
-    spares.extend(retire(dir, options, &mut inventory, &unused)?);
     for (file, shard) in std::mem::take(&mut pass.pins) {
         pass.live.pin(file, shard);
     }
     let found = ResumePoint {
         live: pass.live,
-        spares,
+        listing,
+        unused,
         inventory,
         number_next,
         sequence_next: tail.sequence_next,
@@ -105,8 +109,7 @@ pub(crate) fn recover(
         rewrite: tail.rewrite,
     };
     let shards = pass.shards.iter().map(|(shard, fold)| {
-        let damage = fold.damage.clone();
-        let installed = fold.installed;
+        let (damage, installed) = (fold.damage.clone(), fold.installed);
         (*shard, ShardRecovery { damage, installed })
     });
     let recovery = Recovery {
@@ -120,28 +123,52 @@ pub(crate) fn recover(
     ))
 }
 
-/// Opens the list of the journal's files. Fails if one of them is missing.
-fn open_inventory(dir: &DataDir, listing: &files::Listing) -> Result<Inventory, OpenError> {
-    let numbers = listing.journals.iter();
-    let numbers = numbers.filter_map(|path| files::number_of(path)).collect();
-    Inventory::open(dir, &numbers)
+fn numbers_in_use(listing: &files::Listing) -> BTreeSet<u64> {
+    let paths = listing.journals.iter();
+    paths.filter_map(|path| files::number_of(path)).collect()
 }
 
-/// Takes files without batches off the list of the journal's files, and prepares them for reuse.
-fn retire(
-    dir: &DataDir,
-    options: JournalOptions,
-    inventory: &mut Inventory,
-    unused: &[Scan],
-) -> Result<Vec<PathBuf>, DiskFailure> {
-    let numbers = unused.iter();
-    let numbers = numbers.filter_map(|scan| files::number_of(&scan.path));
-    inventory.remove(&numbers.collect::<Vec<_>>())?;
-    let mut spares = Vec::new();
-    for scan in unused {
-        spares.extend(files::retire(dir, &scan.path, scan.bytes, options)?);
+/// Fails if a checkpoint shows that there has been a journal. Only a restore writes checkpoints
+/// without one.
+fn check_first_start(dir: &DataDir) -> Result<(), OpenError> {
+    let is_used = |shard: &ShardId| dir.replica(*shard).is_some() && dir.may_vote(*shard);
+    let mut used = DataDir::shards().filter(is_used);
+    if dir.restored_from().is_none() && used.any(|it| checkpoint::newest(dir, it).is_some()) {
+        return Err(OpenError::Incomplete {
+            path: dir.path().into(),
+            missing: dir.journal_path().join("*.journal"),
+            others: 0,
+        });
     }
-    Ok(spares)
+    Ok(())
+}
+
+impl ResumePoint {
+    /// Removes the files that nothing needs, and returns those that can be reused.
+    pub(crate) fn clean_up(
+        &mut self,
+        dir: &DataDir,
+        options: JournalOptions,
+        unopened: &[ShardId],
+    ) -> Result<Vec<PathBuf>, DiskFailure> {
+        let (disk, directory) = (dir.disk(), dir.journal_path());
+        let created = disk.create_dir_all(&directory);
+        created.map_err(failed(Action::Create, &directory))?;
+        for path in &self.listing.leftovers {
+            disk.remove(path).map_err(failed(Action::Remove, path))?;
+        }
+        self.inventory.begin(&numbers_in_use(&self.listing))?;
+        let retained = &self.listing.retained;
+        dir.links().load(dir, options, retained, unopened)?;
+        let unused = std::mem::take(&mut self.unused);
+        let numbers = unused.iter().filter_map(|it| files::number_of(&it.path));
+        self.inventory.remove(&numbers.collect::<Vec<_>>())?;
+        let mut spares = std::mem::take(&mut self.listing.spares);
+        for scan in unused {
+            spares.extend(files::retire(dir, &scan.path, scan.bytes, options)?);
+        }
+        Ok(spares)
+    }
 }
 
 /// Syncs a file and drops it from the page cache, so that reads return what is on the disk.

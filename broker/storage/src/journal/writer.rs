@@ -61,8 +61,9 @@ impl JournalWriter {
         dir: DataDir,
         options: JournalOptions,
         found: ResumePoint,
+        spares: Vec<PathBuf>,
     ) -> Result<Self, OpenError> {
-        let (spares, number_next) = (found.spares, found.number_next);
+        let number_next = found.number_next;
         let supply = Supply::new(dir.clone(), options, spares, found.inventory, number_next);
         let rewrite_bytes: u64 = found.rewrite.iter().map(frame_bytes).sum();
         let active = first_file(&dir, &supply, file_bytes_min(rewrite_bytes))?;

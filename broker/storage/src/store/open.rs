@@ -11,14 +11,17 @@
 //!
 //! An unfinished copy of a linked segment is removed, too, and so is a linked segment whose copy
 //! is in place. Any other file is unknown and set aside.
+//!
+//! A shard without a checkpoint keeps its segments, and skips their numbers: a crash during the
+//! first checkpoint looks like a copy whose checkpoint has not arrived yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, RwLock};
 
-use millrace_types::ShardId;
+use millrace_types::{LogIndex, ShardId, Term};
 
 use super::backup::Captures;
 use super::copy::DRAFT_SUFFIX;
@@ -29,34 +32,85 @@ use super::pinned::Pinned;
 use super::segment::{self, SEGMENT_BYTES_MAX, SegmentHeader};
 use super::stats::Counters;
 use super::{Logs, Store};
-use crate::checkpoint::{ListedLog, ListedSegment, Manifest};
+use crate::checkpoint::{self, Checkpoint, ListedLog, ListedSegment, Manifest};
 use crate::data_dir::DataDir;
 use crate::disk::OpenMode;
 use crate::error::{Action, Corruption, OpenError, failed};
 use crate::journal::files::{numbers_kept, retained_path};
 use crate::snapshot;
 
+/// A shard without a checkpoint numbers its segments by its term, which each start of a single node
+/// raises. So segments that arrive late do not replace new ones.
+const SEGMENTS_PER_TERM: u64 = 1 << 20;
+/// Keeps these numbers in the first half of the first era.
+const TERMS_MAX: u64 = 1 << 11;
+
+/// The changes of files that opening a shard has put off. Its store must not write before them.
+#[must_use]
+pub struct Cleanup {
+    store: Arc<Store>,
+    checkpoint: Option<(LogIndex, Manifest)>,
+    tails: Tails,
+}
+
+/// The segments that are longer than their valid data, each with the size of that data.
+type Tails = Vec<(PathBuf, u64)>;
+
+impl Store {
+    /// Like `open`, but changes no file.
+    ///
+    /// # Errors
+    /// As `open`.
+    pub fn open_unchanged(
+        dir: &DataDir,
+        shard: ShardId,
+        checkpoint: Option<Checkpoint>,
+    ) -> Result<(Arc<Self>, Cleanup), OpenError> {
+        let checkpoint = checkpoint.map(|it| (it.covered.index, it.manifest));
+        let manifest = checkpoint.as_ref().map(|(_, manifest)| manifest);
+        let (store, tails) = open_listed(dir, shard, manifest)?;
+        let cleanup = Cleanup {
+            store: Arc::clone(&store),
+            checkpoint,
+            tails,
+        };
+        Ok((store, cleanup))
+    }
+}
+
+impl Cleanup {
+    /// Removes what a crash has left of checkpoints and segments. Call it only when the journal
+    /// has shown that the checkpoint is the latest. `term` is the last one in the journal.
+    ///
+    /// # Errors
+    /// If a disk operation fails.
+    pub fn run(self, term: Term) -> Result<(), OpenError> {
+        let (index, manifest) = self.checkpoint.unzip();
+        if manifest.is_none() {
+            self.store.files.lock().next = term.get() % TERMS_MAX * SEGMENTS_PER_TERM;
+        }
+        checkpoint::clean_up(&self.store.dir, self.store.shard, index)?;
+        sweep(&self.store, manifest.as_ref(), &self.tails)
+    }
+}
+
 pub(super) fn open(
     dir: &DataDir,
     shard: ShardId,
     manifest: Option<&Manifest>,
 ) -> Result<Arc<Store>, OpenError> {
-    let store = open_listed(dir, shard, manifest)?;
-    sweep(&store, manifest)?;
+    let (store, tails) = open_listed(dir, shard, manifest)?;
+    sweep(&store, manifest, &tails)?;
     Ok(store)
 }
 
-/// Opens the listed segments, and leaves all other files alone.
+/// Opens the listed segments, and changes no file.
 pub(super) fn open_listed(
     dir: &DataDir,
     shard: ShardId,
     manifest: Option<&Manifest>,
-) -> Result<Arc<Store>, OpenError> {
-    let files = Files::new(dir, shard);
-    let directory = files.directory();
-    dir.disk()
-        .create_dir_all(directory)
-        .map_err(failed(Action::Create, directory))?;
+) -> Result<(Arc<Store>, Tails), OpenError> {
+    let (files, mut tails) = (Files::new(dir, shard), Tails::new());
     let (mut active, mut disk_bytes) = (BTreeMap::new(), 0);
     if let Some(manifest) = manifest {
         find_linked(dir, &files, manifest)?;
@@ -64,8 +118,9 @@ pub(super) fn open_listed(
         state.next = manifest.next_segment;
         for listed in &manifest.segments {
             let is_linked = files.source(listed.number).is_some();
-            if !is_linked {
-                check_segment(dir, shard, listed, &files.path(listed.number))?;
+            let path = files.path(listed.number);
+            if !is_linked && check_segment(dir, shard, listed, &path)? > listed.bytes {
+                tails.push((path, listed.bytes));
             }
             let (bytes, owner) = (listed.bytes, listed.owner);
             let closed = is_linked || bytes >= SEGMENT_BYTES_MAX;
@@ -105,15 +160,13 @@ pub(super) fn open_listed(
     for listed in manifest.iter().flat_map(|manifest| &manifest.segments) {
         store.note_listed(listed.number, listed.bytes);
     }
-    Ok(store)
+    Ok((store, tails))
 }
 
 /// Notes which of the listed segments are linked, and checks that their journal files exist. Reads
 /// only names, because there may be very many; the scrubber verifies the content.
 fn find_linked(dir: &DataDir, files: &Files, manifest: &Manifest) -> Result<(), OpenError> {
-    let directory = files.directory();
-    let names = dir.disk().list(directory);
-    let names = names.map_err(failed(Action::List, directory))?;
+    let names = dir.names(files.directory())?.unwrap_or_default();
     let links = names.iter().filter_map(|name| linked::parse_name(name));
     let is_copied = |number: u64| names.binary_search(&segment::name(number)).is_ok();
     let links: BTreeMap<u64, u64> = links.filter(|(number, _)| !is_copied(*number)).collect();
@@ -147,14 +200,13 @@ fn state_of(listed: &ListedLog) -> LogState {
     state
 }
 
-/// Checks that a segment exists, is the right one and is long enough. Cuts what follows its valid
-/// data.
+/// Checks that a segment exists, is the right one and is long enough. Returns its size.
 fn check_segment(
     dir: &DataDir,
     shard: ShardId,
     listed: &ListedSegment,
     path: &Path,
-) -> Result<(), OpenError> {
+) -> Result<u64, OpenError> {
     let corrupt = |at, kind| OpenError::Corrupt {
         path: path.into(),
         at,
@@ -175,17 +227,21 @@ fn check_segment(
     }
     let number = listed.number;
     SegmentHeader { shard, number }.check(&*file, path)?;
-    if found > expected {
-        file.set_bytes(expected)
-            .map_err(failed(Action::Resize, path))?;
-    }
-    Ok(())
+    Ok(found)
 }
 
-/// Removes or sets aside every file that is not listed.
-fn sweep(store: &Store, manifest: Option<&Manifest>) -> Result<(), OpenError> {
+/// Cuts the tails, and removes or sets aside the files that are not listed.
+fn sweep(store: &Store, manifest: Option<&Manifest>, tails: &Tails) -> Result<(), OpenError> {
     let (dir, shard) = (&store.dir, store.shard);
     let (disk, path) = (dir.disk(), files::directory(dir, shard));
+    disk.create_dir_all(&path)
+        .map_err(failed(Action::Create, &path))?;
+    for (path, bytes) in tails {
+        let file = disk.open(path, OpenMode::Write);
+        let file = file.map_err(failed(Action::Open, path))?;
+        file.set_bytes(*bytes)
+            .map_err(failed(Action::Resize, path))?;
+    }
     let segments = manifest.iter().flat_map(|manifest| &manifest.segments);
     let listed: BTreeSet<u64> = segments.map(|segment| segment.number).collect();
     let importing = snapshot::is_importing(dir, shard)?;
@@ -197,6 +253,8 @@ fn sweep(store: &Store, manifest: Option<&Manifest>) -> Result<(), OpenError> {
         }
         None => importing && number >= snapshot::staged_from(0),
     };
+    let may_be_listed =
+        |number: &u64| manifest.is_none() && snapshot::era_of(number.saturating_add(1)) == 0;
     for name in disk.list(&path).map_err(failed(Action::List, &path))? {
         let link = linked::parse_name(&name);
         let number = segment::parse_name(&name).or(link.map(|(number, _)| number));
@@ -214,6 +272,9 @@ fn sweep(store: &Store, manifest: Option<&Manifest>) -> Result<(), OpenError> {
             tracing::info!(path = %file.display(), "removed a segment no checkpoint needs");
             disk.remove(&file).map_err(failed(Action::Remove, &file))?;
             dir.links().removed(dir, &file);
+        } else if let Some(number) = number.filter(may_be_listed) {
+            let mut state = store.files.lock();
+            state.next = state.next.max(number + 1);
         } else {
             set_aside(dir, shard, &file, &name)?;
         }

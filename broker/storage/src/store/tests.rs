@@ -451,7 +451,13 @@ fn what_no_checkpoint_knows_is_set_aside() {
 
     let store = Store::open(&dir, SHARD, Some(&kept.manifest)).unwrap();
     assert_eq!(present(&store, LOG).len(), 5);
-    drop(Store::open(&dir, SHARD, None).unwrap());
+    // The segment stays as long as a checkpoint that lists it could come into force.
+    let store = Store::open(&dir, SHARD, None).unwrap();
+    assert_eq!(disk.list(&dir.aside_path()).unwrap(), ["1-strange.txt.0"]);
+    append(&store, LOG, 0..5);
+    checkpoint(&checkpointer(), &store, 2).unwrap();
+    let kept = Checkpoint::load(&dir, SHARD).unwrap().unwrap();
+    drop(Store::open(&dir, SHARD, Some(&kept.manifest)).unwrap());
 
     let aside = disk.list(&dir.aside_path()).unwrap();
     assert_eq!(aside, ["1-0000000000000000.seg.0", "1-strange.txt.0"]);

@@ -222,7 +222,7 @@ fn stats(kind: &SummaryKind) -> summary::Stats {
     }
 }
 
-async fn compare_messages(broker: &Broker, object: &HeldObject) {
+pub(super) async fn compare_messages(broker: &Broker, object: &HeldObject) {
     let at = address(&object.address);
     if at.is_queue() {
         assert_eq!(peek(broker, &at).await, object.queued, "{at}");

@@ -43,6 +43,12 @@ fn at_every_operation(crash: impl Fn(u64) -> Crash) {
         // The start has cleaned up. Power fails before anything else is synced.
         let mut node = node.restart(&disk, Crash::Random(operation));
         node.check();
+        let unlisted = node.stores.iter();
+        let unlisted =
+            unlisted.filter(|it| crate::checkpoint::newest(&node.dir, it.shard).is_none());
+        let unlisted: Vec<_> = unlisted
+            .flat_map(|it| node.files(it.files.directory(), ""))
+            .collect();
         links += node.links(1).len();
         retained += node.retained().len();
         let before = node.links(1).len();
@@ -54,10 +60,13 @@ fn at_every_operation(crash: impl Fn(u64) -> Crash) {
         // Segments of a first checkpoint that did not come into force are kept, and so are those
         // whose removal the crash has undone.
         let aside = disk.list(&node.dir.aside_path()).unwrap_or_default();
-        assert!(node.retained().len() <= aside.len(), "at {operation}");
-        for store in &node.stores {
-            assert_eq!(node.files(store.files.directory(), "").len(), 0);
-        }
+        assert!(
+            node.retained().len() <= aside.len() + unlisted.len(),
+            "at {operation}"
+        );
+        let stores = node.stores.iter();
+        let left = stores.flat_map(|it| node.files(it.files.directory(), ""));
+        assert_eq!(Vec::from_iter(left), unlisted, "at {operation}");
     }
     assert!(links > 0 && retained > 0 && copies > 0);
 }
