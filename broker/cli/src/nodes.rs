@@ -117,6 +117,10 @@ pub(crate) struct RecoverArgs {
     /// be its own control port
     #[arg(long, value_name = "NODE")]
     pub(crate) from: String,
+    /// Confirms that the only replica of this shard is lost, with all its messages: the shard
+    /// begins empty on that node. May be repeated
+    #[arg(long, value_name = "SHARD")]
+    pub(crate) empty_shard: Vec<u32>,
     #[command(flatten)]
     pub(crate) port: ControlPort,
 }
@@ -432,7 +436,7 @@ pub(crate) async fn transfer(args: TransferArgs) -> Result<(), Failure> {
 pub(crate) async fn recover(args: RecoverArgs) -> Result<(), Failure> {
     let control = args.port.open()?;
     let node_id = args.port.own_node(&control, &args.from).await?;
-    let recovered = control.recover(&node_id).await;
+    let recovered = control.recover_shards(&node_id, &args.empty_shard).await;
     let recovered = recovered.map_err(|error| args.port.failed("cannot recover", &error))?;
     if recovered.restarts {
         tell::line(format_args!(

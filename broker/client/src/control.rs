@@ -345,10 +345,23 @@ impl Control {
     /// # Errors
     /// When the server refuses the call or the token, or no server can be reached.
     pub async fn recover(&self, node_id: &str) -> Result<RecoverResponse, Error> {
+        self.recover_shards(node_id, &[]).await
+    }
+
+    /// Like `recover`, for some shards. If the node has nothing of them and their only replicas are
+    /// lost, they begin empty on it.
+    ///
+    /// # Errors
+    /// As `recover`.
+    pub async fn recover_shards(
+        &self,
+        node_id: &str,
+        shards: &[u32],
+    ) -> Result<RecoverResponse, Error> {
         let ask = |route: Route| {
             let request = self.request(RecoverRequest {
                 node_id: node_id.to_owned(),
-                shards: Vec::new(),
+                shards: shards.to_vec(),
             });
             async move {
                 MembershipClient::new(route.channel())

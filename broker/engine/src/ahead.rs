@@ -95,6 +95,7 @@ impl Ahead {
             | Command::Outbox { .. }
             | Command::Lead
             | Command::BeginAnew { .. }
+            | Command::BeginEmpty { .. }
             | Command::Hold { .. }
             | Command::RecallDead { .. }
             | Command::RedirectDead { .. }

@@ -32,7 +32,7 @@ mod topology;
 mod untold;
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -40,8 +40,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use millrace_types::{
-    Address, BACKUP_LEVEL, CLIENT_OBJECTS_LEVEL, DIRECTORY_LEVEL, EXCHANGES_LEVEL, ErrorCode,
-    GROWTH_LEVEL, LogId, LogIndex, RESTORE_LEVEL, RULES_LEVEL, Refusal, ShardId, Stamp, Wall,
+    Address, BACKUP_LEVEL, CLIENT_OBJECTS_LEVEL, DIRECTORY_LEVEL, EMPTY_SHARD_LEVEL,
+    EXCHANGES_LEVEL, ErrorCode, GROWTH_LEVEL, LogId, LogIndex, NodeId, RESTORE_LEVEL, RULES_LEVEL,
+    Refusal, ShardId, Stamp, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -206,6 +207,13 @@ pub enum CatalogueCommand {
         /// Number of ordinary data shards; not less than the present one.
         shards: u32,
     },
+    /// Gives shards whose only replica is lost a new, empty one: all of them, or none.
+    BeginEmpty {
+        /// The data shards.
+        shards: BTreeSet<ShardId>,
+        /// The node that gets the new replicas.
+        node: NodeId,
+    },
 }
 
 numbered! { enum CatalogueCommand {
@@ -254,6 +262,10 @@ impl CatalogueCommand {
                 field: "resuming a restored cluster",
             }),
             Self::SetShards { .. } => Some(growth::RAISING),
+            Self::BeginEmpty { .. } => Some(Needs {
+                level: EMPTY_SHARD_LEVEL,
+                field: "beginning a lost shard empty",
+            }),
             Self::Roster(command) if matches!(**command, RosterCommand::NoteAbsent { .. }) => {
                 Some(Needs {
                     level: GROWTH_LEVEL,
@@ -369,6 +381,7 @@ impl Catalogue {
             CatalogueCommand::Resume => Ok(self.resume(now)),
             CatalogueCommand::Init { data_shards } => self.init(*data_shards),
             CatalogueCommand::SetShards { shards } => self.set_shards(*shards),
+            CatalogueCommand::BeginEmpty { shards, node } => self.begin_empty(shards, *node, now),
             CatalogueCommand::BeginAnew { at } => {
                 self.begin_anew(*at);
                 Ok(true)

@@ -20,9 +20,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, BACKUP_LEVEL, COMPACTION_LEVEL, Count, EXCHANGES_LEVEL, GROUPS_LEVEL, LIVE_LEVEL,
-    LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL,
-    SessionId, Stamp, Wall,
+    Address, BACKUP_LEVEL, COMPACTION_LEVEL, Count, EMPTY_SHARD_LEVEL, EXCHANGES_LEVEL,
+    GROUPS_LEVEL, LIVE_LEVEL, LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL,
+    SESSION_LEASE_LEVEL, STREAMS_LEVEL, SessionId, Stamp, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -439,6 +439,13 @@ pub enum Command {
         #[serde(skip)]
         stage: HoldStage,
     },
+    /// Precedes the configuration of a shard that has lost its only replica, so that its queues and
+    /// partitions give no offset twice. A repetition has no effect.
+    BeginEmpty {
+        /// When the loss was confirmed.
+        #[serde(skip)]
+        emptied_at: Wall,
+    },
 }
 
 numbered! { enum Command {
@@ -473,6 +480,7 @@ numbered! { enum Command {
     Outbox { 240: outbox_change since LIVE_LEVEL },
     Cut { 260: cut since BACKUP_LEVEL },
     Hold { 270: stage since BACKUP_LEVEL },
+    BeginEmpty { 340: emptied_at since EMPTY_SHARD_LEVEL },
 } }
 with_fields!(Command);
 

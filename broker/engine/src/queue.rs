@@ -243,6 +243,12 @@ impl Queue {
         }
     }
 
+    /// Sets the first offset of a new queue, which is also the number of its first dead letter.
+    pub(crate) fn begin_at(&mut self, first: Offset) {
+        self.ledger.begin_at(first);
+        self.begin_anew(first.get());
+    }
+
     pub(crate) const fn set_semantics(&mut self, semantics: Semantics) {
         self.semantics = semantics;
     }

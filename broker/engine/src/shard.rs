@@ -84,6 +84,8 @@ pub struct Shard {
     last_values: LastValueTable,
     /// The ids of the latest cuts.
     cuts: Vec<u64>,
+    /// The first offset of new queues and partitions; 0 unless the shard has lost all its data.
+    first_offset: Offset,
     /// The queue of each session. Computed, not stored.
     sessions: BTreeMap<SessionId, LogId>,
     /// The next deadline of each queue that has one. Computed, not stored.
@@ -139,6 +141,7 @@ impl Shard {
             held: HeldBodies::default(),
             last_values: LastValueTable::default(),
             cuts: Vec::new(),
+            first_offset: Offset::new(0),
             sessions: BTreeMap::new(),
             deadlines: Schedule::new(),
             appointments: Schedule::new(),
@@ -227,6 +230,7 @@ impl Shard {
                 self.begin_anew(*at, changes);
                 Outcome::Done
             }
+            Command::BeginEmpty { emptied_at } => self.begin_empty(*emptied_at, changes),
             Command::Purge { queue, also } => self.purge(*queue, also.as_ref(), changes),
             Command::Upgrade { semantics } => self.upgrade(*semantics, changes),
             Command::Trim { partition, first } => self.trim(*partition, *first, changes),

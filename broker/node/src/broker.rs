@@ -15,6 +15,7 @@ pub(crate) mod groups;
 mod hold;
 mod inspect;
 pub(crate) mod log_facts;
+mod lost_shards;
 pub(crate) mod manage;
 mod membership;
 mod nodes;

@@ -73,6 +73,8 @@ pub(crate) async fn restore(
     for (shard, choice) in &choices {
         match choice {
             Choice::Led(_) => broker.begin_anew(*shard, broker.wall()).await?,
+            // The order would let the shard begin empty, which needs a confirmation of its own.
+            Choice::From(copy) if is_blank(copy) => {}
             Choice::From(copy) => orders.entry(copy.node).or_default().push(*shard),
         }
     }
@@ -111,6 +113,7 @@ pub(crate) async fn restore_alone(
 
 /// Recovers shards from this node's replicas alone: the named shards, or all that have no leader.
 /// Returns `None` if the node has to restart for that, because its disk was restored from a copy.
+/// If the node has nothing of the named shards, they begin empty: see [`Broker::begin_empty`].
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if the order is for another node, `NODE_IN_USE` if no shard has lost a
@@ -129,6 +132,10 @@ pub(crate) async fn recover(
     let broker = running(seat)?;
     let found = find(seat, &broker, asking).await;
     let (ours, theirs): (Vec<_>, Vec<_>) = found.copies.iter().partition(|it| it.node == own);
+    let has_data = |it: &ShardCopy| it.node == own && named.contains(&it.shard) && !is_blank(it);
+    if !named.is_empty() && !found.copies.iter().any(has_data) {
+        return Ok(Some(broker.begin_empty(named).await?));
+    }
     let is_meant = |it: &&ShardCopy| {
         let is_named = named.is_empty() || named.contains(&it.shard);
         is_named && (!it.is_led || it.is_outdated)
@@ -164,6 +171,11 @@ pub(crate) async fn recover(
     let shards = meant.iter().map(|copy| copy.shard).collect();
     broker.recover_at_next_start(&RecoveryOrder { shards, at })?;
     Ok(None)
+}
+
+/// True for a replica that was planned, and has received nothing.
+const fn is_blank(copy: &ShardCopy) -> bool {
+    !copy.is_outdated && copy.reached.last.get() == 0
 }
 
 /// Copies of a node's own replicas.

@@ -65,6 +65,8 @@ pub const DIRECTORY_LEVEL: u32 = 3;
 /// Feature level from which on the number of data shards can be raised, and new queues and
 /// partitions avoid shards that cannot have a leader.
 pub const GROWTH_LEVEL: u32 = 4;
+/// Feature level from which on a shard whose only replica is lost can begin empty.
+pub const EMPTY_SHARD_LEVEL: u32 = 5;
 /// Data shards of a new cluster unless configured. They divide evenly among 3, 6 and 9 brokers.
 pub const SHARDS_DEFAULT: u32 = 18;
 /// Upper bound of a cluster's data shards. Each shard costs a checkpoint and space in each journal

@@ -10,6 +10,7 @@ mod availability;
 mod change;
 mod command;
 mod directory;
+mod emptied;
 mod refound;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,13 +18,15 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    BACKUP_LEVEL, DIRECTORY_LEVEL, GROWTH_LEVEL, LogIndex, NodeId, ReplicaId, SHARDS_MAX, ShardId,
+    BACKUP_LEVEL, DIRECTORY_LEVEL, EMPTY_SHARD_LEVEL, GROWTH_LEVEL, LogIndex, NodeId, ReplicaId,
+    SHARDS_MAX, ShardId,
 };
 use serde::{Deserialize, Serialize};
 
 pub use command::{Founded, Registration, RosterCommand, WantedReplica};
 use directory::Directory;
 pub use directory::{NODE_ADDRESSES_MAX, NodeAddress};
+use emptied::Emptied;
 
 use super::class::ShardClass;
 use crate::codec::DecodeError;
@@ -176,6 +179,9 @@ pub struct Roster {
     /// The nodes that did not answer when logs or shards were last placed.
     #[serde(skip)]
     absent: BTreeSet<NodeId>,
+    /// The shards that have begun empty after the loss of their only replica.
+    #[serde(skip)]
+    emptied: BTreeMap<ShardId, Emptied>,
 }
 
 numbered! { struct Roster {
@@ -183,6 +189,7 @@ numbered! { struct Roster {
     280: awaited_voters since BACKUP_LEVEL,
     320: raised_from since GROWTH_LEVEL,
     321: absent since GROWTH_LEVEL,
+    340: emptied since EMPTY_SHARD_LEVEL,
 } }
 
 impl Target {

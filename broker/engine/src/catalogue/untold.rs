@@ -101,7 +101,8 @@ impl Catalogue {
         }
         let untold = self.untold(shard, applied, None, usize::MAX);
         let commands = untold.iter().filter_map(|log| self.command_for(shard, log));
-        let first = self.hold_command(applied, HoldStage::Held).into_iter();
+        let first = self.empty_command(shard, applied).into_iter();
+        let first = first.chain(self.hold_command(applied, HoldStage::Held));
         let last = self.hold_command(applied, HoldStage::Ended);
         let all = first.chain(commands).chain(last);
         all.chain([Command::Configured { revision }]).collect()

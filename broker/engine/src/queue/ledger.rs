@@ -70,6 +70,11 @@ numbered! { struct Ledger {
 } }
 
 impl Ledger {
+    /// Sets the first offset of a ledger that has never had a message.
+    pub(super) const fn begin_at(&mut self, first: Offset) {
+        (self.next, self.end) = (first, first);
+    }
+
     /// Moves the start of the plain messages past offsets whose messages are not plain.
     fn skip(&mut self) {
         if let Some(aside) = &mut self.aside {

@@ -80,6 +80,7 @@ impl Shard {
             let mut queue = Queue::new(log, &configuration);
             queue.set_semantics(self.semantics);
             queue.set_hold(self.hold);
+            queue.begin_at(self.first_offset);
             self.queues.insert(log, Arc::new(queue));
         }
         self.on_queue(log, changes, |queue, _| {
@@ -120,7 +121,8 @@ impl Shard {
             Some(partition) => partition.configure(configuration),
             None if configuration.revision <= self.configured => return,
             None => {
-                let partition = Partition::new(log, configuration);
+                let mut partition = Partition::new(log, configuration);
+                partition.begin_anew(self.first_offset);
                 self.partitions.insert(log, Arc::new(partition));
             }
         }

@@ -1,4 +1,4 @@
-//! Makes a shard whose state was restored from a backup ready for new messages.
+//! Makes a shard whose state was restored from a backup, or lost, ready for new messages.
 
 use alloc::vec::Vec;
 
@@ -36,6 +36,16 @@ impl Shard {
                 Outcome::Done
             });
         }
+    }
+
+    /// Applies `Command::BeginEmpty`.
+    pub(super) fn begin_empty(&mut self, at: Wall, changes: &mut Changes) -> Outcome {
+        let first = Offset::new(at.as_millis().saturating_mul(NUMBERS_PER_MS));
+        if first > self.first_offset {
+            self.first_offset = first;
+            self.begin_anew(at, changes);
+        }
+        Outcome::Done
     }
 
     /// Skips the numbers that clients may know, and those of messages that are not in a lane yet.

@@ -8,8 +8,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    BACKUP_LEVEL, GROUPS_LEVEL, LIVE_LEVEL, LogId, LogIndex, RULES_LEVEL, STREAMS_LEVEL, SessionId,
-    ShardId, Stamp,
+    BACKUP_LEVEL, EMPTY_SHARD_LEVEL, GROUPS_LEVEL, LIVE_LEVEL, LogId, LogIndex, Offset,
+    RULES_LEVEL, STREAMS_LEVEL, SessionId, ShardId, Stamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -64,6 +64,8 @@ pub struct FrozenShard {
     pub(super) cuts: Vec<u64>,
     #[serde(skip)]
     pub(super) hold: HoldStage,
+    #[serde(skip)]
+    pub(super) first_offset: Offset,
 }
 
 numbered! { struct FrozenShard {
@@ -79,6 +81,7 @@ numbered! { struct FrozenShard {
     240: outbox since LIVE_LEVEL,
     260: cuts since BACKUP_LEVEL,
     270: hold since BACKUP_LEVEL,
+    340: first_offset since EMPTY_SHARD_LEVEL,
 } }
 
 impl FrozenShard {
@@ -115,6 +118,7 @@ impl FrozenShard {
         shard.departed = self.departed;
         shard.outbox = self.outbox;
         shard.cuts = self.cuts;
+        shard.first_offset = self.first_offset;
         self.producers.check()?;
         shard.producers = self.producers;
         shard.schedule_producers();

@@ -190,6 +190,7 @@ impl Shard {
             held: self.held.clone(),
             last_values: self.last_values.clone(),
             cuts: self.cuts.clone(),
+            first_offset: self.first_offset,
         }
     }
 

@@ -8,9 +8,10 @@ use millrace_engine::{Partition, Shard};
 use millrace_types::{LogId, Offset, ShardId, Wall};
 
 use crate::catalogue::{Desk, queue, topic};
+use crate::fields::check_after;
 use crate::support::{
-    Bench, DEAD, EPOCH, PARTITION, QUEUE, at, batch, configure_partition, partition_spec,
-    queue_spec,
+    Bench, DEAD, EPOCH, PARTITION, QUEUE, at, batch, configure, configure_partition,
+    partition_spec, queue_spec,
 };
 
 /// The first offset after a restore at `EPOCH`.
@@ -188,4 +189,27 @@ fn a_catalogue_tells_all_shards_everything_again() {
         .unwrap();
     let (_, log) = desk.placed("queue/test/later").queue().unwrap();
     assert!(log > LogId::new(EPOCH), "{log}");
+}
+
+#[test]
+fn a_shard_that_begins_empty_gives_no_offset_and_no_number_twice() {
+    let mut bench = Bench::new(queue_spec());
+    bench.shard = Shard::new(ShardId::new(1));
+    let emptied_at = Wall::from_millis(EPOCH);
+    let empty = Command::BeginEmpty { emptied_at };
+
+    bench.apply(empty.clone());
+    bench.shard = Shard::restore(&bench.shard.snapshot()).unwrap();
+    bench.apply(configure(QUEUE, "queue/test/jobs", 1, queue_spec()));
+    bench.apply(configure_partition(1, partition_spec()));
+
+    assert_eq!(append(&mut bench, 5), (at(NEXT), at(NEXT + 5)));
+    assert_eq!(
+        bench.publish(2).outcome,
+        Outcome::Appended(at(NEXT)..at(NEXT + 2))
+    );
+    bench.kill_one();
+    bench.apply(empty.clone());
+    assert_eq!(bench.queue().dead_letters(0, 1)[0].number, NEXT);
+    check_after(bench, "emptied_at", 5, &empty);
 }

@@ -1,5 +1,7 @@
 //! The nodes of a cluster, and the replicas that its shards should have and do have.
 
+mod emptied;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -9,6 +9,7 @@ use millrace_engine::catalogue::{
 use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
 
 use super::Broker;
+use super::lost_shards::only_copies;
 use crate::catalogue::placement::standing::{
     self, Blocker, ShardStanding, accepts_stops, catch_up_blockers, stop_blockers,
 };
@@ -94,7 +95,9 @@ impl Broker {
         let mut shards = self.shards().await?;
         let view = self.node.catalogue.view.borrow().clone();
         shards.retain(|it| !accepts_stops(view.roster(), it.shard));
-        Ok(stop_blockers(node, &shards, view.roster()))
+        let mut blockers = only_copies(node, view.roster(), view.topology()?);
+        blockers.extend(stop_blockers(node, &shards, view.roster()));
+        Ok(blockers)
     }
 
     /// Replicas that a node still lacks or that are behind; empty if it has caught up.
@@ -289,7 +292,7 @@ impl Broker {
 
     /// Asks all nodes concurrently for the state of the shards that they lead. Returns the shards
     /// and the nodes that answered.
-    async fn ask_all(&self) -> Result<(Vec<ShardStanding>, Vec<NodeId>), Refusal> {
+    pub(super) async fn ask_all(&self) -> Result<(Vec<ShardStanding>, Vec<NodeId>), Refusal> {
         let view = self.node.catalogue.view.borrow().clone();
         view.topology()?;
         let roster = view.roster();

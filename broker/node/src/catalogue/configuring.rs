@@ -40,6 +40,8 @@ pub(crate) struct Round {
 /// What a round sends next.
 #[derive(Clone, Copy, Debug)]
 enum NextPortion {
+    /// The first offset of a shard that has lost its data, before any log is created.
+    Empty,
     /// The hold of a restored cluster, which has to cover every queue from its creation on.
     Hold,
     /// The changes of the logs after this one. The configuration of a log is read from the
@@ -63,7 +65,7 @@ impl Round {
             shard,
             number,
             revisions: done..catalogue.revision(),
-            next: NextPortion::Hold,
+            next: NextPortion::Empty,
         }
     }
 
@@ -86,8 +88,15 @@ impl Round {
     pub(crate) fn go_on(&mut self, node: &Arc<Node>, catalogue: &Catalogue) {
         let portion = self.portion(catalogue);
         let (shard, number, asking) = (self.shard, self.number, Arc::clone(node));
+        // The last known leader of an emptied shard may be its lost replica, which has returned.
+        let emptied = catalogue.empty_command(shard, self.revisions.start);
+        let successor = emptied.and_then(|_| catalogue.roster().only_copy(shard));
+        let led = successor.map(|it| match it.node == node.disk.data_dir.node() {
+            true => Led::Here,
+            false => Led::There(it.node),
+        });
         node.host.spawn(Box::pin(async move {
-            let done = match asking.led(shard) {
+            let done = match led.unwrap_or_else(|| asking.led(shard)) {
                 Led::There(leader) => asking.order_all(leader, shard, portion).await,
                 Led::Here | Led::Nobody => asking.propose_all(shard, portion).await,
             };
@@ -98,6 +107,12 @@ impl Round {
     /// The next portion; never empty.
     fn portion(&mut self, catalogue: &Catalogue) -> Vec<Command> {
         let hold = |stage| catalogue.hold_command(self.revisions.start, stage);
+        if matches!(self.next, NextPortion::Empty) {
+            self.next = NextPortion::Hold;
+            if let Some(command) = catalogue.empty_command(self.shard, self.revisions.start) {
+                return vec![command];
+            }
+        }
         if matches!(self.next, NextPortion::Hold) {
             self.next = NextPortion::Changes { after: None };
             if let Some(command) = hold(HoldStage::Held) {

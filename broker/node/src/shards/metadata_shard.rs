@@ -127,6 +127,10 @@ impl ShardWork for MetadataWork {
         shard.state.note(&next.entry);
         let applied = shard.state.catalogue.apply(next.index, &next.entry);
         shard.work.unpublished |= applied.changed;
+        if let CatalogueCommand::BeginEmpty { shards, .. } = &next.entry.command {
+            // The rest of these rounds must not reach the new replicas.
+            shard.work.rounds.retain(|id, _| !shards.contains(id));
+        }
         shard.hear_backup(&next.entry.command);
         if let Some(reply) = next.caller {
             shard.work.answers.push((reply, applied.outcome));

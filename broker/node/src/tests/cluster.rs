@@ -21,6 +21,7 @@ mod joining;
 mod last_values;
 mod load;
 mod losses;
+mod lost_shards;
 mod moves;
 mod names;
 mod received;

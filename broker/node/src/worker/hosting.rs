@@ -94,6 +94,12 @@ impl Worker {
         if self.node.disk.data_dir.replica(shard).is_some() {
             return;
         }
+        if let Led::There(leader) = self.node.peers.leaders.get(shard)
+            && roster.only_copy(shard).is_some_and(|it| it.node != leader)
+        {
+            // The former leader may be lost, and then cannot name its successor.
+            self.node.peers.leaders.set(shard, Led::Nobody);
+        }
         let wanted = roster.wanted(shard, self.node.disk.data_dir.node());
         match wanted.filter(|wanted| self.node.disk.data_dir.may_hold(shard, *wanted)) {
             // Also wait for a snapshot that was arriving for the former replica.

@@ -384,6 +384,9 @@ impl Roster {
         if let Some(stranger) = members.iter().find(|it| !self.nodes.contains_key(&it.node)) {
             return Err(no_such_node(stranger.node));
         }
+        if self.is_from_lost_replica(shard, &members) {
+            return Ok(false);
+        }
         let placed = self.shard_mut(shard)?;
         if index <= placed.actual.index || placed.actual.members == members {
             return Ok(false);
@@ -422,7 +425,7 @@ impl Roster {
         self.shards.get(&shard).ok_or_else(|| no_such_shard(shard))
     }
 
-    fn shard_mut(&mut self, shard: ShardId) -> Result<&mut Replicas, Refusal> {
+    pub(super) fn shard_mut(&mut self, shard: ShardId) -> Result<&mut Replicas, Refusal> {
         let replicas = self.shards.get_mut(&shard);
         replicas.ok_or_else(|| no_such_shard(shard))
     }
@@ -441,7 +444,7 @@ impl KnownNode {
 
 impl Replicas {
     /// Remembers former replicas that neither the target nor the report names any more.
-    fn let_go(&mut self, before: &[Assigned]) {
+    pub(super) fn let_go(&mut self, before: &[Assigned]) {
         for former in before {
             let replica = former.replica;
             if !self.names(replica) && !self.gone.contains(&replica) {
@@ -511,6 +514,6 @@ fn no_such_node(node: NodeId) -> Refusal {
     Refusal::new(ErrorCode::NoSuchNode, message).with("node", node.to_string())
 }
 
-fn in_use(node: NodeId, message: String) -> Refusal {
+pub(super) fn in_use(node: NodeId, message: String) -> Refusal {
     Refusal::new(ErrorCode::NodeInUse, message).with("node", node.to_string())
 }

@@ -61,5 +61,8 @@ pub(super) fn commands() -> Vec<Command> {
         Command::Hold {
             stage: Default::default(),
         },
+        Command::BeginEmpty {
+            emptied_at: Wall::default(),
+        },
     ]
 }

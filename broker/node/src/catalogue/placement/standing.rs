@@ -74,6 +74,8 @@ pub enum BlockerReason {
     Changing,
     /// A replica that the node should have is not a member yet.
     Missing,
+    /// The node is leaving the cluster, and has the only replica of a shard with data.
+    OnlyCopy,
 }
 
 impl BlockerReason {
@@ -87,6 +89,7 @@ impl BlockerReason {
             Self::ReplicaBehind => "ReplicaBehind",
             Self::Changing => "Changing",
             Self::Missing => "Missing",
+            Self::OnlyCopy => "OnlyCopy",
         }
     }
 }

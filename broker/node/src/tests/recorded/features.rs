@@ -187,6 +187,7 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::OpenSession { sharing: Sharing { priority: ..=-1 | 1.., .. }, .. },
             Command::NoteUse { usage: Some(Usage::Cancelled(_)), .. }, Command::NoteUse { .. },
         ],
+        5: [Command::BeginEmpty { .. }],
         3: [
             Command::OpenSession { lease_ms: Some(LEASE_UNTIMED), .. },
             Command::OpenSession { lease_ms: Some(_), .. },
@@ -319,6 +320,7 @@ fn catalogue_command(kinds: &mut Kinds, command: &CatalogueCommand) {
             CatalogueCommand::Init { .. }, CatalogueCommand::Roster(_),
         ],
         2: [CatalogueCommand::ExpireOrphans],
+        5: [CatalogueCommand::BeginEmpty { .. }],
         4: [
             CatalogueCommand::FileApplied { .. }, CatalogueCommand::Exchange { .. },
             CatalogueCommand::Cut { .. }, CatalogueCommand::Backup { .. },
