@@ -511,11 +511,10 @@ fn about(node: &str, token: &Token) -> Result<Request<NodeRequest>, Unanswered> 
 }
 
 fn blocker(blocker: v1::Blocker) -> Blocker {
-    /// The brokers' reason code for a node that still leads a shard.
-    const LEADS: &str = "Leads";
     let words = format!("shard {}: {}", blocker.shard, blocker.message);
     match blocker.reason.as_str() {
-        LEADS => Blocker::Leads(words),
+        "Leads" => Blocker::Leads(words),
+        "NoLeader" => Blocker::NoLeader(blocker.shard, words),
         _ => Blocker::Other(words),
     }
 }
@@ -545,7 +544,7 @@ fn view(nodes: Vec<v1::Node>, shards: &[v1::Shard]) -> View {
         let voters = shard.members.iter().filter(|it| it.votes);
         let copies = voters.clone().filter(|it| it.active);
         let seen = Shard {
-            voters: count(voters.count()),
+            voters: voters.map(|it| it.node_id.clone()).collect(),
             copies: count(copies.count()),
             is_changing: shard.changing,
             has_own_replication: shard.own_replication > 0,

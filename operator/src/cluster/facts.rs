@@ -112,7 +112,8 @@ pub struct Observed {
     pub refused: BTreeMap<String, Refusal>,
     /// What each broker reports of itself, by pod name. A pod without an address has no entry.
     pub brokers: BTreeMap<String, Said>,
-    /// Nodes and shards of the cluster as one broker reports them; `None` if none answers.
+    /// Nodes and shards of the cluster as one broker reports them; `None` if none answers. A broker
+    /// reports them without a majority, too.
     pub view: Option<View>,
     /// The question that the plan depends on, with the brokers' answer; `None` if there is no
     /// question or no answer.
@@ -239,7 +240,7 @@ impl View {
         /// implies.
         const COPIES_MIN: u32 = 3;
         let is_fragile = |number: u32, shard: &Shard| {
-            let majority = shard.voters / 2 + 1;
+            let majority = shard.votes() / 2 + 1;
             self.wanted(size, number, shard) >= COPIES_MIN && shard.copies <= majority
         };
         self.numbers(is_fragile)
@@ -261,7 +262,7 @@ impl View {
         match number {
             0 => odd(size.replicas.min(METADATA_COPIES_MAX)),
             _ if is_ordinary => size.replicas.min(size.replication),
-            _ => shard.voters,
+            _ => shard.votes(),
         }
     }
 }
@@ -284,14 +285,20 @@ const fn odd(number: u32) -> u32 {
 pub struct Shard {
     /// The node that leads the shard, if one does.
     pub leader: Leader,
-    /// Number of replicas with a vote.
-    pub voters: u32,
+    /// Ids of the nodes whose replicas have a vote. Without a leader, they come from the catalogue.
+    pub voters: Vec<String>,
     /// Number of voting replicas that are up to date.
     pub copies: u32,
     /// True while replicas are added or removed, or leadership moves.
     pub is_changing: bool,
     /// True if the brokers report that it serves queues and topics with a replication of their own.
     pub has_own_replication: bool,
+}
+
+impl Shard {
+    fn votes(&self) -> u32 {
+        u32::try_from(self.voters.len()).unwrap_or(u32::MAX)
+    }
 }
 
 /// The leader of a shard.
@@ -373,6 +380,8 @@ pub enum Answer {
 pub enum Blocker {
     /// The node leads a shard. Draining the node resolves this.
     Leads(String),
+    /// The shard with this number has no leader.
+    NoLeader(u32, String),
     /// Any other reason, which draining does not resolve.
     Other(String),
 }
@@ -382,7 +391,7 @@ impl Blocker {
     #[must_use]
     pub fn words(&self) -> &str {
         match self {
-            Self::Leads(words) | Self::Other(words) => words,
+            Self::Leads(words) | Self::NoLeader(_, words) | Self::Other(words) => words,
         }
     }
 }

@@ -286,7 +286,8 @@ fn shards_that_lost_their_majority_are_named_while_the_others_serve() {
     age(&mut observed, &[3, 4], &[2]);
     let shard = |observed: &mut Observed, leader| {
         let view = observed.view.as_mut().unwrap();
-        view.shards.get_mut(&2).unwrap().leader = leader;
+        let shard = view.shards.get_mut(&2).unwrap();
+        (shard.leader, shard.voters) = (leader, [0, 3, 4].map(node).into());
     };
     assert_eq!(
         plan(&desired, &observed).waiting,

@@ -34,7 +34,8 @@ fn view(observed: &mut Observed) -> &mut View {
 fn add(observed: &mut Observed, count: u32, copies: u32) {
     let view = view(observed);
     let mut shard = view.shards[&1].clone();
-    (shard.voters, shard.copies, shard.has_own_replication) = (copies, copies, copies < 3);
+    shard.voters.truncate(copies as usize);
+    (shard.copies, shard.has_own_replication) = (copies, copies < 3);
     for _ in 0..count {
         let next = u32::try_from(view.shards.len()).unwrap();
         view.shards.insert(next, shard.clone());
@@ -99,7 +100,8 @@ fn an_added_shard_needs_all_copies_although_it_comes_behind_one_that_does_not() 
     assert_eq!(view(&mut observed).thin(&desired), [""; 0]);
 
     let added = view(&mut observed).shards.get_mut(&6).unwrap();
-    (added.voters, added.copies) = (2, 2);
+    added.voters.truncate(2);
+    added.copies = 2;
 
     assert_eq!(view(&mut observed).thin(&desired), ["6"]);
 }

@@ -293,7 +293,8 @@ fn a_shard_whose_queues_ask_for_fewer_copies_is_whole_with_those() {
     let mut observed = converged(&desired);
     let shards = &mut observed.view.as_mut().unwrap().shards;
     let mut own = shards[&desired.shards].clone();
-    (own.voters, own.copies) = (2, 2);
+    own.voters.truncate(2);
+    own.copies = 2;
     shards.insert(desired.shards + 1, own);
     let whole = of(&desired, &observed, None);
     assert_eq!(says(&whole, "Stable"), ("True", reasons::SETTLED));

@@ -129,7 +129,7 @@ pub(crate) fn converged(desired: &Desired) -> Observed {
         };
         Shard {
             leader: Leader::Node(node(0)),
-            voters,
+            voters: (0..voters).map(node).collect(),
             copies: voters,
             is_changing: false,
             has_own_replication: false,

@@ -239,8 +239,8 @@ fn stuck(view: &View, observed: &Observed) -> Vec<u32> {
     let is_stuck = |number: u32, shard: &Shard| {
         let is_outdated = |said: &&Said| said.outdated().contains(&number);
         let lost = observed.brokers.values().filter(is_outdated).count();
-        let left = (shard.voters as usize).saturating_sub(lost);
-        shard.leader == Leader::Nobody && lost > 0 && left <= shard.voters as usize / 2
+        let left = shard.voters.len().saturating_sub(lost);
+        shard.leader == Leader::Nobody && lost > 0 && left <= shard.voters.len() / 2
     };
     let shards = view.shards.iter();
     let stuck = shards.filter(|(number, shard)| is_stuck(**number, shard));
