@@ -69,6 +69,19 @@ pub(crate) trait Brokers: Send + Sync {
     /// its replicas alone, without those of other nodes.
     async fn recover(&self, at: IpAddr, token: &Token, node: &str) -> Result<Reply, Unanswered>;
 
+    /// Orders the node with this id and address to begin lost shards of one replica empty.
+    async fn begin_empty(
+        &self,
+        _: IpAddr,
+        _: &Token,
+        _: &str,
+        _: &[u32],
+    ) -> Result<(), Unanswered> {
+        Err(Unanswered(
+            "the broker cannot begin shards empty".to_owned(),
+        ))
+    }
+
     /// Asks any broker of the cluster to recover each shard that has lost its majority from its
     /// latest copy. Idempotent.
     async fn restore(&self, at: IpAddr, token: &Token) -> Result<Reply, Unanswered>;

@@ -15,6 +15,7 @@ pub mod disks;
 pub mod facts;
 mod leftovers;
 mod listeners;
+mod losses;
 mod machines;
 pub mod object;
 pub mod observe;

@@ -115,6 +115,14 @@ reasons! {
          copies. No broker may go on from what is left without an order.",
         "If lost disks can come back, bring them back. Otherwise set `spec.recover`; the message \
          has the command.";
+    DATA_LOST = "DataLost", [READY, PROGRESSING, STABLE],
+        "No broker has a copy of some shards, or of the whole cluster. Nothing begins empty by \
+         itself.",
+        "Bring a lost volume back, or restore a backup. The message says how.";
+    LOSS_UNCONFIRMED = "LossUnconfirmed", [READY, PROGRESSING, STABLE],
+        "The only copy of some shards is on a volume that is gone, or whose broker \
+         `spec.replaceNodes` names.",
+        "Bring the broker back, or confirm the loss with the command in the message.";
     RECOVERING = "Recovering", [READY, PROGRESSING, STABLE],
         "Shards go on from their latest copies, or from one broker, as `spec.recover` orders.",
         "";

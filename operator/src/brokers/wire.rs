@@ -247,6 +247,20 @@ impl Brokers for Wire {
         reply(client.recover(request).await, losses)
     }
 
+    async fn begin_empty(
+        &self,
+        at: IpAddr,
+        token: &Token,
+        node: &str,
+        shards: &[u32],
+    ) -> Result<(), Unanswered> {
+        let (node_id, shards) = (node.to_owned(), shards.to_vec());
+        let request = authorized(RecoverRequest { node_id, shards }, token)?;
+        let mut client = MembershipClient::new(self.channel(at, token).await?);
+        let begun = client.recover(request).await;
+        begun.map(drop).map_err(|status| refused(&status))
+    }
+
     async fn restore(&self, at: IpAddr, token: &Token) -> Result<Reply, Unanswered> {
         let request = authorized(RestoreRequest::default(), token)?;
         let mut client = MembershipClient::new(self.channel(at, token).await?);
@@ -515,6 +529,7 @@ fn blocker(blocker: v1::Blocker) -> Blocker {
     match blocker.reason.as_str() {
         "Leads" => Blocker::Leads(words),
         "NoLeader" => Blocker::NoLeader(blocker.shard, words),
+        "OnlyCopy" => Blocker::OnlyCopy(blocker.shard, words),
         _ => Blocker::Other(words),
     }
 }

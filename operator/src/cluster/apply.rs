@@ -3,6 +3,8 @@
 //! Promises: execution stops at the first step that fails; a pod is deleted only if it still has
 //! the uid that the plan names.
 
+use std::net::IpAddr;
+
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolumeClaim, Pod as KubePod, Secret};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{DeleteParams, DynamicObject, Patch, PatchParams, PostParams, Preconditions};
@@ -109,6 +111,7 @@ pub(crate) async fn apply(
             Step::Bootstrap { .. }
             | Step::Steer { .. }
             | Step::Recover(_)
+            | Step::BeginEmpty(..)
             | Step::Resume
             | Step::SetShards(_) => {
                 let done = on_brokers(ctx, desired, observed, &step).await;
@@ -177,7 +180,7 @@ async fn announce(
             let message = format!("Shards go on from {from}, as spec.recover orders");
             (reasons::RECOVERING_SHARDS, "Recover", message)
         }
-        Record::Finished | Record::RecoveryOver { .. } => {
+        Record::Finished => {
             let Some(operation) = &before.operation else {
                 return;
             };
@@ -283,6 +286,11 @@ async fn on_brokers(
             first(&all, |at| ctx.brokers.set_shards(at, &token, *shards)).await?;
             tracing::info!(cluster = %desired.key, shards, "number of shards is raised");
         }
+        Step::BeginEmpty(Source { pod, node_id }, shards) => {
+            let (at, token) = (address(observed, pod)?, control_token(ctx, desired).await?);
+            ctx.brokers.begin_empty(at, &token, node_id, shards).await?;
+            tracing::warn!(cluster = %desired.key, ?shards, "lost shards begin empty");
+        }
         Step::Recover(source) => {
             let record = recover(ctx, desired, observed, source.as_ref()).await?;
             return Ok(Some(record));
@@ -301,9 +309,7 @@ async fn bootstrap(
     founding: &FoundingStatus,
 ) -> Result<(), Unanswered> {
     let token = control_token(ctx, desired).await?;
-    let pod = observed.pods.iter().find(|pod| pod.name == name);
-    let address = pod.and_then(|pod| pod.address);
-    let address = address.ok_or_else(|| Unanswered(format!("pod {name} has no address")))?;
+    let address = address(observed, name)?;
     let id = &desired.cluster_id;
     tracing::info!(cluster = %desired.key, pod = name, "founding record is sent to a broker");
     ctx.brokers.bootstrap(address, &token, id, founding).await?;
@@ -337,9 +343,7 @@ async fn recover(
 ) -> Result<Record, Unanswered> {
     let token = control_token(ctx, desired).await?;
     let reply = if let Some(Source { pod, node_id }) = source {
-        let found = observed.pods.iter().find(|it| it.name == *pod);
-        let address = found.and_then(|pod| pod.address);
-        let address = address.ok_or_else(|| Unanswered(format!("pod {pod} has no address")))?;
+        let address = address(observed, pod)?;
         ctx.brokers.recover(address, &token, node_id).await?
     } else {
         let addresses = addresses(&observed.pods);
@@ -347,6 +351,12 @@ async fn recover(
     };
     tracing::warn!(cluster = %desired.key, ?source, ?reply, "recovery is ordered");
     Ok(replied(reply))
+}
+
+fn address(observed: &Observed, name: &str) -> Result<IpAddr, Unanswered> {
+    let pod = observed.pods.iter().find(|pod| pod.name == name);
+    let address = pod.and_then(|pod| pod.address);
+    address.ok_or_else(|| Unanswered(format!("pod {name} has no address")))
 }
 
 async fn control_token(ctx: &Context, desired: &Desired) -> Result<Token, Unanswered> {

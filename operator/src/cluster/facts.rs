@@ -382,6 +382,8 @@ pub enum Blocker {
     Leads(String),
     /// The shard with this number has no leader.
     NoLeader(u32, String),
+    /// A cordoned node has the only copy of this shard; the text names its queues and topics.
+    OnlyCopy(u32, String),
     /// Any other reason, which draining does not resolve.
     Other(String),
 }
@@ -391,7 +393,10 @@ impl Blocker {
     #[must_use]
     pub fn words(&self) -> &str {
         match self {
-            Self::Leads(words) | Self::NoLeader(_, words) | Self::Other(words) => words,
+            Self::Leads(words)
+            | Self::NoLeader(_, words)
+            | Self::OnlyCopy(_, words)
+            | Self::Other(words) => words,
         }
     }
 }

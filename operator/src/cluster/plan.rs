@@ -25,9 +25,11 @@ mod founding;
 mod growth;
 mod hold;
 mod network;
+mod only_copies;
 mod pending;
 mod recover;
 mod refresh;
+mod repair;
 mod replace;
 mod restore;
 mod roll;
@@ -40,7 +42,7 @@ mod words;
 pub use certificates::AuthorityStep;
 pub(in crate::cluster) use certificates::{endings, obstacle as authority_obstacle, waits_for};
 pub(in crate::cluster) use encryption::{is_in_force, recorded as encryption_required};
-pub(in crate::cluster) use founding::is_founded;
+pub(in crate::cluster) use founding::{adoption, is_founded};
 pub use hold::HELD;
 pub(in crate::cluster) use recover::objection;
 pub use recover::{RECOVER, replied, state as recovery_state};
@@ -165,6 +167,8 @@ pub enum Step {
     /// Orders shards to continue without a majority: from this broker alone or, with `None`, each
     /// from its latest copy.
     Recover(Option<Source>),
+    /// Orders this broker to begin these shards empty, because their only replica is lost.
+    BeginEmpty(Source, Vec<u32>),
     /// Ends the hold of a restored cluster.
     Resume,
     /// Raises the number of data shards to this one.
@@ -273,6 +277,13 @@ pub enum Record {
         /// Cause of the replacement.
         message: String,
     },
+    /// A person has given up the shards that only one node had.
+    LossConfirmed {
+        /// Value of `spec.recover.confirm`.
+        confirm: String,
+        /// What is lost.
+        message: String,
+    },
     /// Shards are about to continue without a majority.
     Recovering {
         /// As in [`Step::Recover`].
@@ -285,7 +296,7 @@ pub enum Record {
         /// What is lost.
         message: String,
     },
-    /// The recovery is complete, or was refused.
+    /// The recovery is complete, or was refused. Its operation stays until [`Record::Finished`].
     RecoveryOver {
         /// One of the values in [`recovery_state`].
         state: &'static str,
@@ -340,18 +351,21 @@ pub fn question(desired: &Desired, observed: &Observed) -> Option<Question> {
     replace::question(&sized, observed)
         .or_else(|| roll::question(&sized, observed))
         .or_else(|| shrink::question(observed))
+        .or_else(|| only_copies::question(&sized, observed))
 }
 
 /// Decides the next steps for a cluster.
 #[must_use]
 pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     let brokers = size(desired, observed);
-    let mut plan = sized(&desired.with_replicas(brokers), observed);
+    let present = desired.with_replicas(brokers);
+    let mut plan = sized(&present, observed);
     if plan.waiting.is_none() && plan.steps.iter().all(is_budget) {
         let shrink = shrink::shrink(desired, observed, brokers);
         plan.steps.extend(shrink.steps);
         plan.waiting = shrink.waiting;
     }
+    repair::beside(&present, observed, &mut plan);
     plan.steps
         .extend(certificates::certificates(desired, observed));
     plan.steps.extend(restore::resume(desired, observed));
@@ -406,7 +420,7 @@ fn sized(desired: &Desired, observed: &Observed) -> Plan {
         return Plan::of(steps);
     }
     let next = match founding::stage(desired, observed) {
-        founding::FoundingStage::Founded => founded(desired, observed),
+        founding::FoundingStage::Founded => repair::or_roll(desired, observed),
         founding::FoundingStage::Due(steps) => Plan::of(steps),
         founding::FoundingStage::Restoring(plan) => plan,
         // The brokers may be waiting for a change of the pod template.
@@ -418,30 +432,6 @@ fn sized(desired: &Desired, observed: &Observed) -> Plan {
     };
     steps.extend(next.steps);
     Plan { steps, ..next }
-}
-
-/// The next disruptive step of a founded cluster. The recovery of shards comes first, and the
-/// replacement of a lost node before restarts, unless they have to wait.
-fn founded(desired: &Desired, observed: &Observed) -> Plan {
-    if let Some(recovery) = recover::recover(desired, observed) {
-        if recover::is_under_way(observed) || !recovery.steps.is_empty() {
-            return recovery;
-        }
-        // A broker that does not start may need a change of its pod, so continue the rolling
-        // restart.
-        let steps = roll::roll(desired, observed).steps;
-        return Plan { steps, ..recovery };
-    }
-    let Some(replacement) = replace::replace(desired, observed) else {
-        return roll::roll(desired, observed);
-    };
-    if replace::is_under_way(observed) || !replacement.steps.is_empty() {
-        return replacement;
-    }
-    match roll::roll(desired, observed) {
-        nothing if nothing == Plan::default() => replacement,
-        roll => roll,
-    }
 }
 
 /// Why the operator must not change anything now; `None` if it may.
@@ -544,7 +534,7 @@ fn adoptions<'a>(desired: &'a Desired, observed: &'a Observed) -> impl Iterator<
     })
 }
 
-/// Id of the node on a claim's disk if its broker reports that it belongs to the cluster.
+/// Id of the node on a claim's disk if it belongs to the cluster, or all data is lost.
 fn node_on(desired: &Desired, observed: &Observed, claim: &Claim) -> Option<String> {
     let said = observed.brokers.get(&desired.key.pod(claim.ordinal))?;
     match said {
@@ -553,6 +543,9 @@ fn node_on(desired: &Desired, observed: &Observed, claim: &Claim) -> Option<Stri
             cluster_id,
             ..
         } if cluster_id == desired.cluster_id.as_str() => Some(node_id.clone()),
+        // Otherwise a new BrokerCluster would take the cluster id from these claims and begin
+        // empty under it, and its backups would prune those with the data.
+        Said::Empty { node_id } => repair::total_loss(desired, observed).map(|_| node_id.clone()),
         _ => None,
     }
 }

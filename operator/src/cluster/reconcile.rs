@@ -363,6 +363,7 @@ fn previous(live: &DynamicObject) -> BrokerClusterStatus {
         image: pinned("image"),
         auth_mode: serde_json::from_value(status["authMode"].clone()).ok(),
         operator: pinned("operator"),
+        founding: serde_json::from_value(status["founding"].clone()).ok(),
         restore: serde_json::from_value(status["restore"].clone()).ok(),
         ..BrokerClusterStatus::default()
     })

@@ -11,7 +11,7 @@ use super::facts::{Observed, Pod};
 use super::outdated::Wanted;
 use super::plan::{
     EMPTY_NODE, Plan, RECOVER, REMOVE_POD, REPLACE_NODE, RESTART_POD, Record, Step, Waiting,
-    is_in_force, recovery_state,
+    adoption, is_in_force, recovery_state,
 };
 use crate::condition::{conditions, cut};
 use crate::labels;
@@ -104,6 +104,7 @@ pub fn status(inputs: Inputs<'_>, now: Timestamp) -> BrokerClusterStatus {
         status.nodes = nodes::nodes(inputs);
     }
     if let (Some(desired), Some(observed)) = (inputs.desired, inputs.observed) {
+        status.founding = status.founding.or_else(|| adoption(desired, observed));
         status.listeners = super::listeners::statuses(desired, observed);
         let wanted = Wanted::of(desired, observed);
         let is_new = |pod: &&Pod| !wanted.is_old(pod);
@@ -216,6 +217,7 @@ pub fn recorded(
             status.operation = Some(operation(REPLACE_NODE, pod, node_id, message, now));
         }
         Record::Recovering { .. }
+        | Record::LossConfirmed { .. }
         | Record::RecoveryAccepted { .. }
         | Record::RecoveryOver { .. } => record_recovery(&mut status, record, now),
     }
@@ -242,6 +244,15 @@ fn record_recovery(status: &mut BrokerClusterStatus, record: &Record, now: Times
                 message: None,
             });
         }
+        Record::LossConfirmed { confirm, message } => {
+            status.recovery = Some(RecoveryStatus {
+                confirm: confirm.clone(),
+                from: None,
+                state: recovery_state::DONE.to_owned(),
+                finished_at: Some(Time(now)),
+                message: Some(cut(message.clone())),
+            });
+        }
         Record::RecoveryAccepted { message } => {
             if let Some(recovery) = &mut status.recovery {
                 recovery_state::ACCEPTED.clone_into(&mut recovery.state);
@@ -249,7 +260,6 @@ fn record_recovery(status: &mut BrokerClusterStatus, record: &Record, now: Times
             }
         }
         Record::RecoveryOver { state, message } => {
-            status.operation = None;
             if let Some(recovery) = &mut status.recovery {
                 (*state).clone_into(&mut recovery.state);
                 recovery.finished_at = Some(Time(now));

@@ -150,7 +150,8 @@ fn a_cluster_with_a_member_is_never_founded_again() {
     // The result is the same if the only member does not answer or has lost its disk.
     for said in [Said::Nothing("gone".to_owned()), empty(7)] {
         grown.brokers.insert("orders-0".to_owned(), said);
-        assert_eq!(words(&plan(&desired, &grown)), [""; 0]);
+        let steps = words(&plan(&desired, &grown));
+        assert!(steps.iter().all(|it| it.starts_with("adopt")), "{steps:?}");
     }
 }
 

@@ -93,7 +93,6 @@ fn says(desired: &Desired, observed: &Observed, type_: &str) -> Option<(String, 
 fn all_disks_from_the_past_wait_for_an_order_that_is_carried_out_once() {
     let mut desired = of(3);
     let mut observed = aged(&desired, &[0, 1, 2]);
-
     let asks = plan(&desired, &observed);
     assert_eq!(waits_for(&asks), reasons::RECOVERY_NEEDED);
     let (ready, reason, text) = says(&desired, &observed, "Ready").unwrap();
@@ -140,6 +139,8 @@ fn all_disks_from_the_past_wait_for_an_order_that_is_carried_out_once() {
     let done = plan(&desired, &observed);
     assert_eq!(words(&done), ["record Done"]);
     write(&mut observed, &done);
+    let finished = plan(&desired, &observed);
+    write(&mut observed, &finished);
     let status = observed.status.clone().unwrap();
     assert_eq!(status.operation, None);
     let recovery = status.recovery.unwrap();
@@ -183,7 +184,8 @@ fn the_broker_that_kept_its_disk_is_the_one_to_go_on_from() {
     let asked = ordered(&message(&plan(&desired, &two_old)));
     assert_eq!(asked.from, None, "the brokers find that one themselves");
 
-    // Two disks are lost, and their brokers have started with empty ones.
+    // Two disks are lost, and their brokers have started with empty ones. The third one
+    // answers with its id, but cannot read its catalogue.
     let mut two_lost = aged(&desired, &[]);
     two_lost.view = None;
     two_lost.brokers.insert("orders-0".to_owned(), empty(7));

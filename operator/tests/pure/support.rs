@@ -275,6 +275,8 @@ pub(crate) fn words(plan: &Plan) -> Vec<String> {
         Step::Recover(Some(source)) => format!("recover {} {}", source.pod, source.node_id),
         Step::Recover(None) => "restore".to_owned(),
         Step::SetShards(shards) => format!("shards {shards}"),
+        Step::BeginEmpty(host, shards) => format!("empty {shards:?} on {}", host.pod),
+        Step::Record(Record::LossConfirmed { .. }) => "record loss".to_owned(),
         Step::Resume => "resume".to_owned(),
         Step::Steer { act, node_id } => format!("{} {node_id}", act.verb()),
         Step::Record(Record::Authority(authority)) => {

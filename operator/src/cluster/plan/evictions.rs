@@ -9,6 +9,7 @@ use super::NODES_ASKED_MIN;
 use crate::cluster::build::Evictions;
 use crate::cluster::desired::Desired;
 use crate::cluster::facts::{Observed, Pod};
+use crate::cluster::losses::surviving;
 
 /// Decides the evictions; `desired` must have the present number of brokers.
 pub(super) fn evictions(desired: &Desired, observed: &Observed) -> Evictions {
@@ -16,7 +17,7 @@ pub(super) fn evictions(desired: &Desired, observed: &Observed) -> Evictions {
     // Before the founding there is nothing to protect, and in a small cluster every eviction
     // interrupts the service.
     let few = (desired.replicas as usize) < NODES_ASKED_MIN;
-    let Some(view) = observed.view.as_ref().filter(|_| !few) else {
+    let Some(view) = surviving(desired, observed).filter(|_| !few) else {
         return usual;
     };
     let serves = |pod: &&Pod| pod.ready && !pod.leaving;

@@ -38,7 +38,7 @@ pub(super) fn stage(desired: &Desired, observed: &Observed) -> FoundingStage {
     match recorded {
         Some(founding) if founding.done => FoundingStage::Founded,
         Some(founding) => carry_on(desired, observed, founding),
-        None if is_member_known(desired, observed) => FoundingStage::Founded,
+        None if is_founded(desired, observed) => FoundingStage::Founded,
         None => begin(desired, observed),
     }
 }
@@ -46,7 +46,23 @@ pub(super) fn stage(desired: &Desired, observed: &Observed) -> FoundingStage {
 /// Whether the cluster was ever founded, according to status, claims and brokers.
 pub(in crate::cluster) fn is_founded(desired: &Desired, observed: &Observed) -> bool {
     let recorded = observed.status.as_ref().and_then(|s| s.founding.as_ref());
-    recorded.is_some_and(|founding| founding.done) || is_member_known(desired, observed)
+    // Operators up to 0.3.0 recorded no adoption, but only members report a level or votes.
+    let has_served = observed.status.as_ref().is_some_and(|status| {
+        status.feature_level.is_some() || status.nodes.iter().any(|node| node.votes.is_some())
+    });
+    recorded.map_or(has_served, |founding| founding.done) || is_member_known(desired, observed)
+}
+
+/// The record for a cluster that has adopted the claims of an earlier one, and so does not know its
+/// founders. It outlasts the claims.
+pub(in crate::cluster) fn adoption(
+    desired: &Desired,
+    observed: &Observed,
+) -> Option<FoundingStatus> {
+    is_founded(desired, observed).then(|| FoundingStatus {
+        done: true,
+        ..with_founders(desired, Vec::new())
+    })
 }
 
 fn is_member_known(desired: &Desired, observed: &Observed) -> bool {
@@ -119,12 +135,16 @@ pub(super) fn record(desired: &Desired, observed: &Observed) -> Result<FoundingS
             ),
         });
     }
-    Ok(FoundingStatus {
+    Ok(with_founders(desired, founders))
+}
+
+fn with_founders(desired: &Desired, founders: Vec<FounderStatus>) -> FoundingStatus {
+    FoundingStatus {
         shards: i32::try_from(desired.shards).unwrap_or(i32::MAX),
         replication: i32::try_from(desired.replication).unwrap_or(i32::MAX),
         founders,
         done: false,
-    })
+    }
 }
 
 /// Sends the recorded founding to founders that do not have it, and completes it when all do.

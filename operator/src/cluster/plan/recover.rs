@@ -9,9 +9,12 @@
 use k8s_openapi::jiff::SignedDuration;
 use millrace_crds::{OperationStatus, RecoveryStatus};
 
-use super::{Plan, Record, Source, Step, Waiting};
+use super::only_copies::renewable;
+use super::repair::{finish, numbers, steerable};
+use super::{Plan, Record, Source, Step, Waiting, replace};
 use crate::cluster::desired::Desired;
 use crate::cluster::facts::{Leader, Observed, Reply, Said, Shard, View};
+use crate::cluster::losses::{has_no_data, is_lost, report, surviving};
 use crate::{hash, reasons};
 
 /// Value of `status.operation.type` during a recovery.
@@ -36,7 +39,7 @@ const LED_WITHIN: SignedDuration = SignedDuration::from_secs(60);
 
 /// Time that a new pod has to answer. Until then, status names no command that would go on without
 /// its disk.
-const STARTS_WITHIN: SignedDuration = SignedDuration::from_secs(120);
+pub(super) const STARTS_WITHIN: SignedDuration = SignedDuration::from_secs(120);
 
 /// Shards that have lost a majority of their replicas, and the pods that have some of them.
 struct Loss {
@@ -48,16 +51,20 @@ struct Loss {
     old: Vec<String>,
     /// Pods that do not answer. Their disks may have later entries than all others.
     silent: Vec<String>,
-    /// Whether the disk of a broker was lost and replaced by an empty one.
-    has_empty: bool,
+    /// True if a node is lost for good, so that the brokers cannot compare all copies.
+    lacks_a_node: bool,
 }
 
 /// The next step of a recovery; `None` if no shard has lost a majority.
 pub(super) fn recover(desired: &Desired, observed: &Observed) -> Option<Plan> {
-    if let Some(operation) = under_way(observed) {
+    let is_open = recovery(observed).is_some_and(|it| it.finished_at.is_none());
+    if let Some(operation) = under_way(observed).filter(|_| is_open) {
         return Some(go_on(desired, observed, operation));
     }
-    let loss = loss(desired, observed)?;
+    let Some(loss) = loss(desired, observed) else {
+        under_way(observed)?;
+        return steerable(observed).map(|_| finish(desired, observed));
+    };
     let confirm = confirm(observed);
     let waits = |message: String| {
         let reason = reasons::RECOVERY_NEEDED;
@@ -83,12 +90,24 @@ pub(super) fn recover(desired: &Desired, observed: &Observed) -> Option<Plan> {
         source: source.clone(),
         confirm,
     };
-    Some(Plan::of(vec![Step::Record(record), Step::Recover(source)]))
+    let restart = source
+        .as_ref()
+        .and_then(|it| restart_of_learner(observed, it));
+    let next = restart.unwrap_or(Step::Recover(source));
+    Some(Plan::of(vec![Step::Record(record), next]))
 }
 
-/// Whether a recovery is recorded in status.
-pub(super) fn is_under_way(observed: &Observed) -> bool {
-    under_way(observed).is_some()
+/// A replica without a vote believes in its last leader until it restarts, and so ignores an order.
+/// [`go_on`] sends the order afterwards.
+fn restart_of_learner(observed: &Observed, source: &Source) -> Option<Step> {
+    let metadata = observed.view.as_ref()?.shards.get(&0)?;
+    let pod = observed.pods.iter().find(|pod| pod.name == source.pod)?;
+    let is_due = metadata.leader == Leader::Nobody && !metadata.voters.contains(&source.node_id);
+    is_due.then(|| Step::RestartPod {
+        name: pod.name.clone(),
+        uid: pod.uid.clone(),
+        message: "its copy of the catalogue has no vote, and is recovered".to_owned(),
+    })
 }
 
 /// Why `spec.recover` has no effect; `None` if it is absent, was carried out, or may be.
@@ -100,7 +119,10 @@ pub(in crate::cluster) fn objection(desired: &Desired, observed: &Observed) -> O
         let is_refused = last.state == state::REFUSED;
         return is_refused.then(|| format!("spec.recover was refused: {message}"));
     }
-    loss(desired, observed).is_none().then(|| {
+    let is_needed = loss(desired, observed).is_some()
+        || replace::is_confirmed(desired, observed)
+        || renewable(desired, observed).is_some_and(|it| it.is_confirmed(desired));
+    (!is_needed).then(|| {
         "spec.recover has no effect: no shard is known to have lost a majority of its replicas. \
          Remove it"
             .to_owned()
@@ -136,6 +158,9 @@ fn go_on(desired: &Desired, observed: &Observed, operation: &OperationStatus) ->
     let is_late = observed.now.duration_since(operation.started_at.0) >= LED_WITHIN;
     let is_accepted = recovery(observed).is_some_and(|it| it.state == state::ACCEPTED);
     let standing = match &source {
+        Some(Source { pod, node_id }) if is_lost(desired, observed, node_id) => {
+            Progress::Other(format!("pod {pod} has lost the disk that the order names"))
+        }
         Some(source) => of_source(observed, source),
         None if loss(desired, observed).is_some() => Progress::Old,
         None => Progress::GoneOn,
@@ -146,13 +171,22 @@ fn go_on(desired: &Desired, observed: &Observed, operation: &OperationStatus) ->
         // The last operator may have stopped before it sent the order, or the answer was lost.
         Progress::Old if !is_accepted || is_late => Plan::of(vec![Step::Recover(source)]),
         Progress::Old => waits("the brokers with the chosen copies start again".to_owned()),
-        Progress::GoneOn if observed.view.is_some() => over(state::DONE, None),
+        Progress::GoneOn if is_led(desired, observed, source.as_ref()) => over(state::DONE, None),
         Progress::GoneOn if !is_late => waits("the shards elect leaders".to_owned()),
         Progress::GoneOn if !is_accepted && loss(desired, observed).is_some() => {
             Plan::of(vec![Step::Recover(source)])
         }
         Progress::GoneOn => over(state::DONE, None),
     }
+}
+
+/// True if the shards that an order concerns have leaders.
+fn is_led(desired: &Desired, observed: &Observed, source: Option<&Source>) -> bool {
+    let waits = |shard: &Shard| {
+        shard.leader == Leader::Nobody && source.is_none_or(|it| shard.voters.contains(&it.node_id))
+    };
+    steerable(observed).is_some()
+        && surviving(desired, observed).is_some_and(|view| !view.shards.values().any(waits))
 }
 
 /// Progress of the brokers with an order to recover.
@@ -171,20 +205,22 @@ enum Progress {
 fn of_source(observed: &Observed, source: &Source) -> Progress {
     let pod = &source.pod;
     match observed.brokers.get(pod) {
-        None | Some(Said::Nothing(_)) => {
-            let found = observed.pods.iter().find(|it| it.name == *pod);
-            let trouble = found.and_then(|pod| pod.trouble.as_ref());
-            Progress::Away(match trouble {
-                Some(trouble) => trouble.message.clone(),
-                None => format!("pod {pod} starts again, and goes on from its disk"),
-            })
-        }
+        None | Some(Said::Nothing(_)) => Progress::Away(match trouble(observed, pod) {
+            Some(why) => why.to_owned(),
+            None => format!("pod {pod} starts again, and goes on from its disk"),
+        }),
         Some(said) if said.node_id() != Some(&source.node_id) => Progress::Other(format!(
             "pod {pod} has another disk than when it was ordered"
         )),
         Some(said) if said.outdated().is_empty() => Progress::GoneOn,
         Some(_) => Progress::Old,
     }
+}
+
+/// Why a pod does not start, if Kubernetes says so.
+fn trouble<'a>(observed: &'a Observed, name: &str) -> Option<&'a str> {
+    let pod = observed.pods.iter().find(|pod| pod.name == name)?;
+    Some(&pod.trouble.as_ref()?.message)
 }
 
 fn waits(message: String) -> Plan {
@@ -199,63 +235,65 @@ fn over(state: &'static str, message: Option<String>) -> Plan {
 /// Finds shards that cannot elect a leader any more, even if all silent brokers come back. `None`
 /// while that is not certain.
 fn loss(desired: &Desired, observed: &Observed) -> Option<Loss> {
-    let pods = (0..desired.replicas).map(|ordinal| desired.key.pod(ordinal));
-    let pods: Vec<String> = pods.collect();
-    let shards = match &observed.view {
-        Some(view) => {
-            let stuck = stuck(view, observed);
-            (!stuck.is_empty()).then_some(stuck)?
-        }
-        None if has_lost_all(observed, &pods) => Vec::new(),
+    let view = surviving(desired, observed);
+    let shards = match &view {
+        Some(view) => Some(stuck(desired, observed, view)).filter(|it| !it.is_empty())?,
+        None if has_lost_all(desired, observed) => Vec::new(),
         None => return None,
     };
-    let concerns = |said: &Said| {
-        let outdated = said.outdated();
-        shards.is_empty() || shards.iter().any(|shard| outdated.contains(shard))
-    };
+    let mut nodes = observed.view.iter().flat_map(|view| view.nodes.keys());
     let mut loss = Loss {
-        shards: Vec::new(),
+        shards,
         sound: Vec::new(),
         old: Vec::new(),
         silent: Vec::new(),
-        has_empty: false,
+        lacks_a_node: nodes.any(|node_id| is_lost(desired, observed, node_id)),
     };
-    for pod in pods {
+    // One order recovers the shards of one broker, and the metadata shard has to be first. If all
+    // its voters are lost, the copy of any member will do.
+    let first = view.as_ref().zip(loss.shards.first());
+    let voters = first.map(|(view, number)| &view.shards[number].voters);
+    let voters = voters.filter(|all| !all.iter().all(|it| is_lost(desired, observed, it)));
+    for ordinal in 0..desired.replicas {
+        let pod = desired.key.pod(ordinal);
         match observed.brokers.get(&pod) {
-            None | Some(Said::Nothing(_)) => loss.silent.push(pod),
-            Some(said) if !concerns(said) => {}
+            Some(Said::Member { node_id, .. })
+                if voters.is_some_and(|it| !it.contains(node_id)) => {}
             Some(Said::Member { outdated, .. }) if outdated.is_empty() => loss.sound.push(pod),
             Some(Said::Member { .. }) => loss.old.push(pod),
-            Some(Said::Empty { .. }) => loss.has_empty = true,
+            _ if has_no_data(desired, observed, ordinal) => loss.lacks_a_node = true,
+            _ => loss.silent.push(pod),
         }
     }
-    loss.shards = shards;
     Some(loss)
 }
 
-/// Shards without a leader that have too few replicas left to elect one. The catalogue has a
-/// leader, and the old replicas of all other shards are replaced.
-fn stuck(view: &View, observed: &Observed) -> Vec<u32> {
+/// Shards without a leader that have too few voters left to elect one.
+fn stuck(desired: &Desired, observed: &Observed, view: &View) -> Vec<u32> {
     let is_stuck = |number: u32, shard: &Shard| {
-        let is_outdated = |said: &&Said| said.outdated().contains(&number);
-        let lost = observed.brokers.values().filter(is_outdated).count();
-        let left = shard.voters.len().saturating_sub(lost);
-        shard.leader == Leader::Nobody && lost > 0 && left <= shard.voters.len() / 2
+        let cannot_vote = |node_id: &&String| {
+            report(observed, node_id).is_some_and(|said| said.outdated().contains(&number))
+                || is_lost(desired, observed, node_id)
+        };
+        let lost = shard.voters.iter().filter(cannot_vote).count();
+        shard.leader == Leader::Nobody && lost > 0 && lost * 2 >= shard.voters.len()
     };
     let shards = view.shards.iter();
     let stuck = shards.filter(|(number, shard)| is_stuck(**number, shard));
     stuck.map(|(number, _)| *number).collect()
 }
 
-/// Whether a majority of the brokers that had votes have old or empty disks. Brokers that do not
-/// answer may have all of theirs.
-fn has_lost_all(observed: &Observed, pods: &[String]) -> bool {
+/// Whether a majority of the brokers that had votes have old, empty or lost disks. Other brokers
+/// that do not answer may have all of theirs.
+fn has_lost_all(desired: &Desired, observed: &Observed) -> bool {
     let (mut voters, mut lost) = (0, 0);
-    for pod in pods {
+    for ordinal in 0..desired.replicas {
+        let pod = &desired.key.pod(ordinal);
         let (votes, is_lost) = match observed.brokers.get(pod) {
-            None | Some(Said::Nothing(_)) => (true, false),
-            Some(Said::Empty { .. }) => (has_voted(observed, pod), has_voted(observed, pod)),
-            Some(said) => (true, !said.outdated().is_empty()),
+            _ if has_no_data(desired, observed, ordinal) => {
+                (has_voted(observed, pod), has_voted(observed, pod))
+            }
+            said => (true, said.is_some_and(|said| !said.outdated().is_empty())),
         };
         voters += usize::from(votes);
         lost += usize::from(is_lost);
@@ -279,6 +317,21 @@ fn confirm(observed: &Observed) -> String {
     hash::of_json(&(disks, last))
 }
 
+/// The command that sets `spec.recover`.
+pub(super) fn command(desired: &Desired, from: Option<&str>, confirm: &str) -> String {
+    let (name, namespace) = (&desired.key.name, &desired.key.namespace);
+    let from = match (from, &desired.recover) {
+        (Some(pod), _) => format!("\"from\": \"{pod}\", "),
+        // A merge patch would keep the pod of the last order.
+        (None, Some(_)) => "\"from\": null, ".to_owned(),
+        (None, None) => String::new(),
+    };
+    format!(
+        "kubectl patch brokercluster {name} -n {namespace} --type merge \
+         -p '{{\"spec\": {{\"recover\": {{{from}\"confirm\": \"{confirm}\"}}}}}}'"
+    )
+}
+
 /// Whether a pod was created a short time ago, so that its broker may still answer.
 fn starts(observed: &Observed, name: &str) -> bool {
     let pod = observed.pods.iter().find(|pod| pod.name == name);
@@ -292,10 +345,7 @@ impl Loss {
     fn words(&self, desired: &Desired, observed: &Observed, confirm: &str) -> String {
         let shards = match self.shards.as_slice() {
             [] => "the shards have".to_owned(),
-            shards => {
-                let shards: Vec<String> = shards.iter().map(u32::to_string).collect();
-                format!("shards {} have", shards.join(", "))
-            }
+            shards => format!("shards {} have", numbers(shards.iter().copied())),
         };
         let starting = self.silent.iter().filter(|pod| starts(observed, pod));
         let starting: Vec<&str> = starting.map(String::as_str).collect();
@@ -307,33 +357,33 @@ impl Loss {
                 starting.join(", ")
             );
         }
-        let (name, namespace) = (&desired.key.name, &desired.key.namespace);
+        let explained = self.silent.iter().map(|pod| match trouble(observed, pod) {
+            Some(why) => format!("{pod} ({why})"),
+            None => pod.clone(),
+        });
+        let silent = explained.collect::<Vec<_>>().join(", ");
         let Some(first) = self.sound.first().or(self.old.first()) else {
             return format!(
-                "{shards} lost a majority of their replicas, and no broker has any left"
+                "{shards} lost a majority of their replicas, and no broker that answers has one. \
+                 Start these: {silent}"
             );
         };
         // If all copies are available, the brokers find the latest ones by themselves.
-        let is_whole = self.silent.is_empty() && !self.has_empty;
+        let is_whole = self.silent.is_empty() && !self.lacks_a_node;
         let (what, from) = match is_whole {
-            true => ("their latest copies".to_owned(), String::new()),
-            false => (
-                format!("what {first} has"),
-                format!("\"from\": \"{first}\", "),
-            ),
+            true => ("their latest copies".to_owned(), None),
+            false => (format!("what {first} has"), Some(first.as_str())),
         };
         let mut words = vec![format!(
             "{shards} lost a majority of their replicas, to empty disks or old copies. To go on \
-             from {what}, and lose what came later: kubectl patch brokercluster {name} -n \
-             {namespace} --type merge \
-             -p '{{\"spec\": {{\"recover\": {{{from}\"confirm\": \"{confirm}\"}}}}}}'"
+             from {what}, and lose what came later: {}",
+            command(desired, from, confirm)
         )];
         if !is_whole && self.sound.is_empty() && self.old.len() > 1 {
             let old = self.old.join(", ");
             words.push(format!("Name the pod with the latest copy, of {old}"));
         }
         if !self.silent.is_empty() {
-            let silent = self.silent.join(", ");
             words.push(format!("Start these first, which may have more: {silent}"));
         }
         let last = recovery(observed).filter(|last| last.state == state::REFUSED);

@@ -7,12 +7,14 @@
 //! `spec.update` decides when the next restart may begin. An outdated pod that neither serves nor
 //! votes is replaced at once.
 
+use super::repair::finish;
 use super::{
-    NODES_ASKED_MIN, Plan, RECOVER, RESTART_POD, Record, Step, Waiting, hold,
+    NODES_ASKED_MIN, Plan, RECOVER, REPLACE_NODE, RESTART_POD, Record, Step, Waiting, hold,
     is_seen_by_its_controller, shrink,
 };
 use crate::cluster::desired::Desired;
-use crate::cluster::facts::{Act, Answer, Blocker, Observed, Pod, Question, Said};
+use crate::cluster::facts::{Act, Blocker, Observed, Pod, Question, Said};
+use crate::cluster::losses::{blockers, surviving};
 use crate::cluster::outdated::Wanted;
 use crate::reasons;
 
@@ -37,8 +39,8 @@ enum RollAction<'a> {
 /// The question that the brokers have to answer before [`roll`] can decide.
 pub(super) fn question(desired: &Desired, observed: &Observed) -> Option<Question> {
     match turn(desired, observed) {
-        RollAction::Begin(pod) | RollAction::Stop(pod) => can_stop(observed, pod),
-        RollAction::Return(pod) if pod.ready => caught_up(observed, pod),
+        RollAction::Begin(pod) | RollAction::Stop(pod) => can_stop(desired, observed, pod),
+        RollAction::Return(pod) if pod.ready => caught_up(desired, observed, pod),
         _ => None,
     }
 }
@@ -50,7 +52,7 @@ pub(super) fn roll(desired: &Desired, observed: &Observed) -> Plan {
         RollAction::Wait(waiting) => Plan::waiting(waiting),
         RollAction::Begin(pod) => begin(desired, observed, pod),
         RollAction::Stop(pod) => stop(desired, observed, pod),
-        RollAction::Return(pod) => come_back(observed, pod),
+        RollAction::Return(pod) => come_back(desired, observed, pod),
         RollAction::Replace(pod) => Plan::of(vec![delete(desired, observed, pod)]),
         RollAction::Forget => Plan::of(vec![Step::Record(Record::Finished)]),
     }
@@ -69,7 +71,8 @@ fn turn<'a>(desired: &Desired, observed: &'a Observed) -> RollAction<'a> {
     let operation = observed.status.as_ref().and_then(|s| s.operation.as_ref());
     if let Some(operation) = operation {
         let name = operation.pod.as_deref().unwrap_or_default();
-        if shrink::is_ours(operation) || operation.type_ == RECOVER {
+        if shrink::is_ours(operation) || [RECOVER, REPLACE_NODE].contains(&operation.type_.as_str())
+        {
             return RollAction::Nobody;
         }
         let is_ours = desired
@@ -125,7 +128,7 @@ fn is_idle(observed: &Observed, pod: &Pod) -> bool {
 fn begin(desired: &Desired, observed: &Observed, pod: &Pod) -> Plan {
     // If the broker still leads shards, that is no objection, because it is drained before it
     // stops.
-    if let Some(waiting) = objection(observed, pod, Led::Fine) {
+    if let Some(waiting) = objection(desired, observed, pod, Led::Fine) {
         return Plan::waiting(waiting);
     }
     let node_id = member(observed, pod);
@@ -134,7 +137,7 @@ fn begin(desired: &Desired, observed: &Observed, pod: &Pod) -> Plan {
         node_id: node_id.map(str::to_owned),
         message: why(desired, observed, pod),
     });
-    let next = match can_stop(observed, pod) {
+    let next = match can_stop(desired, observed, pod) {
         // The broker has to hand over its leadership first. Then the question is asked again.
         Some(Question::CanStop(node_id)) => steer(Act::Drain, node_id),
         _ => delete(desired, observed, pod),
@@ -143,7 +146,7 @@ fn begin(desired: &Desired, observed: &Observed, pod: &Pod) -> Plan {
 }
 
 fn stop(desired: &Desired, observed: &Observed, pod: &Pod) -> Plan {
-    let question = can_stop(observed, pod);
+    let question = can_stop(desired, observed, pod);
     let Some(Question::CanStop(node_id)) = question else {
         return Plan::of(vec![delete(desired, observed, pod)]);
     };
@@ -151,7 +154,7 @@ fn stop(desired: &Desired, observed: &Observed, pod: &Pod) -> Plan {
     if node.is_some_and(|node| !node.is_drained) {
         return Plan::of(vec![steer(Act::Drain, node_id)]);
     }
-    match objection(observed, pod, Led::Blocks) {
+    match objection(desired, observed, pod, Led::Blocks) {
         Some(waiting) => Plan::waiting(waiting),
         None => Plan::of(vec![delete(desired, observed, pod)]),
     }
@@ -166,7 +169,7 @@ enum Led {
     Blocks,
 }
 
-fn come_back(observed: &Observed, pod: &Pod) -> Plan {
+fn come_back(desired: &Desired, observed: &Observed, pod: &Pod) -> Plan {
     let finished = Step::Record(Record::Finished);
     let is_empty = matches!(observed.brokers.get(&pod.name), Some(Said::Empty { .. }));
     if is_empty {
@@ -186,12 +189,12 @@ fn come_back(observed: &Observed, pod: &Pod) -> Plan {
             ),
         });
     }
-    let Some(question) = caught_up(observed, pod) else {
-        return Plan::of(vec![finished]);
+    let Some(question) = caught_up(desired, observed, pod) else {
+        return finish(desired, observed);
     };
-    match answer(observed, &question) {
-        Some(Answer::Yes) => {}
-        Some(Answer::No(missing)) => {
+    match blockers(desired, observed, &question).as_deref() {
+        Some([]) => {}
+        Some(missing) => {
             let message = format!("pod {} is catching up: {}", pod.name, listed(missing));
             return Plan::waiting(restarting(message));
         }
@@ -209,16 +212,16 @@ fn come_back(observed: &Observed, pod: &Pod) -> Plan {
 }
 
 /// Why a pod may not be stopped now. `None` if it may, or if the cluster is too small to ask.
-fn objection(observed: &Observed, pod: &Pod, led: Led) -> Option<Waiting> {
-    let question = can_stop(observed, pod)?;
-    let blockers = match answer(observed, &question) {
-        Some(Answer::Yes) => return None,
-        Some(Answer::No(blockers)) => blockers,
+fn objection(desired: &Desired, observed: &Observed, pod: &Pod, led: Led) -> Option<Waiting> {
+    let question = can_stop(desired, observed, pod)?;
+    let blockers = match blockers(desired, observed, &question) {
+        Some(blockers) if blockers.is_empty() => return None,
+        Some(blockers) => blockers,
         None => return Some(blocked(pod, "no broker answers")),
     };
     let is_led = |blocker: &Blocker| matches!(blocker, Blocker::Leads(_));
     if !blockers.iter().all(is_led) {
-        return Some(blocked(pod, &listed(blockers)));
+        return Some(blocked(pod, &listed(&blockers)));
     }
     (led == Led::Blocks).then(|| {
         let message = format!("pod {} is handing over its leadership", pod.name);
@@ -239,17 +242,17 @@ pub(super) fn listed(blockers: &[Blocker]) -> String {
     }
 }
 
-fn can_stop(observed: &Observed, pod: &Pod) -> Option<Question> {
-    asked_of(observed, pod).map(Question::CanStop)
+fn can_stop(desired: &Desired, observed: &Observed, pod: &Pod) -> Option<Question> {
+    asked_of(desired, observed, pod).map(Question::CanStop)
 }
 
-fn caught_up(observed: &Observed, pod: &Pod) -> Option<Question> {
-    asked_of(observed, pod).map(Question::CaughtUp)
+fn caught_up(desired: &Desired, observed: &Observed, pod: &Pod) -> Option<Question> {
+    asked_of(desired, observed, pod).map(Question::CaughtUp)
 }
 
-fn asked_of(observed: &Observed, pod: &Pod) -> Option<String> {
+fn asked_of(desired: &Desired, observed: &Observed, pod: &Pod) -> Option<String> {
     let node_id = member(observed, pod)?;
-    let known = observed.view.as_ref().map_or(0, |view| view.nodes.len());
+    let known = surviving(desired, observed).map_or(0, |view| view.nodes.len());
     let named = observed.claims.iter();
     let named = named.filter(|claim| claim.node_id.is_some()).count();
     (known.max(named) >= NODES_ASKED_MIN).then(|| node_id.to_owned())
@@ -267,11 +270,6 @@ fn member<'a>(observed: &'a Observed, pod: &Pod) -> Option<&'a str> {
             own.node_id.as_deref()
         }
     }
-}
-
-fn answer<'a>(observed: &'a Observed, question: &Question) -> Option<&'a Answer> {
-    let (asked, answer) = observed.answer.as_ref()?;
-    (asked == question).then_some(answer)
 }
 
 fn delete(desired: &Desired, observed: &Observed, pod: &Pod) -> Step {

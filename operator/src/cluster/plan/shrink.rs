@@ -13,6 +13,7 @@ use crate::cluster::desired::{ClusterId, Desired, NODES_MAX};
 use crate::cluster::facts::{
     Act, Answer, Claim, Node, Observed, Pod, Question, ReplicationWish, Said, View,
 };
+use crate::cluster::losses::{is_gone, surviving};
 use crate::reasons;
 
 /// Value of `status.operation.type` while a broker's replicas move to the others.
@@ -69,7 +70,7 @@ pub(super) fn shrink(desired: &Desired, observed: &Observed, made: u32) -> Plan 
     if operation.type_ == REMOVE_POD {
         return going.remove(ordinal);
     }
-    if ordinal < desired.replicas || ordinal + 1 != made {
+    if ordinal < desired.replicas || ordinal + 1 != made || is_gone(desired, observed, node_id) {
         return going.call_off();
     }
     going.empty()
@@ -122,7 +123,7 @@ impl Going<'_> {
         }
     }
 
-    /// Cancels the removal of a broker, because the spec asks for it again.
+    /// Cancels the removal of a broker, because the spec asks for it again or it has another disk.
     fn call_off(&self) -> Plan {
         let mut steps = Vec::new();
         let view = self.observed.view.as_ref();
@@ -200,7 +201,7 @@ fn begin(desired: &Desired, observed: &Observed, ordinal: u32) -> Plan {
     if let Some(down) = (0..ordinal).find(stays) {
         return blocked(format!("pod {} is not ready", desired.key.pod(down)));
     }
-    let Some(view) = &observed.view else {
+    let Some(view) = &surviving(desired, observed) else {
         return blocked("no broker tells of its shards".to_owned());
     };
     if let Some(restless) = restless(view) {

@@ -24,6 +24,7 @@ impl Step {
             Self::Refresh { pod, .. } => format!("bring pod {pod} the latest access file"),
             Self::Recover(Some(source)) => format!("go on from pod {}", source.pod),
             Self::Recover(None) => "go on from the latest copies".to_owned(),
+            Self::BeginEmpty(_, shards) => format!("begin shards {shards:?} empty"),
             Self::SetShards(shards) => format!("raise the number of shards to {shards}"),
             Self::Resume => "end the hold".to_owned(),
             Self::Delete { kind, name, .. } => format!("delete {} {name}", kind.name()),

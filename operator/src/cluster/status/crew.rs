@@ -1,8 +1,11 @@
 //! Counts the brokers that serve, and decides whether they have a majority of the votes. Pure.
 
 use super::Inputs;
+use crate::cluster::desired::Desired;
 use crate::cluster::facts::{Claim, Observed, Pod, Said, View};
+use crate::cluster::losses::surviving;
 use crate::cluster::size::size;
+use crate::reasons;
 
 /// The brokers of a cluster, as the conditions count them.
 #[derive(Clone, Debug, Default)]
@@ -61,7 +64,7 @@ pub(super) fn crew(inputs: Inputs<'_>) -> Option<Crew> {
     }
     Some(Crew {
         size: brokers as usize,
-        voters: voters(observed).max(1),
+        voters: voters(desired, observed).max(1),
         serving,
         down,
         outdated,
@@ -80,6 +83,37 @@ fn old_replicas(observed: &Observed, pod: &Pod) -> Option<String> {
     })
 }
 
+/// How to repair the first pod that may have lost its machine. Only a person can know that it has.
+pub(super) fn remedy(inputs: Inputs<'_>) -> Option<String> {
+    let (desired, observed) = (inputs.desired?, inputs.observed?);
+    observed.pods.iter().find_map(|pod| {
+        let name = &pod.name;
+        let is_silent = observed.brokers.get(name).and_then(Said::node_id).is_none();
+        if pod.leaving {
+            return (is_silent && !pod.ready).then(|| {
+                format!(
+                    "If the machine of pod {name} is gone, delete its Node or taint it with \
+                     node.kubernetes.io/out-of-service"
+                )
+            });
+        }
+        pod.trouble
+            .as_ref()
+            .filter(|it| it.reason == reasons::POD_UNSCHEDULABLE)?;
+        let ordinal = desired.key.ordinal(name)?;
+        let claim = observed.claims.iter().find(|it| it.ordinal == ordinal)?;
+        let action = match &claim.node_id {
+            Some(id) if desired.replace_nodes.contains(id) => return None,
+            Some(id) => format!("add {id} to spec.replaceNodes"),
+            None if claim.volume.given == 0 => return None,
+            None => format!("delete claim {} and the pod", claim.name),
+        };
+        Some(format!(
+            "If the volume of pod {name} is lost for good, {action}"
+        ))
+    })
+}
+
 fn why(pod: &Pod) -> String {
     let name = &pod.name;
     match &pod.trouble {
@@ -89,9 +123,9 @@ fn why(pod: &Pod) -> String {
     }
 }
 
-fn voters(observed: &Observed) -> usize {
+fn voters(desired: &Desired, observed: &Observed) -> usize {
     let seen = |view: &View| view.nodes.values().filter(|node| node.votes > 0).count();
-    match observed.view.as_ref().map(seen) {
+    match surviving(desired, observed).as_ref().map(seen) {
         Some(count) if count > 0 => count,
         _ => observed
             .claims

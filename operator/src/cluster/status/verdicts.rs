@@ -3,7 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use millrace_crds::OperationStatus;
 
-use super::crew::{Crew, crew};
+use super::crew::{Crew, crew, remedy};
 use super::{Inputs, Outcome, certificates, restore, storage};
 use crate::cluster::facts::PodTrouble;
 use crate::cluster::listeners;
@@ -11,12 +11,12 @@ use crate::cluster::plan::{
     EMPTY_NODE, HELD, RECOVER, REMOVE_POD, REPLACE_NODE, RESTART_POD, Waiting, objection,
 };
 use crate::cluster::size::size;
-use crate::condition::{Truth, Verdict, find};
+use crate::condition::{Truth, Verdict, cut, find};
 use crate::reasons::{self, condition};
 use crate::topology::report::{BrokerContact, Report};
 
 /// Reasons for which a plan may wait without an effect on the condition `Ready`.
-const HARMLESS: [&str; 14] = [
+const HARMLESS: [&str; 12] = [
     reasons::APPLYING,
     reasons::FOUNDING,
     reasons::RESTARTING,
@@ -29,23 +29,31 @@ const HARMLESS: [&str; 14] = [
     reasons::PAUSED,
     reasons::RESTART_PENDING,
     reasons::AWAITING_WINDOW,
+];
+
+/// Reasons that determine `Ready` before all others: some shards have lost their majority.
+const OF_A_LOSS: [&str; 4] = [
+    reasons::DATA_LOST,
+    reasons::LOSS_UNCONFIRMED,
     reasons::RECOVERY_NEEDED,
     reasons::RECOVERING,
 ];
 
-/// Reasons that determine `Ready` before all others: some shards have lost their majority.
-const OF_A_LOSS: [&str; 2] = [reasons::RECOVERY_NEEDED, reasons::RECOVERING];
-
 /// Whether the work cannot continue until a user acts or a maintenance window opens.
 fn is_at_an_end(reason: &str) -> bool {
-    [reasons::RESTART_STALLED, reasons::RECOVERY_NEEDED].contains(&reason) || HELD.contains(&reason)
+    let awaits_an_order = OF_A_LOSS.contains(&reason) && reason != reasons::RECOVERING;
+    awaits_an_order || reason == reasons::RESTART_STALLED || HELD.contains(&reason)
 }
 
 /// Decides all conditions of a cluster.
 pub(super) fn verdicts(inputs: Inputs<'_>, operation: Option<&OperationStatus>) -> Vec<Verdict> {
     let progressing = progressing(inputs, operation);
+    let mut ready = ready(inputs, operation);
+    if let Some(remedy) = remedy(inputs) {
+        ready.message = cut(format!("{}. {remedy}", ready.message.trim_end_matches('.')));
+    }
     let mut verdicts = vec![
-        ready(inputs, operation),
+        ready,
         stable(inputs, operation, &progressing),
         progressing,
         synced(inputs.report, &inputs.previous.conditions),
@@ -68,6 +76,7 @@ fn ready(inputs: Inputs<'_>, operation: Option<&OperationStatus>) -> Verdict {
     };
     if let Some(Waiting { reason, message }) = waiting
         && !HARMLESS.contains(reason)
+        && !OF_A_LOSS.contains(reason)
     {
         return refuse(reason, message);
     }
@@ -86,7 +95,9 @@ fn ready(inputs: Inputs<'_>, operation: Option<&OperationStatus>) -> Verdict {
     }
     let pods = inputs.observed.map(|observed| observed.pods.as_slice());
     let pods = pods.unwrap_or_default();
-    let of_pods = pods.iter().find_map(|pod| pod.trouble.as_ref());
+    // A pod on a lost machine must not hide why the pods that its repair needs do not start.
+    let of_pods = pods.iter().filter_map(|pod| pod.trouble.as_ref());
+    let of_pods = of_pods.min_by_key(|it| it.reason == reasons::POD_UNSCHEDULABLE);
     let of_missing = || inputs.observed?.missing.values().next();
     if let Some(PodTrouble { reason, message }) = of_pods.or_else(of_missing) {
         return refuse(reason, message);

@@ -1,0 +1,77 @@
+//! A property test of the planner: whatever happens to a cluster, it becomes stable if a person
+//! does what its conditions say. Only if a shard has no copy left, it ends with `DataLost`.
+//!
+//! `MILLRACE_SEEDS=100..2000` runs other histories.
+
+use serde_json::json;
+
+use crate::model::{BAD_IMAGE, World};
+use crate::repairs::closed_window;
+
+/// SplitMix64, so that a seed means the same history with every version of every library.
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, end: u32) -> u32 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        u32::try_from((mixed ^ (mixed >> 31)) % u64::from(end)).unwrap()
+    }
+
+    fn replicas(&mut self) -> u32 {
+        [1, 2, 3, 3, 3, 4, 5, 5][self.below(8) as usize]
+    }
+}
+
+fn history(seed: u64) {
+    let mut random = Random(seed);
+    let mut world = World::new(random.replicas(), random.below(3) as usize);
+    world.brokers.feature_level += u32::from(seed % 2 == 1);
+    if random.below(2) == 0 {
+        world.set(
+            "storage",
+            json!({ "retention": { "whenScaled": "Delete" } }),
+        );
+    }
+    for event in 0..2 + random.below(8) {
+        let ordinal = random.below(world.status().replicas.unsigned_abs().max(1));
+        match random.below(14) {
+            0 | 1 => world.set("image", json!(format!("millrace:{event}"))),
+            2 => world.set("image", json!(BAD_IMAGE)),
+            3 | 4 => world.set("replicas", json!(random.replicas())),
+            5 => world.set("update", closed_window()),
+            6 => world.lose_pod(ordinal),
+            7 | 8 => world.lose_volume(ordinal),
+            9 | 10 => world.lose_machine(ordinal),
+            11 => world.replace(ordinal),
+            _ => world.delete_nodes(),
+        }
+        for _ in 0..random.below(7) {
+            world.tick(random.below(6) as usize);
+            if random.below(3) == 0 {
+                world.obey();
+            }
+        }
+    }
+    world.repair();
+    world.assert_repaired();
+}
+
+#[test]
+fn every_history_ends_stable_if_a_person_follows_the_conditions() {
+    let seeds: Vec<u64> = match std::env::var("MILLRACE_SEEDS") {
+        Ok(range) => {
+            let (start, end) = range.split_once("..").unwrap();
+            (start.parse().unwrap()..end.parse().unwrap()).collect()
+        }
+        // The single seeds have found dead ends.
+        Err(_) => (0..40).chain([111, 364, 474]).collect(),
+    };
+    let fails = |seed: &u64| std::panic::catch_unwind(|| history(*seed)).is_err();
+    let failed: Vec<u64> = seeds.into_iter().filter(fails).collect();
+    assert!(
+        failed.is_empty(),
+        "repeat these with MILLRACE_SEEDS=START..END: {failed:?}"
+    );
+}
